@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import devices, names, node_admission
+from scheduler.model import devices, names, node_constraints
 from scheduler.model.machine_models import gpu_models
 from scheduler.model.resource_slices import fields
 
@@ -46,7 +46,7 @@ class Device:
     gpu_milli: int = 0
     numa: int = -1
     nvlink: str = ""
-    taints: tuple[node_admission.Taint, ...] = ()
+    taints: tuple[node_constraints.Taint, ...] = ()
 
 
 UNKNOWN = Device()
@@ -57,13 +57,15 @@ class Devices:
     """All published devices, and the taints that administrators put on them."""
 
     published: Mapping[DeviceId, Device] = field(default_factory=dict)
-    rules: tuple[tuple[tuple[str, str, str], node_admission.Taint], ...] = ()
+    rules: tuple[tuple[tuple[str, str, str], node_constraints.Taint], ...] = ()
 
     def of(self, device: DeviceId) -> Device:
         """Return what is known of a device."""
         return self.published.get(device, UNKNOWN)
 
-    def fault(self, device: DeviceId, tolerations: Iterable[node_admission.Toleration]) -> node_admission.Taint | None:
+    def fault(
+        self, device: DeviceId, tolerations: Iterable[node_constraints.Toleration]
+    ) -> node_constraints.Taint | None:
         """Return the worst taint of a device that its claim does not tolerate."""
         tolerated = tuple(tolerations)
         rules = (taint for selected, taint in self.rules if _selects(selected, device))
@@ -90,10 +92,10 @@ def read(slices: Iterable[JsonObject], rules: Iterable[JsonObject]) -> Devices:
     return Devices(published, tuple(_rules(rules)))
 
 
-def tolerations(listed: Iterable[JsonObject]) -> tuple[node_admission.Toleration, ...]:
+def tolerations(listed: Iterable[JsonObject]) -> tuple[node_constraints.Toleration, ...]:
     """Return tolerations as the API writes them."""
     return tuple(
-        node_admission.Toleration(
+        node_constraints.Toleration(
             item.get("key") or "", item.get("operator") or "Equal", item.get("value") or "", item.get("effect") or ""
         )
         for item in listed
@@ -137,13 +139,13 @@ def _milli(device: fields.PublishedDevice) -> int:
     return min(devices.WHOLE_GPU_MILLI, devices.WHOLE_GPU_MILLI * slices // whole)
 
 
-def _taint(item: JsonObject) -> node_admission.Taint | None:
+def _taint(item: JsonObject) -> node_constraints.Taint | None:
     """Return a taint that says that something is wrong; that of ownership only keeps other allocators off."""
     key, effect = item.get("key") or "", item.get("effect") or ""
     return None if effect not in FAULTY or key == names.OWNED else (key, item.get("value") or "", effect)
 
 
-def _rules(rules: Iterable[JsonObject]) -> Iterator[tuple[tuple[str, str, str], node_admission.Taint]]:
+def _rules(rules: Iterable[JsonObject]) -> Iterator[tuple[tuple[str, str, str], node_constraints.Taint]]:
     for item in rules:
         spec = item.get("spec") or {}
         selector, taint = spec.get("deviceSelector"), _taint(spec.get("taint") or {})

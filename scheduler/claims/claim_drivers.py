@@ -15,7 +15,7 @@ from typing import cast
 from scheduler.claims import device_catalog, needs, passthrough_requests
 from scheduler.claims.other_drivers import device_shares
 from scheduler.claims.selectors import cel, cel_device
-from scheduler.model import causes, node_admission, quantities, requests
+from scheduler.model import causes, node_constraints, quantities, requests
 from scheduler.model.resource_slices import vendors
 from scheduler.objects import claims, device_classes, node_selection
 
@@ -119,7 +119,7 @@ class Limits:
         them.
     """
 
-    closed: tuple[node_admission.Requirement, ...] = ()
+    closed: tuple[node_constraints.Requirement, ...] = ()
     most: int = 0
     resources: tuple[tuple[str, int], ...] = ()
 
@@ -130,7 +130,7 @@ class DeviceKind:
 
     device_class: str
     selectors: tuple[str, ...] = ()
-    tolerations: tuple[node_admission.Toleration, ...] = ()
+    tolerations: tuple[node_constraints.Toleration, ...] = ()
     capacity: tuple[tuple[str, str], ...] = ()
 
 
@@ -184,7 +184,7 @@ def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> L
     them.
     """
     wanted: Counter[tuple[DeviceKind, bool]] = Counter()
-    closed: list[node_admission.Requirement] = []
+    closed: list[node_constraints.Requirement] = []
     resources = Counter[str]()
     for request in (request for spec in specs.values() for request in spec.requests):
         if request.alternatives:
@@ -207,8 +207,8 @@ def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> L
         counted = bool(there.resource) and (not every or numbers == {there.each})
         if numbers:
             per_node = max(numbers) if counted else min(numbers)
-            room = 1 if every else per_node // count
-            most = min(room, most or room)
+            capacity = 1 if every else per_node // count
+            most = min(capacity, most or capacity)
         if counted:
             resources[there.resource] += there.each if every else number
     return Limits(tuple(closed), most, tuple(sorted(resources.items())))
@@ -218,11 +218,11 @@ def _lacking(there: Supply, count: int) -> set[str]:
     return {node for node, devices in there.counts.items() if devices < count}
 
 
-def _closed(nodes: set[str], name: str, tainted: bool = False) -> Iterator[node_admission.Requirement]:
+def _closed(nodes: set[str], name: str, tainted: bool = False) -> Iterator[node_constraints.Requirement]:
     """Yield a requirement that excludes `nodes` for lacking devices of the class `name`, unless `nodes` is empty."""
     if nodes:
         why = f"{TOO_FEW}{name}{' without a taint' if tainted else ''}"
-        yield node_admission.excluding(sorted(nodes), why, causes.Source.OTHER_DEVICES)
+        yield node_constraints.excluding(sorted(nodes), why, causes.Source.OTHER_DEVICES)
 
 
 def supply(kind: DeviceKind, classes: Classes, catalog: device_catalog.Catalog) -> Supply:
@@ -236,7 +236,7 @@ def supply(kind: DeviceKind, classes: Classes, catalog: device_catalog.Catalog) 
 def _supply(kind: DeviceKind, selectors: tuple[str, ...], classes: Classes, catalog: device_catalog.Catalog) -> Supply:
     counts, published, unclear = dict.fromkeys(catalog.nodes, 0), Counter[str](), False
     devices: dict[str, frozenset[tuple[str, str]]] = {}
-    groups, asker = [], node_admission.Admission(tolerations=kind.tolerations)
+    groups, asker = [], node_constraints.NodeConstraints(tolerations=kind.tolerations)
     try:
         asked = [(name, quantities.parse(amount)) for name, amount in kind.capacity]
     except quantities.QuantityError:

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.claims import constraints, device_catalog, needs
-from scheduler.model import devices, node_admission, requests
+from scheduler.model import devices, node_constraints, requests
 from scheduler.objects import claims, resource_slices
 from scheduler.placement.feasibility import matchings
 
@@ -164,7 +164,7 @@ def _narrowed(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> Layo
     loads = list(layout.loads)
     for place, attribute, run in way:
         others = ((node, _outside(groups, run)) for node, groups in _groups(attribute, catalog).items())
-        closed = (node_admission.gpus_of(node, gpus) for node, gpus in others if gpus)
+        closed = (node_constraints.gpus_of(node, gpus) for node, gpus in others if gpus)
         first, *rest = loads[place]
         loads[place] = (replace(first, closed=(*first.closed, *closed)), *rest)
     return Layout(tuple(loads))

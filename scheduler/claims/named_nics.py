@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from scheduler.claims import device_catalog, needs
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 
 
 def differ(wanted: Sequence[needs.Need]) -> bool:
@@ -37,5 +37,5 @@ def joined(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> Seq
             elif any(len(names) > count for names, count in asked.items()):
                 return wanted
             elif others := {nic.device_name for nic in node.nics} - selected:
-                closed.append(node_admission.gpus_of(node.name, others))
+                closed.append(node_constraints.gpus_of(node.name, others))
     return [replace(need, closed=tuple(sorted(closed))) if need.kind == "nic" else need for need in wanted]

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from fractions import Fraction
 
 from scheduler.claims import device_catalog, request_policies
-from scheduler.model import devices, node_admission, quantities
+from scheduler.model import devices, node_constraints, quantities
 from scheduler.model.claims import DRIVER, MAX_RESULTS, MILLI, Partition
 from scheduler.objects import claims, device_classes
 
@@ -60,7 +60,7 @@ class Need:
         The criteria that a device must meet.
     closed : tuple of str
         Excluded nodes, on which no device matches or the request resolves to another count. It also lists the
-        non-matching GPUs of a matching model, in the format of `node_admission.gpus_of`.
+        non-matching GPUs of a matching model, in the format of `node_constraints.gpus_of`.
     sized : bool
         Whether the request itself specifies how much of each device it needs.
     """
@@ -95,12 +95,12 @@ def place(claim_name: str, request: str) -> str:
 
 def listed(wanted: Sequence[Need], remark: Callable[[Need], str] = lambda _: "") -> str:
     """List several requests for an error message, naming each claim once and appending `remark` to each request."""
-    said = []
+    phrases = []
     for claim, own in itertools.groupby(sorted(wanted, key=lambda need: need.where), lambda need: need.claim):
         first, *rest = own
-        said.append(first.where + remark(first))
-        said += [(f"request {need.request}" if claim else need.where) + remark(need) for need in rest]
-    return " and ".join(said)
+        phrases.append(first.where + remark(first))
+        phrases += [(f"request {need.request}" if claim else need.where) + remark(need) for need in rest]
+    return " and ".join(phrases)
 
 
 def choices_of(
@@ -434,7 +434,7 @@ def _closed(where: str, kind: Kind, match: device_catalog.Match, catalog: device
                     raise RequestError(where, f"{problem}; select them by profile, or by what their GPU is")
             others = {name for name, several in alike.items() if not several & suiting}
             if others:
-                yield node if others == alike.keys() else node_admission.gpus_of(node, others)
+                yield node if others == alike.keys() else node_constraints.gpus_of(node, others)
 
 
 def _sorted(

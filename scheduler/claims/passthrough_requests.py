@@ -97,10 +97,10 @@ def _answer(selectors: tuple[str, ...], kind: str, bus: str = "") -> Answer:
     known = {"type": {"string": kind}, muster_reader.STANDARD_BUS: {"string": bus} if bus else UNKNOWN}
     attributes = {**named, muster_reader.STANDARD_ROOT: UNKNOWN, **known}
     sample = cel_device.device(nvidia_reader.DRIVER, {"name": kind, "attributes": attributes, "capacity": capacities})
-    return min((_said(text, sample) for text in selectors), default=Answer.MAYBE)
+    return min((_evaluate(text, sample) for text in selectors), default=Answer.MAYBE)
 
 
-def _said(text: str, sample: cel_device.Device) -> Answer:
+def _evaluate(text: str, sample: cel_device.Device) -> Answer:
     try:
         return Answer.MAYBE if cel.compile_expression(text).holds(sample) else Answer.NO
     except cel_device.MissingField:

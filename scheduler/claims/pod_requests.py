@@ -20,7 +20,7 @@ from scheduler.claims import (
     plugin_requests,
 )
 from scheduler.claims.needs import RequestError
-from scheduler.model import devices, levels, names, node_admission, requests
+from scheduler.model import devices, levels, names, node_constraints, requests
 from scheduler.model.claims import Partition
 from scheduler.objects import device_classes, extended_claims, node_selection, pods
 from scheduler.objects.claims import Claim, Request, Spec, read_spec
@@ -195,7 +195,7 @@ def _for_pod(way: requests.PodRequest, pod: pods.Pod) -> requests.PodRequest:
     )
 
 
-def device_tolerations(specs: Specs) -> tuple[node_admission.Toleration, ...]:
+def device_tolerations(specs: Specs) -> tuple[node_constraints.Toleration, ...]:
     """Return the device tolerations common to all of a pod's requests, except for Muster's ownership taint."""
     asked = [
         alternative
@@ -204,7 +204,7 @@ def device_tolerations(specs: Specs) -> tuple[node_admission.Toleration, ...]:
         for alternative in request.alternatives or (request,)
     ]
     several = [node_selection.device_tolerations(request.tolerations) for request in asked if not request.admin]
-    return tuple(each for each in node_admission.tolerated_by_each(several) if each.key != names.OWNED)
+    return tuple(each for each in node_constraints.tolerated_by_each(several) if each.key != names.OWNED)
 
 
 def choices(
@@ -355,7 +355,7 @@ def _merged(where: str, wanted: list[needs.Need], rules: tuple[requests.DeviceCo
         accelerators=tuple(
             (sort, sum(n.count for n in wanted if (n.kind, n.sort) == ("accelerator", sort))) for sort in kinds_of
         ),
-        nodes=node_admission.Admission(closed=tuple(sorted(closed))),
+        nodes=node_constraints.NodeConstraints(closed=tuple(sorted(closed))),
         device_constraints=rules,
     )
 

@@ -14,7 +14,7 @@ from typing import Any
 from scheduler.claims import device_catalog
 from scheduler.cluster import node_domains, ownership_rules, plugin_nodes
 from scheduler.cluster.machines import decoders, gpu_sources, node_facts, own_taints, tainted_devices, unplanned_slices
-from scheduler.model import claims, levels, node_admission
+from scheduler.model import claims, levels, node_constraints
 from scheduler.model.resource_slices import nvidia_reader, vendors
 from scheduler.objects import device_classes, nodes, resource_slices, taint_rules, volumes
 from scheduler.objects.node_devices import NodeDevices
@@ -108,17 +108,17 @@ class Compiled:
     failed: tuple[tuple[str, int], ...]
     tainted: tuple[tuple[str, str, resource_slices.DeviceTaint], ...]
     spellings: Mapping[str, str]
-    entrances: Mapping[str, tuple[node_admission.Taint, ...]] = field(default_factory=dict)
+    entrances: Mapping[str, tuple[node_constraints.Taint, ...]] = field(default_factory=dict)
     closed_gpus: Mapping[str, int] = field(default_factory=dict)
     closed_gpus_at: tuple[tuple[str, str], ...] = ()
     withdrawn: frozenset[str] = frozenset()
     flawed: frozenset[str] = frozenset()
 
-    def closes(self, node: str, pod: node_admission.Admission) -> bool:
+    def closes(self, node: str, pod: node_constraints.NodeConstraints) -> bool:
         """Return whether a node is unschedulable for a pod, taking the pod's tolerations into account."""
         return node in self.closed and not pod.enters(self.entrances.get(node, ()))
 
-    def closes_within(self, domain: str, pod: node_admission.Admission) -> bool:
+    def closes_within(self, domain: str, pod: node_constraints.NodeConstraints) -> bool:
         """Return whether a domain, which may be a single node, contains a GPU node that is unschedulable for the pod."""
         topology, tree = self.topology, self.topology.tree
         vertex = trees.vertices(tree).get(domain)
@@ -201,7 +201,7 @@ class Fleet:
     _closed: dict[str, str] = field(default_factory=dict)
     _taints: dict[str, tuple[tainted_devices.Tainted, ...]] = field(default_factory=dict)
     _unexamined: set[str] = field(default_factory=set)  # nodes whose entry in `_taints` may be outdated
-    _device_taints: dict[tuple[str, str], tuple[node_admission.Taint, ...]] = field(default_factory=dict)
+    _device_taints: dict[tuple[str, str], tuple[node_constraints.Taint, ...]] = field(default_factory=dict)
     _unowned: dict[str, tuple[str, ...]] = field(default_factory=dict)
     _candidates: dict[tuple[str, ...], ownership_rules.Candidates] = field(default_factory=dict)
     _unchecked: set[str] = field(default_factory=set)  # nodes whose entry in `_unowned` may be outdated
@@ -320,11 +320,11 @@ class Fleet:
             flawed=frozenset(name for name, error in gaps.items() if error is not None),
         )
 
-    def device_taints(self, node: str, device: str) -> tuple[node_admission.Taint, ...]:
+    def device_taints(self, node: str, device: str) -> tuple[node_constraints.Taint, ...]:
         """Return the taints that exclude pods from a device, as of the last `compile`."""
         return self._device_taints.get((node, device), ())
 
-    def look_for(self, wanted: node_admission.Admission) -> bool:
+    def look_for(self, wanted: node_constraints.NodeConstraints) -> bool:
         """Start tracking the node labels and tolerations that a pod uses. Return whether more nodes became dirty.
 
         Some node labels change constantly. Ignoring labels that no pod selects avoids needless recompilation.
@@ -504,7 +504,7 @@ class Fleet:
         """Return whether a CSI driver has a volume attach limit on at least one node."""
         return self._limited[driver] > 0
 
-    def unfit(self, pod: node_admission.Admission) -> tuple[str, ...]:
+    def unfit(self, pod: node_constraints.NodeConstraints) -> tuple[str, ...]:
         """Return the sorted names of nodes with a taint that the pod does not tolerate, including built-in taints."""
         taints = {name: nodes.barring(node) for name, node in self._facts.nodes.items()}
         tolerated = {several: pod.tolerates(several) for several in set(taints.values())}
@@ -624,7 +624,7 @@ class Fleet:
             devices = self._decoder.machines[name].devices()
             for (_, device), (taint, *_) in several:
                 if isinstance(part := devices.get(device), claims.Partition):
-                    yield (name, part.gpu.index), f"in the partitions with taint {node_admission.spelled(taint)}"
+                    yield (name, part.gpu.index), f"in the partitions with taint {node_constraints.spelled(taint)}"
 
     def _gpus(self, name: str, device: str) -> Iterator[int]:
         """Yield the GPU index of `device` on node `name`, or nothing if the device is not a whole GPU."""

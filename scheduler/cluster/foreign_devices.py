@@ -24,12 +24,12 @@ Device = tuple[str, str, str]
 """Driver, pool and name."""
 
 
-def missing(known: world.World, counted: Counted) -> dict[str, Counter[str]]:
+def missing(cache: world.World, counted: Counted) -> dict[str, Counter[str]]:
     """Return, per node, the unavailable amount of each resource that represents third-party devices."""
     by_node = dict[str, Counter[str]]()
-    supplies = list(_supplies(known))
-    staying = list(_staying(known)) if supplies else []
-    blocked = list(_blocked(known, (claim for claim, _ in staying)))
+    supplies = list(_supplies(cache))
+    staying = list(_staying(cache)) if supplies else []
+    blocked = list(_blocked(cache, (claim for claim, _ in staying)))
 
     def uncounted(resource: str) -> Iterator[claims.Claim]:
         return (claim for claim, users in staying if not any(resource in dict(counted(uid)) for uid in users))
@@ -42,7 +42,7 @@ def missing(known: world.World, counted: Counted) -> dict[str, Counter[str]]:
 
     for supply in (supply for supply in supplies if supply.resource):
         taken = _gone(supply, blocked)
-        taken.update(node for _, node in _copies(supply, known))
+        taken.update(node for _, node in _copies(supply, cache))
         for claim in uncounted(supply.resource):
             taken[claim.node] += _devices_of(claim, supply)
         note(supply.resource, supply.counts, taken)
@@ -57,14 +57,14 @@ def missing(known: world.World, counted: Counted) -> dict[str, Counter[str]]:
     return by_node
 
 
-def ending(known: world.World, counted: Counted) -> dict[tuple[str, str], Counter[str]]:
+def ending(cache: world.World, counted: Counted) -> dict[tuple[str, str], Counter[str]]:
     """Return the third-party device resources that terminating pods will free, keyed by (pod UID, node).
 
     Resources that the decision machine already charges to the pods are omitted.
     """
-    held, supplies = dict[tuple[str, str], Counter[str]](), list(_supplies(known))
-    for claim in known.foreign_claims.values() if supplies else ():
-        users = _users(claim, known)
+    held, supplies = dict[tuple[str, str], Counter[str]](), list(_supplies(cache))
+    for claim in cache.foreign_claims.values() if supplies else ():
+        users = _users(claim, cache)
         living = [pod.uid for pod in users if not pod.finished]
         if not (living and claim.node) or any(map(_stays, users)):
             continue
@@ -88,18 +88,18 @@ def _gone(supply: claim_drivers.Supply, blocked: Iterable[tuple[str, str, frozen
     return Counter(node for node, driver, names in blocked for name in names if (driver, name) in there.get(node, ()))
 
 
-def doubles_text(known: world.World, gang: gangs.Gang) -> str:
+def doubles_text(cache: world.World, gang: gangs.Gang) -> str:
     """Return a message suffix if a device that the gang could use is allocated and published by several nodes, else ""."""
-    copies = (device for supply in _asked(known, gang) for device, _ in _copies(supply, known))
+    copies = (device for supply in _asked(cache, gang) for device, _ in _copies(supply, cache))
     return f"; {_is_one(first)}" if (first := min(copies, default=None)) else ""
 
 
-def too_few_distinct(known: world.World, gang: gangs.Gang) -> str:
+def too_few_distinct(cache: world.World, gang: gangs.Gang) -> str:
     """Return a message if a gang lacks devices once duplicates published by several nodes are discounted, else ""."""
-    for supply in _asked(known, gang) if gang.minimum > 1 else ():
+    for supply in _asked(cache, gang) if gang.minimum > 1 else ():
         first = (role.request for rank, role, _ in gang.ranks() if rank < gang.minimum)
         needed = sum(dict(request.resources).get(supply.resource, 0) for request in first)
-        suited = {device: _suited(supply, device, nodes) for device, nodes in known.live.catalog().doubles.items()}
+        suited = {device: _suited(supply, device, nodes) for device, nodes in cache.live.catalog().doubles.items()}
         copies = {device: len(nodes) - 1 for device, nodes in suited.items() if len(nodes) > 1}
         if copies and needed > sum(supply.counts.values()) - sum(copies.values()):
             return f"more devices of another driver: {_is_one(min(copies))}"
@@ -111,28 +111,28 @@ def _is_one(device: Device) -> str:
     return f"several nodes publish {'/'.join(device)}, which is one device to Kubernetes: {remedy}"
 
 
-def _asked(known: world.World, gang: gangs.Gang) -> list[claim_drivers.Supply]:
+def _asked(cache: world.World, gang: gangs.Gang) -> list[claim_drivers.Supply]:
     """Return the third-party device supplies that a gang requests, or [] if no device is published by several nodes."""
     asked = {name for role in gang.roles for name, _ in role.request.resources}
-    doubles = asked and known.live.catalog().doubles
-    return [supply for supply in _supplies(known) if supply.resource in asked] if doubles else []
+    doubles = asked and cache.live.catalog().doubles
+    return [supply for supply in _supplies(cache) if supply.resource in asked] if doubles else []
 
 
-def _supplies(known: world.World) -> Iterator[claim_drivers.Supply]:
+def _supplies(cache: world.World) -> Iterator[claim_drivers.Supply]:
     """Yield the matching third-party devices for each kind of request that the decision machine counts."""
-    catalog = known.live.catalog()
-    classes = {name: each for (_, name), each in known.store["classes"].items()}
-    for kind in list(known.device_kinds) if catalog.foreign else ():
+    catalog = cache.live.catalog()
+    classes = {name: each for (_, name), each in cache.store["classes"].items()}
+    for kind in list(cache.device_kinds) if catalog.foreign else ():
         request = claims.Request("", kind.device_class, selectors=kind.selectors)
         supply = claim_drivers.supply(kind, classes, catalog)
         if (supply.shares or supply.resource) and claim_drivers.planned(request, classes, catalog) is False:
             yield supply
 
 
-def _copies(supply: claim_drivers.Supply, known: world.World) -> Iterator[tuple[Device, str]]:
+def _copies(supply: claim_drivers.Supply, cache: world.World) -> Iterator[tuple[Device, str]]:
     """Yield (device, node) for each allocated device of `supply` and each other node that also publishes it."""
-    doubles = known.live.catalog().doubles
-    for claim in known.foreign_claims.values() if doubles else ():
+    doubles = cache.live.catalog().doubles
+    for claim in cache.foreign_claims.values() if doubles else ():
         for device in ((row.driver, row.pool, row.device) for row in claim.rows or ()):
             yield from (
                 (device, node) for node in _suited(supply, device, doubles.get(device, ())) if node != claim.node
@@ -144,26 +144,26 @@ def _suited(supply: claim_drivers.Supply, device: Device, nodes: Iterable[str]) 
     return [node for node in nodes if (driver, name) in supply.devices.get(node, ())]
 
 
-def _staying(known: world.World) -> Iterator[tuple[claims.Claim, list[str]]]:
+def _staying(cache: world.World) -> Iterator[tuple[claims.Claim, list[str]]]:
     """Yield each claim on third-party devices that will stay allocated, with the UIDs of its non-terminating pods."""
-    for claim in known.foreign_claims.values():
-        users = _users(claim, known)
+    for claim in cache.foreign_claims.values():
+        users = _users(claim, cache)
         staying = [pod.uid for pod in users if _stays(pod)]
         if staying or not (users or claim.owner.kind == "Pod"):  # otherwise it is about to be deallocated
             yield claim, staying
 
 
-def _users(claim: claims.Claim, known: world.World) -> list[pods.Pod]:
-    return [pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None]
+def _users(claim: claims.Claim, cache: world.World) -> list[pods.Pod]:
+    return [pod for pod in map(cache.pod, cache.gangs.users(claim)) if pod is not None]
 
 
 def _stays(pod: pods.Pod) -> bool:
     return not (pod.finished or pod.deleting or pod.evicted)
 
 
-def _blocked(known: world.World, holders: Iterable[claims.Claim]) -> Iterator[tuple[str, str, frozenset[str]]]:
+def _blocked(cache: world.World, holders: Iterable[claims.Claim]) -> Iterator[tuple[str, str, frozenset[str]]]:
     """Yield (node, driver, device names) for devices whose shared counters are exhausted by the claims in `holders`."""
-    layouts, held = known.live.catalog().layouts, dict[tuple[str, str, str], set[str]]()
+    layouts, held = cache.live.catalog().layouts, dict[tuple[str, str, str], set[str]]()
     for claim in holders if layouts else ():
         for row in claim.rows or ():
             held.setdefault((claim.node, row.driver, row.pool), set()).add(row.device)

@@ -16,7 +16,7 @@ import structlog
 
 from scheduler.cluster import fleet
 from scheduler.gang import events, foreign_pods
-from scheduler.model import node_admission, nodes, plugin_resources
+from scheduler.model import node_constraints, nodes, plugin_resources
 from scheduler.model.claims import MILLI, AllocatedHolding, Allocation, Partition, partitions_of
 from scheduler.model.devices import PARTITION_MARK, WHOLE_GPU_MILLI, Gpu, whole_name
 from scheduler.model.machine_models import gpu_models
@@ -26,7 +26,7 @@ from scheduler.snapshot import snapshots
 
 log = structlog.get_logger()
 
-Taints = tuple[node_admission.Taint, ...]
+Taints = tuple[node_constraints.Taint, ...]
 
 SLICES = 12
 """The maximum number of MIG memory slices on any GPU."""
@@ -34,7 +34,7 @@ SLICES = 12
 LEAVING = "leaving"
 """The holder name prefix for third-party devices that a terminating pod still uses."""
 
-NO_ROOM = ("Insufficient ", "Too many pods")
+NO_CAPACITY = ("Insufficient ", "Too many pods")
 """Substrings of kube-scheduler's messages which mean that a node lacks resources for a pod."""
 
 
@@ -398,7 +398,7 @@ def _awaiting(pod: pods.Pod) -> str:
     """
     if pod.owner.kind != "DaemonSet" or pod.claims or pod.gates or pod.deleting:
         return ""
-    return "" if any(words in pod.unbound for words in NO_ROOM) else pod.pinned
+    return "" if any(words in pod.unbound for words in NO_CAPACITY) else pod.pinned
 
 
 def _closing_slices(machine: node_devices.NodeDevices, live: fleet.Fleet) -> Iterator[tuple[str, tuple[int, int]]]:

@@ -33,64 +33,64 @@ class MirroredObjects(outlines.Objects):
     """
 
     def __init__(
-        self, known: Sources, adjust: Callable[[str, str, str, JsonObject | None], JsonObject | None] | None = None
+        self, cache: Sources, adjust: Callable[[str, str, str, JsonObject | None], JsonObject | None] | None = None
     ) -> None:
-        self._known, self._adjust = known, adjust
+        self._cache, self._adjust = cache, adjust
 
     def get(self, kind: str, namespace: str, name: str) -> JsonObject | None:
         watch = operators.registry().kinds.get(kind)
         store = watch.store if watch else CORE_STORES.get(kind)
-        item: JsonObject | None = self._known.store[store].get((namespace, name)) if store else None
+        item: JsonObject | None = self._cache.store[store].get((namespace, name)) if store else None
         return self._adjust(kind, namespace, name, item) if self._adjust else item
 
     def projected(self, kind: watched_kinds.WatchedKind[watched_kinds.Value], name: str) -> watched_kinds.Value | None:
-        value: watched_kinds.Value | None = self._known.store[kind.store].get(("", name))
+        value: watched_kinds.Value | None = self._cache.store[kind.store].get(("", name))
         return value
 
     def labelled(self, kind: watched_kinds.WatchedKind[JsonObject], namespace: str, value: str) -> Sequence[JsonObject]:
-        return [self._known.store[kind.store][key] for key in self._known.gangs.labelled(kind.store, namespace, value)]
+        return [self._cache.store[kind.store][key] for key in self._cache.gangs.labelled(kind.store, namespace, value)]
 
     def is_watched(self, kind: watched_kinds.WatchedKind[Any]) -> bool:
-        return kind.store in self._known.store.served
+        return kind.store in self._cache.store.served
 
     def namespace_labels(self, name: str) -> Mapping[str, str]:
-        return self._known.store["namespaces"].get(("", name)) or {}
+        return self._cache.store["namespaces"].get(("", name)) or {}
 
     def after_admission(self, namespace: str, template: JsonObject) -> JsonObject:
-        admitted: JsonObject = pod_defaults.applied(template, self._known.pod_defaults(namespace))
+        admitted: JsonObject = pod_defaults.applied(template, self._cache.pod_defaults(namespace))
         return admitted
 
     def ordinals(self, namespace: str, name: str) -> range | None:
-        absent = range(0) if "statefulsets" in self._known.store.served else None
-        wanted: range | None = self._known.store["statefulsets"].get((namespace, name), absent)
+        absent = range(0) if "statefulsets" in self._cache.store.served else None
+        wanted: range | None = self._cache.store["statefulsets"].get((namespace, name), absent)
         return wanted
 
     def tiers(self) -> Collection[tuple[int, str]]:
-        return tuple(self._known.gangs.tiers)
+        return tuple(self._cache.gangs.tiers)
 
     def is_level(self, name: str) -> bool:
-        return name in self._known.gangs.levels
+        return name in self._cache.gangs.levels
 
     def has_quota(self, tenant: str) -> bool:
-        return tenant in self._known.with_quota
+        return tenant in self._cache.with_quota
 
     def may_name(self, namespace: str, tenant: str) -> bool:
-        return self._known.may_name(namespace, tenant)
+        return self._cache.may_name(namespace, tenant)
 
     def members(self, gang: observed_gangs.Identity) -> Sequence[pods.Pod]:
-        return self._known.gangs.members(gang.key)
+        return self._cache.gangs.members(gang.key)
 
     def pods_with_label(self, label: str, value: str) -> Iterable[pods.Pod]:
-        return self._known.indexed.with_label(label, value)
+        return self._cache.indexed.with_label(label, value)
 
     def pods_naming(self, namespace: str, group: str) -> Sequence[pods.Pod]:
-        return self._known.gangs.naming(namespace, group)
+        return self._cache.gangs.naming(namespace, group)
 
     def gangs_sharing(self, namespace: str, group: str) -> Sequence[Sequence[pods.Pod]]:
-        return self._known.gangs.sharing(namespace, group)
+        return self._cache.gangs.sharing(namespace, group)
 
     def admitted_pods(self, namespace: str, uid: str) -> int:
-        return self._known.gangs.granted(namespace, uid)
+        return self._cache.gangs.granted(namespace, uid)
 
     def has_standalone_pod(self, namespace: str, group: str) -> bool:
-        return bool(self._known.gangs.single(namespace, group))
+        return bool(self._cache.gangs.single(namespace, group))

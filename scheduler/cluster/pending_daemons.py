@@ -15,7 +15,7 @@ WAIT_S = 3.0
 Nodes = Mapping[str, nodes.Node | None]
 
 
-def expected(names: Collection[str], known: world.World, before: Nodes) -> Iterator[tuple[str, pods.Pod]]:
+def expected(names: Collection[str], cache: world.World, before: Nodes) -> Iterator[tuple[str, pods.Pod]]:
     """Yield (node, sample pod) for each DaemonSet that could run on one of the named nodes but has no pod there yet.
 
     A DaemonSet that already matched the node's earlier state in `before` is skipped: its affinity must exclude the
@@ -23,21 +23,21 @@ def expected(names: Collection[str], known: world.World, before: Nodes) -> Itera
     """
     if not names:
         return
-    indexed = known.indexed
-    samples = {uid: pod for uid, keys in indexed.of_daemons.items() if (pod := _sample(keys, known))}
+    indexed = cache.indexed
+    samples = {uid: pod for uid, keys in indexed.of_daemons.items() if (pod := _sample(keys, cache))}
     bound = (pod for name in names for pod in indexed.on_node(name) if pod.owner.kind == "DaemonSet")
     there = (*indexed.of(indexed.unbound_daemons), *bound)
     served = {(pod.node or pod.pinned, pod.owner.uid) for pod in there if not (pod.claims or pod.gone)}
-    for node in filter(None, map(known.live.node, sorted(names))):
+    for node in filter(None, map(cache.live.node, sorted(names))):
         lacking = (pod for uid, pod in sorted(samples.items()) if (node.name, uid) not in served)
         was = before.get(node.name)
         yield from ((node.name, pod) for pod in lacking if _may_run(pod, node) and not (was and _may_run(pod, was)))
 
 
-def _sample(keys: Iterable[mirror.Key], known: world.World) -> pods.Pod | None:
+def _sample(keys: Iterable[mirror.Key], cache: world.World) -> pods.Pod | None:
     """Return the first of the given pods that runs on a GPU node and has no claims."""
-    for pod in filter(None, map(known.pod, keys)):
-        if not (pod.claims or pod.gone) and (machine := known.live.machine(pod.node)) and machine.topology.gpus:
+    for pod in filter(None, map(cache.pod, keys)):
+        if not (pod.claims or pod.gone) and (machine := cache.live.machine(pod.node)) and machine.topology.gpus:
             return pod
     return None
 

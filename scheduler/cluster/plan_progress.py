@@ -22,7 +22,7 @@ DEFER_POD_S = 0.1
 """The delay per pod of the gang and per other deferred gang. Controllers are slower for large gangs and in bursts."""
 
 DEFER_MAX_S = 8.0
-"""The longest delay. It is below `patience.SAY_S`, after which a gang must report that its pods are unbound."""
+"""The longest delay. It is below `patience.REPORT_S`, after which a gang must report that its pods are unbound."""
 
 _GATED, _UNGATED, _BOUND = range(3)
 
@@ -74,9 +74,7 @@ class PlanProgress:
             return self.defers_until_bound(gang, members) if is_slowest else self._defer(gang, members)
         # kube-scheduler nominates a node just before it binds a pod with claims. A preempting pod is also marked
         # unschedulable.
-        is_nominated = (
-            after.released and not after.unbound and (before.nominated, after.nominated) == ("", after.pinned)
-        )
+        is_nominated = after.ungated and not after.unbound and (before.nominated, after.nominated) == ("", after.pinned)
         return is_nominated and self._defer(gang, members)
 
     def defers_claim(self, gang: str, change: mirror.Change, pod: pods.Pod, members: Members) -> bool:
@@ -121,7 +119,7 @@ class PlanProgress:
 def _step(pod: pods.Pod) -> int:
     if pod.node:
         return _BOUND
-    return _UNGATED if pod.released else _GATED
+    return _UNGATED if pod.ungated else _GATED
 
 
 def _advances(before: claims.Claim, after: claims.Claim) -> bool:

@@ -82,7 +82,7 @@ class PluginNodes:
 
     def has_own_pods(self, node: nodes.Node) -> bool:
         """Return whether Muster has placed pods on a node's device-plugin devices."""
-        return node.name in self._planned or any(pod.released for pod in self.pods_on(node.name))
+        return node.name in self._planned or any(pod.ungated for pod in self.pods_on(node.name))
 
     def is_known(self, node: nodes.Node) -> bool:
         """Return whether a node has a recorded device-plugin inventory, or runs pods that use such devices."""
@@ -124,7 +124,7 @@ class PluginNodes:
         for pod in self.pods_on(node.name):
             # A pod that has not started may yet be rejected for a lack of devices.
             proven = ((name, count) for name, count in pod.plugin_devices if pod.phase == "Running" or not counts[name])
-            used.update({name: count for name, count in proven if name in named or pod.released})
+            used.update({name: count for name, count in proven if name in named or pod.ungated})
         return used
 
 

@@ -9,7 +9,7 @@ from scheduler.workloads import plans
 
 
 def accelerators(
-    known: world.World,
+    cache: world.World,
     placement: placements.Placement,
     fleet: topologies.Topology,
     in_force: Iterable[plans.Plan],
@@ -27,7 +27,7 @@ def accelerators(
     nodes = {fleet.nodes[grant.node].name for grant in placement.grants if grant.accelerators}
     names: dict[str, set[str]] = {node: set() for node in nodes}
     for node in nodes:
-        for claim in known.on_pool.get(node, {}).values():
+        for claim in cache.on_pool.get(node, {}).values():
             if claim.uid not in leaving:
                 names[node].update(row.device for row in claim.rows or () if row.pool == node)
     for plan in in_force if nodes else ():

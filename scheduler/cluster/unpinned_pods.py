@@ -8,22 +8,22 @@ from scheduler.objects import pods
 from scheduler.workloads import observed_gangs
 
 
-def is_led_by_claim(pod: pods.Pod, known: world.World) -> bool:
+def is_led_by_claim(pod: pods.Pod, cache: world.World) -> bool:
     """Return whether an unbound, unpinned pod can be steered to its node by its claim's allocation alone.
 
     The pod must have exactly one claim, created from a template, that no scheduler but Muster could reallocate.
     """
     if pod.node or (pod.pinned and not pod.loose) or len(pod.claims) != 1 or not pod.claims[0].template:
         return False
-    return not ownership.left_alone(replace(pod, gates=()), known) and not known.live.unowned()
+    return not ownership.left_alone(replace(pod, gates=()), cache) and not cache.live.unowned()
 
 
-def with_own_spread(identity: observed_gangs.Identity, pod: pods.Pod, known: world.World) -> pods.Pod:
+def with_own_spread(identity: observed_gangs.Identity, pod: pods.Pod, cache: world.World) -> pods.Pod:
     """Return a standalone pod with its original topology spread rules if it will not be pinned, else the pod unchanged.
 
     Pinning a pod to a node adds a per-node limit to its topology spread.
     """
     if not pod.loose_rules or identity.kind != "Pod":
         return pod
-    loose = names.PLANNED_NODE in pod.annotations if pod.released else is_led_by_claim(pod, known)
+    loose = names.PLANNED_NODE in pod.annotations if pod.ungated else is_led_by_claim(pod, cache)
     return replace(pod, shared_rules=pod.loose_rules) if loose else pod

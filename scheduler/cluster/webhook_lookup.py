@@ -37,39 +37,39 @@ class WebhookLookup:
 
     Parameters
     ----------
-    known : callable
+    cache : callable
         Returns the cluster cache, or None until it has synced.
     classes : mapping
         The DeviceClass of each extended resource that is converted to a claim.
     """
 
-    known: Callable[[], world.World | None]
+    cache: Callable[[], world.World | None]
     classes: Mapping[str, str] = field(default_factory=dict)
 
     def claimed_resources(self, node: str = "") -> Mapping[str, str]:
         """Return the DeviceClass of each extended resource to convert, except resources that a device plugin serves on `node`."""
-        known = self.known()
-        return self.classes if known is None else claimed_resources.listed(self.classes, node, known.live)
+        cache = self.cache()
+        return self.classes if cache is None else claimed_resources.listed(self.classes, node, cache.live)
 
     def class_of(self, resource: str) -> str:
         """Return the DeviceClass to claim for a resource that is not listed in `classes`, or "" if listed or not converted."""
-        known = self.known()
+        cache = self.cache()
         if resource in self.classes:
             return ""
-        return device_classes.implied(resource) if known is None else ownership.class_of(resource, known)
+        return device_classes.implied(resource) if cache is None else ownership.class_of(resource, cache)
 
     def keeps_resource(self, namespace: str, resource: str) -> bool:
         """Return whether a namespace opts out of converting this extended resource to a claim."""
-        known = self.known()
-        return known is not None and known.keeps_resource(namespace, resource)
+        cache = self.cache()
+        return cache is not None and cache.keeps_resource(namespace, resource)
 
     def plans_on_plugin(self, resource: str, scheduler: str) -> bool:
         """Return whether Muster chooses the node for a pod that requests `resource` from a device plugin and uses `scheduler`."""
-        known = self.known()
+        cache = self.cache()
         if scheduler in ownership.OTHER_SCHEDULERS or not plugin_resources.is_accelerator(resource):
             return False
-        return known is None or plugin_requests.is_left_to_plugin(
-            resource, known.device_classes(), known.live.catalog()
+        return cache is None or plugin_requests.is_left_to_plugin(
+            resource, cache.device_classes(), cache.live.catalog()
         )
 
     def _is_planned(self, resource: str) -> bool:
@@ -78,47 +78,47 @@ class WebhookLookup:
         return resource in self.classes or ("/" in resource and bool(self.class_of(resource)))
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
-        known = self.known()
-        return () if known is None else known.limit_ranges(namespace)
+        cache = self.cache()
+        return () if cache is None else cache.limit_ranges(namespace)
 
     def ours(self, namespace: str, kind: str, name: str) -> bool | None:
         """Return whether a claim or claim template requests devices that Muster allocates, or None if that is unknown."""
-        known = self.known()
-        spec = _spec(known, namespace, kind, name) if known else None
-        return None if known is None or spec is None else ownership.concerns(spec, known)
+        cache = self.cache()
+        spec = _spec(cache, namespace, kind, name) if cache else None
+        return None if cache is None or spec is None else ownership.concerns(spec, cache)
 
     def owned(self, namespace: str, kind: str, name: str) -> bool:
         """Return whether a cached claim or claim template matches devices that Muster owns."""
-        known = self.known()
-        spec = _spec(known, namespace, kind, name) if known else None
-        return known is not None and spec is not None and ownership.asks_for_owned(spec, known)
+        cache = self.cache()
+        spec = _spec(cache, namespace, kind, name) if cache else None
+        return cache is not None and spec is not None and ownership.asks_for_owned(spec, cache)
 
     def gang(self, pod: Mapping[str, Any]) -> str:
         """Return the name of the pod's GangPlacement, or "" if the pod is standalone or its gang cannot be determined yet."""
-        known = self.known()
-        objects = outlines.NOTHING if known is None else known.gangs.objects
+        cache = self.cache()
+        objects = outlines.NOTHING if cache is None else cache.gangs.objects
         identity = identities.gang_of(pods.read(pod), objects) if pod["metadata"].get("name") is not None else None
         return identity.name if identity is not None and identity.kind != "Pod" else ""
 
     def accompanies(self, pod: Mapping[str, Any]) -> bool:
         """Return whether a pod without claims should be gated until the rest of its gang gets devices."""
-        known, read = self.known(), pods.read(pod)
+        cache, read = self.cache(), pods.read(pod)
         # kube-scheduler already holds back the pods of a native PodGroup.
-        if known is None or read.scheduler in ownership.OTHER_SCHEDULERS or read.group:
+        if cache is None or read.scheduler in ownership.OTHER_SCHEDULERS or read.group:
             return False
-        objects, claimed = known.gangs.objects, _Claimed(self._is_planned)
+        objects, claimed = cache.gangs.objects, _Claimed(self._is_planned)
         identity = identities.gang_of(read, objects)
         return identity is not None and operators.of(identity).awaits_devices(identity, read, claimed, objects)
 
     def tenant(self, namespace: str, named: str = "") -> str:
         """Resolve a pod's tenant from its namespace and the tenant that it requests in `named`, if any."""
-        known = self.known()
-        return named or namespace if known is None else known.tenant(namespace, named)
+        cache = self.cache()
+        return named or namespace if cache is None else cache.tenant(namespace, named)
 
     def only_tenant(self, namespace: str) -> str:
         """Return the tenant that a namespace's label forces on all of its pods, or "" if there is none."""
-        known = self.known()
-        labels = known.store["namespaces"].get(("", namespace)) if known is not None else None
+        cache = self.cache()
+        labels = cache.store["namespaces"].get(("", namespace)) if cache is not None else None
         return str((labels or {}).get(names.ONLY_TENANT, ""))
 
     def decision_id(self, pod: Mapping[str, Any], gang: str) -> str:
@@ -135,11 +135,11 @@ class WebhookLookup:
         return shared_id(owner, metadata.get("namespace", ""), gang)
 
 
-def _spec(known: world.World, namespace: str, kind: str, name: str) -> claims.Spec | None:
+def _spec(cache: world.World, namespace: str, kind: str, name: str) -> claims.Spec | None:
     if kind != CLAIM:
-        template: claims.Spec | None = known.store["templates"].get((namespace, name))
+        template: claims.Spec | None = cache.store["templates"].get((namespace, name))
         return template
-    claim: claims.Claim | None = known.store["claims"].get((namespace, name))
+    claim: claims.Claim | None = cache.store["claims"].get((namespace, name))
     return claim.spec if claim else None
 
 

@@ -22,7 +22,7 @@ from scheduler.cluster import (
 from scheduler.cluster.indexes import pod_sets, pod_terms, pod_twins
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import names, node_admission, plugin_resources
+from scheduler.model import names, node_constraints, plugin_resources
 from scheduler.model.resource_slices import vendors
 from scheduler.objects import (
     claims,
@@ -386,7 +386,7 @@ class World:
         rows = (row for claim in self.on_pool[node].values() for row in claim.rows or () if row.pool == node)
         return any(self.options.plans(row) and not self.live.publishes(node, row.driver) for row in rows)
 
-    def look_for(self, wanted: node_admission.Admission) -> bool:
+    def look_for(self, wanted: node_constraints.NodeConstraints) -> bool:
         """Start tracking the node labels and taints that a pod's constraints use.
 
         Return whether the fleet needs recompiling.
@@ -395,7 +395,7 @@ class World:
         self.fleet_changed |= news
         return news
 
-    def awaits_labels(self, wanted: node_admission.Admission) -> bool:
+    def awaits_labels(self, wanted: node_constraints.NodeConstraints) -> bool:
         """Return whether the fleet must be recompiled before these node constraints can be evaluated. If so, wake the loop."""
         if awaits := self.look_for(wanted) or self.fleet_changed:
             self.wake.set()
@@ -404,7 +404,7 @@ class World:
     def look_for_labels(self, terms: Iterable[pod_spreading.AffinityTerm]) -> None:
         """Start tracking the node labels that the given affinity terms use as topology keys."""
         for term in terms:
-            self.look_for(node_admission.Admission((node_admission.Requirement(term.topology, "Exists"),)))
+            self.look_for(node_constraints.NodeConstraints((node_constraints.Requirement(term.topology, "Exists"),)))
 
     def _pod(self, change: mirror.Change) -> None:
         """Update the pod indexes. Most pods have no claims, volumes or affinity terms, and skip those indexes."""
@@ -489,9 +489,11 @@ class World:
     def _volume(self, change: mirror.Change) -> None:
         """Handle a changed storage object: track the node labels that it selects, and index volumes by `claimRef`."""
         if isinstance(change.after, volumes.StorageClass | volumes.Volume):
-            self.look_for(node_admission.Admission(terms=change.after.nodes))
+            self.look_for(node_constraints.NodeConstraints(terms=change.after.nodes))
         if isinstance(change.after, volumes.Volume) and change.after.zones:
-            self.look_for(node_admission.Admission(tuple(map(node_admission.Requirement, volumes.ZONE_LABELS))))
+            self.look_for(
+                node_constraints.NodeConstraints(tuple(map(node_constraints.Requirement, volumes.ZONE_LABELS)))
+            )
         for volume, there in ((change.before, False), (change.after, True)):
             if isinstance(volume, volumes.Volume) and volume.meant_for:
                 pod_sets.enter(self.meant, volume.meant_for, change.key, there)
@@ -538,7 +540,7 @@ class World:
         """Update the indexes of allocated claims, and track the node labels that the allocation's node selector uses."""
         key, before, after = change.key, change.before, change.after
         if after is not None and after.reach:
-            self.look_for(node_admission.Admission(terms=after.reach))
+            self.look_for(node_constraints.NodeConstraints(terms=after.reach))
         if before is not None and before.rows:
             self._unindex_devices(key, before, after)
         if after is not None and after.rows:
@@ -595,7 +597,7 @@ class World:
         if before is not None and (after is None or _moved(before, after)):
             self.live.remove(before)
         if isinstance(after, resource_slices.ResourceSlice) and after.reach:
-            self.look_for(node_admission.Admission(terms=after.reach))
+            self.look_for(node_constraints.NodeConstraints(terms=after.reach))
         if after is not None:
             self.live.update(after)
         if self.live.limited_drivers != limited:

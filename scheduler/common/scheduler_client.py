@@ -173,8 +173,8 @@ class Scheduler:
     async def _once(self, path: str, body: bytes | None, params: Mapping[str, str]) -> Answer:
         method = "GET" if body is None else "POST"
         try:
-            said = await self._request(method, self.where.prefix() + path, body, params)
-            answer = orjson.loads(said)
+            response = await self._request(method, self.where.prefix() + path, body, params)
+            answer = orjson.loads(response)
         except errors.ApiError as error:
             raise self._explained(error) from error
         except errors.UNANSWERED as error:

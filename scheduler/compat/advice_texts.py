@@ -44,7 +44,7 @@ def _text(finder: Any, *gang: Any, **given: Any) -> str:
 
 def holders_text(known: Any, machine: Any, gang: Any) -> str:
     """Return a message that lists the few GPUs that match a gang's request, and the pods that use them."""
-    return _text(device_holders.few_suitable, gang, known=known, machine=machine)
+    return _text(device_holders.few_suitable, gang, cache=known, machine=machine)
 
 
 def too_few(machine: Any, gang: Any) -> str:
@@ -54,7 +54,7 @@ def too_few(machine: Any, gang: Any) -> str:
 
 def claims_text(known: Any, machine: Any, gang: Any) -> str:
     """Return a message that lists unused ResourceClaims holding GPUs that the gang could use."""
-    return _text(device_holders.unused_claims, gang, known=known, machine=machine)
+    return _text(device_holders.unused_claims, gang, cache=known, machine=machine)
 
 
 def kept_text(machine: Any, gang: Any, kept_until: Mapping[str, float]) -> str:
@@ -80,12 +80,12 @@ def companions_text(machine: Any, gang: Any, companions: Sequence[Any]) -> str:
 def drivers_text(known: Any, fleet: Any, workload: Any, refusal: Any) -> str:
     """Return a message if Spark driver pods use the resources that the waiting executors need."""
     compiled = SimpleNamespace(topology=fleet)
-    return _text(operator_advice.idle_drivers, known=known, compiled=compiled, workload=workload, refusal=refusal)
+    return _text(operator_advice.idle_drivers, cache=known, compiled=compiled, workload=workload, refusal=refusal)
 
 
 def rollout_text(known: Any, workload: Any) -> str:
     """Return a message if older replicas of the same LeaderWorkerSet still use GPUs during a rollout."""
-    return _text(operator_advice.older_replicas, None, known=known, workload=workload)
+    return _text(operator_advice.older_replicas, None, cache=known, workload=workload)
 
 
 def eviction_text(machine: Any, workload: Any, refusal: Any, objects: Any, ends_at: Callable[[str], float]) -> str:
@@ -98,19 +98,19 @@ def pod_rule_text(fleet: Any, workload: Any, refusal: Any, known: Any = None) ->
     """Return a message that lists the pod scheduling constraints that caused the gang's rejection."""
     compiled = SimpleNamespace(topology=fleet)
     return _text(
-        pod_rule_advice.rules, known=known or world.World(known), compiled=compiled, workload=workload, refusal=refusal
+        pod_rule_advice.rules, cache=known or world.World(known), compiled=compiled, workload=workload, refusal=refusal
     )
 
 
 def rounding(known: Any, workload: Any, refusal: Any) -> str:
     """Return a message if the gang's request for a fraction of a GPU was rounded up."""
-    return _text(share_advice.rounded_up, known=known, workload=workload, refusal=refusal)
+    return _text(share_advice.rounded_up, cache=known, workload=workload, refusal=refusal)
 
 
 def silent_text(live: Any, topology: Any, gang: Any, refusal: Any) -> str:
     """Return a message that lists the nodes that the gang selects but that publish no GPUs."""
     known, compiled = SimpleNamespace(live=live), SimpleNamespace(topology=topology)
-    return _text(silent_nodes.without_devices, gang, known=known, compiled=compiled, refusal=refusal)
+    return _text(silent_nodes.without_devices, gang, cache=known, compiled=compiled, refusal=refusal)
 
 
 def empty_text(known: Any, machine: Any, gang: Any, refusal: Any, waiting: Container[str] = ()) -> str:

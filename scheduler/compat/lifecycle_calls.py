@@ -26,7 +26,9 @@ from scheduler.lifecycle.phases import (
     pending_followers,
     running_gangs,
 )
-from scheduler.lifecycle.views import gang_views, last_checkpoints, occupied_devices, plan_members
+from scheduler.lifecycle.views import gang_views
+from scheduler.lifecycle.views.eviction import last_checkpoints
+from scheduler.lifecycle.views.planning import occupied_devices, plan_members
 from scheduler.messages import gang_messages, missing_pod_messages, step_messages
 from scheduler.model import reasons
 from scheduler.model.causes import Cause
@@ -102,7 +104,7 @@ def _check_missing(core: Any, gang: Any, now: float) -> Any:
 
 def _say_end(core: Any, gang: Any, overdue: str) -> None:
     stays = any(pod.node and not (pod.gone or pod.deleting) for pod in gang.pods)
-    say = core.executor.say_short if stays or overdue else core.executor.say_ending
+    say = core.executor.report_short if stays or overdue else core.executor.report_ending
     say(gang, missing_pod_messages.ending(core, gang) + overdue)
 
 
@@ -312,19 +314,19 @@ def danger(core: Any, gang: Any, asked: Any, member: Any, now: float) -> str:
 
 
 def seen_pods(executor: Any, namespace: str, planned: Any) -> Iterator[Any]:
-    return (((namespace, pod.name), pod) for pod in plan_members.pods_of(executor.known, namespace, [planned]))
+    return (((namespace, pod.name), pod) for pod in plan_members.pods_of(executor.cache, namespace, [planned]))
 
 
 def seen_claims(executor: Any, namespace: str, planned: Any) -> Iterator[Any]:
-    return (((namespace, each.name), each) for each in plan_members.claims_of(executor.known, namespace, [planned]))
+    return (((namespace, each.name), each) for each in plan_members.claims_of(executor.cache, namespace, [planned]))
 
 
 def leaving_with(executor: Any, workload: Any) -> Any:
-    return plan_members.evicted_with(executor.known, workload)
+    return plan_members.evicted_with(executor.cache, workload)
 
 
 def say_lacks(executor: Any, gang: Any, why: str = "") -> None:
-    executor.say_short(gang, gang_messages.incomplete(gang, why))
+    executor.report_short(gang, gang_messages.incomplete(gang, why))
 
 
 def not_bound(refused: Any) -> str:

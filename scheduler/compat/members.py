@@ -1,5 +1,6 @@
 """Adds released member names to current classes, and released parameter names to current functions."""
 
+import dataclasses
 import functools
 import importlib
 import inspect
@@ -28,7 +29,7 @@ def add_members(module: ModuleType, rows: Mapping[str, str]) -> None:
         else:
             owner, _, attribute = new.partition(".")
             holder = getattr(module, owner)
-            member = inspect.getattr_static(holder, attribute, _forwarded(attribute))
+            member = _alias(holder, attribute)
         if name in vars(holder) or name in inspect.get_annotations(holder):
             raise ImportError(f"{module.__name__}.{owner}.{name} is a former name; give the new member another name")
         setattr(holder, name, member)
@@ -43,6 +44,13 @@ def add_parameters(module: ModuleType, rows: Mapping[str, str]) -> None:
             functions.setdefault(function, {})[parameter] = new
     for function, renamed in functions.items():
         _wrap(module, function, renamed)
+
+
+def _alias(holder: type, name: str) -> object:
+    """Return a class member that stands for the method, property or attribute `name`."""
+    if dataclasses.is_dataclass(holder) and any(field.name == name for field in dataclasses.fields(holder)):
+        return _forwarded(name)  # the class attribute may be only the field's default
+    return inspect.getattr_static(holder, name, _forwarded(name))
 
 
 def _forwarded(name: str) -> property:
@@ -84,7 +92,9 @@ def _wrap(module: ModuleType, path: str, renamed: dict[str, str]) -> None:
     @functools.wraps(function)
     def call(*args: Any, **kwargs: Any) -> Any:
         if not renamed.keys().isdisjoint(kwargs):
-            kwargs = {renamed.get(key, key): value for key, value in kwargs.items()}
+            # The former name wins, because `dataclasses.replace` also passes the old value under the current name.
+            former = {new: kwargs.pop(old) for old, new in renamed.items() if old in kwargs}
+            kwargs.update(former)
         return function(*args, **kwargs)
 
     call.former_parameters = renamed  # type: ignore[attr-defined]

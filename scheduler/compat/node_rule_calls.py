@@ -6,8 +6,9 @@ from typing import Any, cast
 
 from scheduler.cluster import fleet, gang_index, subscriptions, unpinned_pods, world
 from scheduler.cluster.indexes import pod_terms
-from scheduler.lifecycle.views import gang_views, held_devices, write_checks
-from scheduler.model.node_admission import Admission, Requirement
+from scheduler.lifecycle.views import gang_views, held_devices
+from scheduler.lifecycle.views.planning import write_checks
+from scheduler.model.node_constraints import NodeConstraints, Requirement
 from scheduler.node_rules import (
     dynamic_resources,
     framework,
@@ -42,7 +43,7 @@ def _filter(rule: framework.NodeRule) -> Callable[..., Iterator[Requirement]]:
     return lambda pod, known: iter(rule.filter(pod, _context(known)))
 
 
-def _amend(rule: framework.NodeRule) -> Callable[..., Admission]:
+def _amend(rule: framework.NodeRule) -> Callable[..., NodeConstraints]:
     return lambda nodes, pod, known: rule.amend(pod, nodes, known)
 
 
@@ -74,7 +75,7 @@ def attachment_requirements(pod: Pod, known: world.World) -> Iterator[Requiremen
     return (each for each in node_volume_limits.NodeVolumeLimits().filter(pod, _context(known)) if each not in drivers)
 
 
-def volume_admission(pod: Pod, known: world.World) -> Admission:
+def volume_admission(pod: Pod, known: world.World) -> NodeConstraints:
     """Return a pod's node constraints narrowed by all volume rules, and subscribe its gang to volume changes."""
     if not pod.mounts:
         return pod.nodes
@@ -87,7 +88,7 @@ def volume_admission(pod: Pod, known: world.World) -> Admission:
 
 def narrowed_by_spread(pod: Pod, known: world.World, compiled: fleet.Compiled, plain: Pod | None = None) -> Pod:
     """Add the node requirements of `PodTopologySpread` to a pod. A bound or ungated pod is returned unchanged."""
-    if pod.node or pod.released:
+    if pod.node or pod.ungated:
         return pod
     own = replace(pod, nodes=(plain or known.pod_of(pod.uid) or pod).nodes)
     more = pod_topology_spread.PodTopologySpread().filter(own, framework.Context(known, compiled))
@@ -132,18 +133,18 @@ def foreseen(
 
 def counted(self: gang_views.GangView, pod: Pod) -> Pod:
     """Apply the node filters to a pod, except topology spread, which needs the compiled fleet."""
-    asked = registry.filter_nodes(replace(pod, spread=(), spreads_of_others=()), _context(self.known))
+    asked = registry.filter_nodes(replace(pod, spread=(), spreads_of_others=()), _context(self.cache))
     return replace(pod, nodes=asked.nodes, resources=asked.resources)
 
 
 def fixed(self: gang_views.GangView, pod: Pod) -> bool:
-    return node_name.is_fixed(pod, self.known)
+    return node_name.is_fixed(pod, self.cache)
 
 
 def _on_view(function: Callable[..., Any]) -> Callable[..., Any]:
     """Turn a function that takes the cluster cache into a `GangView` method, accepting `found` as an alias of `workload`."""
     return lambda self, *args, **kwargs: function(
-        self.known, *args, **{"workload" if name == "found" else name: value for name, value in kwargs.items()}
+        self.cache, *args, **{"workload" if name == "found" else name: value for name, value in kwargs.items()}
     )
 
 

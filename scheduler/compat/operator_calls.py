@@ -132,7 +132,7 @@ def look_up(self: outlines.Objects, kind: str, namespace: str, name: str) -> Any
 
 def view_object(self: gang_views.GangView, kind: str, namespace: str, name: str) -> Any:
     """Look up a workload object or a pseudo-kind through a `GangView`, in the released format."""
-    if kind == SINGLE_POD and (single := self.known.gangs.single(namespace, name)):
+    if kind == SINGLE_POD and (single := self.cache.gangs.single(namespace, name)):
         return {"metadata": {"namespace": namespace, "name": single}}
     return look_up(self.objects, kind, namespace, name)
 
@@ -392,7 +392,7 @@ def queue_awaited(core: Any, gang: Any, workload: observed_gangs.ObservedGang) -
     """Mark a gang as waiting if its Volcano Queue is not open, or if too few distinct devices exist for its claims."""
 
     def distinct(cluster: Any, seen: observed_gangs.ObservedGang, now: float) -> holds.Verdict | None:
-        why = foreign_devices.too_few_distinct(core.known, seen.gang) if seen.gang else ""
+        why = foreign_devices.too_few_distinct(core.cache, seen.gang) if seen.gang else ""
         return holds.wait(seen, why, release=True) if why else None
 
     return _applying(distinct)(core, gang, _applying(volcano.hold_for_queue)(core, gang, workload, 0.0), 0.0)

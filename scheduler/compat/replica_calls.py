@@ -29,4 +29,4 @@ def set_quotas(loop: control_loop.ControlLoop, quotas: tuple[queue_config.Quota,
     """Replace the tenants' quotas without evicting running gangs."""
     loop.turn()  # update the machine's free capacity before it runs a scheduling pass
     loop.reconfigure(events.QuotasChanged(quotas), loop.clock())
-    loop.known.wake.set()
+    loop.cache.wake.set()

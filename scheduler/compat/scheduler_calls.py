@@ -9,7 +9,8 @@ from scheduler.cluster import foreign_usage
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import capacity_search, events, quotas, run_times
 from scheduler.kueue import check_controller
-from scheduler.lifecycle.views import plan_builder, used_quotas
+from scheduler.lifecycle.views.capacity import used_quotas
+from scheduler.lifecycle.views.planning import plan_builder
 from scheduler.messages import resource_quotas
 from scheduler.model import reasons
 from scheduler.placement import bandwidths, searches

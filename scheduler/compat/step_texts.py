@@ -4,7 +4,9 @@ import functools
 from collections.abc import Callable
 from typing import Any
 
-from scheduler.lifecycle.views import queued_groups, unattached_devices, write_checks
+from scheduler.lifecycle.views import queued_groups
+from scheduler.lifecycle.views.binding import unattached_devices
+from scheduler.lifecycle.views.planning import write_checks
 from scheduler.messages import kueue_messages, resource_quotas, step_messages, wording
 from scheduler.model.causes import Cause
 

@@ -58,16 +58,16 @@ class File:
 
     async def reread(self) -> bool:
         """Reload the file, and return whether its value changed. Invalid content sets `problem` and keeps the old value."""
-        before, said = self.value, self.problem
+        before, previous_problem = self.value, self.problem
         try:
             self.text, self.value = await asyncio.to_thread(self._read)
         except bad_input.BadInput as error:
             self.problem = str(error)
-            if self.problem != said:
+            if self.problem != previous_problem:
                 log.warning("document refused", problem=self.problem)
             return False
         self.problem = ""
-        if said or self.value != before:
+        if previous_problem or self.value != before:
             log.info("document in force", kind=self.kind.name, file=str(self.path))
         return bool(self.value != before)
 

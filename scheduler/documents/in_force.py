@@ -36,12 +36,12 @@ class Documents:
         self.resources = {kind: objects.Objects(kind) for kind in registry.RESOURCES}
         self.pending = set(self.mounted.by_kind)
 
-    def watch(self, known: world.World) -> None:
+    def watch(self, cache: world.World) -> None:
         """Subscribe to the muster.dev custom resources. The mirror must not be running yet, or must already watch them."""
-        known.store.kinds += tuple(kind for kind in registry.WATCHED if kind not in known.store.kinds)
-        self.pending |= {kind for store, kind in _BY_STORE.items() if known.store[store]}
-        known.listeners.append(self._take)
-        self._wake = known.wake
+        cache.store.kinds += tuple(kind for kind in registry.WATCHED if kind not in cache.store.kinds)
+        self.pending |= {kind for store, kind in _BY_STORE.items() if cache.store[store]}
+        cache.listeners.append(self._take)
+        self._wake = cache.wake
 
     def objects(self, kind: interfaces.Kind[Value]) -> Mapping[str, Value]:
         """Return the accepted values of a kind's custom resources by name, oldest first."""
@@ -65,7 +65,7 @@ class Documents:
         kinds, self.pending = [kind for kind in registry.KINDS if kind in self.pending], set()
         for kind in kinds:  # all before any is applied: one kind may read another
             if kind.resource is not None:
-                self.resources[kind].evaluate(loop.known.store[kind.resource.name].values())
+                self.resources[kind].evaluate(loop.cache.store[kind.resource.name].values())
         for kind in kinds:
             kind.apply(loop, self, now)
         self.updated.set()

@@ -24,7 +24,7 @@ class DocumentError(bad_input.BadInput):
 class Loop(Protocol):
     """The part of the control loop that configuration kinds may use."""
 
-    known: world.World
+    cache: world.World
 
     @property
     def clock(self) -> Callable[[], float]: ...

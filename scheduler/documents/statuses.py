@@ -18,12 +18,12 @@ log = structlog.get_logger()
 
 async def keep(api: fenced_client.FencedClient, loop: interfaces.Loop, documents: in_force.Documents) -> None:
     """Keep the status of all muster.dev configuration resources up to date, until cancelled."""
-    said: set[str] = set()
+    reported: set[str] = set()
     while True:
         documents.updated.clear()
         failures = set()
         for kind, resource in registry.RESOURCES.items():
-            store = loop.known.store[resource.name]
+            store = loop.cache.store[resource.name]
             for key in list(store):
                 item = store.get(key)
                 if item is None or kind in documents.pending:
@@ -31,10 +31,10 @@ async def keep(api: fenced_client.FencedClient, loop: interfaces.Loop, documents
                 wanted = status(loop, documents.resources[kind], item)
                 if wanted != item.get("status"):
                     failures.add(await _write(api, resource.path(key[1], "status"), kind.name, item, wanted))
-        for problem in sorted(failures - said - {""}):
+        for problem in sorted(failures - reported - {""}):
             log.warning("status of a document not written", problem=problem)
-        said = failures
-        exist = any(loop.known.store[resource.name] for resource in registry.RESOURCES.values())
+        reported = failures
+        exist = any(loop.cache.store[resource.name] for resource in registry.RESOURCES.values())
         try:
             async with asyncio.timeout(REFRESH_S if exist else None):
                 await documents.updated.wait()

@@ -76,10 +76,10 @@ class Explain:
     verdict: Callable[[pods.Pod], NodeVerdicts]
     clock: Callable[[], datetime.datetime] = history.utc
     readable: readable_namespaces.ReadableNamespaces = field(default_factory=readable_namespaces.ReadableNamespaces)
-    _known: world.World = field(init=False)
+    _cache: world.World = field(init=False)
 
     def __post_init__(self) -> None:
-        self._known = self.loop.known
+        self._cache = self.loop.cache
 
     def by(self) -> answer_types.Replica:
         """Return the response's attribution: this replica's identity, whether it leads, and the current time."""
@@ -108,7 +108,7 @@ class Explain:
         refusal = self._refusal(gang)
         placed = gang.plan is not None or gang.placement is not None or self._is_hidden(gang)
         waits = asked is not None and not placed and gang.workload.complete
-        room, score = self.room(), self.scoring()
+        available, score = self.free_snapshot(), self.scoring()
         bare = answer_types.Gang(
             by=self.by(),
             gang=self.line(gang),
@@ -124,9 +124,9 @@ class Explain:
         )
 
         def job() -> answer_types.Gang:
-            explanation = explanations.explain(room, asked, score) if waits and asked else None
+            explanation = explanations.explain(available, asked, score) if waits and asked else None
             passed = [candidate(each) for each in explanation.passed_over] if explanation else []
-            passed.sort(key=lambda each: each.level == room.topology.tree.levels[-1])  # single nodes come last
+            passed.sort(key=lambda each: each.level == available.topology.tree.levels[-1])  # single nodes come last
             why = explanation.decision if explanation and isinstance(explanation.decision, reasons.Rejection) else None
             blocks = bare.refusal or (refused(why) if why else None)
             return msgspec.structs.replace(bare, passed_over=passed, refusal=blocks)
@@ -135,7 +135,7 @@ class Explain:
 
     def pod(self, namespace: str, name: str) -> answer_types.Pod:
         """Explain a pod's gang, its planned devices, or the nodes that it could use. Raises `NotFound`."""
-        pod = self._known.pod((namespace, name))
+        pod = self._cache.pod((namespace, name))
         if pod is None:
             raise problems.NotFound(
                 f"pod {namespace}/{name}: this replica sees no such pod; check the name and the namespace (-n)"
@@ -172,7 +172,7 @@ class Explain:
         if self.loop.leads:
             yield from self.loop.tracked.values()
             yield from self.loop.declined()
-        for identity in self.loop.untracked() if self.loop.leads else self._known.gangs.heeded():
+        for identity in self.loop.untracked() if self.loop.leads else self._cache.gangs.heeded():
             yield from self._recognised(identity)
 
     def listed(self) -> Iterator[tracked_gangs.TrackedGang]:
@@ -181,9 +181,9 @@ class Explain:
 
     def namespaces(self) -> set[str]:
         """Return the namespaces of gangs that run, wait or have ended lately, and those of tenants with quotas."""
-        known, limited = self._known, self.loop.machine.ledger.quotas
-        here = {identity.namespace for identity in known.gangs.heeded()}
-        here |= {space for space in known.indexed.namespaces() if known.tenant(space) in limited}
+        cache, limited = self._cache, self.loop.machine.ledger.quotas
+        here = {identity.namespace for identity in cache.gangs.heeded()}
+        here |= {space for space in cache.indexed.namespaces() if cache.tenant(space) in limited}
         return here | {key.partition("/")[0] for key in self.past.gangs()}
 
     def tenants(self) -> set[str] | None:
@@ -192,7 +192,7 @@ class Explain:
         if namespaces is None:
             return None
         own = {gang.workload.gang.tenant for gang in self.listed() if gang.workload.gang}
-        return own | {self._known.tenant(namespace) for namespace in namespaces}
+        return own | {self._cache.tenant(namespace) for namespace in namespaces}
 
     def places(self) -> set[str]:
         """Return all node names and the domain names that contain a slash, which redaction must not mistake for gangs."""
@@ -234,10 +234,10 @@ class Explain:
 
     def _gang_of(self, pod: pods.Pod) -> tracked_gangs.TrackedGang | None:
         """Return the gang that a pod is a member of."""
-        identity = self._known.gangs.gang_of((pod.namespace, pod.name))
+        identity = self._cache.gangs.gang_of((pod.namespace, pod.name))
         if identity is None:
             return None
-        planned = self.loop.known.holders.get(pod.uid, "")
+        planned = self.loop.cache.holders.get(pod.uid, "")
         stages = self.loop.core.registry.ended_stages(identity, ())  # followers wait as a gang of their own
         key = planned or next((stage.key for stage in stages if _has(stage, pod)), identity.key)
         if key in self.loop.tracked:
@@ -252,16 +252,16 @@ class Explain:
         nodes: set[str] | set[int] = {pod.node for pod in tracked.planned_pods if pod.uid in alive}
         if tracked.plan is None and place is not None:
             nodes = set(place.nodes)
-        counts = gang_statuses.pod_counts(tracked, self._known)
+        counts = gang_statuses.pod_counts(tracked, self._cache)
         if self._is_hidden(tracked):
             nodes = {member.pod.node for member in workload.members}
-        sharing = len(shared_claims.all_followers(workload, self._known))
+        sharing = len(shared_claims.all_followers(workload, self._cache))
         return answer_types.GangLine(
             namespace=identity.namespace,
             kind=identity.kind,
             name=identity.name,
             owner=identity.owner,
-            tenant=gang.tenant if gang else self._known.tenant(identity.namespace),
+            tenant=gang.tenant if gang else self._cache.tenant(identity.namespace),
             priority=gang.priority if gang else 0,
             state=self._state(answered),
             pods=len(alive) + sharing,
@@ -286,7 +286,7 @@ class Explain:
             return chosen.policy
         return self.loop.machine.scoring.for_gang(gang).policy.metadata.name if gang else ""
 
-    def room(self) -> snapshots.Snapshot:
+    def free_snapshot(self) -> snapshots.Snapshot:
         """Return a copy of the snapshot of free resources."""
         return self.loop.machine.snapshot.copy()
 
@@ -323,7 +323,7 @@ class Explain:
         """Return whether a gang has no plan but is running on devices that its node currently does not publish."""
         if self.loop.leads:
             return gang.key in self.loop.core.registry.hidden
-        return gang.plan is None and bool(held_devices.hidden(self.loop.view.known, gang.workload, self.loop.compiled))
+        return gang.plan is None and bool(held_devices.hidden(self.loop.view.cache, gang.workload, self.loop.compiled))
 
     def _refusal(self, gang: tracked_gangs.TrackedGang) -> reasons.Rejection | None:
         """Return the reason why a queued gang cannot start, or None if it has a plan or no recorded reason."""
@@ -349,7 +349,7 @@ class Explain:
         """Return (description, error) of a pod's request for Muster's devices. Both are "" if it requests none."""
         if not pod.claims and not pod.extended:
             return "", ""
-        if problem := ownership.barred(pod, self._known):
+        if problem := ownership.barred(pod, self._cache):
             return "", problem
         try:
             asked = self.loop.view.wanted(pod, self.loop.compiled)
@@ -359,8 +359,8 @@ class Explain:
 
     def _watches(self, pod: pods.Pod) -> str:
         """Return the explanation for an unbound pod that only requests admin access to Muster's devices, else ""."""
-        alone = not pod.node and ownership.foreign(pod, self._known) and any(ownership.watched(pod, self._known))
-        if not alone or ownership.barred(pod, self._known):
+        alone = not pod.node and ownership.foreign(pod, self._cache) and any(ownership.watched(pod, self._cache))
+        if not alone or ownership.barred(pod, self._cache):
             return ""
         return "it asks for admin access to Muster's devices, which takes none of them: kube-scheduler places it alone"
 
@@ -376,7 +376,7 @@ class Explain:
         """
         if pod.node or (member and member.node):
             return NodeVerdicts((), {})
-        verdict, there = self.verdict(pod), self._known.store["nodes"]
+        verdict, there = self.verdict(pod), self._cache.store["nodes"]
         out = {name for name in verdict.feasible if ("", name) in there and _rules_out(pod, name, there["", name])}
         feasible = [name for name in verdict.feasible if name not in out]
         return NodeVerdicts(feasible, {**verdict.refused, **dict.fromkeys(sorted(out), RULED_OUT)})
@@ -391,14 +391,14 @@ def _rules_out(pod: pods.Pod, name: str, node: nodes.Node) -> bool:
 def recognised(workload: observed_gangs.ObservedGang, loop: loop_views.LoopView) -> tracked_gangs.TrackedGang:
     """Build a `TrackedGang` for a gang that this replica does not track, inferring its state from its claims."""
     gang = tracked_gangs.TrackedGang(workload, lone=workload.lone)
-    grants = held_devices.grants(loop.view.known, workload, loop.compiled)
+    grants = held_devices.grants(loop.view.cache, workload, loop.compiled)
     if workload.problem:
         gang.rejected()
     elif grants is not None and workload.gang is not None:
         core = loop.machine
         gated = any(member.pod.gates for member in workload.members)
         placement = replacements.located(loop.compiled.topology, workload.gang, grants, core.scoring, core.tiers)
-        gang.recognised(held_devices.standing(loop.view.known, workload, loop.compiled), placement, gated)
+        gang.recognised(held_devices.standing(loop.view.cache, workload, loop.compiled), placement, gated)
     elif workload.complete:
         gang.waits()
     return gang

@@ -16,7 +16,7 @@ from scheduler.explain import answer_types, explain_gangs, explain_policies, man
 from scheduler.gang import capacity_search, decision_machine, effects, events
 from scheduler.gang.reservations import followed_gangs, reserved_capacity, reserved_nodes
 from scheduler.messages import gang_messages, refusal_messages
-from scheduler.model import gangs, node_admission, reasons
+from scheduler.model import gangs, node_constraints, reasons
 from scheduler.node_rules import assigned_domains
 from scheduler.placement import explanations, placements, scorings
 from scheduler.placement.evictions import preemption, victim_search
@@ -60,7 +60,7 @@ class Trial:
         The manifest's gangs that request Muster's devices.
     refusals : list of Rejection or None
         Each gang's quota rejection, filled in by `search`.
-    room, score
+    snapshot, score
         The snapshot and scoring of `machine`.
     machine : Machine or None
         The copy in which the gangs start. The default has an empty queue and no reservations.
@@ -70,7 +70,7 @@ class Trial:
     wanted: list[manifest.ManifestGang]
     ignored: list[str]
     refusals: list[reasons.Rejection | None]
-    room: snapshots.Snapshot
+    snapshot: snapshots.Snapshot
     score: scorings.Scoring
     running: list[victim_search.Running]
     waiting: list[int]
@@ -87,7 +87,7 @@ class Trial:
         self._allowed = [core.ledger.startable(gang_of(asked)) for asked in self.wanted]
         if self.machine is None:
             alone = self.machine = core.copy(self.explainer.loop.clock())
-            alone.snapshot, alone.scoring = self.room, self.score
+            alone.snapshot, alone.scoring = self.snapshot, self.score
             alone.reservations = reserved_capacity.Reservations()
             for name in list(alone.queue.waiting):
                 alone.queue.remove(name)
@@ -165,7 +165,7 @@ class Trial:
     def answer(self) -> answer_types.WhatIf:
         """Build the what-if response from the search results, resolving device names. Raises `FleetChanged`."""
         both = zip(self.wanted, self.refusals, self.searches, strict=True)
-        names = _Names(self.explainer, tuple(node.name for node in self.room.topology.nodes))
+        names = _Names(self.explainer, tuple(node.name for node in self.snapshot.topology.nodes))
         wishes = [self._wish(asked, refused, search, names) for asked, refused, search in both]
         fits = all(wish.fits for wish in wishes)
         return answer_types.WhatIf(by=self.explainer.by(), fits=fits, gangs=wishes, ignored=self.ignored)
@@ -275,15 +275,17 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
         It uses node labels or taints that are not indexed yet. The next iteration of the loop indexes them.
     """
     loop, core = explainer.loop, explainer.loop.machine
-    read = manifest.gangs(asked, loop.known, loop.view, loop.compiled, explainer.readable.limits)
+    read = manifest.gangs(asked, loop.cache, loop.view, loop.compiled, explainer.readable.limits)
     proposed = [_prioritised(gang, priority) for gang in read]
     wanted = [gang for gang in proposed if _devices(gang)]
     nodes = [role.request.nodes for gang in wanted for role in gang_of(gang).roles]
     labels = sorted({rule.label for gang in wanted for rule in gang_of(gang).label_rules})
-    nodes.append(node_admission.Admission(tuple(node_admission.Requirement(label, "Exists") for label in labels)))
-    news = [loop.known.look_for(rule) for rule in nodes]
-    if any(news) or (loop.known.fleet_changed and any(rule.keys or rule.tolerations for rule in nodes)):
-        loop.known.wake.set()
+    nodes.append(
+        node_constraints.NodeConstraints(tuple(node_constraints.Requirement(label, "Exists") for label in labels))
+    )
+    news = [loop.cache.look_for(rule) for rule in nodes]
+    if any(news) or (loop.cache.fleet_changed and any(rule.keys or rule.tolerations for rule in nodes)):
+        loop.cache.wake.set()
         raise FleetChanged("the node labels and taints that it needs are still being read: retry")
     machine = core.copy(loop.clock())
     if asked.policies:
@@ -315,7 +317,7 @@ class _Names:
         loop = self.explainer.loop
         in_force = [each.plan for each in loop.tracked.values() if each.plan is not None]
         for node, names in taken_accelerators.accelerators(
-            loop.known, place, loop.compiled.topology, in_force, ()
+            loop.cache, place, loop.compiled.topology, in_force, ()
         ).items():
             self._held.setdefault(node, set()).update(names)
         pods = {member.rank: member.pod.name for member in asked.workload.members}
@@ -338,11 +340,11 @@ class _Names:
         self, asked: manifest.ManifestGang, role: gangs.Role, grant: snapshots.Grant
     ) -> list[plans.PlannedClaim]:
         """Return the claim allocations that a pod of `role` would get from `grant`, with placeholder share IDs."""
-        known, node = self.explainer.loop.known, self.nodes[grant.node]
-        machine = known.live.machine(node)
+        cache, node = self.explainer.loop.cache, self.nodes[grant.node]
+        machine = cache.live.machine(node)
         if machine is None:
             raise FleetChanged(f"node {node} has left the cluster meanwhile; retry")
-        named = {name: each for (_, name), each in known.store["classes"].items()}
+        named = {name: each for (_, name), each in cache.store["classes"].items()}
         held = self._held.setdefault(node, set())
         specs = asked.specs.get(role.request)
         if specs is None or machine.plugin_devices:  # no pod of this role was sent, or the kubelet chooses
@@ -350,7 +352,7 @@ class _Names:
         ids = (NEW,) * device_assignment.most_shares(specs, grant)
         try:
             granted = device_assignment.Granted(grant, ids, held)
-            assignment = device_assignment.assign(specs, named, known.live.catalog(), machine, granted)
+            assignment = device_assignment.assign(specs, named, cache.live.catalog(), machine, granted)
         except needs.RequestError as problem:
             raise FleetChanged(f"node {node} has changed meanwhile ({problem}); retry") from problem
         if grant.accelerators:

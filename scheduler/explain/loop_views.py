@@ -16,7 +16,7 @@ from scheduler.workloads import observed_gangs
 class LoopView(Protocol):
     """The members of `ControlLoop` that the explain API reads. That class documents them."""
 
-    known: world.World
+    cache: world.World
     view: gang_views.GangView
     leads: bool
     tracked: dict[str, tracked_gangs.TrackedGang]

@@ -18,7 +18,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.explain import manifest_fields
 from scheduler.lifecycle.views import gang_views
-from scheduler.model import causes, node_admission, requests
+from scheduler.model import causes, node_constraints, requests
 from scheduler.node_rules import inter_pod_affinity, registry
 from scheduler.objects import claims, pod_defaults, pods
 from scheduler.workloads import identities, observed_gangs, operators, outlines, recognition, roles
@@ -131,7 +131,7 @@ class ManifestGang:
 
 def gangs(
     manifest: Manifest,
-    known: world.World,
+    cache: world.World,
     view: gang_views.GangView,
     compiled: fleet.Compiled,
     readable: Container[str] | None = None,
@@ -143,16 +143,16 @@ def gangs(
 
     Raises `BadInput` if there are no gangs, too many, or an object is invalid.
     """
-    supposed = copy.copy(known)  # deriving a gang mutates the indexes replaced below
-    supposed.gangs, supposed.indexed = known.gangs.for_question(), known.indexed.for_question(readable)
-    reader = _Reader(manifest, supposed, replace(view, known=supposed), compiled, readable)
+    supposed = copy.copy(cache)  # deriving a gang mutates the indexes replaced below
+    supposed.gangs, supposed.indexed = cache.gangs.for_question(), cache.indexed.for_question(readable)
+    reader = _Reader(manifest, supposed, replace(view, cache=supposed), compiled, readable)
     asked: list[ManifestGang] = []
     for where, job in reader.jobs():
         try:
             with supposed.unchanged():
                 asked += [_guarded(where, partial(reader.finished, where, seen)) for seen in _guarded(where, job)]
         finally:
-            known.fleet_changed |= supposed.fleet_changed
+            cache.fleet_changed |= supposed.fleet_changed
         if len(asked) > MAX_GANGS:
             raise _bad(f"makes more than {MAX_GANGS} gangs", remedy="ask for fewer at a time")
     if not asked:
@@ -172,7 +172,7 @@ class _Reader:
     """Derives gangs from a manifest, in the same way as `gang_views.GangView` derives them from the cluster."""
 
     manifest: Manifest
-    known: world.World
+    cache: world.World
     view: gang_views.GangView
     compiled: fleet.Compiled
     readable: Container[str] | None
@@ -195,7 +195,7 @@ class _Reader:
 
     def _of_owner(self, identity: observed_gangs.Identity) -> list[observed_gangs.ObservedGang]:
         def asked(pod: pods.Pod) -> requests.PodRequest:
-            self.known.gangs.suppose(identity, [pod])
+            self.cache.gangs.suppose(identity, [pod])
             return self.asked(pod)
 
         stages = list(recognition.with_templates(identity, self.objects, asked))
@@ -205,25 +205,25 @@ class _Reader:
     def _of_pods(
         self, identity: observed_gangs.Identity, members: list[pods.Pod]
     ) -> Sequence[observed_gangs.ObservedGang]:
-        defaults = self.known.pod_defaults(identity.namespace)
+        defaults = self.cache.pod_defaults(identity.namespace)
 
         def created(pod: pods.Pod) -> pods.Pod:
             item = self.manifest.written.get((pod.namespace, pod.name))
             pod = pods.read(pod_defaults.applied(item, defaults)) if item else pod
-            return unpinned_pods.with_own_spread(identity, self._with_volumes(pod), self.known)
+            return unpinned_pods.with_own_spread(identity, self._with_volumes(pod), self.cache)
 
         members, self.templates = list(map(created, members)), {}
-        self.known.gangs.suppose(identity, members)
+        self.cache.gangs.suppose(identity, members)
         return recognition.recognize(identity, members, self.objects, self.asked)
 
     @property
     def objects(self) -> outlines.Objects:
         """An object lookup in which the manifest's objects override the cluster's."""
-        return mirrored_objects.MirroredObjects(self.known, self._sent)
+        return mirrored_objects.MirroredObjects(self.cache, self._sent)
 
     def _sent(self, kind: str, namespace: str, name: str, stored: JsonObject | None) -> JsonObject | None:
         item = self.manifest.objects.get((kind, namespace, name))
-        own: JsonObject | None = item and pod_defaults.applied(item, self.known.pod_defaults(namespace))
+        own: JsonObject | None = item and pod_defaults.applied(item, self.cache.pod_defaults(namespace))
         return own or stored
 
     def asked(self, pod: pods.Pod) -> requests.PodRequest:
@@ -236,9 +236,9 @@ class _Reader:
             pod = registry.filter_nodes(replace(self._with_volumes(pod), uid=uid), self.view.context(self.compiled))
         except outlines.NotYet as missing:
             why = f"it waits for {missing}"
-            nowhere = node_admission.only((), why, causes.Source.NONE)
+            nowhere = node_constraints.only((), why, causes.Source.NONE)
             pod = replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted((*pod.nodes.selector, nowhere)))))
-        return pod_requests.of(pod, self._specs(pod), self.known.device_classes(), self.known.live)
+        return pod_requests.of(pod, self._specs(pod), self.cache.device_classes(), self.cache.live)
 
     def _may_get_company(self, pod: pods.Pod) -> bool:
         """Return whether a pod's affinity might be met by other pods of the manifest, or in unreadable namespaces."""
@@ -251,7 +251,7 @@ class _Reader:
             if any(LATER_LABELS.fullmatch(label.key) for label in meant.labels):
                 return True
         return pod.has_required_affinity and any(
-            inter_pod_affinity.beside(pod, other, self.known) for other in self.manifest.labelled
+            inter_pod_affinity.beside(pod, other, self.cache) for other in self.manifest.labelled
         )
 
     def _with_volumes(self, pod: pods.Pod) -> pods.Pod:
@@ -264,7 +264,7 @@ class _Reader:
         return replace(pod, volumes=tuple(own))
 
     def _specs(self, pod: pods.Pod) -> Mapping[str, claims.Spec]:
-        store, own = self.known.store, self.manifest
+        store, own = self.cache.store, self.manifest
         named = ChainMap[mirror.Key, claims.Claim](own.named, store["claims"])  # type: ignore[arg-type]  # only read
         templates = ChainMap[mirror.Key, claims.Spec](own.templates, store["templates"])  # type: ignore[arg-type]
         return pod_requests.asked(pod, named, templates)

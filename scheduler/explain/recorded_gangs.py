@@ -19,7 +19,7 @@ STEPS = 50
 OPERATORS = {each.prefix: each for each in operators.registry().gangs.values()}
 """Operators by the prefix of their gang names."""
 
-SAID = {
+DESCRIPTIONS = {
     events.Bound.__name__: ("Released", "all pods ungated"),
     events.BindFailed.__name__: ("RolledBack", "its plan could not be written"),
     events.GangFinished.__name__: ("Ended", "all its pods have ended"),
@@ -109,8 +109,8 @@ def _members(record: gang_records.GangRecord, folder: Path) -> Iterator[answer_t
 
 def _entries(step: gang_records.Step) -> Iterator[answer_types.Told]:
     at = timestamp(step.at)
-    if step.is_own and step.event in SAID:
-        what, text = SAID[step.event]
+    if step.is_own and step.event in DESCRIPTIONS:
+        what, text = DESCRIPTIONS[step.event]
         yield answer_types.Told(at=at, what=what, text=text, because="")
     for effect in step.follows:
         yield answer_types.Told(at=at, what=type(effect).__name__, text=history.text(effect), because=effect.because)

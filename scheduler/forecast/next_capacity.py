@@ -23,7 +23,7 @@ FURTHER = 8
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Room:
+class Opening:
     """The earliest time at which one more gang fits on top of `copies`, if no other gang starts.
 
     `free` is the capacity at that time, before subtracting the copies. `held` is how many more pods each node and
@@ -42,7 +42,7 @@ class Room:
         return left
 
 
-def find(machine: decision_machine.Machine, copies: equal_gangs.Copies) -> Room | None:
+def find(machine: decision_machine.Machine, copies: equal_gangs.Copies) -> Opening | None:
     """Find the earliest time at which finishing gangs free enough capacity for one more copy, or return None."""
     held, asked, scoring = list(machine.held), copies.asked, machine.scoring
     if not held:
@@ -57,7 +57,7 @@ def find(machine: decision_machine.Machine, copies: equal_gangs.Copies) -> Room 
     bulk.release_all(later, [grant for row in soon for grant in held[row].placement.grants])
     pods = copies.left(later)
     if len(domain_capacity.tightest(later.topology.tree, pods, role.count)):
-        return Room(copies, float(ends[soon[-1]]), later, pods)
+        return Opening(copies, float(ends[soon[-1]]), later, pods)
     grants = copies.grants()
     bulk.take_all(later, grants)
     while len(order) < len(held) or least < len(order):
@@ -67,21 +67,21 @@ def find(machine: decision_machine.Machine, copies: equal_gangs.Copies) -> Room 
         later, least = ahead.at_start, len(order)
         if ahead.time < math.inf:
             bulk.release_all(later, grants)
-            return Room(copies, ahead.time, later, copies.left(later))
+            return Opening(copies, ahead.time, later, copies.left(later))
     return None
 
 
-def is_contested(machine: decision_machine.Machine, room: Room) -> bool:
+def is_contested(machine: decision_machine.Machine, opening: Opening) -> bool:
     """Return whether a waiting gang could take the forecast capacity first, by fitting or by getting nodes reserved."""
     config, waiting = machine.config, machine.queue.waiting.values()
     if config.mode == "quick":
-        starving = any(entry.first_deadline <= room.time for entry in waiting)
+        starving = any(entry.first_deadline <= opening.time for entry in waiting)
     else:
-        starving = bool(config.patience_s) and any(room.time - entry.since >= config.patience_s for entry in waiting)
-    able = {id(entry.shape): entry.gang for entry in waiting if entry.shape.whole_gpus <= room.free.free_gpus}
+        starving = bool(config.patience_s) and any(opening.time - entry.since >= config.patience_s for entry in waiting)
+    able = {id(entry.shape): entry.gang for entry in waiting if entry.shape.whole_gpus <= opening.free.free_gpus}
     if starving or not able:
         return starving
-    left = room.left()
+    left = opening.left()
     return any(_could_start(machine, left, gang) for gang in able.values())
 
 
@@ -92,13 +92,13 @@ def _could_start(machine: decision_machine.Machine, free: snapshots.Snapshot, ga
     return engine.fits(free, machine.asked(gang), machine.scoring, machine.tiers)
 
 
-def users(machine: decision_machine.Machine, room: Room) -> tuple[str, ...]:
+def users(machine: decision_machine.Machine, opening: Opening) -> tuple[str, ...]:
     """Return the names of the gangs that now run on the nodes which the next copy is forecast to get.
 
     The engine is only called if its choice of nodes could change the result.
     """
-    tree, [role], pods = room.free.topology.tree, room.copies.asked.roles, room.held.pods
-    able = np.flatnonzero((room.held.whole >= role.count) & (tree.level == room.held.bounds.required))
+    tree, [role], pods = opening.free.topology.tree, opening.copies.asked.roles, opening.held.pods
+    able = np.flatnonzero((opening.held.whole >= role.count) & (tree.level == opening.held.bounds.required))
     nodes = [
         int(tree.first_node[domain] + node)
         for domain in able.tolist()
@@ -109,7 +109,7 @@ def users(machine: decision_machine.Machine, room: Room) -> tuple[str, ...]:
     for node in nodes:
         for name in names[node]:
             there[name] = there.get(name, 0) + int(pods[node])
-    if len(able) > 1 or any(int(room.held.whole[able[0]]) - own >= role.count for own in there.values()):
-        answer = engine.place(room.left(), room.copies.asked, machine.scoring, machine.tiers)
+    if len(able) > 1 or any(int(opening.held.whole[able[0]]) - own >= role.count for own in there.values()):
+        answer = engine.place(opening.left(), opening.copies.asked, machine.scoring, machine.tiers)
         nodes = list(answer.nodes) if isinstance(answer, placements.Placement) else []
     return tuple(dict.fromkeys(name for node in nodes for name in names[node]))

@@ -36,26 +36,28 @@ class PastForecasts:
 
     early: float = 1.0
     late: float = 1.0
-    _said: dict[str, start_times.Expected] = field(default_factory=dict)
+    _reported: dict[str, start_times.Expected] = field(default_factory=dict)
 
-    def say(self, expected: Mapping[str, start_times.Expected], now: float) -> dict[str, start_times.Expected]:
+    def calibrate(self, expected: Mapping[str, start_times.Expected], now: float) -> dict[str, start_times.Expected]:
         """Return the calibrated forecasts to report, and store each gang's first one. `now` is when the simulations began."""
-        said = {name: start.stretched(now, self.early, self.late) for name, start in expected.items()}
-        for name, start in said.items():
-            self._said.setdefault(name, start)
-        return said
+        calibrated = {name: start.stretched(now, self.early, self.late) for name, start in expected.items()}
+        for name, start in calibrated.items():
+            self._reported.setdefault(name, start)
+        return calibrated
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], now: float) -> None:
         """Update the calibration for each gang that the effects start, and drop the forecasts of gangs that are gone."""
         if isinstance(event, events.GangCancelled | events.GangFinished):
-            self._said.pop(event.name, None)
+            self._reported.pop(event.name, None)
         for effect in follows:
-            said = (
-                self._said.pop(effect.gang.name, None) if isinstance(effect, effects.Start | effects.Reject) else None
+            reported = (
+                self._reported.pop(effect.gang.name, None)
+                if isinstance(effect, effects.Start | effects.Reject)
+                else None
             )
-            if said is not None and isinstance(effect, effects.Start):
-                self.early = _moved(self.early, now < said.earliest)
-                self.late = _moved(self.late, now > said.latest)
+            if reported is not None and isinstance(effect, effects.Start):
+                self.early = _moved(self.early, now < reported.earliest)
+                self.late = _moved(self.late, now > reported.latest)
 
 
 def _moved(reach: float, outside: bool) -> float:

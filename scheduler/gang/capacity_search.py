@@ -12,7 +12,7 @@ from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import defragmentation, least_loss, preemption, spare_pods, victim_search
 from scheduler.placement.feasibility import refusals
-from scheduler.snapshot import admissions, bulk, snapshots, topologies
+from scheduler.snapshot import bulk, node_masks, snapshots, topologies
 
 MOST_MOVED = 16
 """The maximum number of gangs that are moved for one waiting gang."""
@@ -135,7 +135,7 @@ class Holders:
         def yields(holding: holdings.Holding) -> bool:
             tenant = holding.gang.tenant
             open_ = not ledger.quotas or tenant == gang.tenant or (self.held_back is None and ledger.borrows(tenant))
-            return open_ and holding.may_leave and holding.gang.as_victim <= gang.priority
+            return open_ and holding.may_leave and holding.gang.victim_priority <= gang.priority
 
         able = filter(yields, (self.held[name] for name in sorted(self.held.past_soft_limit - staying)))
         return [
@@ -273,7 +273,7 @@ class _Candidates:
             for holding in holders.held
             if (holding.may_leave or holding.gang.name in spare)
             and holding.gang.name not in warm
-            and holding.gang.as_victim < gang.priority
+            and holding.gang.victim_priority < gang.priority
             and (not ledger.quotas or holding.gang.tenant == gang.tenant)
         ]
 
@@ -290,8 +290,8 @@ class _Candidates:
         """
         gang, ordered = self.gang, self._in_reclaim_order()
         others = [other for other in ledger.borrowed(ordered, by=gang) if self._is_eligible(other)]
-        for priority in sorted({other.as_victim for other in others}):
-            yield leaving + [self._as_candidate(other) for other in others if other.as_victim <= priority]
+        for priority in sorted({other.victim_priority for other in others}):
+            yield leaving + [self._as_candidate(other) for other in others if other.victim_priority <= priority]
         if widely and others:
             whose = gang.tenant, ledger.claims(gang)
             eligible = filter(self._is_eligible, ordered)
@@ -318,7 +318,7 @@ class _Candidates:
     def _is_eligible(self, other: gangs.Gang) -> bool:
         """Return whether a running gang is preemptible, belongs to another tenant and has no higher priority."""
         preemptible = self.holders.held[other.name].may_leave or other.name in self.spare
-        return other.tenant != self.gang.tenant and preemptible and other.as_victim <= self.gang.priority
+        return other.tenant != self.gang.tenant and preemptible and other.victim_priority <= self.gang.priority
 
     def _as_candidate(self, other: gangs.Gang) -> victim_search.Running:
         # `preempt` only evicts lower priorities, but a borrower of equal priority must be eligible too.
@@ -509,7 +509,7 @@ def in_the_way(
     fleet: topologies.Topology, gang: gangs.Gang, weaker: Sequence[victim_search.Running]
 ) -> list[victim_search.Running]:
     """Return the preemption candidates that would free quota for `gang`, or that run on a node its pods can use."""
-    usable = admissions.of_any_pod(fleet, gang).lasting
+    usable = node_masks.of_any_pod(fleet, gang).lasting
     return [other for other in weaker if other.quota or any(usable[grant.node] for grant in other.grants)]
 
 
@@ -616,7 +616,7 @@ def _is_movable(holding: holdings.Holding, gang: gangs.Gang) -> bool:
     own = holding.gang
     # These constraints depend on other gangs, which might move at the same time.
     bound = own.apart is not None or any(not rule.soft for rule in own.balances)
-    return holding.may_leave and own.movable and not (bound or own.label_rules) and own.as_victim <= gang.priority
+    return holding.may_leave and own.movable and not (bound or own.label_rules) and own.victim_priority <= gang.priority
 
 
 def find_offer(

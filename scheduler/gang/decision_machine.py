@@ -20,7 +20,7 @@ from scheduler.gang import (
     machine_state,
     replacements,
     run_limits,
-    serving,
+    scheduling_pass,
 )
 from scheduler.gang.constraints import (
     faster_placements,
@@ -66,7 +66,7 @@ LIFTS_PROTECTION = (
 class Machine(machine_state.MachineState):
     """Decides which gangs start on which devices, which wait, and which are evicted.
 
-    A scheduling pass (`serving`) follows every event that frees capacity or queues a gang.
+    A scheduling pass (`scheduling_pass`) follows every event that frees capacity or queues a gang.
     """
 
     def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
@@ -89,11 +89,11 @@ class Machine(machine_state.MachineState):
         if freed:
             self.queue.unblock(self.snapshot.free_gpus)
         if freed or self._queued:
-            service = serving.Service(self, now)
-            service.run()
-            self._search_at = min(self._search_at, service.search_again_at)
+            current_pass = scheduling_pass.SchedulingPass(self, now)
+            current_pass.run()
+            self._search_at = min(self._search_at, current_pass.search_again_at)
         for name in self._queued:
-            self.say_why(name)
+            self.report_why(name)
         return self._out
 
     def next_tick(self) -> float:

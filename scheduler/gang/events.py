@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from scheduler.gang import effects, queue_config, run_times
 from scheduler.gang.tenants import fair_shares, specs
-from scheduler.model import advance_reservations, gangs, node_admission
+from scheduler.model import advance_reservations, gangs, node_constraints
 from scheduler.placement import scoring_policies, scorings
 from scheduler.snapshot import snapshots
 
@@ -195,7 +195,7 @@ class Occupied:
     holder: str
     node: str
     use: snapshots.Grant
-    device_taints: tuple[node_admission.Taint, ...] = ()
+    device_taints: tuple[node_constraints.Taint, ...] = ()
     waits: int | None = None
     yields: int | None = None
     profile: str = ""
@@ -223,11 +223,11 @@ class NodeCordoned:
     """A node became unschedulable. Its running pods stay.
 
     `entrance` is set if taints are the only cause. Pods that tolerate them by key may still use the node; see
-    `Admission.enters`.
+    `NodeConstraints.enters`.
     """
 
     node: str
-    entrance: tuple[node_admission.Taint, ...] = ()
+    entrance: tuple[node_constraints.Taint, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

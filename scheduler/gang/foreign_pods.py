@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
-from scheduler.model import devices, gangs, node_admission
+from scheduler.model import devices, gangs, node_constraints
 from scheduler.snapshot import bulk, plugin_gpus, snapshots
 
 DETACHING = "detaching"
@@ -33,7 +33,7 @@ class ForeignPod:
     node: str
     wanted: snapshots.Grant
     taken: snapshots.Grant | None = None
-    taints: tuple[node_admission.Taint, ...] = ()
+    taints: tuple[node_constraints.Taint, ...] = ()
     waits: int | None = None
     yields: int | None = None
 
@@ -95,7 +95,7 @@ class ForeignPods:
         holder: str,
         node: str,
         wanted: snapshots.Grant,
-        taints: tuple[node_admission.Taint, ...] = (),
+        taints: tuple[node_constraints.Taint, ...] = (),
         waits: int | None = None,
     ) -> bool:
         """Add or update a holder and charge its resources to the snapshot; return whether capacity may have been freed."""
@@ -188,19 +188,19 @@ class ForeignPods:
         if holder in self._by_holder:
             self.ending.add(holder)
 
-    def yielding(self, tolerations: Sequence[node_admission.Toleration], priority: int) -> set[str]:
+    def yielding(self, tolerations: Sequence[node_constraints.Toleration], priority: int) -> set[str]:
         """Return the holders whose resources a gang may use: tolerated device taints, and lower-priority nominated pods.
 
         kube-scheduler likewise only counts nominated pods of equal or higher priority.
         """
-        wanted = node_admission.Admission(tolerations=tuple(tolerations))
+        wanted = node_constraints.NodeConstraints(tolerations=tuple(tolerations))
         tainted = self._tainted if tolerations else ()
         tolerated = (holder for holder in tainted if wanted.tolerates(self._by_holder[holder].taints))
         return {*tolerated, *(holder for holder in self.waiting if (self._by_holder[holder].waits or 0) < priority)}
 
-    def closed_gpus(self, tolerations: Sequence[node_admission.Toleration]) -> Iterator[tuple[str, int]]:
+    def closed_gpus(self, tolerations: Sequence[node_constraints.Toleration]) -> Iterator[tuple[str, int]]:
         """Yield (node, GPU index) for each whole GPU with a device taint that `tolerations` do not tolerate."""
-        wanted = node_admission.Admission(tolerations=tuple(tolerations))
+        wanted = node_constraints.NodeConstraints(tolerations=tuple(tolerations))
         for pod in (self._by_holder[holder] for holder in sorted(self._tainted)):
             if not (pod.wanted.partitions or wanted.tolerates(pod.taints)):
                 mask = pod.wanted.mask
@@ -237,8 +237,8 @@ class ForeignPods:
         if node not in self.short:
             return frozenset()
         there = {holder: self._by_holder[holder] for holder in self._by_node.get(node, ())}
-        gone = self.ending | self.yielding((), gang.in_pods)
-        gone |= self.preemptible((node,), gang.in_pods) if gang.preempts else set()
+        gone = self.ending | self.yielding((), gang.kube_priority)
+        gone |= self.preemptible((node,), gang.kube_priority) if gang.preempts else set()
         staying = {holder: pod for holder, pod in there.items() if holder not in gone and counts(holder)}
         free = {name: snapshot.resource_free(name) for name, _ in grant.resources}
         free |= {"cpu": snapshot.cpu_free, "memory": snapshot.memory_free, "pods": snapshot.pods_free}

@@ -39,12 +39,12 @@ from scheduler.gang.constraints import (
 from scheduler.gang.reservations import followed_gangs, reserved_capacity, short_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.gang.tenants import accounts, cluster_models, tenant_trees
-from scheduler.model import causes, gangs, node_admission, reasons, time_limits
+from scheduler.model import causes, gangs, node_constraints, reasons, time_limits
 from scheduler.model.causes import Cause
 from scheduler.placement import alternatives, bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import node_capacity, role_pools
 from scheduler.placement.packing import separate_shares
-from scheduler.snapshot import admissions, bulk, plugin_gpus, snapshots
+from scheduler.snapshot import bulk, node_masks, plugin_gpus, snapshots
 
 KNOWN = 1000
 """The maximum number of entries in the cache of `best_bandwidth`."""
@@ -119,7 +119,7 @@ class MachineState:
     now: float = 0.0
     submitted: dict[str, float] = field(default_factory=dict)
     past_replicas: pool_replicas.PastReplicas = field(default_factory=pool_replicas.PastReplicas)
-    entrances: dict[str, tuple[node_admission.Taint, ...]] = field(default_factory=dict)
+    entrances: dict[str, tuple[node_constraints.Taint, ...]] = field(default_factory=dict)
     _tainted: set[tuple[str, int]] = field(default_factory=set)
     _best: dict[object, int] = field(default_factory=dict)
     common_budgets: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
@@ -222,7 +222,7 @@ class MachineState:
 
     def fill(
         self,
-        room: snapshots.Snapshot,
+        available: snapshots.Snapshot,
         asked: gangs.Gang,
         kept: replacements.Kept,
         chosen: Mapping[int, int] = replacements.NO_CHOICES,
@@ -234,11 +234,11 @@ class MachineState:
         """
         others = (holding for holding in self.held if holding.gang.name not in gone)
         if not kept:
-            return separate_roles.place(self.search.on(room), asked, others)
-        first = replacements.fill(room, asked, kept, self.scoring, self.tiers, chosen)
+            return separate_roles.place(self.search.on(available), asked, others)
+        first = replacements.fill(available, asked, kept, self.scoring, self.tiers, chosen)
         if isinstance(first, reasons.Rejection) or not asked.balances:
             return first
-        return spread_replacements.rebalance(self.search.on(room), asked, kept, first, list(others))
+        return spread_replacements.rebalance(self.search.on(available), asked, kept, first, list(others))
 
     def standing(self, gang: gangs.Gang, key: queues.Key) -> queues.Key:
         """Return a gang's effective queue key: `key`, moved to the end of its priority if the gang must borrow quota."""
@@ -324,7 +324,7 @@ class MachineState:
 
     def known_run_s(self, gang: gangs.Gang) -> float:
         """Return the gang's declared run time, else the longest recent run of similar gangs, or infinity if unreliable."""
-        if gang.expected_s or gang.serves or not self.runs.tells_of(gang):
+        if gang.expected_s or gang.serves or not self.runs.can_estimate(gang):
             return gang.expected_s or math.inf
         return max([1.0, *(self.runs.nearest(gang) or [math.inf])])
 
@@ -420,7 +420,7 @@ class MachineState:
 
     def _yielding(self, gang: gangs.Gang) -> set[str]:
         """Return the foreign pods and device taints whose resources the gang may use anyway."""
-        yielding = self.foreign.yielding(tolerated_by_all(gang), gang.in_pods)
+        yielding = self.foreign.yielding(tolerated_by_all(gang), gang.kube_priority)
         yielding |= self.foreign.of_other_profiles(gang)
         return yielding | self.assumed_gone if gang.name == self.preemptor else yielding
 
@@ -431,11 +431,11 @@ class MachineState:
         Returns whether there are any such pods.
         """
         self.preemptor, self.assumed_gone = gang.name, set()
-        if gang.preempts and self.foreign.least < gang.in_pods:
+        if gang.preempts and self.foreign.least < gang.kube_priority:
             need = 0 if everywhere else min(role.request.total_gpu_milli for role in gang.roles)
             rows = np.flatnonzero(self.snapshot.up & (self.snapshot.gpu_free.sum(axis=1) >= need))
             fleet = self.scoring.topology.nodes
-            self.assumed_gone = self.foreign.preemptible((fleet[row].name for row in rows), gang.in_pods)
+            self.assumed_gone = self.foreign.preemptible((fleet[row].name for row in rows), gang.kube_priority)
             # Pods of a gang are only evicted with that gang, since kube-scheduler might preempt a different one.
             self.assumed_gone -= {holder for holder, name in self.foreign.members.items() if name in self.held}
         return bool(self.assumed_gone)
@@ -615,7 +615,7 @@ class MachineState:
         """Yield the advance reservations that keep a gang off nodes which it could use otherwise."""
         fleet = self.scoring.topology
         for each in self.calendar_against(gang):
-            name, usable = each.owner.name, admissions.of_any_pod(fleet, gang).lasting
+            name, usable = each.owner.name, node_masks.of_any_pod(fleet, gang).lasting
             booking, nodes = (
                 self.calendar.entries[name].booking,
                 sum(bool(usable[fleet.row[node]]) for node in each.nodes if node in fleet.row),
@@ -730,18 +730,18 @@ class MachineState:
         self.queue.remove(entry.gang.name)
         self._out.append(effects.Reject(entry.gang, self._confined(entry.gang, never), self._because))
 
-    def say(self, entry: queues.Waiting, refused: reasons.Rejection) -> None:
+    def report_refusal(self, entry: queues.Waiting, refused: reasons.Rejection) -> None:
         """Emit a `Wait` effect for a gang, if the reason has changed significantly since the last one."""
-        if refusal_changes.is_news(entry.said, entry.furthest, refused.reason):
-            entry.said = refused.reason
+        if refusal_changes.is_news(entry.reported_reason, entry.furthest, refused.reason):
+            entry.reported_reason = refused.reason
             entry.furthest = max(entry.furthest, refusal_changes.STAGE.get(refused.reason, -1))
             self._out.append(effects.Wait(entry.gang, self._detailed(entry, refused), self._because))
 
-    def say_why(self, name: str) -> None:
+    def report_why(self, name: str) -> None:
         """Emit the wait reason of a newly queued gang, unless it was already reported or the gang has started."""
         entry = self.queue.waiting.get(name)
         if entry is not None:
-            self.say(entry, self._refused(entry))
+            self.report_refusal(entry, self._refused(entry))
 
     # Allocating and freeing devices.
 
@@ -763,15 +763,15 @@ class MachineState:
     def reserve_for_followers(self, gang: gangs.Gang, grants: Sequence[snapshots.Grant], now: float) -> None:
         """Reserve nodes for the follower pods of newly placed leaders, avoiding other followers' reservations if possible."""
         whole = followed_gangs.with_followers(gang, self.scoring.topology)
-        if whole.size == gang.size or whole.size <= len(seats := self._seats(gang, whole, grants)):
+        if whole.size == gang.size or whole.size <= len(by_rank := self._grants_by_rank(gang, whole, grants)):
             return
         asked, others = self.asked(whole), self.reservations.of(Purpose.FOLLOWERS)
         taken = {node for name, other in others.items() if name != gang.name for node in other.nodes}
-        [nodes] = short_gangs.nodes_for(self.search, [(gangs.closed_to(asked, taken), seats)])
+        [nodes] = short_gangs.nodes_for(self.search, [(gangs.closed_to(asked, taken), by_rank)])
         if taken and not nodes:
-            [nodes] = short_gangs.nodes_for(self.search, [(asked, seats)])
+            [nodes] = short_gangs.nodes_for(self.search, [(asked, by_rank)])
         key, until = reserved_capacity.ahead_of_equals(gang), now + short_gangs.LEADER_S
-        self._await(Reservation(Purpose.FOLLOWERS, gang, key, nodes, until=until), whole.size - len(seats))
+        self._await(Reservation(Purpose.FOLLOWERS, gang, key, nodes, until=until), whole.size - len(by_rank))
 
     def await_followers(self, name: str, now: float) -> None:
         """Reserve nodes for the missing followers of an adopted gang, for the remainder of the reservation timeout."""
@@ -791,7 +791,8 @@ class MachineState:
             leaders = self.held[each.owner.name]
             whole = followed_gangs.with_followers(leaders.gang, self.scoring.topology)
             self._await(
-                each, min(each.pods, whole.size - len(self._seats(leaders.gang, whole, leaders.placement.grants)))
+                each,
+                min(each.pods, whole.size - len(self._grants_by_rank(leaders.gang, whole, leaders.placement.grants))),
             )
 
     def held_by_followers(self, gang: gangs.Gang) -> tuple[snapshots.Grant, ...]:
@@ -801,10 +802,12 @@ class MachineState:
         own = (holding for holding in self.held if holding.gang.follows(gang.name))
         return tuple(grant for holding in own for grant in holding.placement.grants)
 
-    def _seats(
+    def _grants_by_rank(
         self, gang: gangs.Gang, whole: gangs.Gang, grants: Sequence[snapshots.Grant]
     ) -> dict[int, snapshots.Grant]:
-        return followed_gangs.seated(gang, whole, grants, self.held_by_followers(gang), self.scoring.topology.tree)
+        return followed_gangs.grants_by_rank(
+            gang, whole, grants, self.held_by_followers(gang), self.scoring.topology.tree
+        )
 
     def _of_leaders(self, gang: gangs.Gang) -> list[Reservation]:
         return [each for each in self.reservations.of(Purpose.FOLLOWERS).values() if each.is_for(gang)]
@@ -985,11 +988,11 @@ class MachineState:
             snapshot.set_up(rows[node], False)
 
 
-def tolerated_by_all(gang: gangs.Gang) -> tuple[node_admission.Toleration, ...]:
+def tolerated_by_all(gang: gangs.Gang) -> tuple[node_constraints.Toleration, ...]:
     """Return the device tolerations that all pods of a gang have in common."""
     several = [pod.device_tolerations for role in gang.roles for pod in (role.request, *role.request.alternatives)]
     if len(several) > 1:
-        return node_admission.tolerated_by_each(several)
+        return node_constraints.tolerated_by_each(several)
     return several[0]
 
 

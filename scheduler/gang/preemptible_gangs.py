@@ -5,7 +5,7 @@ from collections.abc import Set
 from scheduler.gang import decision_machine
 from scheduler.model import gangs
 from scheduler.placement import engine
-from scheduler.snapshot import admissions, snapshots
+from scheduler.snapshot import node_masks, snapshots
 
 
 def names(machine: decision_machine.Machine, gang: gangs.Gang, partly: bool = False) -> set[str]:
@@ -17,8 +17,8 @@ def names(machine: decision_machine.Machine, gang: gangs.Gang, partly: bool = Fa
 
     def yields(other: gangs.Gang) -> bool:
         if not ledger.quotas or other.tenant == gang.tenant:
-            return other.as_victim < gang.priority
-        return other.as_victim <= gang.priority and ledger.entitled(gang) and ledger.borrows(other.tenant)
+            return other.victim_priority < gang.priority
+        return other.victim_priority <= gang.priority and ledger.entitled(gang) and ledger.borrows(other.tenant)
 
     able = (
         each.gang
@@ -28,7 +28,7 @@ def names(machine: decision_machine.Machine, gang: gangs.Gang, partly: bool = Fa
     return {other.name for other in able if yields(other)} | {each.gang.name for each in machine.held if each.ending}
 
 
-def room_without(
+def snapshot_without(
     machine: decision_machine.Machine, gang: gangs.Gang, priority: int, holders: Set[str] = frozenset()
 ) -> snapshots.Snapshot:
     """Return the capacity that would be free if everything that `gang` can preempt, and `holders`, were gone.
@@ -48,11 +48,11 @@ def gains(machine: decision_machine.Machine, gang: gangs.Gang, victim: gangs.Gan
     ledger = machine.ledger
     if not (gang.tenant == victim.tenant or ledger.allows(gang) or ledger.entitled(gang)):
         return False
-    return engine.fits(room_without(machine, gang, gang.in_pods), gang, machine.scoring, machine.tiers)
+    return engine.fits(snapshot_without(machine, gang, gang.kube_priority), gang, machine.scoring, machine.tiers)
 
 
 def selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: frozenset[str]) -> bool:
     """Return whether the selectors and tolerations of any pod of the gang allow one of `nodes`."""
     fleet = machine.scoring.topology
     rows = [fleet.row[name] for name in nodes if name in fleet.row]
-    return bool(admissions.of_any_pod(fleet, gang).lasting[rows].any())
+    return bool(node_masks.of_any_pod(fleet, gang).lasting[rows].any())

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
-from scheduler.model import gangs, node_admission, reasons, requests
+from scheduler.model import gangs, node_constraints, reasons, requests
 
 ShapeKey = tuple[
     tuple[gangs.Role, ...],
@@ -43,7 +43,7 @@ class Waiting:
     ----------
     turn : int
         A unique entry number. A gang that is requeued at its former position gets a new one.
-    said : Reason or None
+    reported_reason : Reason or None
         The last reported wait reason.
     furthest : int
         The highest `refusal_changes.STAGE` reported so far.
@@ -60,7 +60,7 @@ class Waiting:
     turn: int
     since: float
     shape: "Shape"
-    said: reasons.Reason | None = None
+    reported_reason: reasons.Reason | None = None
     furthest: int = -1
     search_after: float = 0.0
     gone: bool = False
@@ -371,7 +371,7 @@ def _whole_gpus(gang: gangs.Gang) -> int:
 
 def _reaches_more(pod: requests.PodRequest) -> bool:
     """Return whether a pod tolerates device taints or node lifecycle taints, and so may use otherwise blocked capacity."""
-    named = (toleration.key.startswith(node_admission.LIFECYCLE) for toleration in pod.nodes.tolerations)
+    named = (toleration.key.startswith(node_constraints.LIFECYCLE) for toleration in pod.nodes.tolerations)
     return bool(pod.device_tolerations) or any(named)
 
 

@@ -36,12 +36,12 @@ Quota has no stage, because it blocks a gang regardless of free capacity.
 """
 
 
-def is_news(said: Reason | None, furthest: int, reason: Reason) -> bool:
+def is_news(reported: Reason | None, furthest: int, reason: Reason) -> bool:
     """Return whether a wait reason is worth reporting: it has a later `STAGE` than before, or switches to or from quota.
 
-    `said` is the last reason reported since the gang was queued, and `furthest` the highest stage reported, or -1. A
+    `reported` is the last reason reported since the gang was queued, and `furthest` the highest stage reported, or -1. A
     switch between quota and capacity always counts, because a different person can fix it.
     """
-    if (said is Reason.QUOTA) != (reason is Reason.QUOTA):
+    if (reported is Reason.QUOTA) != (reason is Reason.QUOTA):
         return True
     return reason is not Reason.QUOTA and STAGE[reason] > furthest

@@ -101,7 +101,7 @@ class RunTimes:
             return quantile(sorted(seconds for seconds in runs if seconds > ran_s) or [2 * ran_s], ran_s, share)
         return None
 
-    def tells_of(self, gang: gangs.Gang) -> bool:
+    def can_estimate(self, gang: gangs.Gang) -> bool:
         """Return whether a gang's run time estimate is reliable, from its template, its declaration or its tenant's history.
 
         Even one run of the template overrides the other sources, so fewer than `TELLING_OWN` runs are reliable only if

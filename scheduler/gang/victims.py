@@ -117,13 +117,13 @@ class Preemptor:
 
     def _spare_top_victims(self, weaker: Candidates, plan: Plan) -> bool:
         """Try to start the gang by preempting lower-priority CPU pods instead of the plan's highest-priority victims."""
-        state, top = self.state, max((each.gang.as_victim for each in plan.victims), default=-math.inf)
+        state, top = self.state, max((each.gang.victim_priority for each in plan.victims), default=-math.inf)
         if state.foreign.least >= top:
             return False
         state.assume_preemption(self.gang, everywhere=True)
         state.assumed_gone &= state.foreign.preemptible(state.scoring.topology.row, int(top))
         other = self._choose(weaker) if state.assumed_gone else None
-        if other and other.victims and all(each.gang.as_victim < top for each in other.victims) and self._again():
+        if other and other.victims and all(each.gang.victim_priority < top for each in other.victims) and self._again():
             return True
         state.preemptor = ""
         return False

@@ -33,7 +33,7 @@ with lazy_imports.deferred():
     from scheduler.kubectl import agent_tools, approvals, policy_views, records, tables, views
     from scheduler.policies import proposals
 
-FAILED, UNREACHABLE, MISSING, NO_ROOM = 1, 3, 4, 5
+FAILED, UNREACHABLE, MISSING, NO_CAPACITY = 1, 3, 4, 5
 
 STARTS = {"now": 0, "later": 3, "never": 4}
 """Exit codes of ``whatif --replicas``."""
@@ -388,7 +388,7 @@ def whatif(files: Sequence[BinaryIO], policy: str | None, priority: int, replica
     answer = call.ask("/explain/whatif", params, body)
     call.write(answer, lambda paper: views.whatif(paper, answer))
     if not answer["fits"]:
-        raise click.exceptions.Exit(NO_ROOM)
+        raise click.exceptions.Exit(NO_CAPACITY)
 
 
 def _policies(name: str) -> list[bytes]:

@@ -80,8 +80,8 @@ async def _tried(
 
 
 async def _kubernetes(examined: Examined) -> AsyncIterator[Finding]:
-    said = str((await examined.api.get("/version")).get("gitVersion", ""))
-    yield too_old("kubernetes", said) or Finding("kubernetes", "ok", said)
+    version = str((await examined.api.get("/version")).get("gitVersion", ""))
+    yield too_old("kubernetes", version) or Finding("kubernetes", "ok", version)
 
 
 def too_old(subject: str, version: str) -> Finding | None:

@@ -416,8 +416,8 @@ class CheckedWorkloads:
             return []
         if isinstance(case.answer, reservation_answer.Wait):
             return [Report(case.workload, *self._releases.retry(case.workload, case.answer, now))]
-        said = reservation_answer.entry(case.answer, case.workload, now)
-        return [Report(case.workload, tuple(_entry(check, said) for check in own))]
+        check_state = reservation_answer.entry(case.answer, case.workload, now)
+        return [Report(case.workload, tuple(_entry(check, check_state) for check in own))]
 
 
 def _is_standing(case: _Case) -> bool:
@@ -443,10 +443,10 @@ def _is_stale(check: kueue.Check, answer: reservation_answer.Answer, reworded: b
     return follows and check.message not in ("", answer.message[: reservation_answer.MESSAGE_LENGTH])
 
 
-def _entry(check: kueue.Check, said: Mapping[str, Any]) -> dict[str, Any]:
+def _entry(check: kueue.Check, check_state: Mapping[str, Any]) -> dict[str, Any]:
     """Build a check's new status entry. If it stays Ready, preserve its transition time and ``podSetUpdates``."""
-    entry = {"name": check.name, **said}
-    if check.state == said["state"] == "Ready":
+    entry = {"name": check.name, **check_state}
+    if check.state == check_state["state"] == "Ready":
         entry |= {"lastTransitionTime": timestamp(check.since_s), "podSetUpdates": list(check.updates)}
     return entry
 

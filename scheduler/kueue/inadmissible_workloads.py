@@ -21,12 +21,12 @@ _UNCOVERED = re.compile(r"resource (\S+/\S+) unavailable in ClusterQueue")
 Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
 
-def obstacle(workload: kueue.Workload, known: world.World) -> str:
+def obstacle(workload: kueue.Workload, cache: world.World) -> str:
     """Return a message, with a remedy, if Kueue's configuration prevents it from ever admitting a Workload, else ""."""
     assigned = any(podset.assignment for podset in workload.podsets)
     if workload.admitted or not (workload.refusal or assigned):
         return ""
-    defaults, templates = known.pod_defaults(workload.namespace), [podset.template for podset in workload.podsets]
+    defaults, templates = cache.pod_defaults(workload.namespace), [podset.template for podset in workload.podsets]
     asked = {resource for template in templates for resource, count in template.extended if count}
     for resource in sorted(asked if assigned else asked.intersection(_EXCLUDING.findall(workload.refusal))):
         if defaults.claim_class(resource, ""):
@@ -36,7 +36,7 @@ def obstacle(workload: kueue.Workload, known: world.World) -> str:
                 f"check keeps the topology; {MANUAL}"
             )
     unmapped, uncovered = _UNMAPPED.findall(workload.refusal), set(_UNCOVERED.findall(workload.refusal)) - asked
-    for resource, device_class in sorted(known.options.claimed.items()):
+    for resource, device_class in sorted(cache.options.claimed.items()):
         if any(device_class in _claimed_classes(template) for template in templates):
             cause = f"Muster's webhook has turned {resource} into claims of DeviceClass {device_class}"
             mapping = f"{{name: {resource}, deviceClassNames: [{device_class}]}}"
@@ -55,7 +55,7 @@ def _claimed_classes(template: pods.Pod) -> list[str]:
     return [match["device_class"] for match in matches if match]
 
 
-def report(known: world.World, record: Record) -> None:
+def report(cache: world.World, record: Record) -> None:
     """Install a listener that records an Event on each inadmissible Workload and its job whenever the explanation changes."""
     reported: dict[mirror.Key, tuple[str, str]] = {}
 
@@ -65,14 +65,14 @@ def report(known: world.World, record: Record) -> None:
         workload: kueue.Workload | None = change.after
         if workload is None or workload.admitted:
             reported.pop(change.key, None)
-        elif (note := obstacle(workload, known)) and reported.get(change.key) != (workload.uid, note):
+        elif (note := obstacle(workload, cache)) and reported.get(change.key) != (workload.uid, note):
             reported[change.key] = workload.uid, note
-            version = known.store.served.get(kueue.WORKLOADS, "").removeprefix("/apis/").rpartition("/")[0]
+            version = cache.store.served.get(kueue.WORKLOADS, "").removeprefix("/apis/").rpartition("/")[0]
             itself = pods.Owner(version, "Workload", workload.name, workload.uid)
             for about in (itself, workload.owner) if workload.owner.uid else (itself,):
                 subject = kubernetes_events.Subject.owner(workload.namespace, about)
                 record(subject, kubernetes_events.Reason.WORKLOAD_INADMISSIBLE, note)
 
-    for change in known.present(kueue.WORKLOADS):
+    for change in cache.present(kueue.WORKLOADS):
         changed(change)
-    known.listeners.append(changed)
+    cache.listeners.append(changed)

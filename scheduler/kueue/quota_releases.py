@@ -103,10 +103,11 @@ class QuotaReleases:
         record.until = math.floor(now) + answer.delay_s  # the check's timestamp has whole seconds
         own = [check for check in workload.checks if check.name in self._ours]
         keeps = record.has_preempted or workload.admitted or len(own) < len(workload.checks)
-        said = reservation_answer.entry(answer, workload, now, keeps and any(check.retries for check in own))
+        check_state = reservation_answer.entry(answer, workload, now, keeps and any(check.retries for check in own))
         # Kueue co-owns a delay that an earlier Muster version wrote, so omitting the field would not clear it.
         entries = (
-            {"name": check.name, **said, **({"requeueAfterSeconds": 0} if check.delay_s else {})} for check in own
+            {"name": check.name, **check_state, **({"requeueAfterSeconds": 0} if check.delay_s else {})}
+            for check in own
         )
         evicted = {"type": "Evicted", "status": "True", "reason": BY_CHECK, "message": RELEASED}
         return tuple(entries), () if keeps else (evicted | {"lastTransitionTime": timestamp(now)},)

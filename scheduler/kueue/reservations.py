@@ -10,7 +10,7 @@ from scheduler.kueue import check_controller, workload_gang
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.views import gang_views
 from scheduler.messages import reservation_answer
-from scheduler.model import gangs, node_admission
+from scheduler.model import gangs, node_constraints
 from scheduler.objects import kueue
 from scheduler.workloads import identities, observed_gangs, operators, outlines
 
@@ -60,7 +60,7 @@ class Reservations:
         The gang that was last submitted to the control loop for each Workload.
     """
 
-    known: world.World
+    cache: world.World
     loop: Planner | None = None
     _check: check_controller.Controller | None = field(default=None)
     _looks: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
@@ -73,12 +73,12 @@ class Reservations:
         Workloads that a previous leader marked Ready go first, so that they get their devices back.
         """
         self._check = check
-        for change in self.known.present(kueue.CHECKS, kueue.FLAVORS):
+        for change in self.cache.present(kueue.CHECKS, kueue.FLAVORS):
             check.changed(change)
-        present = self.known.present(kueue.WORKLOADS)
-        for change in sorted(present, key=lambda change: not workload_gang.is_promised(change.after, self.known)):
+        present = self.cache.present(kueue.WORKLOADS)
+        for change in sorted(present, key=lambda change: not workload_gang.is_promised(change.after, self.cache)):
             check.changed(change)
-        self.known.listeners.append(self._changed)
+        self.cache.listeners.append(self._changed)
 
     def reserve(self, workload: kueue.Workload) -> None:
         """Start reserving devices for a Workload. The check controller gets exactly one answer.
@@ -123,7 +123,7 @@ class Reservations:
             return
         running = asyncio.get_running_loop()
         if gang.gang is not None and self._awaits_labels(gang.gang, workload) and running.time() < until:
-            self.known.wake.set()
+            self.cache.wake.set()
             self._looks[workload.uid] = running.call_later(LOOK_S, self._look, workload, until)
             return
         self._asked[workload.uid] = gang.gang
@@ -134,11 +134,11 @@ class Reservations:
 
         A Workload whose check is already Ready never waits, because other gangs would take its devices.
         """
-        labels = tuple(node_admission.Requirement(rule.label, "Exists") for rule in gang.label_rules)
-        for nodes in (node_admission.Admission(labels), *(role.request.nodes for role in gang.roles)):
-            self.known.look_for(nodes)
+        labels = tuple(node_constraints.Requirement(rule.label, "Exists") for rule in gang.label_rules)
+        for nodes in (node_constraints.NodeConstraints(labels), *(role.request.nodes for role in gang.roles)):
+            self.cache.look_for(nodes)
         counts = labels or gang.balances or any(podset.template.spreads_of_others for podset in workload.podsets)
-        return bool(counts) and self.known.fleet_changed and not workload_gang.is_promised(workload, self.known)
+        return bool(counts) and self.cache.fleet_changed and not workload_gang.is_promised(workload, self.cache)
 
     def _cancel_prebuilt(self, workload: kueue.Workload) -> None:
         """Cancel a reservation that was made for a prebuilt Workload before it had a job, because no pod would use it."""

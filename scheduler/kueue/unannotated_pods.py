@@ -9,7 +9,7 @@ NAMED = 2
 """The maximum number of pod names in a message."""
 
 
-def text(known: world.World, identity: observed_gangs.Identity, workload: kueue.Workload) -> str:
+def text(cache: world.World, identity: observed_gangs.Identity, workload: kueue.Workload) -> str:
     """Return a message if all device pods of a Workload's job lack the gang annotation, else "".
 
     Such pods cannot use a reservation. Before admission, the message describes what to wait for. One unannotated
@@ -17,9 +17,9 @@ def text(known: world.World, identity: observed_gangs.Identity, workload: kueue.
     """
     if identity.kind != identities.ANNOTATED or workload.owner.kind not in operators.registry().unwatched_jobs:
         return ""
-    if any(pod.has_devices and not (pod.gone or pod.deleting) for pod in known.gangs.members(identity.key)):
+    if any(pod.has_devices and not (pod.gone or pod.deleting) for pod in cache.gangs.members(identity.key)):
         return ""
-    own = (pod for pod in known.indexed.in_namespace(workload.namespace) if pod.owner.uid == workload.owner.uid)
+    own = (pod for pod in cache.indexed.in_namespace(workload.namespace) if pod.owner.uid == workload.owner.uid)
     living = (pod for pod in own if pod.has_devices and not (pod.gone or pod.deleting))
     names = sorted(pod.name for pod in living if not identities.written_name(pod))
     tolerated = 1 if identities.late_pod_set(workload.owner.kind) else 0

@@ -9,7 +9,7 @@ from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.kueue import admission_check, annotated_sets, plain_pods, unannotated_pods
 from scheduler.lifecycle.views import gang_views, workload_priorities
-from scheduler.model import annotations, gangs, names, node_admission, requests
+from scheduler.model import annotations, gangs, names, node_constraints, requests
 from scheduler.node_rules import dynamic_resources, registry
 from scheduler.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.workloads import (
@@ -87,7 +87,7 @@ def key(asked: kueue.Workload, view: gang_views.GangView) -> str:
 def runs(asked: kueue.Workload, view: gang_views.GangView) -> bool:
     """Return whether a Workload's job has a bound, Muster-planned pod that is neither finished nor terminating."""
     name = key(asked, view)
-    members = view.known.gangs.members(name) if name else ()
+    members = view.cache.gangs.members(name) if name else ()
     return any(pod.node and names.PLANNED_RANK in pod.annotations and not (pod.gone or pod.deleting) for pod in members)
 
 
@@ -98,7 +98,7 @@ def _raw(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | None:
 
     Kueue may admit a prebuilt Workload long before it reconciles the job and sets the owner.
     """
-    raw: JsonObject | None = view.known.store["workloads.raw"].get((asked.namespace, asked.name))
+    raw: JsonObject | None = view.cache.store["workloads.raw"].get((asked.namespace, asked.name))
     if raw is None or not kueue.is_unclaimed(raw["metadata"]):
         return raw
     if not asked.unclaimed:
@@ -110,7 +110,7 @@ def _raw(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | None:
 def _naming(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | None:
     """Find the job that references a prebuilt Workload, and return an owner reference to it, or None."""
     for watch in (each.watches[0] for each in operators.registry().workloads.values() if each.is_job):
-        for (namespace, name), item in view.known.store[watch.store].items():
+        for (namespace, name), item in view.cache.store[watch.store].items():
             named = outlines.annotations(item).get(kueue.PREBUILT) or outlines.labels(item).get(kueue.PREBUILT)
             if (namespace, named) == (asked.namespace, asked.name) and "deletionTimestamp" not in item["metadata"]:
                 uid = item["metadata"]["uid"]
@@ -183,7 +183,7 @@ def _reservable(
 
 def _check_annotated(identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView) -> None:
     """Raise if the job's existing pods lack the gang annotation: `NotYet` before admission, and `NoGang` after it."""
-    if message := unannotated_pods.text(view.known, identity, asked):
+    if message := unannotated_pods.text(view.cache, identity, asked):
         raise NoGang(message) if asked.admitted else outlines.NotYet(message)
 
 
@@ -193,7 +193,7 @@ def _with_pod_details(
     """Correct the templates of a plain pod group's Workload from its real pods. Return other Workloads unchanged."""
     if identity.kind != well_known.KUEUE_POD_GROUP:
         return asked
-    members = view.known.gangs.members(identity.key)
+    members = view.cache.gangs.members(identity.key)
     asked = _without_old_pins(asked, members)
     asked = _with_preferences(asked, members)
     return _with_common_volumes(asked, members, view)
@@ -221,7 +221,7 @@ def _of_pod_sets(
     owner = asked.owner if asked.owner.uid else pods.Owner()
     outline = outlines.GangOutline(identity, owner, f"Workload {asked.key}", (), item or {})
     # Kueue copies only the specs of plain pods.
-    plain = view.known.gangs.members(identity.key) if identity.kind in PLAIN else ()
+    plain = view.cache.gangs.members(identity.key) if identity.kind in PLAIN else ()
     coming = [pod for pod in plain if pod.has_devices and not (pod.gone or pod.deleting)]
     gang = model_gangs.as_foreseen(gang, outline, coming or [each.template for each in asked.podsets], view.objects)
     templates = {role.name: (sets.get(role.name) or sets[roles.origin(role.name)]).template for role in gang.roles}
@@ -235,12 +235,12 @@ def _of_pods(
 
     Return None if the pods do not define a gang, or if its roles do not map one-to-one to Kueue's topology assignments.
     """
-    coming = plain_pods.coming(identity, asked, view.known)
+    coming = plain_pods.coming(identity, asked, view.cache)
     if not coming:
         return None
     members = [replace(pod, nodes=_flavored(pod.nodes, podset, asked, view)) for podset, pod in coming]
     wanted = functools.partial(view.wanted, compiled=compiled)
-    with view.known.unchanged():
+    with view.cache.unchanged():
         by_name = {pod.name: wanted(pod) for pod in members}  # errors propagate and become the check's answer
     [seen] = recognition.recognize(identity, members, view.objects, lambda pod: by_name[pod.name])
     sets = {pod.name: podset for podset, pod in coming}
@@ -259,9 +259,9 @@ def _of_pods(
     return replace(ruled, members=())
 
 
-def is_promised(asked: kueue.Workload, known: world.World) -> bool:
+def is_promised(asked: kueue.Workload, cache: world.World) -> bool:
     """Return whether one of Muster's admission checks is Ready on a Workload."""
-    checks = known.store[kueue.CHECKS]
+    checks = cache.store[kueue.CHECKS]
     ours = {name for (_, name), check in checks.items() if check.controller == admission_check.CONTROLLER}
     return any(check.state == "Ready" and check.name in ours for check in asked.checks)
 
@@ -271,7 +271,7 @@ def _check_queue(asked: kueue.Workload, view: gang_views.GangView) -> None:
     if asked.admitted or runs(asked, view):
         return
     coming = [replace(podset.template, namespace=asked.namespace) for podset in asked.podsets]
-    coming += (pod for pod in view.known.gangs.members(key(asked, view)) if not (pod.gone or pod.deleting))
+    coming += (pod for pod in view.cache.gangs.members(key(asked, view)) if not (pod.gone or pod.deleting))
     if queue := batch_pod_groups.closed_queue(coming, view.objects):
         raise Outdated(f"waiting for {queue}")
 
@@ -286,12 +286,12 @@ def _check_shared_claims(identity: observed_gangs.Identity, asked: kueue.Workloa
 
     promised = (
         (key(other, view), coming(other))
-        for other in view.known.store[kueue.WORKLOADS].values()
+        for other in view.cache.store[kueue.WORKLOADS].values()
         if other.namespace == asked.namespace and other.uid != asked.uid and other.reserved
-        if is_promised(other, view.known) and not runs(other, view)
+        if is_promised(other, view.cache) and not runs(other, view)
     )
-    if room := dynamic_resources.full_for(identity.key, coming(asked), promised, view.known):
-        raise Outdated(f"waiting for {room}")
+    if claim_problem := dynamic_resources.full_for(identity.key, coming(asked), promised, view.cache):
+        raise Outdated(f"waiting for {claim_problem}")
 
 
 def _started_singly(asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView) -> bool:
@@ -300,7 +300,7 @@ def _started_singly(asked: kueue.Workload, raw: JsonObject, view: gang_views.Gan
     The check became Ready before a prebuilt Workload had its job, or under a Muster version that did not annotate.
     """
     if asked.owner.kind not in operators.registry().unwatched_jobs or not (
-        asked.admitted or is_promised(asked, view.known)
+        asked.admitted or is_promised(asked, view.cache)
     ):
         return False
     updates = [update for check in raw["status"]["admissionChecks"] for update in check.get("podSetUpdates") or ()]
@@ -322,7 +322,7 @@ def _of_other_gangs(
     if identity.kind not in PLAIN:
         return False
     owners = (owner["name"] for owner in raw["metadata"].get("ownerReferences") or () if owner.get("kind") == "Pod")
-    theirs = (view.known.gangs.gang_of((identity.namespace, name)) for name in owners)
+    theirs = (view.cache.gangs.gang_of((identity.namespace, name)) for name in owners)
     return any(gang is not None and gang.key != identity.key for gang in theirs)
 
 
@@ -343,7 +343,7 @@ def _has_devices(
 ) -> bool:
     """Return whether a pod set is non-empty and requests devices that Muster places. kube-scheduler places other pods."""
     pod = replace(podset.template, namespace=asked.namespace)
-    ungated = not ownership.is_given(pod, view.known) or pod.scheduler in ownership.OTHER_SCHEDULERS
+    ungated = not ownership.is_given(pod, view.cache) or pod.scheduler in ownership.OTHER_SCHEDULERS
     if ungated and pod.plugin_devices and not pod.claims:
         return False  # without the gate, the pod could not be pinned to the reserved nodes
     return bool(podset.count) and roles.has_devices(view.wanted(pod, compiled))
@@ -351,7 +351,7 @@ def _has_devices(
 
 def _completed(asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView) -> kueue.Workload:
     """Return the Workload with its owner resolved and admission defaults, which also need capacity, applied to its templates."""
-    whole = kueue.read_workload(pod_defaults.applied(raw, view.known.pod_defaults(asked.namespace)))
+    whole = kueue.read_workload(pod_defaults.applied(raw, view.cache.pod_defaults(asked.namespace)))
     templates = {podset.name: podset.template for podset in whole.podsets}
     podsets = (replace(podset, template=templates.get(podset.name, podset.template)) for podset in asked.podsets)
     return replace(asked, podsets=tuple(podsets), owner=identities.owner_of_workload(raw["metadata"]))
@@ -362,7 +362,7 @@ def _without_old_pins(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kue
 
     Kueue copies each template from an existing pod. If that pod was already placed, its pin does not apply to new pods.
     """
-    wished = {pod.pinned for pod in members if not pod.released}
+    wished = {pod.pinned for pod in members if not pod.ungated}
 
     def free(template: pods.Pod) -> pods.Pod:
         if not template.pinned or template.pinned in wished:
@@ -378,8 +378,10 @@ def _with_preferences(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kue
     notes = {pod.annotations.get(POD_SET): pod.annotations for pod in living_last}
 
     def wishing(podset: kueue.PodSet) -> kueue.PodSet:
-        said = {key: value for key, value in notes.get(podset.name, {}).items() if key in WISHES}
-        return replace(podset, template=replace(podset.template, annotations={**said, **podset.template.annotations}))
+        declared = {key: value for key, value in notes.get(podset.name, {}).items() if key in WISHES}
+        return replace(
+            podset, template=replace(podset.template, annotations={**declared, **podset.template.annotations})
+        )
 
     return replace(asked, podsets=tuple(map(wishing, asked.podsets)))
 
@@ -391,7 +393,7 @@ def _with_common_volumes(
 
     def common(podset: kueue.PodSet) -> kueue.PodSet:
         own = [pod for pod in members if pod.annotations.get(POD_SET) == podset.name and not pod.gone]
-        template = plain_pods.with_common_volumes(podset.template, own, view.known)
+        template = plain_pods.with_common_volumes(podset.template, own, view.cache)
         return replace(podset, template=template) if podset.count > 1 else podset
 
     return replace(asked, podsets=tuple(map(common, asked.podsets)))
@@ -483,8 +485,11 @@ def _decision(workload: observed_gangs.ObservedGang, asked: kueue.Workload) -> s
 
 
 def _flavored(
-    own: node_admission.Admission, podset: kueue.PodSet | None, workload: kueue.Workload, view: gang_views.GangView
-) -> node_admission.Admission:
+    own: node_constraints.NodeConstraints,
+    podset: kueue.PodSet | None,
+    workload: kueue.Workload,
+    view: gang_views.GangView,
+) -> node_constraints.NodeConstraints:
     """Add to a pod's node constraints the selectors and tolerations that Kueue will inject for flavors and checks.
 
     Raises
@@ -496,7 +501,7 @@ def _flavored(
         return own
     added = [nodes for name, nodes in workload.additions if name == podset.name]
     for name in podset.flavors:
-        flavor: kueue.Flavor | None = view.known.store[kueue.FLAVORS].get(("", name))
+        flavor: kueue.Flavor | None = view.cache.store[kueue.FLAVORS].get(("", name))
         if flavor is None:
             raise outlines.NotYet(f"ResourceFlavor {name}")
         added.append(flavor.nodes)
@@ -511,14 +516,14 @@ def _of_owner(
     Return None if Kueue admitted different pod counts, or spread leaders and their followers over several domains or
     flavors. Capacity is then reserved for all pod sets as assigned, until the leaders exist.
     """
-    defaults = view.known.pod_defaults(asked.namespace)
+    defaults = view.cache.pod_defaults(asked.namespace)
 
     def complete(kind: str, namespace: str, name: str, stored: JsonObject | None) -> JsonObject | None:
         item: JsonObject | None = pod_defaults.applied(stored, defaults)
         return operator.as_admitted(item, asked) if item is not None and kind == identity.kind else item
 
     completed, operator = (
-        mirrored_objects.MirroredObjects(view.known, complete),
+        mirrored_objects.MirroredObjects(view.cache, complete),
         operators.registry().workloads[identity.kind],
     )
 
@@ -548,21 +553,21 @@ def _minimum(asked: kueue.Workload) -> int:
 
     Kueue's ``minCount`` is ignored. It only limits partial admission, and all admitted pods form one gang.
     """
-    said = (
+    declared = (
         annotations.read(podset.template.annotations, f"Workload {asked.key}", whole=False) for podset in asked.podsets
     )
-    return max(each.min_member or 0 for each in said)
+    return max(each.min_member or 0 for each in declared)
 
 
 def _role(
     asked: kueue.Workload, podset: kueue.PodSet, view: gang_views.GangView, compiled: fleet.Compiled
 ) -> gangs.Role:
     where = f"Workload {asked.key}, pod set {podset.name}"
-    said = annotations.read(podset.template.annotations, where, whole=False)
+    declared = annotations.read(podset.template.annotations, where, whole=False)
     notes = podset.template.annotations  # Kueue ignores these unless its topology feature gate is on
     constraint = gangs.TopologyConstraint(
-        said.required or podset.request.required or notes.get(well_known.KUEUE_REQUIRED, ""),
-        said.preferred or podset.request.preferred or notes.get(well_known.KUEUE_PREFERRED, ""),
+        declared.required or podset.request.required or notes.get(well_known.KUEUE_REQUIRED, ""),
+        declared.preferred or podset.request.preferred or notes.get(well_known.KUEUE_PREFERRED, ""),
         podset.request.group or notes.get(well_known.KUEUE_SET_GROUP, ""),
     )
     pod = replace(podset.template, namespace=asked.namespace)

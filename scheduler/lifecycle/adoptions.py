@@ -9,7 +9,8 @@ from scheduler.lifecycle.actions import Decide, IndexPlan, Postpone, Step, Unind
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import held_devices, plan_members, running_parts
+from scheduler.lifecycle.views import held_devices, running_parts
+from scheduler.lifecycle.views.planning import plan_members
 from scheduler.model import devices, names
 from scheduler.objects import claims
 from scheduler.snapshot import snapshots
@@ -27,16 +28,16 @@ def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
     _note_nodeless(ctx, gang)
     if _stays_foreign(ctx, running):
         return False
-    grants = held_devices.grants(view.known, running, compiled) if running.complete else None
+    grants = held_devices.grants(view.cache, running, compiled) if running.complete else None
     if grants is None:
-        if node := held_devices.hidden(view.known, running, compiled):
+        if node := held_devices.hidden(view.cache, running, compiled):
             yield from _wait_for(ctx, gang, node)
             return True
         ctx.registry.hidden.discard(gang.key)
         if gang.key in ctx.machine.hidden:
             yield Decide(events.GangCancelled(gang.key))
         running = running_parts.remaining(view, running, compiled) or running
-        grants = held_devices.grants(view.known, running, compiled) if running is not gang.workload else None
+        grants = held_devices.grants(view.cache, running, compiled) if running is not gang.workload else None
     if grants is None or running.gang is None or _has_left(ctx, running):
         return False
     if (pods := _kept_pods(running)) < len(running.members):
@@ -57,14 +58,14 @@ def _take_over(
         yield WakeAt(gang, ctx.conflicts[gang.key])
         return
     gated = ctx.leads and any(names.GATE in member.pod.gates for member in running.members)
-    plan = held_devices.standing(ctx.known, running, ctx.compiled)
+    plan = held_devices.standing(ctx.cache, running, ctx.compiled)
     if gang.plan is not None:
         ctx.places.keep(gang.key, now, now + patience.LOOK_S)
         yield UnindexPlan(gang.plan)
     gang.adopted(plan, now, gated)
     yield IndexPlan(gang.key, plan)
     holders = tuple(name for pod in plan.pods for name in _vacated(ctx, workload.identity.namespace, pod))
-    crippled = any(held_devices.unplugged(ctx.known, pod, ctx.compiled) for pod in gang.pods)
+    crippled = any(held_devices.unplugged(ctx.cache, pod, ctx.compiled) for pod in gang.pods)
     lasts_s = transitions.expected_s(ctx, running, now)
     place = ctx.places.take(workload, now), lasts_s
     times = _ran_s(ctx, running), ctx.places.waited_s(gang.key)
@@ -107,7 +108,7 @@ def adopt_returned(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         return
     running = (
         None
-        if held_devices.hidden(view.known, workload, compiled)
+        if held_devices.hidden(view.cache, workload, compiled)
         else running_parts.remaining(view, workload, compiled)
     )
     if running is not None and any(member.pod.uid in outside for member in running.members):
@@ -147,7 +148,7 @@ def _note_nodeless(ctx: Context, gang: TrackedGang) -> None:
     Other pods outside the plan may have devices too, but those devices may already be assigned to another gang.
     """
     bound = [pod for pod in gang.pods if pod.node and not (pod.gone or pod.deleting)]
-    lost = {pod.uid for pod in bound if held_devices.unplugged(ctx.known, pod, ctx.compiled)}
+    lost = {pod.uid for pod in bound if held_devices.unplugged(ctx.cache, pod, ctx.compiled)}
     if lost or gang.nodeless:
         gang.nodeless = frozenset(lost | (gang.nodeless - gang.planned) & {pod.uid for pod in bound})
 
@@ -157,11 +158,11 @@ def _stays_foreign(ctx: Context, workload: ObservedGang) -> bool:
 
     A plan would hold the largest share on every GPU, while kube-scheduler allocates the difference to other pods.
     """
-    if not workload.members or workload.members[0].pod.released or not ctx.view.left_alone(workload):
+    if not workload.members or workload.members[0].pod.ungated or not ctx.view.left_alone(workload):
         return False
-    own = held_devices.claims_of(ctx.known, workload.members[0].pod).values()
+    own = held_devices.claims_of(ctx.cache, workload.members[0].pod).values()
     pools = foreign_usage.by_pool(row for claim in own for row in claim.rows or ())
-    machine = ctx.known.live.machine
+    machine = ctx.cache.live.machine
     return any(foreign_usage.has_unequal_shares(machine(pool), rows) for pool, rows in pools.items())
 
 
@@ -171,28 +172,28 @@ def _is_crowded(ctx: Context, running: ObservedGang) -> bool:
     Plans round up: they hold a whole partition, and the same fraction of every capacity on all GPUs of a pod.
     kube-scheduler allocates whatever the claims do not actually consume.
     """
-    known = ctx.known
-    own = (claim for member in running.members for claim in held_devices.claims_of(ctx.known, member.pod).values())
+    cache = ctx.cache
+    own = (claim for member in running.members for claim in held_devices.claims_of(ctx.cache, member.pod).values())
     shares = foreign_usage.by_pool(row for claim in own for row in claim.rows or () if row.share_id)
     for pool, rows in shares.items():
         places = {(row.driver, pool, row.device) for row in rows}
         users: dict[double_allocation.Place, list[claims.Claim]] = {}
-        for claim in known.on_pool.get(pool, {}).values():
+        for claim in cache.on_pool.get(pool, {}).values():
             for place in places.intersection((row.driver, row.pool, row.device) for row in claim.rows or ()):
                 users.setdefault(place, []).append(claim)
         for several in (several for several in users.values() if len(several) > 1):
             held = sum(dict(_held_milli(ctx, claim, pool) for claim in several).values())
-            if held > devices.WHOLE_GPU_MILLI and not double_allocation.conflicts(several, known.live):
+            if held > devices.WHOLE_GPU_MILLI and not double_allocation.conflicts(several, cache.live):
                 return True
     return False
 
 
 def _held_milli(ctx: Context, claim: claims.Claim, pool: str) -> tuple[frozenset[str], int]:
     """Return the UIDs of all claims of this claim's pod, and the milli-GPUs that a plan would hold per device in `pool`."""
-    known = ctx.known
-    pod = next(filter(None, map(known.pod, sorted(known.gangs.users(claim)))), None)
-    together = {each.uid: each for each in (claim, *(held_devices.claims_of(ctx.known, pod).values() if pod else ()))}
-    machine, rows = known.live.machine(pool), (row for each in together.values() for row in each.rows or ())
+    cache = ctx.cache
+    pod = next(filter(None, map(cache.pod, sorted(cache.gangs.users(claim)))), None)
+    together = {each.uid: each for each in (claim, *(held_devices.claims_of(ctx.cache, pod).values() if pod else ()))}
+    machine, rows = cache.live.machine(pool), (row for each in together.values() for row in each.rows or ())
     held = foreign_usage.devices(machine, rows) if machine else None
     return frozenset(together), 0 if held is None else held.milli or devices.WHOLE_GPU_MILLI
 
@@ -213,7 +214,7 @@ def _wait_for(ctx: Context, gang: TrackedGang, node: str) -> Step[None]:
     running = running_parts.allocated(ctx.view, gang.workload, ctx.compiled)
     if running is not None and running.gang is not None:
         machine, pods = ctx.machine, [member.pod for member in running.members]
-        own = (claim for pod in pods for claim in held_devices.claims_of(ctx.known, pod).values())
+        own = (claim for pod in pods for claim in held_devices.claims_of(ctx.cache, pod).values())
         held_as = foreign_usage.holders(pods, own)
         if machine.hidden.get(gang.key) != running.gang or machine.hidden_as[gang.key][0] != held_as:
             yield Decide(events.GangHidden(running.gang, held_as, _ran_s(ctx, running)))
@@ -223,16 +224,16 @@ def _wait_for(ctx: Context, gang: TrackedGang, node: str) -> Step[None]:
 
 def _vacated(ctx: Context, namespace: str, planned: plans.PlannedPod) -> Iterator[str]:
     """Stop counting an adopted pod and its claims as foreign usage, and yield the holder names that they had."""
-    own = plan_members.pods_of(ctx.known, namespace, [planned])
+    own = plan_members.pods_of(ctx.cache, namespace, [planned])
     gone = [event for pod in own for event in ctx.foreign.pod(pod, ours=True)]
-    for claim in plan_members.claims_of(ctx.known, namespace, [planned]):
-        gone += ctx.foreign.claim(claim, True, ctx.known.live)
+    for claim in plan_members.claims_of(ctx.cache, namespace, [planned]):
+        gone += ctx.foreign.claim(claim, True, ctx.cache.live)
     yield from (event.holder for event in gone if isinstance(event, events.Vacated))
 
 
 def _is_ours(member: observed_gangs.Member) -> bool:
     """Return whether Muster allocated the pod's devices, that is, the pod has or had Muster's gate."""
-    return member.pod.released or names.GATE in member.pod.gates
+    return member.pod.ungated or names.GATE in member.pod.gates
 
 
 def _kept_pods(running: ObservedGang) -> int:
@@ -244,7 +245,7 @@ def _kept_pods(running: ObservedGang) -> int:
     if not staying or running.gang is None:
         return len(running.members)
     # The minimum of a gang with missing pods is unknown, but only pods above the minimum are preempted individually.
-    spare = all(member.pod.disrupted in overdue_pods.FOR_ROOM for member in running.members[staying[-1] :])
+    spare = all(member.pod.disrupted in overdue_pods.FOR_CAPACITY for member in running.members[staying[-1] :])
     return staying[-1] if spare or staying[-1] >= running.gang.minimum else len(running.members)
 
 

@@ -11,8 +11,10 @@ from scheduler.gang import decision_machine, holdings
 from scheduler.lifecycle import gang_registry, overdue_pods, queue_places
 from scheduler.lifecycle.patience import Patience
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import gang_views, pins, refused_nodes, scheduler_signs, workload_priorities
-from scheduler.model import names, node_admission
+from scheduler.lifecycle.views import gang_views, workload_priorities
+from scheduler.lifecycle.views.binding import refused_nodes, scheduler_signs
+from scheduler.lifecycle.views.planning import pins
+from scheduler.model import names, node_constraints
 from scheduler.objects import pods
 from scheduler.workloads import holds, identities, observed_gangs, outlines, plans, well_known
 
@@ -58,9 +60,9 @@ class Context:
         Returns Unix time. Only for comparisons with API timestamps.
     declined : dict of gang key to (str, TrackedGang)
         Gangs without pods whose Kueue admission check was declined, with the UID of the Workload.
-    told_of_workloads : dict of (namespace, name) to set of gang key
+    reported_for_workloads : dict of (namespace, name) to set of gang key
         For each Kueue Workload, the gangs whose status reports why that Workload waits.
-    room_appeared : bool
+    capacity_appeared : bool
         Whether capacity was freed since the last iteration of the loop.
     evicted : list of Pod
         Pods that were evicted since disruption budgets were last evaluated.
@@ -77,7 +79,7 @@ class Context:
         Jobs that were evicted at their time limit, with the owner's UID and the limit in seconds.
     """
 
-    known: world.World
+    cache: world.World
     view: gang_views.GangView
     writes: Writes
     registry: gang_registry.GangRegistry
@@ -89,8 +91,8 @@ class Context:
     leads: bool = True
     foreign: foreign_usage.ForeignUsage = field(default_factory=foreign_usage.ForeignUsage)
     declined: dict[str, tuple[str, TrackedGang]] = field(default_factory=dict)
-    told_of_workloads: dict[tuple[str, str], set[str]] = field(default_factory=dict)
-    room_appeared: bool = False
+    reported_for_workloads: dict[tuple[str, str], set[str]] = field(default_factory=dict)
+    capacity_appeared: bool = False
     evicted: list[pods.Pod] = field(default_factory=list)
     victims: set[str] = field(default_factory=set)
     conflicts: dict[str, float] = field(default_factory=dict)
@@ -99,14 +101,14 @@ class Context:
     exceeded: dict[str, tuple[str, float]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        self.overdue = overdue_pods.OverduePods(self.known, wall_clock=self.wall_clock)
+        self.overdue = overdue_pods.OverduePods(self.cache, wall_clock=self.wall_clock)
         self.places = queue_places.QueuePlaces(timestamps.timestamp(self.wall_clock()), wall_clock=self.wall_clock)
-        self.refused = refused_nodes.RefusedNodes(self.known, wall_clock=self.wall_clock)
+        self.refused = refused_nodes.RefusedNodes(self.cache, wall_clock=self.wall_clock)
         self.reported_gates: set[str] = set()  # UIDs of pods on which a `holds.PodHold` was already reported
         self._answered_at = -math.inf
         self._answers: dict[Hashable, Any] = {}
-        self.pins = pins.Pins(self.known)
-        self.priorities = workload_priorities.WorkloadPriorities(self.known)
+        self.pins = pins.Pins(self.cache)
+        self.priorities = workload_priorities.WorkloadPriorities(self.cache)
 
     def holding(self, gang: TrackedGang) -> holdings.Holding | None:
         """Return the gang's current allocation in the decision machine, or None."""
@@ -115,7 +117,7 @@ class Context:
 
     def running(self, gang: TrackedGang) -> set[str]:
         """Return the UIDs of the gang's pods that were assigned devices, still exist and have not finished."""
-        return {pod.uid for pod in map(self.known.pod_of, gang.ranked) if pod is not None and not pod.finished}
+        return {pod.uid for pod in map(self.cache.pod_of, gang.ranked) if pod is not None and not pod.finished}
 
     def all_stages(self, gang: TrackedGang) -> list[pods.Pod]:
         """Return the pods of all stages of a gang, including those without claims."""
@@ -142,25 +144,25 @@ class Context:
         return self.view.objects
 
     def stored(self, kind: str) -> Mapping[tuple[str, str], Any]:
-        return self.known.store[kind]
+        return self.cache.store[kind]
 
     def members(self, key: str) -> list[pods.Pod]:
-        return self.known.gangs.members(key)
+        return self.cache.gangs.members(key)
 
     def gang_of(self, pod: pods.Pod) -> observed_gangs.Identity | None:
-        return self.known.gangs.gang_of((pod.namespace, pod.name))
+        return self.cache.gangs.gang_of((pod.namespace, pod.name))
 
     def with_label(self, label: str, value: str) -> list[pods.Pod]:
-        return self.known.indexed.with_label(label, value)
+        return self.cache.indexed.with_label(label, value)
 
     def is_planned(self, pod: pods.Pod) -> bool:
-        return pod.uid in self.known.holders
+        return pod.uid in self.cache.holders
 
     def submitted(self) -> Iterator[observed_gangs.ObservedGang]:
         return (gang.workload for key, gang in self.registry.gangs.items() if self.machine.knows(key))
 
-    def awaits_labels(self, nodes: node_admission.Admission) -> bool:
-        return self.known.awaits_labels(nodes)
+    def awaits_labels(self, nodes: node_constraints.NodeConstraints) -> bool:
+        return self.cache.awaits_labels(nodes)
 
     def once(self, question: Hashable, now: float, find: Callable[[], holds.Answer]) -> holds.Answer:
         if now != self._answered_at:

@@ -116,11 +116,11 @@ class GangRegistry:
             del self._awaited[identity]
             self.mark(identity)
 
-    def room_appeared(self, now: float) -> None:
+    def capacity_appeared(self, now: float) -> None:
         """Schedule an immediate retry for running gangs that lack pods, because capacity was freed."""
         self._due.update(dict.fromkeys(self.short, now))
 
-    def room_changed(self, due: float) -> None:
+    def capacity_changed(self, due: float) -> None:
         """Reconcile running gangs that lack pods by time `due`, to refresh the reason why those pods wait."""
         for key in self.short & self.gangs.keys():
             self.look_at(self.gangs[key], due)

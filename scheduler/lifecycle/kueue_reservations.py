@@ -12,7 +12,7 @@ from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import causes, gangs, reasons
 from scheduler.placement import placements
 from scheduler.placement.packing import assigned_domains
-from scheduler.snapshot import admissions, snapshots
+from scheduler.snapshot import node_masks, snapshots
 from scheduler.workloads.observed_gangs import ObservedGang
 
 
@@ -41,7 +41,7 @@ def _moves(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool:
     if gang.plan is None or gang.placement is None or workload.gang is None or gang.runs_in(gang.workload):
         return False
     holding = ctx.holding(gang)
-    if holding is None or any(ctx.known.live.node(pod.node) is None for pod in gang.plan.pods):
+    if holding is None or any(ctx.cache.live.node(pod.node) is None for pod in gang.plan.pods):
         return True
     return not _suits(holding.placement, workload.gang, ctx.machine.open_to(workload.gang))
 
@@ -96,20 +96,20 @@ def _is_superseded(gang: TrackedGang, workload: ObservedGang) -> bool:
     return bool(gang.reserver) and gang.plan is None and asked != workload.gang
 
 
-def _suits(held: placements.Placement, asked: gangs.Gang, room: snapshots.Snapshot) -> bool:
+def _suits(held: placements.Placement, asked: gangs.Gang, available: snapshots.Snapshot) -> bool:
     """Return whether the existing placement `held` satisfies the newly admitted gang, pod by pod.
 
     The two gangs can't be compared directly, because pods use node selectors while a Kueue admission uses flavors and
     domains.
     """
-    fleet = room.topology
+    fleet = available.topology
     if _devices(held.gang) != _devices(asked) or assigned_domains.broken(fleet, asked, held.grants):
         return False
-    fit = {wanted: admissions.admitted(fleet, wanted).lasting & room.up for wanted in admissions.asked_by(asked)}
+    fit = {wanted: node_masks.admitted(fleet, wanted).lasting & available.up for wanted in node_masks.asked_by(asked)}
     picks = held.choices or (0,) * len(held.grants)
     for (_, role, _), grant, pick, place in zip(asked.ranks(), held.grants, picks, _places(asked), strict=False):
         request = (role.request, *role.request.alternatives)[pick]
-        assigned = (admissions.rows_of(fleet, domain) for domain in (asked.within, place) if domain)
+        assigned = (node_masks.rows_of(fleet, domain) for domain in (asked.within, place) if domain)
         if not (fit[request.nodes][grant.node] and all(at and at.start <= grant.node < at.stop for at in assigned)):
             return False
     return True

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from scheduler.lifecycle import transitions
 from scheduler.lifecycle.actions import Step, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.views import occupied_devices, other_devices
+from scheduler.lifecycle.views.planning import occupied_devices, other_devices
 
 
 @dataclass(slots=True, eq=False)
@@ -33,9 +33,9 @@ class LateWrites:
             gang.stays_near = self._searched[key] = now < near_until
             if gang.stays_near:
                 yield WakeAt(gang, near_until)
-            if before.get(key) == gang.stays_near and not ctx.room_appeared:
+            if before.get(key) == gang.stays_near and not ctx.capacity_appeared:
                 continue
-            occupied = {holder.node for holder in occupied_devices.holders(ctx.known, gang.plan)} if gang.plan else ()
+            occupied = {holder.node for holder in occupied_devices.holders(ctx.cache, gang.plan)} if gang.plan else ()
             if not occupied:
                 continue  # its devices have just become free, and its plan is about to be written
             yielding = other_devices.find(ctx.machine, gang, unbegun.get(gang.task), occupied, gangs.values(), unbegun)

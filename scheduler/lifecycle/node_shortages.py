@@ -9,7 +9,8 @@ from scheduler.lifecycle.actions import Condition, SetCondition, Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import self_affinity
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import occupied_devices, other_devices, scheduler_signs
+from scheduler.lifecycle.views.binding import scheduler_signs
+from scheduler.lifecycle.views.planning import occupied_devices, other_devices
 from scheduler.model import names
 from scheduler.objects import pods
 
@@ -32,9 +33,9 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
     unplanned = [pod for pod in gated if pod.uid not in planned]
     if gang.key in ctx.writes.late:  # terminating pods still have its devices, and it would take those of a new node
         since = ctx.writes.late_since.setdefault(gang.key, now)
-        left_s = occupied_devices.free_at(ctx.known, gang.plan) - ctx.wall_clock() if gang.plan else 0.0
+        left_s = occupied_devices.free_at(ctx.cache, gang.plan) - ctx.wall_clock() if gang.plan else 0.0
         if left_s <= other_devices.NEAR_S:  # they will be gone before a node can come, unless they hang
-            since = max(since, now + left_s + patience.SAY_S - SHOW_S)
+            since = max(since, now + left_s + patience.REPORT_S - SHOW_S)
         yield from _show(ctx, gang, [pod for pod in gated if pod.uid in planned], since, now)
     # For a pod confined to its peers' volumes, an autoscaler would add any node, which the peers then could not use.
     if gang.lacks_nodes_since is not None and not self_affinity.is_beside_volumes(gang.workload):

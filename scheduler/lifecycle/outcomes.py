@@ -19,7 +19,10 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import exceeded_limits
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import held_devices, node_demand, plan_members, refused_nodes, write_checks
+from scheduler.lifecycle.views import held_devices
+from scheduler.lifecycle.views.binding import refused_nodes
+from scheduler.lifecycle.views.capacity import node_demand
+from scheduler.lifecycle.views.planning import plan_members, write_checks
 from scheduler.model import names, reasons
 from scheduler.model.causes import Cause
 from scheduler.workloads import interfaces, plans, replacements
@@ -29,7 +32,7 @@ def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -
     """Apply, in order, the effects that the decision machine returned for one event."""
     for turn, effect in enumerate(decided):
         if isinstance(effect, effects.EvictPods) and effect.reason is effects.Eviction.WEBHOOK_MISSED:
-            yield ReplaceMissed([pod for pod in map(ctx.known.pod_of, effect.pods) if pod and not pod.node])
+            yield ReplaceMissed([pod for pod in map(ctx.cache.pod_of, effect.pods) if pod and not pod.node])
             continue
         gang = ctx.registry.gangs.get(effect.gang.name)
         if gang is None:
@@ -44,8 +47,8 @@ def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -
 
 def write_succeeded(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Record and report that all pods of the gang's plan were ungated, and requeue the gang."""
-    gang.released(now)
-    ctx.refused.released(gang)
+    gang.mark_ungated(now)
+    ctx.refused.mark_ungated(gang)
     yield Report(gang, Topic.UNGATED)
     # Changes observed during the write were deferred until now.
     yield Requeue(gang, when_bound=not isinstance(gang.phase, gang_phases.Writing))
@@ -73,12 +76,12 @@ def write_failed(
 def may_stay(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a gang's preemption can be cancelled: nothing waits for its nodes any more, and it fits its quota."""
     machine, asked = ctx.machine, gang.workload.gang
-    nodes = frozenset(pod.node for pod in plan_members.evicted_with(ctx.known, gang.workload))
+    nodes = frozenset(pod.node for pod in plan_members.evicted_with(ctx.cache, gang.workload))
     if asked is None or not nodes.isdisjoint(machine.foreign.short):
         return False
     keys = {*machine.queue.waiting, *ctx.registry.short} - {gang.key}
     lacking = (each.workload.gang for key, each in ctx.registry.gangs.items() if key in keys)
-    rivals = (other for other in lacking if other and other.priority >= asked.as_victim)
+    rivals = (other for other in lacking if other and other.priority >= asked.victim_priority)
     rivals = (other for other in rivals if preemptible_gangs.selects_any(machine, other, nodes))
     if any(other.name in machine.held or preemptible_gangs.gains(machine, other, asked) for other in rivals):
         return False
@@ -146,7 +149,7 @@ def _is_start_deferred(ctx: Context, gang: TrackedGang) -> bool:
     if gang.workload.share is not None:
         return True  # it starts only with other gangs of its group
     # The capacity may come from a member of its own that has just gone, and the gang was not read since.
-    return not gang.reserver and gang.key in ctx.known.gangs.dirty
+    return not gang.reserver and gang.key in ctx.cache.gangs.dirty
 
 
 def _run_on(ctx: Context, gang: TrackedGang, effect: effects.Refill) -> Step[None]:
@@ -165,7 +168,7 @@ def _run_on(ctx: Context, gang: TrackedGang, effect: effects.Refill) -> Step[Non
         yield from transitions.narrow_plan(gang, before, left)
         if effect.shrunk is not None:
             space, others = before.identity.namespace, (pod for pod in before.pods if pod.uid not in left)
-            spare = [pod for pod in plan_members.pods_of(ctx.known, space, others) if not pod.finished]
+            spare = [pod for pod in plan_members.pods_of(ctx.cache, space, others) if not pod.finished]
             gang.shrinks(frozenset(pod.uid for pod in spare), unwritten)
             if spare:
                 ctx.note_evicted(spare)
@@ -205,7 +208,7 @@ def _evict(ctx: Context, gang: TrackedGang, effect: effects.Evict, now: float) -
     else:
         if effect.reason is effects.Eviction.TIME_LIMIT:
             exceeded_limits.note(ctx, gang, effect.gang)
-        ctx.note_evicted(plan_members.evicted_with(ctx.known, gang.workload))
+        ctx.note_evicted(plan_members.evicted_with(ctx.cache, gang.workload))
         yield EvictGang(gang, effect)
     yield Report(gang, Topic.EVICTED)
 
@@ -221,7 +224,7 @@ def _evict_nodeless_pods(ctx: Context, gang: TrackedGang) -> Step[None]:
         return  # they are evicted with their whole gang
     lost = {pod.uid for pod in gang.planned_pods if pod.node not in ctx.compiled.topology.row}
     alive = (pod for pod in gang.pods if not (pod.gone or pod.deleting))
-    if gone := [pod for pod in alive if pod.uid in lost or held_devices.unplugged(ctx.known, pod, ctx.compiled)]:
+    if gone := [pod for pod in alive if pod.uid in lost or held_devices.unplugged(ctx.cache, pod, ctx.compiled)]:
         yield EvictPods(gang, gone, effects.Eviction.NODE_REMOVED)
 
 
@@ -230,8 +233,8 @@ def _note_preemptor(ctx: Context, gang: TrackedGang, later: Sequence[effects.Eff
     starts = (ctx.registry.gangs.get(each.gang.name) for each in later if isinstance(each, effects.Start))
     preemptor = next(starts, None)
     if preemptor is not None and preemptor.pods and (identity := ctx.gang_of(preemptor.pods[0])) is not None:
-        victims = *gang.pods, *shared_claims.guests(gang.workload, ctx.known)
-        ctx.known.leaving |= {pod.uid: identity for pod in victims}
+        victims = *gang.pods, *shared_claims.guests(gang.workload, ctx.cache)
+        ctx.cache.leaving |= {pod.uid: identity for pod in victims}
 
 
 def _count_asking(ctx: Context, gang: TrackedGang) -> int:

@@ -14,7 +14,7 @@ from scheduler.gang import effects
 from scheduler.model import gangs
 from scheduler.model.causes import Cause
 from scheduler.objects import pods
-from scheduler.snapshot import admissions, topologies
+from scheduler.snapshot import node_masks, topologies
 from scheduler.workloads import observed_gangs
 
 LATE_S = 60.0
@@ -28,7 +28,7 @@ kube-scheduler waits without limit for a victim on a usable node before it preem
 reboot.
 """
 
-FOR_ROOM = frozenset(
+FOR_CAPACITY = frozenset(
     reason.value for reason in (*effects.CHOSEN, effects.Eviction.SOFT_LIMIT, effects.Eviction.RESERVED)
 )
 
@@ -53,7 +53,7 @@ class OverduePods:
         Keys of gangs and UIDs of owners whose pods are expected to hang if deleted. See `ALIKE_S`.
     """
 
-    known: world.World
+    cache: world.World
     next_due: float = math.inf
     _ending: set[mirror.Key] = field(default_factory=set)
     _late: dict[mirror.Key, Cause] = field(default_factory=dict)
@@ -61,10 +61,10 @@ class OverduePods:
     wall_clock: Callable[[], float] = field(default=timestamps.now, kw_only=True)
 
     def __post_init__(self) -> None:
-        for key, pod in self.known.store["pods"].items():
+        for key, pod in self.cache.store["pods"].items():
             if pod.ends:
                 self.take(mirror.Change("pods", key, None, pod))
-        self.known.listeners.append(self.take)
+        self.cache.listeners.append(self.take)
 
     def take(self, change: mirror.Change) -> None:
         """Update the set of terminating pods with devices from a change in the mirror."""
@@ -80,12 +80,12 @@ class OverduePods:
         """Recompute which pods are overdue and why, and return the keys of the pods for which that changed."""
         before, self._late, self.next_due = self._late, {}, math.inf
         for key in sorted(self._ending):
-            pod = self.known.store["pods"][key]
+            pod = self.cache.store["pods"][key]
             left_s = timestamps.seconds(pod.ends) + LATE_S - self.wall_clock()
             if left_s > 0:
                 self.next_due = min(self.next_due, now + left_s)
             else:
-                awaited_s = left_s - LATE_S + VICTIM_S if is_victim(self.known, pod) else 0.0
+                awaited_s = left_s - LATE_S + VICTIM_S if is_victim(self.cache, pod) else 0.0
                 self._late[key] = self._cause(pod, is_awaited=awaited_s > 0)
                 self.next_due = min(self.next_due, now + awaited_s if awaited_s > 0 else math.inf)
         self._note_hanging(now)
@@ -99,8 +99,8 @@ class OverduePods:
 
     def _note_hanging(self, now: float) -> None:
         alike: dict[str, list[pods.Pod]] = {}
-        for pod in (self.known.store["pods"][key] for key in self._late):
-            node = self.known.live.node(pod.node)
+        for pod in (self.cache.store["pods"][key] for key in self._late):
+            node = self.cache.live.node(pod.node)
             for kin in self._kin(pod) if node is not None and node.ready else ():
                 alike.setdefault(kin, []).append(pod)
         left_s = {
@@ -113,7 +113,7 @@ class OverduePods:
 
     def _kin(self, pod: pods.Pod) -> list[str]:
         """Return the pod's gang key and owner UID, omitting any that it lacks."""
-        identity = self.known.gangs.gang_of((pod.namespace, pod.name))
+        identity = self.cache.gangs.gang_of((pod.namespace, pod.name))
         return [kin for kin in (identity.key if identity else "", pod.owner.uid) if kin]
 
     def any_of(self, members: Iterable[pods.Pod]) -> bool:
@@ -129,18 +129,18 @@ class OverduePods:
         """Return the overdue pods on nodes that the gang selects. Taints are ignored, because dead nodes are tainted."""
         if not self._late:
             return []
-        chosen = admissions.of_any_pod(fleet, gang).selected
-        late = filter(None, map(self.known.pod, self._late))
+        chosen = node_masks.of_any_pod(fleet, gang).selected
+        late = filter(None, map(self.cache.pod, self._late))
         return [pod for pod in late if pod.node not in fleet.row or chosen[fleet.row[pod.node]]]
 
     def _needs_driver(self, pod: pods.Pod) -> bool:
         """Return whether a pod has devices that Muster plans on a node whose driver is down."""
-        own = filter(None, (self.known.claim(pod.namespace, ref.claim) for ref in pod.claims))
+        own = filter(None, (self.cache.claim(pod.namespace, ref.claim) for ref in pod.claims))
         rows = (row for claim in own for row in claim.rows or ())
-        return self.known.live.lacks_driver(pod.node) and any(map(self.known.options.plans, rows))
+        return self.cache.live.lacks_driver(pod.node) and any(map(self.cache.options.plans, rows))
 
     def _cause(self, pod: pods.Pod, is_awaited: bool) -> Cause:
-        node = self.known.live.node(pod.node)
+        node = self.cache.live.node(pod.node)
         if node is None or not node.ready:
             why = Cause.of("KubeletSilent", node=pod.node)
         elif self._needs_driver(pod):
@@ -151,7 +151,7 @@ class OverduePods:
         return Cause.of("PodOverdue", pod=pod.key, ends=pod.ends, causes=(why,), awaited_until=until)
 
 
-def is_victim(known: world.World, pod: pods.Pod) -> bool:
+def is_victim(cache: world.World, pod: pods.Pod) -> bool:
     """Return whether the pod was evicted to free capacity and its node is Ready."""
-    node = known.live.node(pod.node)
-    return (pod.evicted or pod.disrupted) in FOR_ROOM and node is not None and node.ready
+    node = cache.live.node(pod.node)
+    return (pod.evicted or pod.disrupted) in FOR_CAPACITY and node is not None and node.ready

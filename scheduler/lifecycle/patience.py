@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-SAY_S = 10.0
+REPORT_S = 10.0
 """How long a gang or its devices may be blocked before the reason is reported in its status and in Events."""
 
 BEHIND_S = 5.0

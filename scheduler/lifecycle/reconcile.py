@@ -16,7 +16,8 @@ from scheduler.lifecycle.phases import (
     starting_gangs,
 )
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import pins, plan_members, used_quotas
+from scheduler.lifecycle.views.capacity import used_quotas
+from scheduler.lifecycle.views.planning import pins, plan_members
 from scheduler.workloads import identities, replacements
 from scheduler.workloads.groups import batch_pod_groups
 from scheduler.workloads.observed_gangs import Identity, ObservedGang
@@ -50,11 +51,11 @@ def phase_of(ctx: Context, gang: TrackedGang, terminating: bool) -> type[gang_ph
     return gang_phases.Reserved if gang.plan is None else gang_phases.Running
 
 
-def release_strays(ctx: Context, identity: Identity) -> Step[None]:
+def ungate_strays(ctx: Context, identity: Identity) -> Step[None]:
     """Ungate pods that need no plan, and remove the old placement from standalone pods whose claim was deallocated."""
     yield from map(Ungate, ctx.view.strays(identity))
     for pod in ctx.members(identity.key) if identity.kind == "Pod" else ():
-        if pod.released and pod.uid not in ctx.known.planned and pins.is_displaced(pod, ctx.known):
+        if pod.ungated and pod.uid not in ctx.cache.planned and pins.is_displaced(pod, ctx.cache):
             yield Unplan(pod)
 
 
@@ -131,9 +132,9 @@ def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step
         return False
     if before.key in ctx.writes.staying and not workload.evicted:  # its eviction was revoked
         ctx.writes.staying.discard(before.key)
-        for pod in plan_members.evicted_with(ctx.known, workload):
+        for pod in plan_members.evicted_with(ctx.cache, workload):
             ctx.victims.discard(pod.uid)
-            ctx.known.leaving.pop(pod.uid, None)
+            ctx.cache.leaving.pop(pod.uid, None)
         yield from gang_ends.end(ctx, before, now, keep_record=True)
     return new_owner
 
@@ -154,7 +155,7 @@ def _take_over_pods(ctx: Context, workload: ObservedGang, now: float) -> Step[No
     Pods change gangs when a Job is deleted with its pods orphaned, or when a label changes.
     """
     first = identities.base(workload.identity)
-    for key in {ctx.known.holders.get(member.pod.uid, "") for member in workload.members}:
+    for key in {ctx.cache.holders.get(member.pod.uid, "") for member in workload.members}:
         other = ctx.registry.gangs.get(key)
         if other is not None and identities.base(other.workload.identity) != first:
             yield from gang_ends.end(ctx, other, now)

@@ -442,7 +442,7 @@ class TrackedGang:
         self._plan(plan, self.state if self.state in PLANNED else State.RUNNING)
         self.evicted_at = None
 
-    def released(self, now: float) -> None:
+    def mark_ungated(self, now: float) -> None:
         """Record that all pods were ungated: switch to `RUNNING` and start the binding timer."""
         self.state = State.RUNNING
         self.failures = 0

@@ -10,7 +10,7 @@ from scheduler.lifecycle.actions import Decide, Do, IndexPlan, Postpone, Requeue
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import plan_builder, write_checks
+from scheduler.lifecycle.views.planning import plan_builder, write_checks
 from scheduler.objects import pods
 from scheduler.workloads import plans
 from scheduler.workloads.observed_gangs import ObservedGang
@@ -82,7 +82,7 @@ def withdraw(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 def cancel(ctx: Context, gang: TrackedGang) -> Step[None]:
     """Remove a gang from the decision machine, which frees its capacity."""
     yield Decide(events.GangCancelled(gang.key))
-    ctx.room_appeared = True
+    ctx.capacity_appeared = True
 
 
 def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:

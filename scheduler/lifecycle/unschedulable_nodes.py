@@ -13,9 +13,9 @@ from scheduler.lifecycle.actions import (
 )
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 from scheduler.model.causes import Cause
-from scheduler.snapshot import admissions
+from scheduler.snapshot import node_masks
 from scheduler.workloads import plans
 
 
@@ -47,7 +47,7 @@ class UnschedulableNodes:
             return
         changed = {node for node, _ in closed.items() ^ self._closed.items()}
         self._closed = closed
-        self.ctx.known.gangs.announce(subscriptions.UNSCHEDULABLE_NODES)
+        self.ctx.cache.gangs.announce(subscriptions.UNSCHEDULABLE_NODES)
         self.ctx.registry.fleet_changed()  # the advice for rejected gangs depends on which nodes are Ready
         for gang in list(self.ctx.registry.gangs.values()):
             if gang.binding is not None or _starts_on(gang, changed):
@@ -83,8 +83,8 @@ class UnschedulableNodes:
 
     def _is_other(self, holder: str) -> bool:
         """Return whether `holder` is a pod that requests none of Muster's devices. Other pods may be preemption victims."""
-        pod = self.ctx.known.pod_of(holder.rpartition("pod/")[2])
-        return pod is not None and ownership.foreign(pod, self.ctx.known)
+        pod = self.ctx.cache.pod_of(holder.rpartition("pod/")[2])
+        return pod is not None and ownership.foreign(pod, self.ctx.cache)
 
     def _shrunk(self, gang: TrackedGang) -> bool:
         """Return whether the planned node of a still gated pod now has less CPU or memory than is allocated on it."""
@@ -104,7 +104,7 @@ class UnschedulableNodes:
 
     def _update_absent(self) -> Step[None]:
         """Requeue the gangs whose Node objects were deleted or have returned, so that their status is updated."""
-        before, self._absent = self._absent, frozenset(self.ctx.known.live.absent())
+        before, self._absent = self._absent, frozenset(self.ctx.cache.live.absent())
         changed = before ^ self._absent
         for gang in self.ctx.registry.gangs.values() if changed else ():
             if gang.plan is not None and any(pod.node in changed for pod in gang.plan.pods):
@@ -125,7 +125,7 @@ class UnschedulableNodes:
         holding, topology = self.ctx.holding(gang), self.ctx.compiled.topology
         if holding is None:
             return set()
-        suiting = admissions.of_any_pod(topology, holding.gang).lasting
+        suiting = node_masks.of_any_pod(topology, holding.gang).lasting
         return {topology.nodes[grant.node].name for grant in holding.placement.grants if not suiting[grant.node]}
 
     def _spoilt(self, gang: TrackedGang) -> bool:
@@ -140,8 +140,8 @@ class UnschedulableNodes:
             return True
         planned = {(row.pool, row.device) for pod in fresh for claim in pod.claims for row in claim.rows}
         tainted = planned & {(node, device) for node, device, _ in self.ctx.compiled.tainted}
-        tolerated = node_admission.Admission(tolerations=machine_state.tolerated_by_all(holding.gang))
-        taints = (self.ctx.known.live.device_taints(*device) for device in tainted)
+        tolerated = node_constraints.NodeConstraints(tolerations=machine_state.tolerated_by_all(holding.gang))
+        taints = (self.ctx.cache.live.device_taints(*device) for device in tainted)
         # A device without listed taints is unusable for every pod.
         return not all(several and tolerated.tolerates(several) for several in taints)
 

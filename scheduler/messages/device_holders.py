@@ -16,7 +16,7 @@ from scheduler.model.causes import Cause
 from scheduler.objects import claims
 from scheduler.placement import alternatives
 from scheduler.placement.feasibility import node_capacity, refusals
-from scheduler.snapshot import admissions, snapshots
+from scheduler.snapshot import node_masks, snapshots
 
 Grants = Sequence[snapshots.Grant]
 
@@ -81,7 +81,7 @@ def few_suitable(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if others or alternatives.exist(gang) or not by_gpu:
         return
     present = fleet.all_gpus.copy()
-    present[[fleet.row[name] for name in wait.known.live.absent() if name in fleet.row]] = 0
+    present[[fleet.row[name] for name in wait.cache.live.absent() if name in fleet.row]] = 0
     suiting = wait.machine.scoring.demand(first.request).eligible & present
     count, total = int(np.bitwise_count(suiting).sum()), int(np.bitwise_count(present).sum())
     if not 0 < count <= FEW or count == total:
@@ -89,7 +89,7 @@ def few_suitable(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     held = []
     for row in np.flatnonzero(suiting).tolist():
         node = fleet.nodes[row]
-        users = _users(wait.known, node.name)
+        users = _users(wait.cache, node.name)
         gpus = (gpu.name for gpu in node.gpus if int(suiting[row]) >> gpu.index & 1)
         held += [(gpu, node.name, tuple(sorted(users[gpu]))) for gpu in gpus if gpu in users]
     if held:
@@ -118,16 +118,16 @@ def never_enough(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 @waits.when(LACKING)
 def unused_claims(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
     """Return causes for claims that hold GPUs the gang could use, and are unused or shared by non-preemptible pods."""
-    known, fleet = wait.known, wait.machine.snapshot.topology
-    if not (known.standalone or known.unreleased):
+    cache, fleet = wait.cache, wait.machine.snapshot.topology
+    if not (cache.standalone or cache.unreleased):
         return ()
-    on_pools = ((uid, *each) for pool, uid in known.unreleased for each in known.on_pool.get(pool, {}).items())
+    on_pools = ((uid, *each) for pool, uid in cache.unreleased for each in cache.on_pool.get(pool, {}).items())
     late, suiting = {key: claim for uid, key, claim in on_pools if claim.uid == uid}, _suiting(wait.machine, gang)
     found = (
-        (key in late and _unreleased(known, claim)) or _retained(wait, claim, gang)
-        for key, claim in sorted((known.standalone | late).items())
+        (key in late and _unreleased(cache, claim)) or _retained(wait, claim, gang)
+        for key, claim in sorted((cache.standalone | late).items())
         if any(
-            known.options.plans(row) and row.pool in fleet.row and suiting[fleet.row[row.pool]]
+            cache.options.plans(row) and row.pool in fleet.row and suiting[fleet.row[row.pool]]
             for row in claim.rows or ()
         )
     )
@@ -150,7 +150,7 @@ def reserved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     # The admission check's message outlasts the terminating pods.
     ending = map(machine.foreign.taken, machine.foreign.ending) if wait.for_kueue else ()
     if grants := [grant for grant in ending if grant and grant.mask]:
-        suiting = _suiting(machine, gang) * admissions.of_any_pod(machine.scoring.topology, gang).lasting
+        suiting = _suiting(machine, gang) * node_masks.of_any_pod(machine.scoring.topology, gang).lasting
         if any(grant.mask & int(suiting[grant.node]) for grant in grants):
             yield Cause("TerminatingCounted")
 
@@ -158,7 +158,7 @@ def reserved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 @waits.when({reasons.Reason.RESOURCE})
 def published_twice(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
     """Return a cause if the gang needs a device that several nodes publish and a claim already holds."""
-    return wording.note(foreign_devices.doubles_text(wait.known, gang))
+    return wording.note(foreign_devices.doubles_text(wait.cache, gang))
 
 
 @waits.when(CPU_OR_MEMORY)
@@ -189,12 +189,12 @@ def _suiting(machine: decision_machine.Machine, gang: gangs.Gang) -> NDArray[np.
     return suiting
 
 
-def _unreleased(known: world.World, claim: claims.Claim) -> Cause | None:
+def _unreleased(cache: world.World, claim: claims.Claim) -> Cause | None:
     """Return a cause if a claim is still allocated after all its pods have finished, else None.
 
     A pod that is still terminating is reported separately.
     """
-    users = map(known.pod_of, claim.reserved or (claim.owner.uid,))
+    users = map(cache.pod_of, claim.reserved or (claim.owner.uid,))
     if any("/" in user for user in claim.reserved) or any(pod is not None and not pod.finished for pod in users):
         return None
     return Cause.of("UnreleasedClaim", claim=claim.key)
@@ -202,27 +202,27 @@ def _unreleased(known: world.World, claim: claims.Claim) -> Cause | None:
 
 def _retained(wait: waits.Wait, claim: claims.Claim, gang: gangs.Gang) -> Cause | None:
     """Return a cause if a claim stays allocated without pods, or is shared by gangs that cannot all be preempted."""
-    known, held = wait.known, wait.machine.held
-    users = [pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None and not pod.gone]
+    cache, held = wait.cache, wait.machine.held
+    users = [pod for pod in map(cache.pod, cache.gangs.users(claim)) if pod is not None and not pod.gone]
     if not users:
         stays = not claim.reserved or any("/" in user for user in claim.reserved)
         unused = Cause.of("UnusedClaim", claim=claim.key, reserved=bool(claim.reserved), deleting=claim.deleting)
         return unused if stays else None
-    shared = len({known.gangs.gang_of((pod.namespace, pod.name)) for pod in users}) > 1
-    holders = filter(None, (known.holders.get(pod.uid) for pod in users))
+    shared = len({cache.gangs.gang_of((pod.namespace, pod.name)) for pod in users}) > 1
+    holders = filter(None, (cache.holders.get(pod.uid) for pod in users))
     # A holder missing from the machine was evicted by the decision being reported.
     leaves = any(name not in held or held[name].gang.preemptible for name in holders)
-    leaves |= any(pod.evicted or pod.uid in known.leaving for pod in users)
+    leaves |= any(pod.evicted or pod.uid in cache.leaving for pod in users)
     if not shared or leaves or all(pod.priority >= gang.priority for pod in users):
         return None
     return Cause.of("ClaimOfSeveralGangs", claim=claim.key, pods=tuple(pod.name for pod in users))
 
 
-def _users(known: world.World, node: str) -> dict[str, list[str]]:
+def _users(cache: world.World, node: str) -> dict[str, list[str]]:
     """Map each allocated device of a node to the pods that use it, or to its claim if no pod does."""
     users: dict[str, list[str]] = {}
-    for claim in known.on_pool.get(node, {}).values():
-        named = [f"pod {space}/{name}" for space, name in known.gangs.users(claim) if known.pod((space, name))]
+    for claim in cache.on_pool.get(node, {}).values():
+        named = [f"pod {space}/{name}" for space, name in cache.gangs.users(claim) if cache.pod((space, name))]
         for device in {row.device for row in claim.rows or () if row.pool == node}:
             users.setdefault(device, []).append((named or [f"claim {claim.key}"])[0])
     return users

@@ -11,10 +11,10 @@ from scheduler.cluster import world
 from scheduler.gang import decision_machine
 from scheduler.gang.constraints import domain_counts
 from scheduler.messages import waits, wording
-from scheduler.model import gangs, levels, node_admission, reasons, requests, topology_spread
+from scheduler.model import gangs, levels, node_constraints, reasons, requests, topology_spread
 from scheduler.model.causes import Cause, Source
 from scheduler.placement.feasibility import node_capacity
-from scheduler.snapshot import admissions
+from scheduler.snapshot import node_masks
 
 NAMED = 3
 """The maximum number of domains listed in a message."""
@@ -31,9 +31,9 @@ STARTING = (
 """Prefixes of node startup taints. Ignoring such nodes in a spread would permanently skew volume placement."""
 
 
-def _unusable(domains: Iterable[tuple[str, node_admission.Taint | None]], starting: bool) -> str:
+def _unusable(domains: Iterable[tuple[str, node_constraints.Taint | None]], starting: bool) -> str:
     each = (
-        f"{name} (has {f'taint {node_admission.spelled(taint)}' if taint else 'no GPUs'})" for name, taint in domains
+        f"{name} (has {f'taint {node_constraints.spelled(taint)}' if taint else 'no GPUs'})" for name, taint in domains
     )
     remedy = "exclude these nodes with a nodeSelector and nodeAffinityPolicy: Honor, or nodeTaintsPolicy: Honor"
     remedy = "wait until these nodes are ready" if starting else remedy
@@ -62,17 +62,17 @@ wording.define(
 def counted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
     """Return the topology spread cause, if any, that blocks a waiting gang or the pending pods of a running gang."""
     waiting = {member.role for member in wait.workload.members if not member.pod.place} if wait.planned else ()
-    return filter(None, [emptiest(wait.known, wait.machine, gang, wait.refusal, waiting)])
+    return filter(None, [emptiest(wait.cache, wait.machine, gang, wait.refusal, waiting)])
 
 
 @waits.when({reasons.Reason.SPREAD})
 def of_rejection(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
     """Return the topology spread cause, if any, of a permanently rejected gang."""
-    return filter(None, [emptiest(wait.known, wait.machine, gang, wait.refusal, ())])
+    return filter(None, [emptiest(wait.cache, wait.machine, gang, wait.refusal, ())])
 
 
 def emptiest(
-    known: world.World,
+    cache: world.World,
     machine: decision_machine.Machine,
     gang: gangs.Gang,
     refusal: reasons.Rejection,
@@ -83,7 +83,7 @@ def emptiest(
     For a partly running gang, `waiting` holds the roles of its pending pods. Returns None if no spread is the cause.
     """
     fleet, limit = machine.snapshot.topology, pinned(machine, gang)
-    few = _too_few(known, machine, gang) if limit or refusal.reason is reasons.Reason.SPREAD else None
+    few = _too_few(cache, machine, gang) if limit or refusal.reason is reasons.Reason.SPREAD else None
     if few or limit:
         return few or limit
     if roles := tuple(gangs.Role(role.name, role.count, role.request) for role in gang.roles if role.name in waiting):
@@ -92,14 +92,14 @@ def emptiest(
         if rule.soft or not rule.skew or fleet.tree.level_index(rule.level) is None:
             continue
         above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
-        own = Counter(int(above[fleet.row[node]]) for node in _own_nodes(known, machine, gang, rule))
+        own = Counter(int(above[fleet.row[node]]) for node in _own_nodes(cache, machine, gang, rule))
         counts = domain_counts.counter(gang, rule, machine.held, fleet).plus(own).pods
         skewed = topology_spread.SpreadCounter(counts, rule.skew)  # the emptiest domains don't set the other limits
-        if refusal.reason is not reasons.Reason.SPREAD and not admissions.may_use(fleet, gang, skewed.full()):
+        if refusal.reason is not reasons.Reason.SPREAD and not node_masks.may_use(fleet, gang, skewed.full()):
             continue
         least = skewed.minimum
         empty = (vertex for vertex, pods in counts.items() if pods == least)
-        barred = ((vertex, _barriers(known, machine, gang, above == vertex)) for vertex in empty)
+        barred = ((vertex, _barriers(cache, machine, gang, above == vertex)) for vertex in empty)
         unusable = tuple(itertools.islice(((fleet.tree.names[vertex], why[0]) for vertex, why in barred if why), NAMED))
         if unusable:
             starting = all(taint and taint[0].startswith(STARTING) for _, taint in unusable)
@@ -112,9 +112,9 @@ def emptiest(
     return _of_label(machine, gang, refusal)
 
 
-def _too_few(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang) -> Cause | None:
+def _too_few(cache: world.World, machine: decision_machine.Machine, gang: gangs.Gang) -> Cause | None:
     """Return a cause if one of the gang's topology spreads has fewer domains than its `minDomains`."""
-    fleet, members = machine.snapshot.topology, known.gangs.members(gang.name)
+    fleet, members = machine.snapshot.topology, cache.gangs.members(gang.name)
     # For a pinned pod, a hostname spread is represented only as a per-node limit.
     of_nodes = {rule.group: rule.wanted for pod in members for rule in pod.loose_rules if rule.level == levels.HOSTNAME}
     for rule in (rule for rule in gang.balances if rule.skew and not rule.soft):
@@ -131,18 +131,18 @@ def _of_label(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reas
     for rule in (
         rule for rule in gang.label_rules if rule.kind == "even" and rule.label == refusal.fact("LabelRule", "label")
     ):
-        column = admissions.compared(machine.snapshot.topology, rule.label)
-        roomy = {column.values[code] for code in column.code[_fitting(machine, gang) > 0].tolist()}
-        if full := [value for value, _ in sorted(rule.there, key=lambda each: each[1]) if value not in roomy]:
+        column = node_masks.compared(machine.snapshot.topology, rule.label)
+        with_capacity = {column.values[code] for code in column.code[_fitting(machine, gang) > 0].tolist()}
+        if full := [value for value, _ in sorted(rule.there, key=lambda each: each[1]) if value not in with_capacity]:
             return Cause.of("FullLabelValues", Source.TOPOLOGY_SPREAD, label=rule.label, values=tuple(full))
     return None
 
 
 def _own_nodes(
-    known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, rule: gangs.Balance
+    cache: world.World, machine: decision_machine.Machine, gang: gangs.Gang, rule: gangs.Balance
 ) -> list[str]:
     """Return the node of each of the gang's running device pods, or nothing if `rule` covers only some roles."""
-    members = known.gangs.members(gang.name) if gang.name in machine.held and not rule.for_roles else ()
+    members = cache.gangs.members(gang.name) if gang.name in machine.held and not rule.for_roles else ()
     running = (pod for pod in members if pod.has_devices and not (pod.gone or pod.deleting))
     return [pod.node for pod in running if pod.node in machine.snapshot.topology.row]
 
@@ -178,7 +178,7 @@ def _obstacles(machine: decision_machine.Machine, gang: gangs.Gang, row: int) ->
     node = fleet.nodes[row]
     labels = dict(node.labels)
 
-    def unmet(several: Iterable[node_admission.Requirement]) -> list[str]:
+    def unmet(several: Iterable[node_constraints.Requirement]) -> list[str]:
         failing = (each for each in several if not each.holds(node.name if each.field else labels.get(each.key)))
         return [each.passing or f"it needs {each}" for each in failing]
 
@@ -193,8 +193,8 @@ def _obstacles(machine: decision_machine.Machine, gang: gangs.Gang, row: int) ->
 
 
 def _barriers(
-    known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, nodes: NDArray[np.bool_]
-) -> list[node_admission.Taint | None]:
+    cache: world.World, machine: decision_machine.Machine, gang: gangs.Gang, nodes: NDArray[np.bool_]
+) -> list[node_constraints.Taint | None]:
     """For each node in the mask, return the taint that excludes the gang, or None if the node has no GPUs.
 
     The list is empty if any of the nodes is usable.
@@ -202,7 +202,7 @@ def _barriers(
     fleet, asked = machine.snapshot.topology, [role.request for role in gang.roles]
     barriers = []
     for row in np.flatnonzero(nodes).tolist():
-        node = known.live.node(fleet.nodes[row].name)
+        node = cache.live.node(fleet.nodes[row].name)
         taints = (taint.plain for taint in (node.taints if node is not None else ()))
         taint = next((each for each in taints if not any(pod.nodes.tolerates((each,)) for pod in asked)), None)
         if taint is None and (fleet.gpus[row] or not all(pod.gpus for pod in asked)):

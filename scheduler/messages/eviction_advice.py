@@ -11,7 +11,7 @@ from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement import engine
 from scheduler.placement.feasibility import refusals
-from scheduler.snapshot import admissions
+from scheduler.snapshot import node_masks
 from scheduler.workloads.groups import batch_pod_groups
 
 Reason = reasons.Reason
@@ -19,7 +19,7 @@ Reason = reasons.Reason
 NAMED = 3
 """The maximum number of gangs listed in a message."""
 
-LACKS_ROOM = reasons.SHORTAGES | {Reason.DOMAIN}
+LACKS_CAPACITY = reasons.SHORTAGES | {Reason.DOMAIN}
 
 
 def _staying(names: Sequence[str], never: bool, by_pods: bool, until: float | None, partly: bool) -> str:
@@ -88,7 +88,11 @@ def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     machine, refusal = wait.machine, wait.refusal
     if refusal.reason not in (Reason.CPU, Reason.MEMORY) or not gang.preempts or refusal.permanent:
         return
-    if gang.priority <= max(gang.in_pods, machine.foreign.least) or wait.refusal.ends_soon or gang.name in machine.held:
+    if (
+        gang.priority <= max(gang.kube_priority, machine.foreign.least)
+        or wait.refusal.ends_soon
+        or gang.name in machine.held
+    ):
         return
     nodes = (node.name for node in machine.scoring.topology.nodes)
     free = machine.foreign.without(machine.snapshot, machine.foreign.preemptible(nodes, gang.priority))
@@ -103,7 +107,7 @@ def _overtaken(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if entry is None or config.mode != "quick" or (config.preempt and gang.preempts):
         return
     deadline, lower = entry.first_deadline, (each for each in machine.held if each.gang.priority < gang.priority)
-    if wait.refusal.reason in LACKS_ROOM and machine.now < deadline and _on_its_nodes(machine, gang, lower):
+    if wait.refusal.reason in LACKS_CAPACITY and machine.now < deadline and _on_its_nodes(machine, gang, lower):
         yield Cause.of("Overtaken", wait_s=deadline - machine.submitted.get(gang.name, entry.since))
 
 
@@ -114,7 +118,7 @@ def _futile(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return
     if gang.name in machine.held or not preemptible_gangs.names(machine, gang):
         return
-    free = preemptible_gangs.room_without(machine, gang, gang.in_pods)
+    free = preemptible_gangs.snapshot_without(machine, gang, gang.kube_priority)
     left = refusals.refuse(free, gang, [machine.scoring.demand(role.request) for role in gang.roles])
     if left.reason in (Reason.CPU, Reason.MEMORY) and left.missing:
         yield Cause.of("PreemptionFutile", domain=left.nearest, missing=left.missing, unit=left.resource)
@@ -123,7 +127,7 @@ def _futile(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def _above_minimum(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield causes why a running elastic gang cannot grow. The rejection itself covers all pending pods together."""
     machine, members, lacks_quota = wait.machine, wait.workload.members, wait.refusal.reason is Reason.QUOTA
-    if gang.name not in machine.held or not (lacks_quota or wait.refusal.reason in LACKS_ROOM):
+    if gang.name not in machine.held or not (lacks_quota or wait.refusal.reason in LACKS_CAPACITY):
         return
     runs = len(machine.held[gang.name].placement.grants)
     if not gang.minimum <= runs < gang.size:
@@ -154,7 +158,7 @@ def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     never = by_pods or not batch_pod_groups.preempts(members, wait.objects)
     evicts_from = batch_pod_groups.evicts_from(members, wait.objects)
     delayed = evicts_from > time.time()
-    lower = [each for each in machine.held if each.gang.as_victim < gang.priority or each.ending]
+    lower = [each for each in machine.held if each.gang.victim_priority < gang.priority or each.ending]
     others = (each for each in lower if not each.ending and each.gang.name != gang.name)
     staying = _on_its_nodes(
         machine, gang, (each for each in others if never or delayed or not each.gang.preemptible), up=True
@@ -168,13 +172,13 @@ def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def _borrowers(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause naming the quota borrowers that cannot be preempted, if they block a gang within its own quota."""
     machine, refusal, lacks_quota = wait.machine, wait.refusal, wait.refusal.reason is Reason.QUOTA
-    if not machine.config.preempt or not (lacks_quota or refusal.reason in LACKS_ROOM) or gang.name in machine.held:
+    if not machine.config.preempt or not (lacks_quota or refusal.reason in LACKS_CAPACITY) or gang.name in machine.held:
         return
     if refusal.permanent or not (gang.preempts and machine.ledger.entitled(gang)):
         return
 
     def stays(other: gangs.Gang) -> bool:
-        return other.as_victim > gang.priority or not other.preemptible
+        return other.victim_priority > gang.priority or not other.preemptible
 
     others = (each.counted() for each in sorted(machine.held, key=lambda each: -each.decision))
     # As in victim selection, protected gangs are charged to their tenant's nominal quota first.
@@ -215,7 +219,7 @@ def _on_its_nodes(
     """Return the gangs in `others` with a pod on a node that `gang` may use. With `up`, only schedulable nodes count."""
     if not (others := list(others)):
         return []
-    usable = admissions.of_any_pod(machine.scoring.topology, gang).both & (machine.snapshot.up if up else True)
+    usable = node_masks.of_any_pod(machine.scoring.topology, gang).both & (machine.snapshot.up if up else True)
     return [each.gang for each in others if any(usable[grant.node] for grant in each.placement.grants)]
 
 
@@ -223,7 +227,7 @@ def _lacks_capacity(wait: waits.Wait, gang: gangs.Gang) -> bool:
     """Return whether a gang was refused for lack of capacity and has not been fully placed since, as by preemption."""
     held = wait.machine.held
     own = held[gang.name] if gang.name in held and not wait.machine.lacks_pods(gang.name) else None
-    return wait.refusal.reason in LACKS_ROOM and not (
+    return wait.refusal.reason in LACKS_CAPACITY and not (
         own and own.gang == gang and len(own.placement.grants) == gang.size
     )
 

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 import numpy as np
 
 from scheduler.gang import machine_state
-from scheduler.model import node_admission
-from scheduler.snapshot import admissions
+from scheduler.model import node_constraints
+from scheduler.snapshot import node_masks
 
 
 def founded(state: machine_state.MachineState, waiting: Iterable[str], ending: Mapping[str, float]) -> set[str]:
@@ -19,15 +19,15 @@ def founded(state: machine_state.MachineState, waiting: Iterable[str], ending: M
     lead = np.zeros(len(fleet.nodes), dtype=np.int64)
     for holding in state.held:
         if ending.get(holding.gang.name) != math.inf:
-            known = holding.gang.name in ending or state.runs.tells_of(holding.gang)
+            known = holding.gang.name in ending or state.runs.can_estimate(holding.gang)
             np.add.at(lead, [grant.node for grant in holding.placement.grants], 1 if known else -1)
-    judged: dict[frozenset[node_admission.Admission], bool] = {}
+    judged: dict[frozenset[node_constraints.NodeConstraints], bool] = {}
 
     def has_grounds(name: str) -> bool:
         gang = state.queue.waiting[name].gang
-        asked = admissions.asked_by(gang)
+        asked = node_masks.asked_by(gang)
         if asked not in judged:
-            judged[asked] = int(lead[admissions.of_any_pod(fleet, gang).lasting].sum()) >= 0
+            judged[asked] = int(lead[node_masks.of_any_pod(fleet, gang).lasting].sum()) >= 0
         return judged[asked]
 
     return set(filter(has_grounds, waiting))

@@ -8,13 +8,13 @@ from scheduler.cluster import fleet
 from scheduler.common import bad_input
 from scheduler.gang import capacity_search, effects
 from scheduler.lifecycle import tracked_gangs
-from scheduler.lifecycle.views import scheduler_signs
+from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.messages import refusal_messages, step_messages
-from scheduler.model import fabrics, gangs, names, node_admission, plugin_resources, reasons, requests
+from scheduler.model import fabrics, gangs, names, node_constraints, plugin_resources, reasons, requests
 from scheduler.objects import pods
 from scheduler.placement import placements
 from scheduler.placement.packing import separate_shares
-from scheduler.snapshot import admissions
+from scheduler.snapshot import node_masks
 from scheduler.workloads import operators, outlines
 
 EVICTIONS = {
@@ -143,7 +143,7 @@ def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection
     return f"{runs}, and there is no {lacking} for {more} more: {why}"
 
 
-def unreleased(waiting: list[pods.Pod], after_s: float, why: str) -> str:
+def not_ungated(waiting: list[pods.Pod], after_s: float, why: str) -> str:
     """Format the message that planned pods could not be ungated for `after_s` seconds."""
     which = _some([pod.name for pod in waiting])
     return f"{reasons.counted(len(waiting), 'pod')} could not be ungated for {after_s:.0f} s, {which}: {why}"
@@ -280,15 +280,17 @@ def closed(compiled: fleet.Compiled, gang: gangs.Gang | None = None) -> str:
         if any(suits[topology.row[node]] and compiled.closes(node, asked) for asked, suits in wanted.items())
     ]
     gpus = [at for at in compiled.closed_gpus_at if any(suits[topology.row[at[0]]] for suits in wanted.values())]
-    said = (("GPU nodes", nodes), ("GPUs", gpus))
-    listed = (f"; unschedulable {what}: {_counted(why)}" for what, why in said if why)
+    phrases = (("GPU nodes", nodes), ("GPUs", gpus))
+    listed = (f"; unschedulable {what}: {_counted(why)}" for what, why in phrases if why)
     return "".join(listed) + left_out(compiled)
 
 
-def _wanted(compiled: fleet.Compiled, gang: gangs.Gang | None) -> dict[node_admission.Admission, admissions.Mask]:
+def _wanted(
+    compiled: fleet.Compiled, gang: gangs.Gang | None
+) -> dict[node_constraints.NodeConstraints, node_masks.Mask]:
     """Map each distinct set of a gang's node constraints to a mask of the nodes it selects. None selects all nodes."""
-    asked = admissions.asked_by(gang) if gang else {node_admission.Admission()}
-    return {nodes: admissions.admitted(compiled.topology, nodes).selected for nodes in asked}
+    asked = node_masks.asked_by(gang) if gang else {node_constraints.NodeConstraints()}
+    return {nodes: node_masks.admitted(compiled.topology, nodes).selected for nodes in asked}
 
 
 def left_out(compiled: fleet.Compiled) -> str:
@@ -305,11 +307,11 @@ def unread(compiled: fleet.Compiled) -> str:
 
 def _counted(why: list[tuple[str, str]]) -> str:
     """Summarize (node, reason) pairs as a count and a few example nodes per reason, most frequent first."""
-    said = []
+    phrases = []
     for reason, count in sorted(Counter(reason for _, reason in why).items(), key=lambda each: (-each[1], each[0])):
         nodes = sorted({node for node, its in why if its == reason})
-        said.append(f"{count} ({reason}) [{reasons.first(nodes, EXAMPLES)}]")
-    return _some(said)
+        phrases.append(f"{count} ({reason}) [{reasons.first(nodes, EXAMPLES)}]")
+    return _some(phrases)
 
 
 def unbound(waiting: list[pods.Pod], after_s: float, closed: str = "", cause: str = "") -> str:
@@ -322,8 +324,8 @@ def unbound(waiting: list[pods.Pod], after_s: float, closed: str = "", cause: st
     )
     which = _some([pod.name for pod in waiting])
     count = reasons.counted(len(waiting), "pod was ungated and is", "pods were ungated and are")
-    said = f"{count} not bound after {after_s:.0f} s, {which}"
-    return f"{said}: {reason}" if reason else said
+    summary = f"{count} not bound after {after_s:.0f} s, {which}"
+    return f"{summary}: {reason}" if reason else summary
 
 
 def runs_without(refused: list[pods.Pod]) -> str:
@@ -407,15 +409,17 @@ def unmade(gang: tracked_gangs.TrackedGang) -> str:
 
 def futile_replacements(closed: Mapping[str, str], failed: Sequence[pods.Pod], by_kueue: bool) -> str:
     """Explain why replacement pods cannot start: unschedulable nodes (`closed`), or pods that `failed` while unbound."""
-    said = []
+    phrases = []
     if closed:
         named = _some([f"{node} ({reason})" for node, reason in closed.items()])
         remedy = ", where Kueue sends the replacements: make the node schedulable, or have the Workload admitted again"
-        said.append(f"no new pod can start on {named}{remedy if by_kueue else ''}")
+        phrases.append(f"no new pod can start on {named}{remedy if by_kueue else ''}")
     if failed:
         newest = max(failed, key=lambda pod: pod.created)
-        said.append(f"{reasons.counted(len(failed), 'pod')} failed without a node: see the conditions of {newest.name}")
-    return "; ".join(said)
+        phrases.append(
+            f"{reasons.counted(len(failed), 'pod')} failed without a node: see the conditions of {newest.name}"
+        )
+    return "; ".join(phrases)
 
 
 def former_pods(former: list[pods.Pod]) -> str:

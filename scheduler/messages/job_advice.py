@@ -7,13 +7,13 @@ from scheduler.objects import pods
 from scheduler.workloads import operators
 
 
-def lacking(known: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[pods.Owner, str]]:
+def lacking(cache: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[pods.Owner, str]]:
     """Yield (owner, advice) for each Job of these pods that lacks the spec fields needed to survive an eviction."""
     owners = dict.fromkeys((pod.namespace, pod.owner) for pod in members)
     for namespace, owner in owners:
         operator, item = (
             operators.registry().workloads.get(owner.kind),
-            known.gangs.objects.get(owner.kind, namespace, owner.name),
+            cache.gangs.objects.get(owner.kind, namespace, owner.name),
         )
         if item is None or pods.controller(item["metadata"]).kind in operators.registry().unwatched_jobs:
             continue  # users cannot edit an operator's launcher Job

@@ -13,7 +13,7 @@ def not_admitted(ctx: Context, gang: TrackedGang) -> str:
     """Explain why Kueue has not admitted the Workload of a gang that it gates, or return "" if unknown."""
     if (key := queued_groups.workload_key(ctx, gang)) is None:
         return ""
-    workload: kueue.Workload | None = ctx.known.store[kueue.WORKLOADS].get(key)
+    workload: kueue.Workload | None = ctx.cache.store[kueue.WORKLOADS].get(key)
     if workload is None:
         return f"Workload {'/'.join(key)} does not exist, and Kueue admits no pod without one"
     words = state(workload)

@@ -5,7 +5,8 @@ from dataclasses import replace
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import missing_pods
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import unbound_pods, used_quotas
+from scheduler.lifecycle.views.binding import unbound_pods
+from scheduler.lifecycle.views.capacity import used_quotas
 from scheduler.messages import gang_messages, group_minimums, overdue_messages, resource_quotas
 from scheduler.model import reasons
 from scheduler.model.levels import HOSTNAME
@@ -137,14 +138,14 @@ def _vain_replacements(ctx: Context, gang: TrackedGang, lost: list[str]) -> str:
     places = ((pod.node, asked[pod.role]) for pod in gang.plan.pods if pod.name in gone and pod.role in asked)
     closed = {node: compiled.closed[node] for node, wanted in places if compiled.closes(node, wanted)}
     everyone = ctx.all_stages(gang)
-    failed = [pod for pod in everyone if pod.phase == "Failed" and not (pod.node or pod.released or pod.deleting)]
+    failed = [pod for pod in everyone if pod.phase == "Failed" and not (pod.node or pod.ungated or pod.deleting)]
     assigned = kueue_domains.levels_of(gang.last_pod, ctx.objects)
     return gang_messages.futile_replacements(closed, failed, by_kueue=HOSTNAME in assigned)
 
 
 def _nodeless(ctx: Context, gang: TrackedGang) -> set[str]:
     """Return the names of the planned pods whose nodes have left the cluster."""
-    return {pod.name for pod in gang.planned_pods if ctx.known.live.node(pod.node) is None}
+    return {pod.name for pod in gang.planned_pods if ctx.cache.live.node(pod.node) is None}
 
 
 def _lacks_quota(ctx: Context, gang: TrackedGang) -> str:

@@ -8,7 +8,7 @@ from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.node_rules import assigned_domains
 from scheduler.objects import pods
-from scheduler.snapshot import admissions
+from scheduler.snapshot import node_masks
 from scheduler.workloads import kueue_domains, operators
 
 wording.define(
@@ -51,20 +51,20 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
     The drivers may be in other namespaces, so they are only counted. A single driver with GPUs is assumed to be the
     gang's own and is not reported.
     """
-    known, refusal, fleet = wait.known, wait.refusal, wait.compiled.topology
+    cache, refusal, fleet = wait.cache, wait.refusal, wait.compiled.topology
     of_gpus = refusal.reason in device_holders.LACKING
     if refusal.permanent or wait.refusal.ends_soon or not (of_gpus or refusal.reason in device_holders.CPU_OR_MEMORY):
         return
     members = (each.pod for each in wait.workload.members)
     executor = next((pod for pod in members if any(each.is_executor(pod) for each in operators.registry().all)), None)
-    if executor is None or (there := admissions.rows_of(fleet, refusal.nearest)) is None:
+    if executor is None or (there := node_masks.rows_of(fleet, refusal.nearest)) is None:
         return
-    usable = admissions.admitted(fleet, executor.nodes).lasting[there]
+    usable = node_masks.admitted(fleet, executor.nodes).lasting[there]
     nodes = (node for node, is_usable in zip(fleet.nodes[there], usable, strict=True) if is_usable)
-    running = [pod for node in nodes for pod in known.indexed.on_node(node.name)]
-    if of_gpus and any(pod.has_devices and not (pod.finished or _is_idle_driver(known, pod)) for pod in running):
+    running = [pod for node in nodes for pod in cache.indexed.on_node(node.name)]
+    if of_gpus and any(pod.has_devices and not (pod.finished or _is_idle_driver(cache, pod)) for pod in running):
         return  # those pods may finish and free enough GPUs
-    count = sum(_is_idle_driver(known, pod) for pod in running if pod.has_devices or not of_gpus)
+    count = sum(_is_idle_driver(cache, pod) for pod in running if pod.has_devices or not of_gpus)
     if count > of_gpus:
         yield Cause.of("IdleSparkDrivers", domain=refusal.nearest, count=count)
 
@@ -73,12 +73,12 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
 def older_replicas(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if replicas of an older revision hold GPUs while an updated replica waits."""
     if not wait.refusal.ends_soon and operators.of(wait.workload.identity).has_older_replicas(
-        wait.workload, wait.known.gangs.objects
+        wait.workload, wait.cache.gangs.objects
     ):
         yield Cause("OlderReplicas")
 
 
-def _is_idle_driver(known: world.World, pod: pods.Pod) -> bool:
+def _is_idle_driver(cache: world.World, pod: pods.Pod) -> bool:
     """Return whether a pod is a live Spark driver none of whose executors has a node."""
-    created = (each.executors(pod, known.gangs.objects) for each in operators.registry().all)
-    return any(own is not None and not any(known.node_of(each) and not each.gone for each in own) for own in created)
+    created = (each.executors(pod, cache.gangs.objects) for each in operators.registry().all)
+    return any(own is not None and not any(cache.node_of(each) and not each.gone for each in own) for own in created)

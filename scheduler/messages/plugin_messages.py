@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from scheduler.claims import plugin_requests
 from scheduler.cluster import world
-from scheduler.lifecycle.views import plugin_capacity
+from scheduler.lifecycle.views.planning import plugin_capacity
 from scheduler.messages import waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
@@ -26,7 +26,7 @@ wording.define(
 @waits.when()
 def unserved(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause for each device plugin resource that the gang requests and no usable node offers."""
-    live = wait.known.live
+    live = wait.cache.live
     asked = {name for member in wait.workload.members for name, _ in member.pod.plugin_devices}
     for resource in sorted(name for name in asked if not plugin_requests.is_offered(name, live.catalog())):
         nodes = filter(None, (live.node(node.name) for node in wait.compiled.topology.nodes))
@@ -44,9 +44,9 @@ def taken(shortage: plugin_capacity.Shortage) -> str:
     return f"pods that Muster did not place took the {shortage.resource} of node {shortage.node} first ({holders})"
 
 
-def outrun(known: world.World, refused: Sequence[pods.Pod]) -> str:
+def outrun(cache: world.World, refused: Sequence[pods.Pod]) -> str:
     """Explain why pinned pods cannot be bound: their plugin devices are gone, or else kube-scheduler's message."""
-    shortage = next(filter(None, (plugin_capacity.shortage_of(known, pod) for pod in refused)), None)
+    shortage = next(filter(None, (plugin_capacity.shortage_of(cache, pod) for pod in refused)), None)
     why = taken(shortage) if shortage else refused[0].unbound
     return f"{why}, so {reasons.first([pod.name for pod in refused], NAMED)} can't be bound"
 

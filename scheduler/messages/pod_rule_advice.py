@@ -5,11 +5,11 @@ from dataclasses import replace
 
 from scheduler.cluster import world
 from scheduler.messages import waits, wording
-from scheduler.model import causes, levels, names, node_admission, reasons
+from scheduler.model import causes, levels, names, node_constraints, reasons
 from scheduler.model.causes import Cause, Source
 from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
-from scheduler.snapshot import admissions, topologies
+from scheduler.snapshot import node_masks, topologies
 from scheduler.workloads import outlines
 
 wording.define(
@@ -35,32 +35,32 @@ def rules(wait: waits.Wait) -> Iterator[Cause]:
     own = {cause for pod in ruled for cause in _of_pod(fleet, pod, refusal, runs)}
     yield from sorted(own, key=lambda cause: (cause.source, cause.facts))
     if workload.identity.kind == "Pod" and refusal.comes_from(Source.POD_AFFINITY):
-        yield from _of_self_affinity(members, wait.known)
+        yield from _of_self_affinity(members, wait.cache)
     if refusal.comes_from(Source.POD_ANTI_AFFINITY) or any(cause.source is Source.POD_ANTI_AFFINITY for cause in own):
-        yield from _of_rollout(members, wait.known)
+        yield from _of_rollout(members, wait.cache)
     level = workload.gang.constraint.required if workload.gang and runs and not refusal.permanent else ""
     if level and not refusal.level and refusal.reason in reasons.SCARCE and fleet.tree.level_index(level):
         yield Cause.of("TiedToDomain", level=level)
 
 
-def _of_rollout(members: list[pods.Pod], known: world.World) -> Iterator[Cause]:
+def _of_rollout(members: list[pods.Pod], cache: world.World) -> Iterator[Cause]:
     """Yield a cause if anti-affinity to a terminating pod, or to an old pod of a rolling update, blocks a pending pod.
 
     The update is inferred from the pods, because Muster does not read Deployments.
     """
     waiting = [pod for pod in members if not pod.place]
     terms = {term for pod in waiting for term in pod.affinity if term.apart}
-    others = [other for term in terms for other in known.indexed.selected(term.pods) if other.node and not other.gone]
+    others = [other for term in terms for other in cache.indexed.selected(term.pods) if other.node and not other.gone]
     if any(other.deleting for other in others):
         yield Cause("AntiAffinityToTerminating", Source.POD_ANTI_AFFINITY)
     elif any(outlines.updated_deployment((waiting[0], other)) for other in others):
         yield Cause("RolloutBlocked", Source.POD_ANTI_AFFINITY)
 
 
-def _of_self_affinity(members: list[pods.Pod], known: world.World) -> Iterator[Cause]:
+def _of_self_affinity(members: list[pods.Pod], cache: world.World) -> Iterator[Cause]:
     """Yield advice for standalone pods with affinity to each other: wait for terminating ones, or form a gang."""
     if any(not t.apart and t.pods.selects(pod.namespace, pod.labels, {}) for pod in members for t in pod.affinity):
-        others = inter_pod_affinity.targets(members[0], known)
+        others = inter_pod_affinity.targets(members[0], cache)
         terminating = bool(others) and all(other.deleting for other in others)
         yield Cause("AffinityToTerminating", Source.POD_AFFINITY) if terminating else Cause("PlacedOneByOne")
 
@@ -88,14 +88,15 @@ def _is_about(refusal: reasons.Rejection, label: str) -> bool:
     """Return whether a cause of a refusal is a rule over a label, or a selector that reads it."""
     about = ((cause.fact("label"), cause.fact("nodes")) for cause in causes.walk(refusal.causes))
     return any(
-        label == own or (isinstance(nodes, node_admission.Admission) and label in nodes.keys) for own, nodes in about
+        label == own or (isinstance(nodes, node_constraints.NodeConstraints) and label in nodes.keys)
+        for own, nodes in about
     )
 
 
 def _is_missing(fleet: topologies.Topology, pod: pods.Pod, label: str) -> bool:
     """Return whether some node is excluded for the pod only because it lacks `label`."""
-    others = tuple(each for each in pod.nodes.selector if each != node_admission.Requirement(label, "Exists"))
+    others = tuple(each for each in pod.nodes.selector if each != node_constraints.Requirement(label, "Exists"))
     without, selected = (
-        admissions.admitted(fleet, replace(pod.nodes, selector=each)).selected for each in (others, pod.nodes.selector)
+        node_masks.admitted(fleet, replace(pod.nodes, selector=each)).selected for each in (others, pod.nodes.selector)
     )
     return bool((without & ~selected).any())

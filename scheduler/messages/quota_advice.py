@@ -33,8 +33,8 @@ def ignored_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the pods' tenant label is ignored because their namespace may not use that tenant."""
     namespace = wait.workload.identity.namespace
     labels = {member.pod.labels.get(names.TENANT) or gang.tenant for member in wait.workload.members}
-    for label in sorted(labels - {gang.tenant, wait.known.tenant(namespace)})[:1]:
-        if not wait.known.may_name(namespace, label):
+    for label in sorted(labels - {gang.tenant, wait.cache.tenant(namespace)})[:1]:
+        if not wait.cache.may_name(namespace, label):
             yield Cause.of("TenantLabelIgnored", label=label, namespace=namespace, tenant=gang.tenant)
 
 

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from scheduler.gang import run_times
 from scheduler.gang.reservations import reserved_capacity
 from scheduler.messages import calendar_messages, tenant_messages, wording
-from scheduler.model import devices, gangs, node_admission, requests
+from scheduler.model import devices, gangs, node_constraints, requests
 from scheduler.model.causes import Cause
-from scheduler.model.node_admission import Admission, Taint
+from scheduler.model.node_constraints import NodeConstraints, Taint
 from scheduler.model.reasons import Reason, Rejection, amount, called, counted, first, some
 
 NAMED = 3
@@ -85,7 +85,7 @@ def _listed(names: Sequence[str]) -> str:
 
 
 def _taints(taints: Sequence[tuple[Taint, int]]) -> str:
-    return _listed([f"{node_admission.spelled(taint)} ({counted(count, 'node')})" for taint, count in taints])
+    return _listed([f"{node_constraints.spelled(taint)} ({counted(count, 'node')})" for taint, count in taints])
 
 
 def _excluded(domains: Sequence[str], causes: Sequence[Cause]) -> str:
@@ -97,13 +97,18 @@ def _every(count: int, gpus: bool) -> str:
     return ("the only node" if count == 1 else f"all {count} nodes") + " with such devices" * gpus
 
 
-def _none_selected(count: int, gpus: bool, nodes: Admission) -> str:
+def _none_selected(count: int, gpus: bool, nodes: NodeConstraints) -> str:
     such = " with such devices" * gpus
     return f"the only node{such} does not have {nodes}" if count == 1 else f"none of {count} nodes{such} has {nodes}"
 
 
 def _all_excluded(
-    count: int, gpus: bool, nodes: Admission | None, tainted: bool, domains: Sequence[str], causes: Sequence[Cause]
+    count: int,
+    gpus: bool,
+    nodes: NodeConstraints | None,
+    tainted: bool,
+    domains: Sequence[str],
+    causes: Sequence[Cause],
 ) -> str:
     have, suit, are = ("has", "matches", "is") if count == 1 else ("have", "match", "are")
     which = (suit if nodes is None else f"{have} {nodes}") + " and whose taints it tolerates" * tainted
@@ -198,7 +203,7 @@ wording.define(
         f"{'the leader needs one' if count == 1 else f'each of {count} leaders needs another'} {level} with capacity "
         f"for all {size} pods of its group"
     ),
-    Spread=node_admission.SPREAD_OVER + "{label}",
+    Spread=node_constraints.SPREAD_OVER + "{label}",
     PodsPerDomain="one {label} allows {most} of the matching pods",
     Skew=lambda skew, most: (
         "its pods, including running ones, must be spread evenly over the domains: "

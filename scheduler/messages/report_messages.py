@@ -11,7 +11,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import unknown_schedulers
 from scheduler.lifecycle.phases import inherited_claims
 from scheduler.lifecycle.reports import Report, Topic
-from scheduler.lifecycle.views import scheduler_signs, unbound_pods
+from scheduler.lifecycle.views.binding import scheduler_signs, unbound_pods
 from scheduler.messages import (
     gang_messages,
     kueue_messages,
@@ -98,7 +98,7 @@ def _unbound(report: Report, cause: str) -> str:
 
 def _timeout(ctx: Context, report: Report) -> str:
     if gated := [pod for pod in report.pods if names.GATE in pod.gates]:
-        return gang_messages.unreleased(gated, report.seconds, report.gang.status.message)
+        return gang_messages.not_ungated(gated, report.seconds, report.gang.status.message)
     cause = step_messages.text(report.cause or unbound_pods.first_exclusion(ctx, report.gang, report.pods))
     if cause or any(map(scheduler_signs.is_refused, report.pods)):
         return _with_volumes(ctx, report, _unbound(report, cause))
@@ -161,7 +161,7 @@ _WORDS: dict[Topic, Callable[[Context, Report], str]] = {
     Topic.BIND_TIMEOUT: _timeout,
     Topic.QUORUM_TIMEOUT: lambda ctx, r: _unbound(r, _quorum(ctx, r)),
     Topic.STRANDED: _stranded,
-    Topic.DEVICES_TAKEN: lambda ctx, r: plugin_messages.outrun(ctx.known, r.pods),
+    Topic.DEVICES_TAKEN: lambda ctx, r: plugin_messages.outrun(ctx.cache, r.pods),
     Topic.KUBELET_REJECTED: lambda _, r: plugin_messages.rejected(r.pods),
     Topic.NOT_REPLACED: lambda _, r: plugin_messages.not_replaced(r.pods),
     Topic.IMMOVABLE: _immovable,
@@ -169,7 +169,7 @@ _WORDS: dict[Topic, Callable[[Context, Report], str]] = {
     Topic.DISPLACED: lambda _, r: (
         f"{_unbound(r, step_messages.text(r.cause))}; its devices were freed, and it is planned again"
     ),
-    Topic.NODES_DELETED: lambda ctx, r: gang_messages.absent(r.names, ctx.known.store.missing_s),
+    Topic.NODES_DELETED: lambda ctx, r: gang_messages.absent(r.names, ctx.cache.store.missing_s),
     Topic.NODES_GONE: lambda _, r: gang_messages.departed(r.names),
     Topic.DRIVER_GONE: lambda ctx, r: gang_messages.driverless(r.pods, ctx.patience.bind_s),
     Topic.CLAIM_REPLACED: lambda _, r: claim_replaced(r.pods),

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 
 from scheduler.cluster import world
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.lifecycle.views import gang_views, used_quotas
+from scheduler.lifecycle.views import gang_views
+from scheduler.lifecycle.views.capacity import used_quotas
 from scheduler.messages import step_messages, wording
 from scheduler.model import reasons
 from scheduler.objects import device_classes
@@ -43,7 +44,7 @@ def advice(
     """Describe an exhausted ResourceQuota with a remedy. `others` names waiting gangs whose pods also consume it."""
     if small := too_small(view, workload):
         return small
-    every = view.known.indexed.in_namespace(workload.identity.namespace) if full.resource == "count/pods" else ()
+    every = view.cache.indexed.in_namespace(workload.identity.namespace) if full.resource == "count/pods" else ()
     finished = ", and pods that have finished count too" if any(pod.finished for pod in every) else ""
     if others:
         remedy = "raise it, or delete one of these gangs for a while"
@@ -54,6 +55,6 @@ def advice(
     return f"{used_up(full)}{finished}; {remedy}"
 
 
-def passed_by(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, str]]:
+def passed_by(cache: world.World, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, str]]:
     """Yield (ResourceQuota, advice) for each quota that is meant to limit the gang's devices but does not count them."""
-    return ((quota, step_messages.text(cause)) for quota, cause in used_quotas.bypassed(known, workload))
+    return ((quota, step_messages.text(cause)) for quota, cause in used_quotas.bypassed(cache, workload))

@@ -13,7 +13,7 @@ from scheduler.cluster import fleet
 from scheduler.messages import device_holders, waits, wording
 from scheduler.model import gangs, names, reasons, requests
 from scheduler.model.causes import Cause
-from scheduler.snapshot import admissions, topologies
+from scheduler.snapshot import node_masks, topologies
 
 TYPE = "node.kubernetes.io/instance-type"
 
@@ -44,10 +44,10 @@ wording.define(
 @waits.when(device_holders.LACKING | {reasons.Reason.TOO_LARGE, reasons.Reason.NO_SUCH_NODE})
 def without_devices(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield causes naming the nodes that a gang selects but that publish no GPUs through DRA."""
-    live, topology = wait.known.live, wait.compiled.topology
+    live, topology = wait.cache.live, wait.compiled.topology
     if all(role.request.kind is requests.RequestKind.CPU for role in gang.roles):
         return
-    selected = admissions.of_any_pod(topology, gang).selected
+    selected = node_masks.of_any_pod(topology, gang).selected
     # These nodes advertise a resource that the webhook converts to claims, so they look free to the user.
     offers = () if any(member.pod.plugin_devices for member in wait.workload.members) else _offers(live, topology)
     plugged = {topology.nodes[row].name: resource for row, resource in offers if selected[row]}
@@ -68,7 +68,7 @@ def _selected_in_vain(live: fleet.Fleet, topology: topologies.Topology, gang: ga
     partitions.
     """
     for role in (role for role in gang.roles if role.request.gpus):
-        selected = admissions.admitted(topology, role.request.nodes).selected
+        selected = node_masks.admitted(topology, role.request.nodes).selected
         nodes = tuple(filter(live.node, (topology.nodes[row].name for row in np.flatnonzero(selected))))
         if nodes and not topology.gpus[selected].any():
             yield Cause.of("SelectedWithoutGPUs", nodes=nodes)

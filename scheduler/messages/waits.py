@@ -41,7 +41,7 @@ class Wait:
         The Unix time at which the decision machine's clock was 0.
     """
 
-    known: world.World
+    cache: world.World
     machine: decision_machine.Machine
     compiled: fleet.Compiled
     objects: outlines.Objects

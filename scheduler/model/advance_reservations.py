@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 
 DRAIN_S = 4 * 3600.0
 """The default of `AdvanceReservation.drain_s`."""
@@ -45,7 +45,7 @@ class AdvanceReservation:
     start: float
     end: float
     tenant: str = ""
-    selector: tuple[node_admission.Requirement, ...] = ()
+    selector: tuple[node_constraints.Requirement, ...] = ()
     domains: tuple[str, ...] = ()
     gpus: int = 0
     gpu_model: str = ""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from scheduler.model import causes, node_admission, requests
+from scheduler.model import causes, node_constraints, requests
 
 ATTRIBUTES = ("rail", "driverVersion", "cudaDriverVersion", "productName", "architecture", "nvlinkDomain")
 """The device attributes that can be required to match across all devices of a gang."""
@@ -102,7 +102,7 @@ class Balance:
         Whether the rule is only a preference.
     there : tuple of (str, int)
         By domain, sorted, the number of matching pods that belong to no gang with this rule.
-    counted : tuple of Admission
+    counted : tuple of NodeConstraints
         One value that selects the eligible nodes, or () for the nodes that the first role may use.
     wanted : int
         ``minDomains``. With fewer eligible domains, the global minimum is 0.
@@ -119,7 +119,7 @@ class Balance:
     tainted: bool = True
     soft: bool = False
     there: tuple[tuple[str, int], ...] = ()
-    counted: tuple[node_admission.Admission, ...] = ()
+    counted: tuple[node_constraints.NodeConstraints, ...] = ()
     wanted: int = 0
     for_roles: tuple[str, ...] = ()
     source: causes.Source = causes.Source.NONE
@@ -367,12 +367,12 @@ class Gang:
         return bool(self.balances or self.roles_apart or self.label_rules)
 
     @property
-    def in_pods(self) -> int:
+    def kube_priority(self) -> int:
         """The priority in the gang's pod specs, which kube-scheduler uses and which may differ from `priority`."""
         return self.priority if self.pod_priority is None else self.pod_priority
 
     @property
-    def as_victim(self) -> int:
+    def victim_priority(self) -> int:
         """The priority that a preemptor must exceed: the highest of the gang and its pods, as all are evicted together."""
         return self.priority if self.top_priority is None else max(self.priority, self.top_priority)
 
@@ -433,13 +433,15 @@ def closed_to(gang: Gang, domains: Iterable[str], only: str = "") -> Gang:
 
 
 def _closed(role: Role, names: frozenset[str]) -> Role:
-    def close(nodes: node_admission.Admission) -> node_admission.Admission:
+    def close(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
         return replace(nodes, closed=tuple(sorted(names | set(nodes.closed))))
 
     return replace(role, request=role.request.with_nodes(close))
 
 
-def with_nodes(gang: Gang, change: Callable[[node_admission.Admission], node_admission.Admission]) -> Gang:
+def with_nodes(
+    gang: Gang, change: Callable[[node_constraints.NodeConstraints], node_constraints.NodeConstraints]
+) -> Gang:
     """Return `gang` with `change` applied to the node constraints of every role."""
     return replace(gang, roles=tuple(replace(role, request=role.request.with_nodes(change)) for role in gang.roles))
 

@@ -4,7 +4,7 @@ import enum
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from scheduler.model import devices, distances, node_admission, rails
+from scheduler.model import devices, distances, node_constraints, rails
 
 MAX_GPUS = 16
 """The maximum number of GPUs in a node, because lookup tables cover all 2**G subsets."""
@@ -91,7 +91,7 @@ class NodeTopology:
     max_pods: int = 1001
     driver_version: str = ""
     cuda_version: str = ""
-    taints: tuple[node_admission.Taint, ...] = ()
+    taints: tuple[node_constraints.Taint, ...] = ()
     resources: tuple[tuple[str, int], ...] = ()
     links: Links = Links.STATED
     network_mb_s: int = 0

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from functools import lru_cache
 
-from scheduler.model import devices, node_admission
+from scheduler.model import devices, node_constraints
 
 
 class RequestKind(Enum):
@@ -49,7 +49,7 @@ class GpuPart:
     """A number of a pod's GPUs that have the same selection criteria.
 
     `shared` requires shareable GPUs, even if the pod's shares fill them. `models` are the accepted GPU models, sorted,
-    or empty for any. `closed` lists excluded GPUs in the format of `node_admission.gpus_of`.
+    or empty for any. `closed` lists excluded GPUs in the format of `node_constraints.gpus_of`.
     """
 
     count: int
@@ -218,7 +218,7 @@ class PodRequest:
         published measure of request popularity compares pods as they are written.
     accelerators : tuple of (str, int)
         Other accelerators by kind and count, sorted by kind.
-    nodes : Admission
+    nodes : NodeConstraints
         The node constraints.
     resources : tuple of (str, int)
         Other resources in the nodes' units, sorted by name: ephemeral storage, huge pages, extended resources and host
@@ -249,11 +249,11 @@ class PodRequest:
     nics: int = 0
     gpu_models: tuple[str, ...] = ()
     accelerators: tuple[tuple[str, int], ...] = ()
-    nodes: node_admission.Admission = node_admission.Admission()
+    nodes: node_constraints.NodeConstraints = node_constraints.NodeConstraints()
     resources: tuple[tuple[str, int], ...] = ()
     caps: tuple[tuple[str, int], ...] = ()
     device_constraints: tuple[DeviceConstraint, ...] = ()
-    device_tolerations: tuple[node_admission.Toleration, ...] = ()
+    device_tolerations: tuple[node_constraints.Toleration, ...] = ()
     alternatives: "tuple[PodRequest, ...]" = ()
     mixes: bool = False
     gpu_parts: tuple[GpuPart, ...] = ()
@@ -300,7 +300,9 @@ class PodRequest:
             return 0
         return self.gpus * self.gpu_milli
 
-    def with_nodes(self, change: Callable[[node_admission.Admission], node_admission.Admission]) -> "PodRequest":
+    def with_nodes(
+        self, change: Callable[[node_constraints.NodeConstraints], node_constraints.NodeConstraints]
+    ) -> "PodRequest":
         """Return a copy with `change` applied to the node constraints of this request and of all its alternatives."""
         alternatives = tuple(each.with_nodes(change) for each in self.alternatives)
         return replace(self, nodes=change(self.nodes), alternatives=alternatives)

@@ -9,7 +9,7 @@ import numpy as np
 from scheduler.model import fabrics, gangs, levels, reasons, requests
 from scheduler.node_rules import framework
 from scheduler.objects import pod_spreading, pods
-from scheduler.snapshot import admissions, fleet_caches, topologies, trees
+from scheduler.snapshot import fleet_caches, node_masks, topologies, trees
 from scheduler.workloads import kueue_domains, observed_gangs, well_known
 
 
@@ -67,10 +67,10 @@ def confined(
 def advice(observed: observed_gangs.ObservedGang, fleet: topologies.Topology, spellings: Mapping[str, str]) -> str:
     """Return a message suffix with a remedy if pods are allowed on no node of their assigned domain, otherwise ""."""
     roles = observed.gang.roles if observed.gang and observed.within else ()
-    admitted = {role.name: admissions.admitted(fleet, role.request.nodes) for role in roles}
+    admitted = {role.name: node_masks.admitted(fleet, role.request.nodes) for role in roles}
     for assigned in observed.within:
         name = _domain(assigned, fleet, spellings) if assigned.role in admitted else ""
-        there = admissions.rows_of(fleet, name) if name else None
+        there = node_masks.rows_of(fleet, name) if name else None
         if there is None:
             continue
         own = admitted[assigned.role]
@@ -124,7 +124,7 @@ def _caps(
         if index is None:
             continue
         if label.startswith(pod_spreading.BALANCED):
-            open_to = admissions.admitted(fleet, replace(pod.nodes, closed=())).selected
+            open_to = node_masks.admitted(fleet, replace(pod.nodes, closed=())).selected
             domains = np.unique(fleet.tree.ancestor[index][open_to])
             most = max(most, -(-count // max(1, int((domains >= 0).sum()))))
         by_level[level] = min(most, by_level.get(level, most))
@@ -139,7 +139,7 @@ def level_of(label: str, spellings: Mapping[str, str]) -> str:
 @fleet_caches.per_fleet(256)
 def _are_alike(fleet: topologies.Topology, label: str, level: int) -> bool:
     """Return whether a label's values correspond one-to-one to a level's domains, on the nodes that have the label."""
-    column = admissions.labelled(fleet, label)
+    column = node_masks.labelled(fleet, label)
     pairs = set(zip(column.code.tolist(), fleet.tree.ancestor[level].tolist(), strict=True))
     named = [(code, vertex) for code, vertex in pairs if column.values[code] is not None]
     return len(named) == len(dict(named)) == len({vertex for _, vertex in named if vertex >= 0})

@@ -3,14 +3,14 @@
 from collections.abc import Sequence
 
 from scheduler.cluster import ownership, ownership_rules, subscriptions, world
-from scheduler.model import causes, names, node_admission, requests
+from scheduler.model import causes, names, node_constraints, requests
 from scheduler.node_rules import framework
 from scheduler.objects import claims, device_classes, pods
 
 
 def _competes(pod: pods.Pod) -> bool:
     """Return whether a pod waits for a node, and a scheduler other than Muster may allocate devices for it."""
-    return bool(pod.claims or pod.extended) and not (pod.node or pod.gone or pod.gates or pod.released)
+    return bool(pod.claims or pod.extended) and not (pod.node or pod.gone or pod.gates or pod.ungated)
 
 
 COMPETITORS = subscriptions.Topic(
@@ -34,53 +34,53 @@ class DeviceOwnership(framework.NodeRule):
         This does not apply to pod templates. Their pods may still get the scheduling gate, and the current competitors will
         be gone by then.
         """
-        known = context.known
-        if not known.live.unowned() or not pod.claims or not pod.uid or pod.node or pod.released:
+        cache = context.cache
+        if not cache.live.unowned() or not pod.claims or not pod.uid or pod.node or pod.ungated:
             return request
-        nodes = ownership.candidates(ownership.planned_requests(pod, known), known).unowned
+        nodes = ownership.candidates(ownership.planned_requests(pod, cache), cache).unowned
         why = f"nodes whose devices are left to kube-scheduler outside namespaces with the label {names.MANAGED}=true"
-        if ownership.is_given(pod, known):
-            shared, contested = known.cached(_INPUTS, "nodes", lambda: _shared_nodes(known))
+        if ownership.is_given(pod, cache):
+            shared, contested = cache.cached(_INPUTS, "nodes", lambda: _shared_nodes(cache))
             if not nodes.isdisjoint(shared):
-                known.subscribe(pod, COMPETITORS)
+                cache.subscribe(pod, COMPETITORS)
             nodes &= contested
             why = (
                 "nodes left to kube-scheduler while pods of unmanaged namespaces wait for their devices (the chart "
                 "value ownedNodes hands nodes to Muster)"
             )
-        excluded = node_admission.excluding(sorted(nodes), why, causes.Source.OWNERSHIP)
+        excluded = node_constraints.excluding(sorted(nodes), why, causes.Source.OWNERSHIP)
         return request.with_nodes(lambda own: framework.requiring(own, (excluded,))) if nodes else request
 
 
-def manages_any(members: Sequence[pods.Pod], known: world.World) -> bool:
+def manages_any(members: Sequence[pods.Pod], cache: world.World) -> bool:
     """Return whether any pod of a gang requests devices that Muster plans.
 
     Pods for which that depends on node ownership are subscribed to device changes.
     """
-    for pod in (pod for pod in members if not (pod.node or pod.released)):
-        if not (ownership.is_given(pod, known) or ownership.wants_other_devices(pod, known)):
+    for pod in (pod for pod in members if not (pod.node or pod.ungated)):
+        if not (ownership.is_given(pod, cache) or ownership.wants_other_devices(pod, cache)):
             # Whether Muster adopts the pod depends on who owns each node's devices.
-            known.subscribe(pod, subscriptions.DEVICES)
+            cache.subscribe(pod, subscriptions.DEVICES)
     return any(
-        (pod.claims and not ownership.has_foreign_claims(pod, known))
-        or ownership.is_gated_for_plugin(pod, known)
-        or ownership.backed(pod, known)
+        (pod.claims and not ownership.has_foreign_claims(pod, cache))
+        or ownership.is_gated_for_plugin(pod, cache)
+        or ownership.backed(pod, cache)
         for pod in members
     )
 
 
-def _shared_nodes(known: world.World) -> tuple[frozenset[str], frozenset[str]]:
+def _shared_nodes(cache: world.World) -> tuple[frozenset[str], frozenset[str]]:
     """Return the nodes on which Muster yields to other allocators, and the subset that their pending pods could use."""
-    machines = filter(None, map(known.live.machine, known.live.unowned()))
+    machines = filter(None, map(cache.live.machine, cache.live.unowned()))
     shared = frozenset(machine.topology.name for machine in machines if ownership_rules.yields(machine.driver))
-    waiting = known.indexed.of(known.indexed.waiting) if shared else ()
-    others = (pod for pod in waiting if _competes(pod) and not ownership.is_given(pod, known))
-    distinct = {(_wanted_nodes(pod, known) & shared, pod.nodes): pod for pod in others}
-    return shared, frozenset().union(*(ownership.selected(nodes, pod, known) for (nodes, _), pod in distinct.items()))
+    waiting = cache.indexed.of(cache.indexed.waiting) if shared else ()
+    others = (pod for pod in waiting if _competes(pod) and not ownership.is_given(pod, cache))
+    distinct = {(_wanted_nodes(pod, cache) & shared, pod.nodes): pod for pod in others}
+    return shared, frozenset().union(*(ownership.selected(nodes, pod, cache) for (nodes, _), pod in distinct.items()))
 
 
-def _wanted_nodes(pod: pods.Pod, known: world.World) -> frozenset[str]:
+def _wanted_nodes(pod: pods.Pod, cache: world.World) -> frozenset[str]:
     """Return the nodes with unowned devices that match a pod's claims or its DeviceClass-backed extended resources."""
-    classes = (device_classes.of_resource(known.store["classes"].values(), resource) for resource, _ in pod.extended)
+    classes = (device_classes.of_resource(cache.store["classes"].values(), resource) for resource, _ in pod.extended)
     by_limit = [claims.Request(own.name, own.name) for own in classes if own is not None]
-    return ownership.candidates((*ownership.planned_requests(pod, known), *by_limit), known).unowned
+    return ownership.candidates((*ownership.planned_requests(pod, cache), *by_limit), cache).unowned

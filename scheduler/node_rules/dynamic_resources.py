@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from scheduler.claims import claim_drivers, device_catalog, pod_requests
 from scheduler.cluster import fleet, ownership, shared_claims, subscriptions, world
-from scheduler.model import causes, gangs, node_admission, requests
+from scheduler.model import causes, gangs, node_constraints, requests
 from scheduler.node_rules import framework
 from scheduler.objects import claims, pods, volumes
 from scheduler.workloads import observed_gangs, outlines, roles, well_known
@@ -25,104 +25,106 @@ MAX_CONSUMERS = 256
 class DynamicResources(framework.NodeRule):
     """Restricts pods to the nodes that can access the devices of their shared claims."""
 
-    def pre_enqueue(self, pod: pods.Pod, known: world.World) -> None:
+    def pre_enqueue(self, pod: pods.Pod, cache: world.World) -> None:
         """Raise `NotYet` if a claim cannot be reserved for the pod now, or must first be allocated for another gang."""
-        if claim := shared_claims.being_deleted(pod, known):
+        if claim := shared_claims.being_deleted(pod, cache):
             raise outlines.NotYet(f"ResourceClaim {claim}, which is being deleted, to be recreated")
-        if claim := shared_claims.given_up(pod, known):
+        if claim := shared_claims.given_up(pod, cache):
             raise outlines.NotYet(f"ResourceClaim {claim}, {shared_claims.GIVEN_UP}")
-        if reservation := full(pod, known):
+        if reservation := full(pod, cache):
             raise outlines.NotYet(reservation)
-        if (first := shared_claims.pending_holder(pod, known)) is not None:
+        if (first := shared_claims.pending_holder(pod, cache)) is not None:
             raise outlines.NotYet(f"pod {first.key}, whose devices it shares")
 
-    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
         return bool(pod.claims)
 
-    def amend(self, pod: pods.Pod, nodes: node_admission.Admission, known: world.World) -> node_admission.Admission:
+    def amend(
+        self, pod: pods.Pod, nodes: node_constraints.NodeConstraints, cache: world.World
+    ) -> node_constraints.NodeConstraints:
         """Restrict `nodes` to those that can access the devices that the pod's shared claims have or are about to get."""
-        several = [_nodes(claim) for claim in _allocated(pod, known)]
-        own = known.holders.get(pod.uid)  # Claims allocated by the pod's own plan add no constraint.
-        lent = shared_claims.borrowed(pod, known).values()
-        several += [_nodes(claim) for claim in lent if claim.node and not (own and own == known.holders.get(claim.uid))]
-        for claim in _unallocated(pod, known):
-            first = next((other for other in _others(claim, pod, known) if _is_placed(other, known)), None)
-            reach = _reach(claim, known) if first is not None else {}
-            if first is not None and len(set(reach.values())) > 1 and (there := reach.get(known.node_of(first))):
+        several = [_nodes(claim) for claim in _allocated(pod, cache)]
+        own = cache.holders.get(pod.uid)  # Claims allocated by the pod's own plan add no constraint.
+        lent = shared_claims.borrowed(pod, cache).values()
+        several += [_nodes(claim) for claim in lent if claim.node and not (own and own == cache.holders.get(claim.uid))]
+        for claim in _unallocated(pod, cache):
+            first = next((other for other in _others(claim, pod, cache) if _is_placed(other, cache)), None)
+            reach = _reach(claim, cache) if first is not None else {}
+            if first is not None and len(set(reach.values())) > 1 and (there := reach.get(cache.node_of(first))):
                 near = tuple(sorted(node for node, devices in reach.items() if devices == there))
                 why = f"pod {first.name} gets devices for claim {claim.name} that can't be used there"
-                several.append(((node_admission.only(near, why, causes.Source.ALLOCATED_CLAIMS),),))
+                several.append(((node_constraints.only(near, why, causes.Source.ALLOCATED_CLAIMS),),))
         return volumes.joined(nodes, several) if several else nodes
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
         """Require the gang's pods that share an unallocated claim to run where they can all access the same devices."""
-        known, compiled = context.known, context.compiled
+        cache, compiled = context.cache, context.compiled
         gang, users = seen.gang, dict[str, list[observed_gangs.Member]]()
         for member in seen.members if gang else ():
-            for claim in _unallocated(member.pod, known):
+            for claim in _unallocated(member.pod, cache):
                 users.setdefault(claim.name, []).append(member)
         for name, members in sorted(users.items()):
-            shared = known.claim(seen.identity.namespace, name) if len(members) > 1 else None
+            shared = cache.claim(seen.identity.namespace, name) if len(members) > 1 else None
             if gang is not None and shared is not None:
                 using = {member.role for member in members}
                 gpus = sum(role.count * role.request.gpus for role in gang.roles if role.name in using)
-                reach = _reach(shared, known)
+                reach = _reach(shared, cache)
                 if level := _level(reach, gpus, compiled):
                     gang = framework.in_one_domain(gang, using, level, compiled.topology.tree)
                 elif label := _label(reach, compiled):
                     gang = framework.on_one_value(gang, using, label)
-        return _on_one_node(replace(seen, gang=gang), known, compiled)
+        return _on_one_node(replace(seen, gang=gang), cache, compiled)
 
 
-def request_of(pod: pods.Pod, filtered: Callable[[pods.Pod], pods.Pod], known: world.World) -> requests.PodRequest:
+def request_of(pod: pods.Pod, filtered: Callable[[pods.Pod], pods.Pod], cache: world.World) -> requests.PodRequest:
     """Build a pod's request, including the resources of the pods that follow it to share its devices.
 
     Claims that are counted for another pod are omitted. `filtered` applies the node rules to each pod.
     """
-    specs = pod_requests.asked(pod, known.store["claims"], known.store["templates"])
+    specs = pod_requests.asked(pod, cache.store["claims"], cache.store["templates"])
     if len(specs) > 1:
         # A claim may be for another driver's devices, which are not published yet.
-        known.subscribe(pod, subscriptions.DEVICES)
-        for name in (*counted_with_others(pod, known), *shared_claims.borrowed(pod, known)):
+        cache.subscribe(pod, subscriptions.DEVICES)
+        for name in (*counted_with_others(pod, cache), *shared_claims.borrowed(pod, cache)):
             specs.pop(name, None)
-    whole = shared_claims.together(filtered(pod), map(filtered, shared_claims.followers(pod, known)))
-    request = pod_requests.of(whole, specs, known.device_classes(), known.live)
+    whole = shared_claims.together(filtered(pod), map(filtered, shared_claims.followers(pod, cache)))
+    request = pod_requests.of(whole, specs, cache.device_classes(), cache.live)
     selects = any(part.closed for way in (request, *request.alternatives) for part in way.gpu_parts)
     if selects or request.nodes.closed != whole.nodes.closed:
-        known.subscribe(pod, subscriptions.DEVICES)
+        cache.subscribe(pod, subscriptions.DEVICES)
     return request
 
 
-def counted_with_others(pod: pods.Pod, known: world.World) -> set[str]:
+def counted_with_others(pod: pods.Pod, cache: world.World) -> set[str]:
     """Return the pod's claims to omit from its request, because they are already allocated or counted for another pod."""
-    placed, gang = bool(pod.place), known.gang_of(pod)
+    placed, gang = bool(pod.place), cache.gang_of(pod)
 
     def is_before(other: pods.Pod) -> bool:
-        same_gang = gang is not None and known.gang_of(other) == gang
-        return (len(other.name), other.name) < (len(pod.name), pod.name) if same_gang else _is_placed(other, known)
+        same_gang = gang is not None and cache.gang_of(other) == gang
+        return (len(other.name), other.name) < (len(pod.name), pod.name) if same_gang else _is_placed(other, cache)
 
     names = {
         claim.name
-        for claim in _allocated(pod, known)
-        if not placed or (claim.reserved and claim.reserved[0] != pod.uid and claim.reserved[0] in known.by_uid)
+        for claim in _allocated(pod, cache)
+        if not placed or (claim.reserved and claim.reserved[0] != pod.uid and claim.reserved[0] in cache.by_uid)
     }
-    for claim in _unallocated(pod, known):
-        if any(map(is_before, _others(claim, pod, known))) and not any(each.remote for each in _groups(claim, known)):
+    for claim in _unallocated(pod, cache):
+        if any(map(is_before, _others(claim, pod, cache))) and not any(each.remote for each in _groups(claim, cache)):
             names.add(claim.name)
     return names
 
 
-def full(pod: pods.Pod, known: world.World) -> str:
+def full(pod: pods.Pod, cache: world.World) -> str:
     """Return a waiting message if a shared claim's `reservedFor` has no slot left for the pod, otherwise "".
 
     The earlier pods of its gang take their slots first.
     """
-    gang = known.gang_of(pod)
-    for claim in _reserving(pod, known) if gang is not None and not pod.node else ():
+    gang = cache.gang_of(pod)
+    for claim in _reserving(pod, cache) if gang is not None and not pod.node else ():
         asked = ("consumers", claim.uid, gang)
-        late, others, own = known.once(asked, functools.partial(_late, claim, gang, known))
+        late, others, own = cache.once(asked, functools.partial(_late, claim, gang, cache))
         if pod.uid in late:
-            return _no_room(claim, others, own)
+            return _no_capacity(claim, others, own)
     return ""
 
 
@@ -130,33 +132,33 @@ Coming = Iterable[tuple[pods.Pod, int]]
 """Pods that may not exist yet, as pairs of a template and a pod count."""
 
 
-def full_for(gang: str, coming: Coming, promised: Iterable[tuple[str, Coming]], known: world.World) -> str:
+def full_for(gang: str, coming: Coming, promised: Iterable[tuple[str, Coming]], cache: world.World) -> str:
     """Return a waiting message if a gang's future pods would overflow a shared claim's `reservedFor`, otherwise "".
 
     `promised` lists the keys and future pods of other gangs, which take their slots first.
     """
-    wanted = _consumers(coming, known)
-    others = [(key, _consumers(theirs, known)) for key, theirs in promised] if wanted else []
+    wanted = _consumers(coming, cache)
+    others = [(key, _consumers(theirs, cache)) for key, theirs in promised] if wanted else []
     for name, own in wanted.items():
-        claim: claims.Claim = known.store["claims"][name]
-        taken = _taken(claim, _living_users(claim, known), known)
-        taken -= {pod.uid for pod in known.gangs.members(gang)}
+        claim: claims.Claim = cache.store["claims"][name]
+        taken = _taken(claim, _living_users(claim, cache), cache)
+        taken -= {pod.uid for pod in cache.gangs.members(gang)}
         count = len(taken)
         for key, theirs in others:
-            count += max(0, theirs[name] - sum(pod.uid in taken for pod in known.gangs.members(key)))
+            count += max(0, theirs[name] - sum(pod.uid in taken for pod in cache.gangs.members(key)))
         if count + own > MAX_CONSUMERS:
-            return _no_room(claim, count, own)
+            return _no_capacity(claim, count, own)
     return ""
 
 
-def _consumers(coming: Coming, known: world.World) -> Counter[tuple[str, str]]:
+def _consumers(coming: Coming, cache: world.World) -> Counter[tuple[str, str]]:
     counts: Counter[tuple[str, str]] = Counter()
     for pod, count in coming:
-        counts.update({(claim.namespace, claim.name): count for claim in _reserving(pod, known)})
+        counts.update({(claim.namespace, claim.name): count for claim in _reserving(pod, cache)})
     return counts
 
 
-def _no_room(claim: claims.Claim, others: int, own: int) -> str:
+def _no_capacity(claim: claims.Claim, others: int, own: int) -> str:
     return (
         f"a free slot in ResourceClaim {claim.key}: Kubernetes reserves a claim for at most {MAX_CONSUMERS} pods, and "
         f"this one is for {others} already and for {own} more of the gang; use a ResourceClaimTemplate, several "
@@ -164,64 +166,64 @@ def _no_room(claim: claims.Claim, others: int, own: int) -> str:
     )
 
 
-def _living_users(claim: claims.Claim, known: world.World) -> list[pods.Pod]:
-    living = (pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None and shared_claims.stays(pod))
-    return [pod for pod in living if any(each.uid == claim.uid for each in _reserving(pod, known))]
+def _living_users(claim: claims.Claim, cache: world.World) -> list[pods.Pod]:
+    living = (pod for pod in map(cache.pod, cache.gangs.users(claim)) if pod is not None and shared_claims.stays(pod))
+    return [pod for pod in living if any(each.uid == claim.uid for each in _reserving(pod, cache))]
 
 
-def _taken(claim: claims.Claim, users: Iterable[pods.Pod], known: world.World) -> set[str]:
+def _taken(claim: claims.Claim, users: Iterable[pods.Pod], cache: world.World) -> set[str]:
     """Return the UIDs of a claim's current consumers, plus those of its pods that are already planned."""
-    return {*claim.reserved, *(pod.uid for pod in users if pod.node or pod.released or pod.uid in known.planned)}
+    return {*claim.reserved, *(pod.uid for pod in users if pod.node or pod.ungated or pod.uid in cache.planned)}
 
 
 def _late(
-    claim: claims.Claim, gang: observed_gangs.Identity | None, known: world.World
+    claim: claims.Claim, gang: observed_gangs.Identity | None, cache: world.World
 ) -> tuple[frozenset[str], int, int]:
     """Return the UIDs of the gang's pods that overflow a claim's `reservedFor`, its used slots, and the gang's demand.
 
     Both counts are 0 if the claim has too few pods to overflow.
     """
-    keys = known.gangs.users(claim)
+    keys = cache.gangs.users(claim)
     if len(keys) + len(claim.reserved) <= MAX_CONSUMERS:
         return frozenset(), 0, 0
-    users = _living_users(claim, known)
-    taken = _taken(claim, users, known)
-    own = [pod for pod in users if pod.uid not in taken and known.gang_of(pod) == gang]
+    users = _living_users(claim, cache)
+    taken = _taken(claim, users, cache)
+    own = [pod for pod in users if pod.uid not in taken and cache.gang_of(pod) == gang]
     own.sort(key=lambda pod: (len(pod.name), pod.name))
     return frozenset(pod.uid for pod in own[max(0, MAX_CONSUMERS - len(taken)) :]), len(taken), len(own)
 
 
-def _reserving(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:
+def _reserving(pod: pods.Pod, cache: world.World) -> Iterator[claims.Claim]:
     """Yield the pod's named claims in which it takes a `reservedFor` slot.
 
     A claim that its PodGroup lists is skipped, because it is reserved for the group instead.
     """
     named = [ref for ref in pod.claims if not ref.template]
-    group = known.gangs.objects.get(well_known.POD_GROUP, pod.namespace, pod.group) if named and pod.group else None
+    group = cache.gangs.objects.get(well_known.POD_GROUP, pod.namespace, pod.group) if named and pod.group else None
     listed = ((group or {}).get("spec") or {}).get("resourceClaims") or ()
     of_group = {(entry.get("name"), entry.get("resourceClaimName")) for entry in listed}
-    own = (known.claim(pod.namespace, ref.claim) for ref in named if (ref.name, ref.claim) not in of_group)
+    own = (cache.claim(pod.namespace, ref.claim) for ref in named if (ref.name, ref.claim) not in of_group)
     yield from filter(None, own)
 
 
-def undecided(pod: pods.Pod, known: world.World) -> Iterator[tuple[list[tuple[str, ...]], list[pods.Pod]]]:
+def undecided(pod: pods.Pod, cache: world.World) -> Iterator[tuple[list[tuple[str, ...]], list[pods.Pod]]]:
     """Yield the possible node sets and the other pods of each shared claim whose location this pod would decide.
 
     Such a claim is unallocated, has no placed pod, and matches devices that different sets of nodes can access.
     """
-    for claim in _unallocated(pod, known):
-        others = list(_others(claim, pod, known))
-        reaches = sorted({each.nodes for each in _groups(claim, known) if each.remote and each.nodes})
-        if len(reaches) > 1 and not any(_is_placed(other, known) for other in others):
+    for claim in _unallocated(pod, cache):
+        others = list(_others(claim, pod, cache))
+        reaches = sorted({each.nodes for each in _groups(claim, cache) if each.remote and each.nodes})
+        if len(reaches) > 1 and not any(_is_placed(other, cache) for other in others):
             yield reaches, others
 
 
 def _on_one_node(
-    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
+    seen: observed_gangs.ObservedGang, cache: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
     """Require the gang's members that share one of Muster's claims to run on one node, splitting roles as needed."""
     ranked = {member.pod.uid for member in seen.members}
-    circles = shared_claims.circles((member.pod for member in seen.members), known) if len(ranked) > 1 else []
+    circles = shared_claims.circles((member.pod for member in seen.members), cache) if len(ranked) > 1 else []
     circles = [circle for circle in circles if len(circle & ranked) > 1]
     if seen.gang is None or not circles:
         return seen
@@ -286,43 +288,43 @@ def _label(reach: Mapping[str, Hashable], compiled: fleet.Compiled) -> str:
     return ""
 
 
-def _reach(claim: claims.Claim, known: world.World) -> dict[str, Hashable]:
+def _reach(claim: claims.Claim, cache: world.World) -> dict[str, Hashable]:
     """Map each node to a key for the devices that the claim could get there. Nodes with equal keys can share the claim."""
     reach: dict[str, frozenset[Hashable]] = {}
     numbers: dict[tuple[str, ...], int] = {}
-    for group in _groups(claim, known):
+    for group in _groups(claim, cache):
         name = numbers.setdefault(group.nodes, len(numbers))
         for node in group.nodes:
             reach[node] = reach.get(node, frozenset()) | {name if group.remote else node}
     return dict(reach)
 
 
-def _groups(claim: claims.Claim, known: world.World) -> Iterator[device_catalog.ForeignDevices]:
+def _groups(claim: claims.Claim, cache: world.World) -> Iterator[device_catalog.ForeignDevices]:
     """Yield the groups of other drivers' devices that match any request of the claim."""
-    classes = known.device_classes()
+    classes = cache.device_classes()
     for way in (way for request in claim.spec.requests for way in request.alternatives or (request,)):
-        yield from claim_drivers.supply(claim_drivers.kind_of(way), classes, known.live.catalog()).groups
+        yield from claim_drivers.supply(claim_drivers.kind_of(way), classes, cache.live.catalog()).groups
 
 
-def _unallocated(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:
+def _unallocated(pod: pods.Pod, cache: world.World) -> Iterator[claims.Claim]:
     """Yield the pod's unallocated claims for other drivers that it may share with other pods."""
-    for claim in (known.claim(pod.namespace, ref.claim) for ref in pod.claims if pod.group or not ref.template):
-        if claim and claim.rows is None and ownership.concerns(claim.spec, known) is False:
+    for claim in (cache.claim(pod.namespace, ref.claim) for ref in pod.claims if pod.group or not ref.template):
+        if claim and claim.rows is None and ownership.concerns(claim.spec, cache) is False:
             yield claim
 
 
-def _others(claim: claims.Claim, pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
-    users = map(known.pod, known.gangs.users(claim))
+def _others(claim: claims.Claim, pod: pods.Pod, cache: world.World) -> Iterator[pods.Pod]:
+    users = map(cache.pod, cache.gangs.users(claim))
     return (other for other in users if other is not None and other.uid != pod.uid and not other.gone)
 
 
-def _is_placed(pod: pods.Pod, known: world.World) -> bool:
-    return bool(pod.place) or pod.uid in known.planned
+def _is_placed(pod: pods.Pod, cache: world.World) -> bool:
+    return bool(pod.place) or pod.uid in cache.planned
 
 
-def _allocated(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:
-    for claim in (known.claim(pod.namespace, ref.claim) for ref in pod.claims):
-        if claim and claim.rows is not None and not any(known.options.plans(row) for row in claim.rows):
+def _allocated(pod: pods.Pod, cache: world.World) -> Iterator[claims.Claim]:
+    for claim in (cache.claim(pod.namespace, ref.claim) for ref in pod.claims):
+        if claim and claim.rows is not None and not any(cache.options.plans(row) for row in claim.rows):
             yield claim
 
 
@@ -330,7 +332,7 @@ def _nodes(claim: claims.Claim) -> volumes.Terms:
     # This lasts until the claim's last pod has terminated.
     why = f"the devices of claim {claim.name} can't be used there"
     if claim.node:
-        return ((node_admission.only((claim.node,), why, causes.Source.ALLOCATED_CLAIMS),),)
+        return ((node_constraints.only((claim.node,), why, causes.Source.ALLOCATED_CLAIMS),),)
     return tuple(
         tuple(replace(each, passing=why, source=causes.Source.ALLOCATED_CLAIMS) for each in term)
         for term in claim.reach

@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from scheduler.cluster import fleet, subscriptions, world
-from scheduler.model import causes, gangs, levels, node_admission, requests
-from scheduler.model.node_admission import Requirement
+from scheduler.model import causes, gangs, levels, node_constraints, requests
+from scheduler.model.node_constraints import Requirement
 from scheduler.objects import pods
 from scheduler.snapshot import trees
 from scheduler.workloads import observed_gangs, outlines
@@ -21,7 +21,7 @@ class Context:
         Set if the gang's pods do not exist yet. Its members are then generated from these templates.
     """
 
-    known: world.World
+    cache: world.World
     compiled: fleet.Compiled
     objects: outlines.Objects = outlines.NOTHING
     templates: Mapping[str, pods.Pod] | None = None
@@ -42,14 +42,16 @@ class NodeRule:
 
     wake_ups: subscriptions.Topic | None = None
 
-    def pre_enqueue(self, pod: pods.Pod, known: world.World) -> None:
+    def pre_enqueue(self, pod: pods.Pod, cache: world.World) -> None:
         """Raise `NotYet` if an existing pod must wait regardless of the node."""
 
-    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
         """Return whether `amend` and `filter` are called for a pod or template that needs a node."""
         return False
 
-    def amend(self, pod: pods.Pod, nodes: node_admission.Admission, known: world.World) -> node_admission.Admission:
+    def amend(
+        self, pod: pods.Pod, nodes: node_constraints.NodeConstraints, cache: world.World
+    ) -> node_constraints.NodeConstraints:
         """Return `nodes` with the constraints that `filter` cannot express: alternative terms and preferences."""
         return nodes
 
@@ -57,7 +59,7 @@ class NodeRule:
         """Yield requirements that the pod's node must satisfy."""
         return ()
 
-    def resources(self, pod: pods.Pod, known: world.World) -> Iterable[tuple[str, int]]:
+    def resources(self, pod: pods.Pod, cache: world.World) -> Iterable[tuple[str, int]]:
         """Yield the node resources that a pending or running pod uses beyond its requests, as name and amount."""
         return ()
 
@@ -70,7 +72,7 @@ class NodeRule:
         return seen
 
 
-def requiring(nodes: node_admission.Admission, more: Iterable[Requirement]) -> node_admission.Admission:
+def requiring(nodes: node_constraints.NodeConstraints, more: Iterable[Requirement]) -> node_constraints.NodeConstraints:
     """Return the node constraints with the requirements in `more` added to their selector."""
     return replace(nodes, selector=tuple(sorted({*nodes.selector, *more})))
 
@@ -78,7 +80,7 @@ def requiring(nodes: node_admission.Admission, more: Iterable[Requirement]) -> n
 def on_label(label: str, operator: str, values: Iterable[str], why: str, source: causes.Source) -> Requirement:
     """Build a node requirement on a topology key. For the hostname label, it matches the node's name instead."""
     by_name = label == levels.HOSTNAME
-    key = node_admission.NAME if by_name else label
+    key = node_constraints.NAME if by_name else label
     return Requirement(key, operator, tuple(values), field=by_name, passing=why, source=source)
 
 

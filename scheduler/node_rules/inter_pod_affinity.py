@@ -11,13 +11,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.cluster import mirror, subscriptions, world
-from scheduler.model import gangs, levels, node_admission
+from scheduler.model import gangs, levels, node_constraints
 from scheduler.model.causes import Source
 from scheduler.node_rules import framework
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import observed_gangs, operators
 
-Requirement = node_admission.Requirement
+Requirement = node_constraints.Requirement
 Term = pod_spreading.AffinityTerm
 Gang = observed_gangs.Identity | None
 Preference = tuple[int, tuple[Requirement, ...]]
@@ -41,24 +41,26 @@ class InterPodAffinity(framework.NodeRule):
 
     wake_ups = subscriptions.POD_TERMS
 
-    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
         """Return whether the pod has inter-pod terms or soft spreads to evaluate, or another pod's terms select it."""
-        labels = known.namespace_labels(pod)
-        own = pod.affinity or own_preferences(pod, known) or _own_spreads(pod, known)
-        return bool(own or known.repelling.about(pod, labels) or _preferences_of_others(pod, known))
+        labels = cache.namespace_labels(pod)
+        own = pod.affinity or own_preferences(pod, cache) or _own_spreads(pod, cache)
+        return bool(own or cache.repelling.about(pod, labels) or _preferences_of_others(pod, cache))
 
-    def amend(self, pod: pods.Pod, nodes: node_admission.Admission, known: world.World) -> node_admission.Admission:
+    def amend(
+        self, pod: pods.Pod, nodes: node_constraints.NodeConstraints, cache: world.World
+    ) -> node_constraints.NodeConstraints:
         """Add node preferences for the preferred affinity between the pod and the placed pods of other gangs.
 
         As in kube-scheduler, they together weigh as much as all of the pod's preferred node affinity.
         """
-        gang, terms = known.gang_of(pod), _preferences_of_others(pod, known)
-        own, spreads = own_preferences(pod, known), _own_spreads(pod, known)
+        gang, terms = cache.gang_of(pod), _preferences_of_others(pod, cache)
+        own, spreads = own_preferences(pod, cache), _own_spreads(pod, cache)
         if not (own or spreads or terms):
             return nodes
-        weighted, span = known.once(
+        weighted, span = cache.once(
             ("preferred", own, spreads, terms, gang),
-            lambda: _preferences(_scores(own, spreads, terms, gang, known), spreads),
+            lambda: _preferences(_scores(own, spreads, terms, gang, cache), spreads),
         )
         if not weighted:
             return nodes
@@ -69,58 +71,58 @@ class InterPodAffinity(framework.NodeRule):
         unit = math.gcd(*(weight for weight, _ in preferred))
         return replace(nodes, preferred=tuple(sorted((weight // unit, term) for weight, term in preferred)))
 
-    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterable[node_admission.Requirement]:
+    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterable[node_constraints.Requirement]:
         """Return the node requirements from required (anti-)affinity, and watch the pods that the pod's terms select."""
-        context.known.follow_terms(pod)
-        return requirements(pod, context.known)
+        context.cache.follow_terms(pod)
+        return requirements(pod, context.cache)
 
 
-def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
+def requirements(pod: pods.Pod, cache: world.World) -> tuple[Requirement, ...]:
     """Return the sorted node requirements from the pod's required terms and from other gangs' anti-affinity to it."""
-    gang, terms = known.gang_of(pod), known.repelling.about(pod, known.namespace_labels(pod))
-    others = known.once(("repelled", terms, gang), lambda: tuple(_of_others(terms, gang, known))) if terms else ()
-    own = set(_own(pod, known))
+    gang, terms = cache.gang_of(pod), cache.repelling.about(pod, cache.namespace_labels(pod))
+    others = cache.once(("repelled", terms, gang), lambda: tuple(_of_others(terms, gang, cache))) if terms else ()
+    own = set(_own(pod, cache))
     # A term that both sides have excludes the same nodes twice. Report only one reason.
     alike = {(each.key, each.operator, each.values): each for each in sorted(own)}
     pairs = ((each, alike.get((each.key, each.operator, each.values), each)) for each in others)
     return tuple(sorted({*own, *(replace(each, passing=like.passing, source=like.source) for each, like in pairs)}))
 
 
-def own_preferences(pod: pods.Pod, known: world.World) -> tuple[tuple[int, Term], ...]:
+def own_preferences(pod: pods.Pod, cache: world.World) -> tuple[tuple[int, Term], ...]:
     """Return the pod's weighted preferred terms, except those that the decision machine handles by spreading over a level."""
-    return (*pod.wishes, *(each for each in pod.prefers_apart if not known.live.is_level(each[1].topology)))
+    return (*pod.wishes, *(each for each in pod.prefers_apart if not cache.live.is_level(each[1].topology)))
 
 
-def _own_spreads(pod: pods.Pod, known: world.World) -> tuple[Term, ...]:
+def _own_spreads(pod: pods.Pod, cache: world.World) -> tuple[Term, ...]:
     """Return the pod's soft topology spreads that the decision machine does not handle.
 
     Their key is not a topology level, or their selector does not match the pod itself.
     """
     spreads = pod.soft_spreads
-    return tuple(term for term in spreads if not (known.live.is_level(term.topology) and selected(term, pod, known)))
+    return tuple(term for term in spreads if not (cache.live.is_level(term.topology) and selected(term, pod, cache)))
 
 
-def _preferences_of_others(pod: pods.Pod, known: world.World) -> frozenset[Term]:
+def _preferences_of_others(pod: pods.Pod, cache: world.World) -> frozenset[Term]:
     """Return other pods' preferred terms that select this pod, except anti-affinity terms that it also has itself."""
-    return known.wishing.about(pod, known.namespace_labels(pod)) - {term for _, term in pod.prefers_apart}
+    return cache.wishing.about(pod, cache.namespace_labels(pod)) - {term for _, term in pod.prefers_apart}
 
 
 def _scores(
-    own: Iterable[tuple[int, Term]], spreads: Iterable[Term], of_others: Iterable[Term], gang: Gang, known: world.World
+    own: Iterable[tuple[int, Term]], spreads: Iterable[Term], of_others: Iterable[Term], gang: Gang, cache: world.World
 ) -> Mapping[str, Counter[str]]:
     """Sum the weights of preferred terms by topology key and value. Anti-affinity counts negatively.
 
     The pod's own terms count once per placed pod that they select, and `of_others` once per placed pod that has them.
     """
-    pairs = [(weight, term, other) for weight, term in own for other in _selected_pods((term,), gang, known)]
+    pairs = [(weight, term, other) for weight, term in own for other in _selected_pods((term,), gang, cache)]
     for term in spreads:  # Unlike affinity, a spread does not count terminating pods.
-        pairs += ((SPREAD_WEIGHT, term, other) for other in _selected_pods((term,), gang, known) if not other.deleting)
+        pairs += ((SPREAD_WEIGHT, term, other) for other in _selected_pods((term,), gang, cache) if not other.deleting)
     for term in of_others:
-        for other in _placed(known.indexed.of(known.wishing[term]), gang, known):
+        for other in _placed(cache.indexed.of(cache.wishing[term]), gang, cache):
             pairs += ((weight, term, other) for weight, its in (*other.wishes, *other.prefers_apart) if its == term)
     scores: dict[str, Counter[str]] = defaultdict(Counter)
     for weight, term, other in pairs:
-        if (value := label_value(term.topology, known.node_of(other), known)) is not None:
+        if (value := label_value(term.topology, cache.node_of(other), cache)) is not None:
             scores[term.topology][value] += -weight if term.apart else weight
     return scores
 
@@ -147,66 +149,66 @@ def _preferences(scores: Mapping[str, Counter[str]], spreads: Iterable[Term]) ->
     return weighted, span
 
 
-def beside(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
+def beside(pod: pods.Pod, other: pods.Pod, cache: world.World) -> bool:
     """Return whether `other` satisfies the pod's required affinity. As in kube-scheduler, it must match every term."""
     terms = _required_affinity(pod)
-    return bool(terms) and all(selected(term, other, known) for term in terms)
+    return bool(terms) and all(selected(term, other, cache) for term in terms)
 
 
-def are_apart(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
+def are_apart(pod: pods.Pod, other: pods.Pod, cache: world.World) -> bool:
     """Return whether the anti-affinity of either of two pods selects the other."""
     ways = (pod, other), (other, pod)
-    return any(term.apart and selected(term, meant, known) for own, meant in ways for term in own.affinity)
+    return any(term.apart and selected(term, meant, cache) for own, meant in ways for term in own.affinity)
 
 
 def keeping_off(
-    others: Iterable[pods.Pod], places: Sequence[tuple[pods.Pod, str]], known: world.World
+    others: Iterable[pods.Pod], places: Sequence[tuple[pods.Pod, str]], cache: world.World
 ) -> Iterator[pods.Pod]:
     """Yield the bound pods in `others` that conflict with a ``(pod, node)`` of `places`, by either pod's anti-affinity."""
 
     @functools.cache
     def meant(term: Term) -> set[str | None]:
-        return {label_value(term.topology, node, known) for pod, node in places if selected(term, pod, known)} - {None}
+        return {label_value(term.topology, node, cache) for pod, node in places if selected(term, pod, cache)} - {None}
 
     own: dict[Term, set[str | None]] = defaultdict(set)
     for term, node in ((term, node) for pod, node in places for term in pod.affinity if term.apart):
-        own[term] |= {label_value(term.topology, node, known)} - {None}
+        own[term] |= {label_value(term.topology, node, cache)} - {None}
     for other in others:
-        rules = [(term, values) for term, values in own.items() if selected(term, other, known)]
+        rules = [(term, values) for term, values in own.items() if selected(term, other, cache)]
         rules += ((term, meant(term)) for term in other.affinity if term.apart)
-        if any(label_value(term.topology, other.node, known) in values for term, values in rules):
+        if any(label_value(term.topology, other.node, cache) in values for term, values in rules):
             yield other
 
 
-def has_targets(pod: pods.Pod, known: world.World) -> bool:
+def has_targets(pod: pods.Pod, cache: world.World) -> bool:
     """Return whether any placed pod of another gang satisfies the pod's required affinity."""
-    return bool(targets(pod, known))
+    return bool(targets(pod, cache))
 
 
-def targets(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
+def targets(pod: pods.Pod, cache: world.World) -> list[pods.Pod]:
     """Return the placed pods of other gangs that satisfy the pod's required affinity."""
-    return _selected_pods(_required_affinity(pod), known.gang_of(pod), known) if pod.has_required_affinity else []
+    return _selected_pods(_required_affinity(pod), cache.gang_of(pod), cache) if pod.has_required_affinity else []
 
 
-def follows_waiting(pod: pods.Pod, known: world.World) -> bool:
+def follows_waiting(pod: pods.Pod, cache: world.World) -> bool:
     """Return whether the pod's required affinity matches an unbound pod, possibly the pod itself."""
     terms = _required_affinity(pod)
-    others = known.indexed.selected(terms[0].pods) if terms else ()
-    return any(not (other.node or other.gone) and beside(pod, other, known) for other in others)
+    others = cache.indexed.selected(terms[0].pods) if terms else ()
+    return any(not (other.node or other.gone) and beside(pod, other, cache) for other in others)
 
 
-def with_near_nodes(pod: pods.Pod, known: world.World) -> pods.Pod:
+def with_near_nodes(pod: pods.Pod, cache: world.World) -> pods.Pod:
     """Return the pod restricted to the nodes that satisfy its required pod affinity, which no eviction can extend."""
     if not pod.has_required_affinity:
         return pod
-    known.follow_terms(pod)
-    return replace(pod, nodes=framework.requiring(pod.nodes, _near(pod, known)))
+    cache.follow_terms(pod)
+    return replace(pod, nodes=framework.requiring(pod.nodes, _near(pod, cache)))
 
 
 def without_affinity(gang: gangs.Gang) -> gangs.Gang:
     """Return the gang without the node requirements that were derived from required pod affinity."""
 
-    def free(nodes: node_admission.Admission) -> node_admission.Admission:
+    def free(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
         return replace(nodes, selector=tuple(each for each in nodes.selector if each.source is not Source.POD_AFFINITY))
 
     return gangs.with_nodes(gang, free)
@@ -216,40 +218,40 @@ def _required_affinity(pod: pods.Pod) -> tuple[Term, ...]:
     return tuple(term for term in pod.affinity if not term.apart)
 
 
-def _own(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
+def _own(pod: pods.Pod, cache: world.World) -> Iterator[Requirement]:
     """Yield the node requirements from the pod's own required affinity and anti-affinity."""
     for term in (term for term in pod.affinity if term.apart):
-        if there := _taken(term, known.gang_of(pod), known):
+        if there := _taken(term, cache.gang_of(pod), cache):
             rule, unit = _exclusive(term, pod)
             why = f"the {rule} keeps it from the pods of any other {unit}"
             why = why if rule else f"its podAntiAffinity to pods with {_labels(term)}"
             yield _apart(term.topology, there, why, Source.EXCLUSIVE_PLACEMENT if rule else Source.POD_ANTI_AFFINITY)
     if pod.has_required_affinity:
-        yield from _near(pod, known)
+        yield from _near(pod, cache)
 
 
-def _taken(term: Term, gang: Gang, known: world.World) -> There:
+def _taken(term: Term, gang: Gang, cache: world.World) -> There:
     """Return the topology values at which other gangs have pods that match the term, each with those gangs."""
-    others = functools.partial(_selected_pods, (term,), gang, known)
-    return known.once(("taken", term, gang), lambda: _values(term.topology, others(), known))
+    others = functools.partial(_selected_pods, (term,), gang, cache)
+    return cache.once(("taken", term, gang), lambda: _values(term.topology, others(), cache))
 
 
-def _near(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
+def _near(pod: pods.Pod, cache: world.World) -> Iterator[Requirement]:
     """Yield requirements that confine a pod to the domains of the pods that its required affinity matches.
 
     Nothing is yielded if no such pod runs yet and the pod or a member of its gang will be the first. A template may
     always be the first, because its controller adds labels to the real pods.
     """
-    gang, terms = known.gang_of(pod), _required_affinity(pod)
+    gang, terms = cache.gang_of(pod), _required_affinity(pod)
 
     def find() -> tuple[bool, bool, list[There]]:
-        members = known.gangs.members(gang.key) if gang is not None else []
-        living = [member for member in members if not member.gone and beside(pod, member, known)]
-        running = [*_selected_pods(terms, gang, known), *(member for member in living if member.node)]
-        return bool(living), bool(running), [_values(term.topology, running, known) for term in terms]
+        members = cache.gangs.members(gang.key) if gang is not None else []
+        living = [member for member in members if not member.gone and beside(pod, member, cache)]
+        running = [*_selected_pods(terms, gang, cache), *(member for member in living if member.node)]
+        return bool(living), bool(running), [_values(term.topology, running, cache) for term in terms]
 
-    of_gang, meant, there = known.once(("near", terms, gang), find)
-    first = not pod.uid or of_gang or (not pod.gone and beside(pod, pod, known))
+    of_gang, meant, there = cache.once(("near", terms, gang), find)
+    first = not pod.uid or of_gang or (not pod.gone and beside(pod, pod, cache))
     if first and not any(there):
         return
     wanted = " and ".join(dict.fromkeys(map(_labels, terms)))
@@ -284,68 +286,68 @@ def _namespaces(term: pod_spreading.AffinityTerm) -> str:
     return " or ".join([*named, f"a namespace with {', '.join(map(str, among))}"]) if among else "any namespace"
 
 
-def _of_others(terms: Iterable[Term], gang: Gang, known: world.World) -> Iterator[Requirement]:
+def _of_others(terms: Iterable[Term], gang: Gang, cache: world.World) -> Iterator[Requirement]:
     """Yield requirements that exclude the domains of other gangs' placed pods which have these anti-affinity terms."""
     apart: dict[tuple[str, str], set[mirror.Key]] = {}
     for term in terms:
-        keys = known.repelling[term]
-        rule, _ = _exclusive(term, known.pod(min(keys)))
+        keys = cache.repelling[term]
+        rule, _ = _exclusive(term, cache.pod(min(keys)))
         apart.setdefault((term.topology, rule), set()).update(keys)
     for (topology, rule), keys in apart.items():
-        there = _values(topology, _placed(known.indexed.of(keys), gang, known), known)
+        there = _values(topology, _placed(cache.indexed.of(keys), gang, cache), cache)
         if there:
             where = "there" if topology == levels.HOSTNAME else f"on any node with the same {topology}"
             whose = f"the {rule} that runs" if rule else "the podAntiAffinity of running pods"
             yield _apart(topology, there, f"{whose} {where}", Source.EXISTING_ANTI_AFFINITY)
 
 
-def _selected_pods(terms: tuple[Term, ...], gang: Gang, known: world.World) -> list[pods.Pod]:
+def _selected_pods(terms: tuple[Term, ...], gang: Gang, cache: world.World) -> list[pods.Pod]:
     """Return the placed pods of other gangs that match all of `terms`."""
 
     def find() -> list[pods.Pod]:
-        placed = _placed(known.indexed.selected(terms[0].pods), gang, known)
-        return [other for other in placed if all(selected(term, other, known) for term in terms[1:])]
+        placed = _placed(cache.indexed.selected(terms[0].pods), gang, cache)
+        return [other for other in placed if all(selected(term, other, cache) for term in terms[1:])]
 
-    return known.once(("meant", terms, gang), find)
+    return cache.once(("meant", terms, gang), find)
 
 
-def _placed(others: Iterable[pods.Pod], gang: Gang, known: world.World) -> Iterator[pods.Pod]:
+def _placed(others: Iterable[pods.Pod], gang: Gang, cache: world.World) -> Iterator[pods.Pod]:
     """Yield the pods that have a node and either belong to another gang than `gang` or are terminating.
 
     Pods being evicted for `gang` are skipped, because its plan is written only once they are gone. Pods on a deleted
     Node are skipped too, as in kube-scheduler.
     """
     for other in others:
-        if other.finished or not known.node_of(other) or known.live.is_absent(known.node_of(other)):
+        if other.finished or not cache.node_of(other) or cache.live.is_absent(cache.node_of(other)):
             continue
-        if gang is not None and known.leaving.get(other.uid) == gang:
+        if gang is not None and cache.leaving.get(other.uid) == gang:
             continue
-        if other.deleting or gang is None or known.gang_of(other) != gang:
+        if other.deleting or gang is None or cache.gang_of(other) != gang:
             yield other
 
 
-def selected(term: pod_spreading.AffinityTerm, pod: pods.Pod, known: world.World) -> bool:
+def selected(term: pod_spreading.AffinityTerm, pod: pods.Pod, cache: world.World) -> bool:
     """Return whether the term's label selector and namespaces match the pod."""
-    return term.pods.selects(pod.namespace, pod.labels, known.namespace_labels(pod))
+    return term.pods.selects(pod.namespace, pod.labels, cache.namespace_labels(pod))
 
 
-def label_value(topology: str, name: str, known: world.World) -> str | None:
+def label_value(topology: str, name: str, cache: world.World) -> str | None:
     """Return the node's value of a topology key, or None if it has none. For the hostname key, return the node's name."""
     if topology == levels.HOSTNAME:
         return name
-    node = known.live.node(name)
+    node = cache.live.node(name)
     return dict(node.labels).get(topology) if node is not None else None
 
 
-def _values(topology: str, beside: Iterable[pods.Pod], known: world.World) -> There:
+def _values(topology: str, beside: Iterable[pods.Pod], cache: world.World) -> There:
     """Map the topology values of the pods' nodes, in sorted order, to the gangs whose eviction would clear each.
 
     The tuple is empty if a pod there belongs to no gang.
     """
     there: dict[str, set[str]] = {}
     for pod in beside:
-        if (value := label_value(topology, known.node_of(pod), known)) is not None:
-            there.setdefault(value, set()).add(known.holders.get(pod.uid, ""))
+        if (value := label_value(topology, cache.node_of(pod), cache)) is not None:
+            there.setdefault(value, set()).add(cache.holders.get(pod.uid, ""))
     return {value: () if "" in gangs else tuple(sorted(gangs)) for value, gangs in sorted(there.items())}
 
 

@@ -47,7 +47,7 @@ class JobRules(framework.NodeRule):
                 continue
             others = [[job[0] for job in roles.runs(members)] for name, members in by_role.items() if name != role.name]
             try:
-                planned.append(_Jobs(gang, jobs, others, context.known, context.compiled).ruled(role))
+                planned.append(_Jobs(gang, jobs, others, context.cache, context.compiled).ruled(role))
             except _Unplanned as rule:
                 if not any(member.pod.place for member in seen.members):
                     where = f"{seen.identity.where}, role {role.name}"
@@ -71,7 +71,7 @@ class _Jobs:
     gang: gangs.Gang
     jobs: Sequence[Sequence[pods.Pod]]
     others: Sequence[Sequence[pods.Pod]]
-    known: world.World
+    cache: world.World
     compiled: fleet.Compiled
 
     def ruled(self, role: gangs.Role) -> gangs.Role:
@@ -150,7 +150,7 @@ class _Jobs:
         return bool(level) and own is not None and self._index(level) >= own
 
     def _selects(self, term: pod_spreading.AffinityTerm, pod: pods.Pod) -> bool:
-        return inter_pod_affinity.selected(term, pod, self.known)
+        return inter_pod_affinity.selected(term, pod, self.cache)
 
     def _name(self, label: str) -> str:
         return assigned_domains.level_of(label, self.compiled.spellings)

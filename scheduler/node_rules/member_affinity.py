@@ -19,12 +19,12 @@ class MemberAffinity(framework.NodeRule):
     """Enforces affinity and anti-affinity between a gang's own pods over topology levels."""
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        known, compiled = context.known, context.compiled
-        return gathered(separated(seen, known, compiled), known, compiled, context.templates)
+        cache, compiled = context.cache, context.compiled
+        return gathered(separated(seen, cache, compiled), cache, compiled, context.templates)
 
 
 def separated(
-    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
+    seen: observed_gangs.ObservedGang, cache: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
     """Add constraints that enforce required anti-affinity between the gang's roles and within each role.
 
@@ -38,15 +38,15 @@ def separated(
     rules = {
         gangs.RolesApart(level, (first, second))
         for first, second in separable(by_role)
-        for level in _levels(by_role[first][-1 if first in seen.of_jobs else 0], by_role[second][:1], known, compiled)
+        for level in _levels(by_role[first][-1 if first in seen.of_jobs else 0], by_role[second][:1], cache, compiled)
     }
-    roles = tuple(_capped(role, by_role.get(role.name, ()), known, compiled) for role in gang.roles)
+    roles = tuple(_capped(role, by_role.get(role.name, ()), cache, compiled) for role in gang.roles)
     return replace(seen, gang=replace(gang, roles=roles, roles_apart=tuple(sorted(rules))))
 
 
 def gathered(
     seen: observed_gangs.ObservedGang,
-    known: world.World,
+    cache: world.World,
     compiled: fleet.Compiled,
     templates: Mapping[str, pods.Pod] | None = None,
 ) -> observed_gangs.ObservedGang:
@@ -64,7 +64,7 @@ def gathered(
     gang = seen.gang
     if gang is None or gang.size < 2:
         return seen
-    for label, roles in companions(pods_by_role(seen, templates), known, bool(templates)):
+    for label, roles in companions(pods_by_role(seen, templates), cache, bool(templates)):
         level = assigned_domains.level_of(label, compiled.spellings)
         if compiled.topology.tree.level_index(level) is not None and roles.isdisjoint(grouped_parts(gang)):
             gang = framework.in_one_domain(gang, roles, level, compiled.topology.tree)
@@ -99,7 +99,7 @@ def grouped_parts(gang: gangs.Gang) -> set[str]:
 
 
 def companions(
-    by_role: Mapping[str, Sequence[pods.Pod]], known: world.World, foreseen: bool
+    by_role: Mapping[str, Sequence[pods.Pod]], cache: world.World, foreseen: bool
 ) -> Iterator[tuple[str, set[str]]]:
     """Yield each topology key with the roles whose pod affinity requires them to share its value.
 
@@ -112,10 +112,10 @@ def companions(
             for term in pod.affinity
             if not (term.apart or any(each.is_subgroup_term(term) for each in operators.registry().all))
         ]
-        if not terms or inter_pod_affinity.has_targets(pod, known):
+        if not terms or inter_pod_affinity.has_targets(pod, cache):
             continue
         near = {
-            name: {inter_pod_affinity.beside(pod, other, known) for other in others} for name, others in by_role.items()
+            name: {inter_pod_affinity.beside(pod, other, cache) for other in others} for name, others in by_role.items()
         }
         roles = {name for name, all_or_none in near.items() if all_or_none == {True}}
         matches_part_of_own_role = len(near[role]) > 1
@@ -147,9 +147,9 @@ def pods_by_role(
     return by_role
 
 
-def _capped(role: gangs.Role, members: Sequence[pods.Pod], known: world.World, compiled: fleet.Compiled) -> gangs.Role:
+def _capped(role: gangs.Role, members: Sequence[pods.Pod], cache: world.World, compiled: fleet.Compiled) -> gangs.Role:
     """Limit the role to one pod per domain at each level where its first pod has anti-affinity with all the others."""
-    levels = _levels(members[0], members[1:], known, compiled) if len(members) > 1 else set()
+    levels = _levels(members[0], members[1:], cache, compiled) if len(members) > 1 else set()
     return with_caps(role, dict.fromkeys(levels, 1)) if levels else role
 
 
@@ -159,17 +159,17 @@ def with_caps(role: gangs.Role, most: Mapping[str, int]) -> gangs.Role:
     return framework.map_caps(role, lambda asked: sorted(dict(sorted((*asked.caps, *added), reverse=True)).items()))
 
 
-def _levels(pod: pods.Pod, others: Sequence[pods.Pod], known: world.World, compiled: fleet.Compiled) -> set[str]:
+def _levels(pod: pods.Pod, others: Sequence[pods.Pod], cache: world.World, compiled: fleet.Compiled) -> set[str]:
     """Return the levels at which required anti-affinity, in either direction, separates `pod` from all of `others`."""
-    return {compiled.spellings.get(label, "") for label in labels_apart(pod, others, known)} - {""}
+    return {compiled.spellings.get(label, "") for label in labels_apart(pod, others, cache)} - {""}
 
 
-def labels_apart(pod: pods.Pod, others: Sequence[pods.Pod], known: world.World) -> set[str]:
+def labels_apart(pod: pods.Pod, others: Sequence[pods.Pod], cache: world.World) -> set[str]:
     """Return the topology keys on which anti-affinity, in either direction, separates `pod` from all of `others`."""
     shared: set[str] | None = None
     for other in others:
-        terms = [term for term in pod.affinity if term.apart and inter_pod_affinity.selected(term, other, known)]
-        terms += [term for term in other.affinity if term.apart and inter_pod_affinity.selected(term, pod, known)]
+        terms = [term for term in pod.affinity if term.apart and inter_pod_affinity.selected(term, other, cache)]
+        terms += [term for term in other.affinity if term.apart and inter_pod_affinity.selected(term, pod, cache)]
         labels = {term.topology for term in terms}
         shared = labels if shared is None else shared & labels
     return shared or set()

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from scheduler.cluster import subscriptions, world
-from scheduler.model import causes, node_admission
+from scheduler.model import causes, node_constraints
 from scheduler.node_rules import framework
 from scheduler.objects import pods
 
@@ -13,10 +13,10 @@ class NodeDeclaredFeatures(framework.NodeRule):
 
     wake_ups = subscriptions.Topic(("nodes",))
 
-    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
         return bool(pod.features)
 
-    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
+    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:
         """Yield an allowlist of nodes for each feature that the pod needs. A new node is excluded until it declares it.
 
         This applies even if no node declares anything: the API server accepts such pod fields only where kube-scheduler
@@ -24,7 +24,7 @@ class NodeDeclaredFeatures(framework.NodeRule):
         """
         for feature in pod.features:
             able = tuple(
-                sorted(node.name for node in context.known.store["nodes"].values() if feature in node.features)
+                sorted(node.name for node in context.cache.store["nodes"].values() if feature in node.features)
             )
             why = f"its kubelet does not declare {feature}"
-            yield node_admission.only(able, why, causes.Source.NODE_FEATURES)
+            yield node_constraints.only(able, why, causes.Source.NODE_FEATURES)

@@ -13,19 +13,19 @@ class NodeName(framework.NodeRule):
 
     def admit(self, pod: pods.Pod, request: requests.PodRequest, context: framework.Context) -> requests.PodRequest:
         """If the pod is tied to a node, restrict its request to that node. Excluded devices stay excluded."""
-        if not is_fixed(pod, context.known):
+        if not is_fixed(pod, context.cache):
             return request
         return request.with_nodes(lambda own: replace(node_selection.only(pod.place), closed=own.closed))
 
 
-def is_fixed(pod: pods.Pod, known: world.World) -> bool:
+def is_fixed(pod: pods.Pod, cache: world.World) -> bool:
     """Return whether a pod is already tied to one node and still has an unallocated claim.
 
     Either it was created with `spec.nodeName` and bypasses scheduling, or it was pinned and ungated and then lost its
     devices while there was no leader.
     """
-    planned = names.PLANNED_RANK in pod.annotations if pod.node else pod.uid in known.planned
-    if pod.gone or planned or pod.loose or known.live.node(pod.place) is None:
+    planned = names.PLANNED_RANK in pod.annotations if pod.node else pod.uid in cache.planned
+    if pod.gone or planned or pod.loose or cache.live.node(pod.place) is None:
         return False
-    own = (known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, known))
+    own = (cache.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, cache))
     return any(claim is None or claim.rows is None for claim in own)

@@ -12,7 +12,7 @@ import numpy as np
 
 from scheduler.cluster import fleet, ownership, subscriptions, world
 from scheduler.gang.constraints import domain_counts
-from scheduler.model import causes, gangs, levels, node_admission, topology_spread
+from scheduler.model import causes, gangs, levels, node_constraints, topology_spread
 from scheduler.node_rules import assigned_domains, framework
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import observed_gangs
@@ -23,18 +23,18 @@ COUNTED_PODS = subscriptions.Topic(of_pod=subscriptions.placement)
 class PodTopologySpread(framework.NodeRule):
     """Applies topology spread constraints while they still refer to node labels instead of levels."""
 
-    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
         """Return whether the pod has a hard (`DoNotSchedule`) topology spread constraint."""
         return bool(pod.spread or pod.spreads_of_others)
 
-    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
+    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:
         """Exclude the domains that would exceed `maxSkew`, for the constraints that the decision machine does not handle.
 
         Those are a standalone pod's constraints on a label that is not a level, and all constraints that match only
         other pods. kube-scheduler would not enforce them, because it considers only the node that a pod is pinned to.
         """
-        known, compiled = context.known, context.compiled
-        gang = known.gang_of(pod)
+        cache, compiled = context.cache, context.compiled
+        gang = cache.gang_of(pod)
         if not (gang or (pod.spreads_of_others and not pod.uid)):  # A template belongs to no gang.
             return
         terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
@@ -45,16 +45,16 @@ class PodTopologySpread(framework.NodeRule):
             ):
                 rules.append((rule, terms[rule.level, rule.group], True))
         for rule, term, self_match in rules:
-            known.follow_terms(pod)
-            counts = by_value(rule, term, pod, known, compiled, {pod.uid})
+            cache.follow_terms(pod)
+            counts = by_value(rule, term, pod, cache, compiled, {pod.uid})
             if full := tuple(sorted(topology_spread.SpreadCounter(counts, rule.skew, rule.wanted).full(self_match))):
-                why = node_admission.SPREAD_OVER + rule.level
+                why = node_constraints.SPREAD_OVER + rule.level
                 yield framework.on_label(rule.level, "NotIn", full, why, causes.Source.TOPOLOGY_SPREAD)
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
         """Adjust the gang's per-domain pod limits to its hard spread constraints, and add its soft constraints."""
-        seen = with_even_caps(seen, context.known, context.compiled)
-        return with_soft_constraints(seen, context.known, context.compiled)
+        seen = with_even_caps(seen, context.cache, context.compiled)
+        return with_soft_constraints(seen, context.cache, context.compiled)
 
 
 class SpreadCounts(framework.NodeRule):
@@ -62,20 +62,20 @@ class SpreadCounts(framework.NodeRule):
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
         """If the gang has pending pods, fill its spread rules with the per-domain counts of untracked matching pods."""
-        known, compiled = context.known, context.compiled
+        cache, compiled = context.cache, context.compiled
         gang = seen.gang
-        waiting = next((member.pod for member in seen.members if not (member.pod.node or member.pod.released)), None)
+        waiting = next((member.pod for member in seen.members if not (member.pod.node or member.pod.ungated)), None)
         if gang is None or waiting is None or not (waiting.spread or waiting.affinity):
             return seen
-        known.follow_terms(waiting)
+        cache.follow_terms(waiting)
         terms = {pod_spreading.group(term.pods): term for term in waiting.spread}
-        rules = (_filled(rule, terms.get(rule.group), waiting, known, compiled) for rule in gang.balances)
-        rules = (_without_deleted_nodes(rule, gang.name, known, compiled) for rule in rules)
+        rules = (_filled(rule, terms.get(rule.group), waiting, cache, compiled) for rule in gang.balances)
+        rules = (_without_deleted_nodes(rule, gang.name, cache, compiled) for rule in rules)
         return replace(seen, gang=replace(gang, balances=tuple(sorted(rules))))
 
 
 def with_even_caps(
-    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
+    seen: observed_gangs.ObservedGang, cache: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
     """Raise each role's per-domain pod limits to the number that one domain may need to stay within `maxSkew`."""
     gang = seen.gang
@@ -84,7 +84,7 @@ def with_even_caps(
     roles = []
     for role in gang.roles:
         own = [member.pod for member in seen.members if member.role == role.name and not member.pod.gone]
-        roles.append(_raised(role, _parts(gang.balances, own, known, compiled)))
+        roles.append(_raised(role, _parts(gang.balances, own, cache, compiled)))
     return replace(seen, gang=replace(gang, roles=tuple(roles)))
 
 
@@ -93,7 +93,7 @@ def _raised(role: gangs.Role, parts: dict[str, int]) -> gangs.Role:
 
 
 def _parts(
-    rules: Sequence[gangs.Balance], own: Sequence[pods.Pod], known: world.World, compiled: fleet.Compiled
+    rules: Sequence[gangs.Balance], own: Sequence[pods.Pod], cache: world.World, compiled: fleet.Compiled
 ) -> dict[str, int]:
     """Return, for each spread limit, the most pods of `own` in any one domain once the pending ones are spread evenly."""
     parts, tree, rows = {}, compiled.topology.tree, compiled.topology.row
@@ -107,14 +107,14 @@ def _parts(
         above = tree.ancestor[tree.levels.index(name)]
         mine = Counter(int(above[row]) for row in placed)
         if waiting := len(own) - len(placed):
-            before = _by_domain(replace(rule, level=name), term, own[0], known, compiled, every=True)
+            before = _by_domain(replace(rule, level=name), term, own[0], cache, compiled, every=True)
             mine.update({vertex: pods - before.pods[vertex] for vertex, pods in before.filled(waiting).pods.items()})
         parts[f"{pod_spreading.BALANCED}{term.topology}"] = max(mine.values(), default=0)
     return parts
 
 
 def with_soft_constraints(
-    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
+    seen: observed_gangs.ObservedGang, cache: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
     """Add each role's soft spread and preferred anti-affinity to the gang, with the counts of other matching pods.
 
@@ -131,16 +131,16 @@ def with_soft_constraints(
         # A rule covers whole roles. Skip per-Job rules, which would separate the pods of all the role's Jobs.
         having = Counter(member.role for member in members)
         roles = sorted(role for role, count in having.items() if 2 * count > sizes[role])
-        waiting = next((member.pod for member in members if not (member.pod.node or member.pod.released)), None)
+        waiting = next((member.pod for member in members if not (member.pod.node or member.pod.ungated)), None)
         if roles:
-            there = _other_pods(rule, waiting, known, compiled) if waiting else ()
+            there = _other_pods(rule, waiting, cache, compiled) if waiting else ()
             rules.discard(rule)
             rules.add(replace(rule, there=there, for_roles=tuple(roles) if len(roles) < len(sizes) else ()))
     return replace(seen, gang=replace(gang, balances=tuple(sorted(rules))))
 
 
 def _other_pods(
-    soft: gangs.Balance, pod: pods.Pod, known: world.World, compiled: fleet.Compiled
+    soft: gangs.Balance, pod: pods.Pod, cache: world.World, compiled: fleet.Compiled
 ) -> tuple[tuple[str, int], ...]:
     """Count, per domain, the pods that match a soft constraint but that the decision machine does not track.
 
@@ -154,11 +154,11 @@ def _other_pods(
     term = replace(term, apart=not soft.skew)
     if level is None:
         return ()
-    by_node = known.cached(COUNTED_PODS, (term, False), lambda: _by_node(term, known, False))
+    by_node = cache.cached(COUNTED_PODS, (term, False), lambda: _by_node(term, cache, False))
     counts = [(rows[node], count) for node, count in by_node.items() if count and node in rows]
     if not counts:
         return ()
-    known.follow_terms(pod)
+    cache.follow_terms(pod)
     able, there = domain_counts.eligible_nodes(compiled.topology, soft, pod.nodes), Counter[str]()
     for row, count in counts:
         if (vertex := int(tree.ancestor[level][row])) >= 0 and (able[row] or term.apart):
@@ -167,7 +167,7 @@ def _other_pods(
 
 
 def _without_deleted_nodes(
-    rule: gangs.Balance, own: str, known: world.World, compiled: fleet.Compiled
+    rule: gangs.Balance, own: str, cache: world.World, compiled: fleet.Compiled
 ) -> gangs.Balance:
     """Subtract other gangs' pods on deleted Nodes from an anti-affinity rule's counts, although they still hold devices."""
     tree, rows = compiled.topology.tree, compiled.topology.row
@@ -175,10 +175,10 @@ def _without_deleted_nodes(
     if level is None or rule.soft or rule.skew:
         return rule
     there = Counter(dict(rule.there))
-    for node in filter(known.live.is_absent, compiled.closed):
+    for node in filter(cache.live.is_absent, compiled.closed):
         vertex = int(tree.ancestor[level][rows[node]]) if node in rows else -1
-        for pod in known.indexed.on_node(node) if vertex >= 0 else ():
-            if known.holders.get(pod.uid, own) != own and any(each.group == rule.group for each in pod.shared_rules):
+        for pod in cache.indexed.on_node(node) if vertex >= 0 else ():
+            if cache.holders.get(pod.uid, own) != own and any(each.group == rule.group for each in pod.shared_rules):
                 there[tree.names[vertex]] -= 1
     return replace(rule, there=tuple(sorted(there.items())))
 
@@ -187,21 +187,21 @@ def by_value(
     rule: gangs.Balance,
     term: pod_spreading.AffinityTerm,
     pod: pods.Pod,
-    known: world.World,
+    cache: world.World,
     compiled: fleet.Compiled,
     own: Container[str],
 ) -> dict[str, int]:
     """Count the pods matching `term` by their node's value of the rule's label, including planned pods but not `own` UIDs."""
-    able = domain_counts.eligible_nodes(compiled.topology, rule, _nodes(pod, rule, known))
+    able = domain_counts.eligible_nodes(compiled.topology, rule, _nodes(pod, rule, cache))
     machines = (compiled.topology.nodes[row] for row in np.flatnonzero(able))
     if rule.level == levels.HOSTNAME:
         values = {node.name: node.name for node in machines}
     else:
         values = {node.name: value for node in machines for key, value in node.labels if key == rule.level}
     counts = dict.fromkeys(values.values(), 0)
-    for other in known.indexed.selected(term.pods):
-        if other.uid not in own and not (other.finished or other.deleting) and known.node_of(other) in values:
-            counts[values[known.node_of(other)]] += 1
+    for other in cache.indexed.selected(term.pods):
+        if other.uid not in own and not (other.finished or other.deleting) and cache.node_of(other) in values:
+            counts[values[cache.node_of(other)]] += 1
     return counts
 
 
@@ -209,39 +209,39 @@ def _filled(
     rule: gangs.Balance,
     term: pod_spreading.AffinityTerm | None,
     pod: pods.Pod,
-    known: world.World,
+    cache: world.World,
     compiled: fleet.Compiled,
 ) -> gangs.Balance:
     tree = compiled.topology.tree
     level = tree.level_index(rule.level)
     if term is None or level is None or rule.soft or not rule.skew:
         return rule
-    pods_in = _by_domain(rule, term, pod, known, compiled).pods
+    pods_in = _by_domain(rule, term, pod, cache, compiled).pods
     there = tuple(sorted((tree.names[vertex], count) for vertex, count in pods_in.items() if count))
-    return replace(rule, there=there, counted=(_nodes(pod, rule, known),))
+    return replace(rule, there=there, counted=(_nodes(pod, rule, cache),))
 
 
 def _by_domain(
     rule: gangs.Balance,
     term: pod_spreading.AffinityTerm,
     pod: pods.Pod,
-    known: world.World,
+    cache: world.World,
     compiled: fleet.Compiled,
     every: bool = False,
 ) -> domain_counts.LevelCounter:
     """Count matching pods per eligible domain: all if `every`, else only those the decision machine does not track."""
     tree, rows = compiled.topology.tree, compiled.topology.row
     above = tree.ancestor[tree.levels.index(rule.level)]
-    able = domain_counts.eligible_nodes(compiled.topology, rule, _nodes(pod, rule, known))
+    able = domain_counts.eligible_nodes(compiled.topology, rule, _nodes(pod, rule, cache))
     pods_in = Counter[int]()
-    by_node = known.cached(COUNTED_PODS, (term, every), lambda: _by_node(term, known, every))
+    by_node = cache.cached(COUNTED_PODS, (term, every), lambda: _by_node(term, cache, every))
     for node, count in by_node.items():
         if node in rows and able[rows[node]]:
             pods_in[int(above[rows[node]])] += count
     return domain_counts.empty(tree, rule, able).plus(pods_in)
 
 
-def _nodes(pod: pods.Pod, rule: gangs.Balance, known: world.World) -> node_admission.Admission:
+def _nodes(pod: pods.Pod, rule: gangs.Balance, cache: world.World) -> node_constraints.NodeConstraints:
     """Return the node constraints that define a spread rule's eligible domains. The pod's volumes do not affect them."""
     nodes = replace(pod.nodes, preferred=())
     if rule.counted:  # A node must still have the topology keys of all spread constraints.
@@ -249,15 +249,15 @@ def _nodes(pod: pods.Pod, rule: gangs.Balance, known: world.World) -> node_admis
             levels.HOSTNAME
         }
         nodes = replace(
-            nodes, selector=tuple(node_admission.Requirement(key, "Exists") for key in sorted(keys)), terms=()
+            nodes, selector=tuple(node_constraints.Requirement(key, "Exists") for key in sorted(keys)), terms=()
         )
-    if absent := known.live.absent():  # These Nodes have been deleted.
-        present = node_admission.Requirement(node_admission.NAME, "NotIn", absent, field=True)
+    if absent := cache.live.absent():  # These Nodes have been deleted.
+        present = node_constraints.Requirement(node_constraints.NAME, "NotIn", absent, field=True)
         nodes = replace(nodes, selector=tuple(sorted({*nodes.selector, present})))
-    return nodes if rule.tainted else replace(nodes, closed=known.live.unfit(pod.nodes))
+    return nodes if rule.tainted else replace(nodes, closed=cache.live.unfit(pod.nodes))
 
 
-def _by_node(term: pod_spreading.AffinityTerm, known: world.World, every: bool) -> Counter[str]:
+def _by_node(term: pod_spreading.AffinityTerm, cache: world.World, every: bool) -> Counter[str]:
     """Count the pods matching `term` per node: all if `every`, else only those the decision machine does not track.
 
     As in kube-scheduler, a spread ignores terminating pods, but the decision machine counts them while their gangs hold
@@ -265,15 +265,15 @@ def _by_node(term: pod_spreading.AffinityTerm, known: world.World, every: bool) 
     """
     counts: Counter[str] = Counter()
     named = term.topology, pod_spreading.group(term.pods)
-    for other in known.indexed.selected(term.pods):
+    for other in cache.indexed.selected(term.pods):
         node = other.node or other.pinned
         if not node or other.finished:
             continue
         shares = any((rule.level, rule.group) == named for rule in other.shared_rules)
-        counted = shares and not ownership.foreign(other, known)
+        counted = shares and not ownership.foreign(other, cache)
         if other.deleting and not term.apart:
-            gang = known.gang_of(other)
-            held = gang is not None and gang.kind == "Pod" and other.uid in known.holders
+            gang = cache.gang_of(other)
+            held = gang is not None and gang.kind == "Pod" and other.uid in cache.holders
             counts[node] -= counted and not every and held
         else:
             counts[node] += every or not counted

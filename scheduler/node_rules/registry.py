@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from scheduler.cluster import world
-from scheduler.model import names, node_admission, requests
+from scheduler.model import names, node_constraints, requests
 from scheduler.node_rules import (
     assigned_domains,
     device_ownership,
@@ -58,41 +58,41 @@ def _with(hook: str, rules: tuple[framework.NodeRule, ...]) -> tuple[framework.N
     return tuple(rule for rule in rules if getattr(type(rule), hook) is not getattr(framework.NodeRule, hook))
 
 
-def pre_enqueue(pod: pods.Pod, known: world.World) -> None:
+def pre_enqueue(pod: pods.Pod, cache: world.World) -> None:
     """Run every rule's `pre_enqueue` hook, which raises `NotYet` if the pod must wait."""
     for rule in _with("pre_enqueue", RULES):
-        rule.pre_enqueue(pod, known)
+        rule.pre_enqueue(pod, cache)
 
 
 def filter_nodes(pod: pods.Pod, context: framework.Context) -> pods.Pod:
     """Return a pod or template with all rules' node constraints and resources added. Raise `NotYet` if it must wait."""
-    known, nodes = context.known, pod.nodes
+    cache, nodes = context.cache, pod.nodes
     for rule in _with("applies_to", RULES) if not (pod.node or names.PLANNED_RANK in pod.annotations) else ():
-        if rule.applies_to(pod, known):
+        if rule.applies_to(pod, cache):
             if rule.wake_ups is not None:
-                known.subscribe(pod, rule.wake_ups)  # Subscribe first, because the rule may raise.
-            nodes = rule.amend(pod, nodes, known)
+                cache.subscribe(pod, rule.wake_ups)  # Subscribe first, because the rule may raise.
+            nodes = rule.amend(pod, nodes, cache)
             if more := tuple(rule.filter(pod, context)):
                 nodes = framework.requiring(nodes, more)
-                _need_labels(pod, more, known)
-    return with_resources(pod if nodes is pod.nodes else replace(pod, nodes=nodes), known)
+                _need_labels(pod, more, cache)
+    return with_resources(pod if nodes is pod.nodes else replace(pod, nodes=nodes), cache)
 
 
-def _need_labels(pod: pods.Pod, required: tuple[node_admission.Requirement, ...], known: world.World) -> None:
+def _need_labels(pod: pods.Pod, required: tuple[node_constraints.Requirement, ...], cache: world.World) -> None:
     """Raise `NotYet` and requeue the gang if a requirement uses a node label that is not tracked yet.
 
     The `Fleet` stores only requested labels, and loads this one in the next iteration of the control loop.
     """
-    gang = known.gang_of(pod) if known.pod_of(pod.uid) else None  # For a template, the caller requests the labels.
-    if gang is not None and known.look_for(node_admission.Admission(required)):
-        known.gangs.mark(gang.key)
-        known.wake.set()
+    gang = cache.gang_of(pod) if cache.pod_of(pod.uid) else None  # For a template, the caller requests the labels.
+    if gang is not None and cache.look_for(node_constraints.NodeConstraints(required)):
+        cache.gangs.mark(gang.key)
+        cache.wake.set()
         raise outlines.NotYet("the labels of the nodes")
 
 
-def with_resources(pod: pods.Pod, known: world.World) -> pods.Pod:
+def with_resources(pod: pods.Pod, cache: world.World) -> pods.Pod:
     """Return the pod with the extra node resources that rules charge to it, such as volume attachments."""
-    more = [resource for rule in _with("resources", RULES) for resource in rule.resources(pod, known)]
+    more = [resource for rule in _with("resources", RULES) for resource in rule.resources(pod, cache)]
     return replace(pod, resources=tuple(sorted((*pod.resources, *more)))) if more else pod
 
 

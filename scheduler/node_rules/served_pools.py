@@ -48,7 +48,7 @@ class ServedPools(framework.NodeRule):
         every = [member.pod for member in seen.members]
         if seen.gang is None or not every:
             return seen
-        selecting = next(selecting_pools(every, context.known), None)
+        selecting = next(selecting_pools(every, context.cache), None)
         pool = _called(selecting) if selecting is not None else next(_named(every), "")
         if not pool:
             return seen
@@ -72,10 +72,10 @@ def selector(item: JsonObject) -> JsonObject:
     return labels
 
 
-def selecting_pools(members: Sequence[pods.Pod], known: world.World) -> Iterator[JsonObject]:
+def selecting_pools(members: Sequence[pods.Pod], cache: world.World) -> Iterator[JsonObject]:
     """Yield, in name order, the InferencePools in the pods' namespace that select any of them."""
     here = [
-        (name, item) for (place, name), item in known.store["inferencepools"].items() if place == members[0].namespace
+        (name, item) for (place, name), item in cache.store["inferencepools"].items() if place == members[0].namespace
     ]
     for _, item in sorted(here, key=lambda entry: entry[0]):
         if any(selects(item, pod) for pod in members):
@@ -88,9 +88,9 @@ def warm_replicas(item: JsonObject) -> int | None:
     return int(text) if re.fullmatch("[0-9]{1,6}", text) else None
 
 
-def unread(members: Sequence[pods.Pod], known: world.World) -> Iterator[str]:
+def unread(members: Sequence[pods.Pod], cache: world.World) -> Iterator[str]:
     """Yield a warning for each InferencePool of these pods whose warm-replica annotation is not a number."""
-    for item in selecting_pools(members, known) if members else ():
+    for item in selecting_pools(members, cache) if members else ():
         if warm_replicas(item) is None:
             text = item["metadata"]["annotations"][names.WARM]
             yield f"{_called(item)}: annotation {names.WARM} {text[:80]!r} is not a number: write 0 or more"

@@ -22,21 +22,21 @@ class SharedDevices(framework.NodeRule):
 
         Templates are unchanged, because the holder of a shared claim is chosen only among existing pods.
         """
-        known = context.known
+        cache = context.cache
         if seen.gang is None or context.templates:
             return seen
-        others = shared_claims.of_other_gangs(seen, known)
-        if not (others or any(shared_claims.borrowed(member.pod, known) for member in seen.members)):
+        others = shared_claims.of_other_gangs(seen, cache)
+        if not (others or any(shared_claims.borrowed(member.pod, cache) for member in seen.members)):
             return seen
-        evictable = seen.gang.preemptible and all(shared_claims.leaves_with(seen, other, known) for other in others)
+        evictable = seen.gang.preemptible and all(shared_claims.leaves_with(seen, other, cache) for other in others)
         return replace(seen, gang=replace(seen.gang, preemptible=evictable, protected_pods=0, movable=False))
 
 
-def problem(members: Iterable[pods.Pod], known: world.World) -> str:
+def problem(members: Iterable[pods.Pod], cache: world.World) -> str:
     """Return an error message if pods that share a claim have anti-affinity to each other, otherwise ""."""
-    waiting = [pod for pod in members if shared_claims.may_share(pod) and not shared_claims.is_served(pod, known)]
-    for claim, users in shared_claims.with_users(waiting, known):
-        if any(inter_pod_affinity.are_apart(*pair, known) for pair in itertools.combinations(users, 2)):
+    waiting = [pod for pod in members if shared_claims.may_share(pod) and not shared_claims.is_served(pod, cache)]
+    for claim, users in shared_claims.with_users(waiting, cache):
+        if any(inter_pod_affinity.are_apart(*pair, cache) for pair in itertools.combinations(users, 2)):
             several = reasons.some([user.name for user in users], NAMED)
             why = "it ties them to one node, and their podAntiAffinity keeps them off each other"
             remedy = "name a ResourceClaimTemplate in spec.resourceClaims, or use one pod"

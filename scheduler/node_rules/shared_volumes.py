@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from scheduler.cluster import fleet, world
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 from scheduler.node_rules import assigned_domains, framework
 from scheduler.objects import pods, volumes
-from scheduler.snapshot import admissions
+from scheduler.snapshot import node_masks
 from scheduler.workloads import observed_gangs
 
 
@@ -24,7 +24,7 @@ class SharedVolumes(framework.NodeRule):
         The gang is rejected if they share a ReadWriteOncePod claim, because kube-scheduler would bind only the first
         pod.
         """
-        known, compiled = context.known, context.compiled
+        cache, compiled = context.cache, context.compiled
         gang, tree = seen.gang, compiled.topology.tree
         users: dict[str, list[observed_gangs.Member]] = {}
         for member in seen.members if gang else ():
@@ -33,22 +33,22 @@ class SharedVolumes(framework.NodeRule):
         for claim, members in sorted(users.items()):
             if gang is None or len(members) < 2:
                 continue
-            if problem := _for_one_pod(claim, [member.pod for member in members], known):
+            if problem := _for_one_pod(claim, [member.pod for member in members], cache):
                 return replace(seen, gang=None, problem=problem)
-            roles, keys = {member.role for member in members}, _keys(seen.identity.namespace, claim, known)
+            roles, keys = {member.role for member in members}, _keys(seen.identity.namespace, claim, cache)
             if level := _level(keys, compiled):
                 gang = framework.in_one_domain(gang, roles, level, tree)
             for key in keys:
-                parts_nodes = len(admissions.labelled(compiled.topology, key).values) > 1
+                parts_nodes = len(node_masks.labelled(compiled.topology, key).values) > 1
                 if parts_nodes and not assigned_domains.is_level(key, compiled.topology, compiled.spellings):
                     gang = framework.on_one_value(gang, roles, key)
         return replace(seen, gang=gang)
 
 
-def _for_one_pod(name: str, waiting: list[pods.Pod], known: world.World) -> str:
+def _for_one_pod(name: str, waiting: list[pods.Pod], cache: world.World) -> str:
     """Return an error message if several pods use the same ReadWriteOncePod claim, otherwise ""."""
     namespace, users = waiting[0].namespace, sorted({pod.name for pod in waiting if not pod.deleting})
-    claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((namespace, name))
+    claim: volumes.VolumeClaim | None = cache.store["volumeclaims"].get((namespace, name))
     if claim is None or volumes.FOR_ONE_POD not in claim.modes or len(users) < 2:
         return ""
     return (
@@ -57,14 +57,14 @@ def _for_one_pod(name: str, waiting: list[pods.Pod], known: world.World) -> str:
     )
 
 
-def beside(pod: pods.Pod, claim: str, known: world.World) -> volumes.Terms:
+def beside(pod: pods.Pod, claim: str, cache: world.World) -> volumes.Terms:
     """Return node terms for where an unbound claim's volume will be, given an already placed user, or () without one."""
-    nodes = (known.live.node(known.node_of(other)) for other in known.sharing(pod, claim))
+    nodes = (cache.live.node(cache.node_of(other)) for other in cache.sharing(pod, claim))
     node = next((node for node in nodes if node is not None), None)
     labels = {} if node is None else dict(node.labels)
-    keys = [key for key in _keys(pod.namespace, claim, known) if key in labels] if labels else []
-    known.look_for(node_admission.Admission(tuple(node_admission.Requirement(key, "Exists") for key in keys)))
-    return (tuple(node_admission.Requirement(key, "In", (labels[key],)) for key in keys),) if keys else ()
+    keys = [key for key in _keys(pod.namespace, claim, cache) if key in labels] if labels else []
+    cache.look_for(node_constraints.NodeConstraints(tuple(node_constraints.Requirement(key, "Exists") for key in keys)))
+    return (tuple(node_constraints.Requirement(key, "In", (labels[key],)) for key in keys),) if keys else ()
 
 
 def _level(keys: list[str], compiled: fleet.Compiled) -> str:
@@ -75,15 +75,15 @@ def _level(keys: list[str], compiled: fleet.Compiled) -> str:
     return levels.get(max((index for index in levels if index is not None), default=None), "")
 
 
-def _keys(namespace: str, name: str, known: world.World) -> list[str]:
+def _keys(namespace: str, name: str, cache: world.World) -> list[str]:
     """Predict the topology keys of an unbound claim's volume. Return [] if it is bound or will be usable anywhere."""
-    claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((namespace, name))
+    claim: volumes.VolumeClaim | None = cache.store["volumeclaims"].get((namespace, name))
     if claim is None or claim.volume:
         return []
-    called, storage_class = volumes.storage_class(claim.storage_class, known.store["storageclasses"])
+    called, storage_class = volumes.storage_class(claim.storage_class, cache.store["storageclasses"])
     if storage_class is None or not storage_class.waits:
         return []
-    like = (volume.nodes for volume in known.store["volumes"].values() if volume.storage_class == called)
+    like = (volume.nodes for volume in cache.store["volumes"].values() if volume.storage_class == called)
     keys = sorted(set(_labels(storage_class.nodes)).union(*(_labels(terms) for terms in like)))
     return keys or ([volumes.ZONES[0]] if claim.modes and claim.modes <= volumes.ONE_NODE else [])
 

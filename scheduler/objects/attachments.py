@@ -29,8 +29,8 @@ def pending(status: JsonObject) -> tuple[Attachment, ...]:
     waited = [result for result in results if result.get("bindingConditions")]
     if not waited:
         return ()
-    said = {_device(device): device.get("conditions") or () for device in status.get("devices") or ()}
-    attachments = (_attachment(result, said.get(_device(result), ())) for result in waited)
+    conditions = {_device(device): device.get("conditions") or () for device in status.get("devices") or ()}
+    attachments = (_attachment(result, conditions.get(_device(result), ())) for result in waited)
     return tuple(each for each in attachments if each.missing or each.failure)
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 from scheduler.objects import node_selection, pods
 
 GROUP = "kueue.x-k8s.io"
@@ -210,7 +210,7 @@ class Workload:
         return "Evicted" in self.true or self.true.isdisjoint(("QuotaReserved", "Finished"))
 
     @property
-    def additions(self) -> tuple[tuple[str, node_admission.Admission], ...]:
+    def additions(self) -> tuple[tuple[str, node_constraints.NodeConstraints], ...]:
         """Return (pod set name, node constraints) for the selectors and tolerations that Ready admission checks add to pods."""
         updates = (update for check in self.checks if check.state == "Ready" for update in check.updates)
         return tuple(
@@ -243,7 +243,7 @@ class Flavor:
     name: str
     labels: Mapping[str, str]
     topology: str = ""
-    nodes: node_admission.Admission = node_admission.Admission()
+    nodes: node_constraints.NodeConstraints = node_constraints.NodeConstraints()
 
 
 def read_workload(item: JsonObject) -> Workload:
@@ -319,8 +319,10 @@ def read_flavor(item: JsonObject) -> Flavor:
     return Flavor(item["metadata"]["name"], labels, spec.get("topologyName") or "", nodes)
 
 
-def _nodes(labels: Mapping[str, str], tolerations: Iterable[JsonObject]) -> node_admission.Admission:
-    return node_admission.Admission(node_selection.selector(labels), (), node_selection.tolerations(tolerations))
+def _nodes(labels: Mapping[str, str], tolerations: Iterable[JsonObject]) -> node_constraints.NodeConstraints:
+    return node_constraints.NodeConstraints(
+        node_selection.selector(labels), (), node_selection.tolerations(tolerations)
+    )
 
 
 def _podset(item: JsonObject, assigned: JsonObject, metadata: JsonObject, where: str) -> PodSet:

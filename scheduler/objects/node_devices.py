@@ -4,7 +4,7 @@ import functools
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from scheduler.model import claims, devices, levels, names, node_admission, plugin_resources
+from scheduler.model import claims, devices, levels, names, node_constraints, plugin_resources
 from scheduler.model.machine_models import catalog
 from scheduler.model.nodes import MAX_GPUS, NodeTopology
 from scheduler.objects import nodes, resource_slices
@@ -115,8 +115,8 @@ def on_node(
     """
     opened = tuple(taints)
     evicting = (taint for taint in opened if taint.effect == "NoExecute")
-    asking = node_admission.avoided(taint.plain for taint in (*own.avoided, *evicting))
-    avoided = [(node_admission.AVOIDED, asking)] if asking else []
+    asking = node_constraints.avoided(taint.plain for taint in (*own.avoided, *evicting))
+    avoided = [(node_constraints.AVOIDED, asking)] if asking else []
     # Kueue assigns nodes by their hostname label, which in some clouds is not their name.
     kept = (
         (key, value) for key, value in own.labels if key in labels or (key == levels.HOSTNAME and value != own.name)

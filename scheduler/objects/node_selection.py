@@ -1,15 +1,15 @@
-"""Parses node selectors, node affinity and tolerations into the types of `scheduler.model.node_admission`."""
+"""Parses node selectors, node affinity and tolerations into the types of `scheduler.model.node_constraints`."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 
-Terms = tuple[tuple[node_admission.Requirement, ...], ...]
+Terms = tuple[tuple[node_constraints.Requirement, ...], ...]
 
-LIFECYCLE = node_admission.LIFECYCLE
+LIFECYCLE = node_constraints.LIFECYCLE
 """The key prefix of node lifecycle taints. Only pods that tolerate such a taint by key are placed on the node.
 
 The API server gives all pods a temporary NoExecute toleration for some of them, to delay eviction. Muster ignores it.
@@ -21,7 +21,7 @@ ASKING = "PreferNoSchedule"
 """The effect of taints that pods should avoid if possible."""
 
 
-def read(spec: JsonObject, pinned: bool = False) -> node_admission.Admission:
+def read(spec: JsonObject, pinned: bool = False) -> node_constraints.NodeConstraints:
     """Parse a pod spec's node selector, node affinity and tolerations.
 
     Parameters
@@ -35,7 +35,7 @@ def read(spec: JsonObject, pinned: bool = False) -> node_admission.Admission:
     if pinned and terms == [()]:
         terms = []  # there was no affinity before the pin
     preferred = affinity.get("preferredDuringSchedulingIgnoredDuringExecution") or ()
-    return node_admission.Admission(
+    return node_constraints.NodeConstraints(
         selector(spec.get("nodeSelector") or {}),
         tuple(sorted(set(terms))),
         tolerations(spec.get("tolerations") or ()),
@@ -48,7 +48,7 @@ def terms(node_selector: JsonObject | None) -> Terms:
     return tuple(sorted(tuple(_term(term, False)) for term in (node_selector or {}).get("nodeSelectorTerms") or ()))
 
 
-def asked_by(nodes: node_admission.Admission) -> Terms:
+def asked_by(nodes: node_constraints.NodeConstraints) -> Terms:
     """Merge a pod's node selector into each of its required node affinity terms. Return () if it has neither."""
     several = tuple((*nodes.selector, *term) for term in nodes.terms or ((),))
     return several if any(several) else ()
@@ -61,24 +61,24 @@ def selects(several: Terms, name: str, labels: Mapping[str, str]) -> bool:
     )
 
 
-def selector(labels: Mapping[str, str]) -> tuple[node_admission.Requirement, ...]:
+def selector(labels: Mapping[str, str]) -> tuple[node_constraints.Requirement, ...]:
     """Convert a ``nodeSelector`` map to `In` requirements."""
-    return tuple(node_admission.Requirement(key, "In", (value,)) for key, value in sorted(labels.items()))
+    return tuple(node_constraints.Requirement(key, "In", (value,)) for key, value in sorted(labels.items()))
 
 
-def label_requirements(selector: JsonObject) -> Iterator[node_admission.Requirement]:
+def label_requirements(selector: JsonObject) -> Iterator[node_constraints.Requirement]:
     """Yield the requirements of a LabelSelector. An empty selector yields none."""
     for key, value in (selector.get("matchLabels") or {}).items():
-        yield node_admission.Requirement(key, "In", (value,))
+        yield node_constraints.Requirement(key, "In", (value,))
     for expression in selector.get("matchExpressions") or ():
         values = tuple(sorted(expression.get("values") or ()))
-        yield node_admission.Requirement(expression["key"], expression["operator"], values)
+        yield node_constraints.Requirement(expression["key"], expression["operator"], values)
 
 
-def tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
+def tolerations(items: Any) -> tuple[node_constraints.Toleration, ...]:
     """Parse a pod's tolerations, keeping only the ones that affect which nodes it can use or prefers."""
-    kept: list[node_admission.Toleration] = []
-    fleeting: list[node_admission.Toleration] = []
+    kept: list[node_constraints.Toleration] = []
+    fleeting: list[node_constraints.Toleration] = []
     for item in filter(_counts, items):
         toleration = replace(_toleration(item), timed=_is_timed(item))
         # The first toleration that matches a taint determines how long the pod may stay.
@@ -92,8 +92,8 @@ def tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
 
 
 def _cut_short(
-    toleration: node_admission.Toleration, fleeting: list[node_admission.Toleration]
-) -> Iterator[node_admission.Toleration]:
+    toleration: node_constraints.Toleration, fleeting: list[node_constraints.Toleration]
+) -> Iterator[node_constraints.Toleration]:
     """Yield the overlap of a toleration with earlier zero-second tolerations, as timed tolerations.
 
     A zero-second toleration admits the pod to no node, but still causes eviction from nodes that the later toleration
@@ -107,7 +107,7 @@ def _cut_short(
             yield from [own] if earlier.includes(own) else []
 
 
-def device_tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
+def device_tolerations(items: Any) -> tuple[node_constraints.Toleration, ...]:
     """Parse the tolerations with which a device request can get a tainted device without being evicted later.
 
     Kubernetes evicts for a NoExecute device taint unless a toleration names that effect. Timed tolerations are dropped:
@@ -117,12 +117,14 @@ def device_tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
     return tuple(sorted({replace(each, effect=each.effect or "NoSchedule") for each in lasting}))
 
 
-def both(admission: node_admission.Admission, other: node_admission.Admission) -> node_admission.Admission:
+def both(
+    constraints: node_constraints.NodeConstraints, other: node_constraints.NodeConstraints
+) -> node_constraints.NodeConstraints:
     """Return the first node constraints with the node selector and tolerations of `other` added."""
     return replace(
-        admission,
-        selector=tuple(sorted({*admission.selector, *other.selector})),
-        tolerations=tuple(sorted({*admission.tolerations, *other.tolerations})),
+        constraints,
+        selector=tuple(sorted({*constraints.selector, *other.selector})),
+        tolerations=tuple(sorted({*constraints.tolerations, *other.tolerations})),
     )
 
 
@@ -135,30 +137,30 @@ def _is_timed(item: JsonObject) -> bool:
     return item.get("effect") == "NoExecute" and isinstance(item.get("tolerationSeconds"), int)
 
 
-def _toleration(item: JsonObject) -> node_admission.Toleration:
+def _toleration(item: JsonObject) -> node_constraints.Toleration:
     value, effect = item.get("value") or "", item.get("effect") or ""
-    return node_admission.Toleration(item.get("key") or "", item.get("operator") or "Equal", value, effect)
+    return node_constraints.Toleration(item.get("key") or "", item.get("operator") or "Equal", value, effect)
 
 
-def _term(item: JsonObject, pinned: bool) -> Iterator[node_admission.Requirement]:
+def _term(item: JsonObject, pinned: bool) -> Iterator[node_constraints.Requirement]:
     fields = list(item.get("matchFields") or ())
     for expression in item.get("matchExpressions") or ():
-        yield node_admission.Requirement(
+        yield node_constraints.Requirement(
             expression["key"], expression["operator"], tuple(sorted(expression.get("values") or ()))
         )
     for expression in fields[:-1] if pinned else fields:
-        yield node_admission.Requirement(
+        yield node_constraints.Requirement(
             expression["key"], expression["operator"], tuple(sorted(expression.get("values") or ())), field=True
         )
 
 
-def unpinned(admission: node_admission.Admission) -> node_admission.Admission:
+def unpinned(constraints: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
     """Return node constraints without Muster's node pin, which is the last requirement of every affinity term."""
-    terms = tuple(sorted({term[:-1] for term in admission.terms}))
-    return replace(admission, terms=() if terms == ((),) else terms)
+    terms = tuple(sorted({term[:-1] for term in constraints.terms}))
+    return replace(constraints, terms=() if terms == ((),) else terms)
 
 
-def only(node: str) -> node_admission.Admission:
+def only(node: str) -> node_constraints.NodeConstraints:
     """Return node constraints that match only `node` and tolerate every taint, for a pod that is already bound there."""
-    name = node_admission.Requirement(node_admission.NAME, "In", (node,), field=True)
-    return node_admission.Admission((name,), tolerations=node_admission.ANYTHING)
+    name = node_constraints.Requirement(node_constraints.NAME, "In", (node,), field=True)
+    return node_constraints.NodeConstraints((name,), tolerations=node_constraints.ANYTHING)

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import node_admission, plugin_resources, quantities
+from scheduler.model import node_constraints, plugin_resources, quantities
 from scheduler.objects import node_selection, pod_resources
 
 
@@ -17,12 +17,12 @@ class Taint:
     effect: str
 
     @property
-    def plain(self) -> node_admission.Taint:
+    def plain(self) -> node_constraints.Taint:
         """Return the taint as a (key, value, effect) tuple."""
         return self.key, self.value, self.effect
 
     def __str__(self) -> str:
-        return node_admission.spelled(self.plain)
+        return node_constraints.spelled(self.plain)
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,13 +134,13 @@ def closed(node: Node, opened: Iterable[Taint] = ()) -> str:
     return f"has taint {barring}" if barring else ""
 
 
-def opened(node: Node, tolerated: Iterable[node_admission.Toleration]) -> tuple[Taint, ...]:
+def opened(node: Node, tolerated: Iterable[node_constraints.Toleration]) -> tuple[Taint, ...]:
     """Return the node's taints that any of the tolerations matches, excluding lifecycle taints such as not-ready."""
     able = [taint for taint in node.taints if not taint.key.startswith(node_selection.LIFECYCLE)]
     return tuple(taint for taint in able if any(each.tolerates(taint.plain) for each in tolerated))
 
 
-def entrance(node: Node) -> tuple[node_admission.Taint, ...]:
+def entrance(node: Node) -> tuple[node_constraints.Taint, ...]:
     """Return the taints that a pod must tolerate to use an unschedulable node, or () if the node is being deleted.
 
     NoExecute lifecycle taints are omitted, because every pod tolerates them for a few minutes.
@@ -158,7 +158,7 @@ def entrance(node: Node) -> tuple[node_admission.Taint, ...]:
     )
 
 
-def barring(node: Node) -> tuple[node_admission.Taint, ...]:
+def barring(node: Node) -> tuple[node_constraints.Taint, ...]:
     """Return a node's blocking taints, plus the taints that Kubernetes will add if it is cordoned or not ready."""
     unwell = (("unschedulable", node.unschedulable), ("not-ready", not node.ready))
     added = ((f"{node_selection.LIFECYCLE}{key}", "", "NoSchedule") for key, holds in unwell if holds)

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import gangs, levels, node_admission
+from scheduler.model import gangs, levels, node_constraints
 from scheduler.objects import node_selection
 
 BALANCED = "balanced over "
@@ -25,9 +25,9 @@ class PodSelector:
         The ``namespaceSelector``, which adds to `namespaces`. () matches all namespaces, and None adds none.
     """
 
-    labels: tuple[node_admission.Requirement, ...]
+    labels: tuple[node_constraints.Requirement, ...]
     namespaces: tuple[str, ...]
-    among: tuple[node_admission.Requirement, ...] | None = None
+    among: tuple[node_constraints.Requirement, ...] | None = None
 
     def selects(self, namespace: str, labels: Mapping[str, str], namespace_labels: Mapping[str, str]) -> bool:
         there = namespace in self.namespaces or (self.among is not None and _holds(self.among, namespace_labels))
@@ -87,7 +87,7 @@ def _balance(rule: JsonObject, selector: PodSelector) -> gangs.Balance:
         group(selector),
         skew=int(rule.get("maxSkew") or 1),
         tainted=rule.get("nodeTaintsPolicy") != "Honor",
-        counted=(node_admission.EVERYWHERE,) if rule.get("nodeAffinityPolicy") == "Ignore" else (),
+        counted=(node_constraints.EVERYWHERE,) if rule.get("nodeAffinityPolicy") == "Ignore" else (),
         wanted=int(rule.get("minDomains") or 0),
     )
 
@@ -197,7 +197,7 @@ def _spreads(
             yield rule, selector
 
 
-def labels(metadata: JsonObject, spec: JsonObject) -> tuple[node_admission.Requirement, ...]:
+def labels(metadata: JsonObject, spec: JsonObject) -> tuple[node_constraints.Requirement, ...]:
     """Return sorted `Exists` requirements for the topology keys of a pod's required affinity and DoNotSchedule spread."""
     keys = {
         rule["topologyKey"]
@@ -205,7 +205,7 @@ def labels(metadata: JsonObject, spec: JsonObject) -> tuple[node_admission.Requi
         if (rule.get("whenUnsatisfiable") or "DoNotSchedule") == "DoNotSchedule"
     }
     keys |= {term.topology for term in terms(metadata, spec) if not term.apart}
-    return tuple(node_admission.Requirement(key, "Exists") for key in sorted(keys - {levels.HOSTNAME}))
+    return tuple(node_constraints.Requirement(key, "Exists") for key in sorted(keys - {levels.HOSTNAME}))
 
 
 def terms(metadata: JsonObject, spec: JsonObject) -> tuple[AffinityTerm, ...]:
@@ -244,7 +244,7 @@ def _selector(metadata: JsonObject, rule: JsonObject) -> PodSelector | None:
     wanted = list(node_selection.label_requirements(selector))
     for field, operator in (("matchLabelKeys", "In"), ("mismatchLabelKeys", "NotIn")):
         wanted += [
-            node_admission.Requirement(key, operator, (own[key],)) for key in rule.get(field) or () if key in own
+            node_constraints.Requirement(key, operator, (own[key],)) for key in rule.get(field) or () if key in own
         ]
     among = rule.get("namespaceSelector")
     listed = tuple(sorted(rule.get("namespaces") or ()))
@@ -255,5 +255,5 @@ def _selector(metadata: JsonObject, rule: JsonObject) -> PodSelector | None:
     )
 
 
-def _holds(requirements: tuple[node_admission.Requirement, ...], labels: Mapping[str, str]) -> bool:
+def _holds(requirements: tuple[node_constraints.Requirement, ...], labels: Mapping[str, str]) -> bool:
     return all(requirement.holds(labels.get(requirement.key)) for requirement in requirements)

@@ -8,7 +8,7 @@ from typing import Any, TypedDict
 import msgspec
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import gangs, names, node_admission, plugin_resources
+from scheduler.model import gangs, names, node_constraints, plugin_resources
 from scheduler.objects import node_selection, pod_resources, pod_spreading, volumes
 
 FINISHED = ("Succeeded", "Failed")
@@ -141,7 +141,7 @@ class Pod:
         When the last container of a succeeded pod finished.
     evicted : str
         The reason why Muster is evicting the pod.
-    nodes : Admission
+    nodes : NodeConstraints
         The pod's node constraints, without Muster's pin.
     ready : bool
         The Ready condition. Pods without devices always count as ready.
@@ -211,7 +211,7 @@ class Pod:
     ends: str = ""
     ended: str = ""
     evicted: str = ""
-    nodes: node_admission.Admission = node_admission.Admission()
+    nodes: node_constraints.NodeConstraints = node_constraints.NodeConstraints()
     ready: bool = True
     unbound: str = ""
     rejected: bool = False
@@ -271,7 +271,7 @@ class Pod:
     @property
     def replaceable(self) -> bool:
         """Return whether Muster ungated the pod and its controller would create a replacement that can run on another node."""
-        return self.released and bool(self.owner.uid) and self.owner.kind != "DaemonSet"
+        return self.ungated and bool(self.owner.uid) and self.owner.kind != "DaemonSet"
 
     @property
     def finished(self) -> bool:
@@ -284,19 +284,19 @@ class Pod:
         return self.finished or (self.deleting and not self.node)
 
     @property
-    def released(self) -> bool:
+    def ungated(self) -> bool:
         """Return whether Muster has planned and ungated the pod. Such a pod is not planned again."""
         return names.PLANNED_RANK in self.annotations and names.GATE not in self.gates
 
     @property
     def loose(self) -> bool:
         """Return whether the pod was ungated without a node-affinity pin and is not bound yet."""
-        return self.released and not self.node and names.PLANNED_NODE in self.annotations
+        return self.ungated and not self.node and names.PLANNED_NODE in self.annotations
 
     @property
     def place(self) -> str:
         """Return the node that the pod is bound to or was ungated for, or "" if there is none."""
-        return self.node or (self.pinned if self.released else "")
+        return self.node or (self.pinned if self.ungated else "")
 
 
 def read(item: JsonObject, largest_sum: bool = False) -> Pod:
@@ -472,7 +472,7 @@ def _claimed(status: JsonObject) -> frozenset[str]:
     return frozenset(mapping["resourceName"] for mapping in mappings)
 
 
-def _nodes(metadata: JsonObject, spec: JsonObject, planned: bool) -> node_admission.Admission:
+def _nodes(metadata: JsonObject, spec: JsonObject, planned: bool) -> node_constraints.NodeConstraints:
     """Return a pod's node constraints, also requiring the topology key labels that its affinity and spread rules use."""
     nodes, compared = node_selection.read(spec, pinned=planned), pod_spreading.labels(metadata, spec)
     return replace(nodes, selector=tuple(sorted({*nodes.selector, *compared}))) if compared else nodes
@@ -556,8 +556,8 @@ def _planned(metadata: JsonObject, spec: JsonObject) -> bool:
 def _loose_node(metadata: JsonObject, spec: JsonObject) -> str:
     """Return the planned-node annotation of a pod that was ungated without a pin, or "" for other pods."""
     notes = metadata.get("annotations") or {}
-    released = names.PLANNED_RANK in notes and not spec.get("schedulingGates")
-    return str(notes.get(names.PLANNED_NODE, "")) if released else ""
+    ungated = names.PLANNED_RANK in notes and not spec.get("schedulingGates")
+    return str(notes.get(names.PLANNED_NODE, "")) if ungated else ""
 
 
 def _unbound(status: JsonObject) -> str:

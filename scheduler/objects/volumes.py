@@ -4,10 +4,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import node_admission, quantities
+from scheduler.model import node_constraints, quantities
 from scheduler.objects import node_selection
 
-Terms = tuple[tuple[node_admission.Requirement, ...], ...]
+Terms = tuple[tuple[node_constraints.Requirement, ...], ...]
 """Node selector terms: a node must meet all requirements of at least one term. () matches every node."""
 
 KINDS = ("volumeclaims", "volumes", "storageclasses")
@@ -98,7 +98,7 @@ class VolumeClaim:
     deleting: bool = False
     bound: bool = True
     raw: bool = False
-    labels: tuple[node_admission.Requirement, ...] = ()
+    labels: tuple[node_constraints.Requirement, ...] = ()
     attributes: str = ""
     owner: str = ""
 
@@ -236,7 +236,7 @@ class StorageCapacity:
 
     storage_class: str
     mib: int = 0
-    nodes: tuple[node_admission.Requirement, ...] | None = None
+    nodes: tuple[node_constraints.Requirement, ...] | None = None
     free_mib: int = 0
 
 
@@ -295,19 +295,19 @@ def _zones(labels: Iterable[tuple[str, str]]) -> dict[str, tuple[str, ...]]:
 
 def _in_zones(
     zones: Mapping[str, tuple[str, ...]], keys: frozenset[str], used: frozenset[str]
-) -> Iterator[node_admission.Requirement]:
+) -> Iterator[node_constraints.Requirement]:
     """Yield the requirements that a volume's `zones` impose on nodes that have exactly the zone label `keys`.
 
     `used` contains every zone label key that occurs on any node.
     """
     if not keys:  # kube-scheduler assumes that a node without zone labels is in a single-zone cluster
-        yield from (node_admission.Requirement(key, "DoesNotExist") for key in sorted(used or ZONES))
+        yield from (node_constraints.Requirement(key, "DoesNotExist") for key in sorted(used or ZONES))
         return
     for key, values in zones.items():
         read = key if key in keys else ZONE_LABELS[key]
         if read != key and key in used:
-            yield node_admission.Requirement(key, "DoesNotExist")
-        yield node_admission.Requirement(read, "In", values)
+            yield node_constraints.Requirement(key, "DoesNotExist")
+        yield node_constraints.Requirement(read, "In", values)
 
 
 def _class(item: JsonObject) -> str | None:
@@ -316,7 +316,7 @@ def _class(item: JsonObject) -> str | None:
     return (item.get("spec") or {}).get("storageClassName") if named is None else named
 
 
-def _holds(requirements: tuple[node_admission.Requirement, ...], labels: Mapping[str, str]) -> bool:
+def _holds(requirements: tuple[node_constraints.Requirement, ...], labels: Mapping[str, str]) -> bool:
     return all(requirement.holds(labels.get(requirement.key)) for requirement in requirements)
 
 
@@ -332,7 +332,7 @@ def _affinity(item: JsonObject) -> Terms:
 def _nodes(item: JsonObject) -> Terms:
     labels = _zones((item["metadata"].get("labels") or {}).items())
     labels = {key: labels[old] for key, old in zip(ZONES, FORMER_ZONES, strict=True) if old in labels} | labels
-    zones = tuple(node_admission.Requirement(key, "In", labels[key]) for key in ZONES if key in labels)
+    zones = tuple(node_constraints.Requirement(key, "In", labels[key]) for key in ZONES if key in labels)
     terms = _affinity(item)
     return tuple((*term, *zones) for term in terms or ((),)) if terms or zones else ()
 
@@ -340,7 +340,7 @@ def _nodes(item: JsonObject) -> Terms:
 def read_class(item: JsonObject) -> StorageClass:
     terms = (
         tuple(
-            node_admission.Requirement(expression["key"], "In", tuple(sorted(expression["values"])))
+            node_constraints.Requirement(expression["key"], "In", tuple(sorted(expression["values"])))
             for expression in term.get("matchLabelExpressions") or ()
         )
         for term in item.get("allowedTopologies") or ()
@@ -364,10 +364,10 @@ def read_driver(item: JsonObject) -> StorageDriver:
 
 def read_capacity(item: JsonObject) -> StorageCapacity:
     """Parse a CSIStorageCapacity. The size limit is ``maximumVolumeSize`` if set, and ``capacity`` otherwise."""
-    room, selector = item.get("maximumVolumeSize") or item.get("capacity") or 0, item.get("nodeTopology")
+    capacity, selector = item.get("maximumVolumeSize") or item.get("capacity") or 0, item.get("nodeTopology")
     nodes = None if selector is None else tuple(node_selection.label_requirements(selector))
     return StorageCapacity(
-        item["storageClassName"], quantities.mib(room), nodes, quantities.mib(item.get("capacity") or 0)
+        item["storageClassName"], quantities.mib(capacity), nodes, quantities.mib(item.get("capacity") or 0)
     )
 
 
@@ -399,7 +399,7 @@ def storage_class(name: str | None, known: Mapping[tuple[str, str], StorageClass
     return name or "", None
 
 
-def joined(nodes: node_admission.Admission, several: Sequence[Terms]) -> node_admission.Admission:
+def joined(nodes: node_constraints.NodeConstraints, several: Sequence[Terms]) -> node_constraints.NodeConstraints:
     """Intersect a pod's node constraints with the node selector terms of each of its volumes."""
     selector, terms = set(nodes.selector), nodes.terms
     for each in several:
@@ -410,9 +410,9 @@ def joined(nodes: node_admission.Admission, several: Sequence[Terms]) -> node_ad
     return replace(nodes, selector=tuple(sorted(selector)), terms=terms)
 
 
-def _term(term: JsonObject) -> Iterator[node_admission.Requirement]:
+def _term(term: JsonObject) -> Iterator[node_constraints.Requirement]:
     for field in ("matchExpressions", "matchFields"):
         for expression in term.get(field) or ():
             values = tuple(sorted(expression.get("values") or ()))
             named = field == "matchFields"
-            yield node_admission.Requirement(expression["key"], expression["operator"], values, field=named)
+            yield node_constraints.Requirement(expression["key"], expression["operator"], values, field=named)

@@ -49,9 +49,9 @@ class JobRecorder:
     `failed_at` maps the UIDs of failed pods to their containers' finish time, which the mirror does not store.
     """
 
-    def __init__(self, known: world.World, state: records.State) -> None:
-        self._known, self._state = known, state
-        self.shapes = job_shapes.JobShapes(known)
+    def __init__(self, cache: world.World, state: records.State) -> None:
+        self._cache, self._state = cache, state
+        self.shapes = job_shapes.JobShapes(cache)
         self.ended: list[records.Job] = []
         self.failed_at: dict[str, str] = {}
         self._job_of = {uid: job for job in state.jobs.values() for uid in job.pods}
@@ -68,21 +68,21 @@ class JobRecorder:
 
     def update(self, moment: Moment) -> None:
         """Apply all pod and Workload changes since the last update to the recorded jobs."""
-        known, state = self._known, self._state
-        moved, known.moved_pods = known.moved_pods, {}
-        dirty, known.gangs.dirty = known.gangs.dirty, {}
+        cache, state = self._cache, self._state
+        moved, cache.moved_pods = cache.moved_pods, {}
+        dirty, cache.gangs.dirty = cache.gangs.dirty, {}
         if not state.observed:  # ignore pods that finished before recording began
             state.finished_pods |= {uid for uid, pod in moved.items() if pod.finished}
         if moment.after_gap:
-            state.finished_pods &= known.by_uid.keys()
+            state.finished_pods &= cache.by_uid.keys()
         queued = self._read_workloads()
         for uid in [*self._job_of] if moment.after_gap else moved.keys() & self._job_of.keys():
-            self._follow(self._job_of[uid], uid, known.pod_of(uid) or moved.get(uid), moment)
+            self._follow(self._job_of[uid], uid, cache.pod_of(uid) or moved.get(uid), moment)
         for uid, pod in moved.items():
-            if uid not in known.by_uid:
+            if uid not in cache.by_uid:
                 state.finished_pods.discard(uid)
                 self.failed_at.pop(uid, None)
-            elif (pod.claims or pod.extended) and (identity := known.gang_of(pod)):
+            elif (pod.claims or pod.extended) and (identity := cache.gang_of(pod)):
                 dirty[identity.key] = identity
         for _, identity in sorted(dirty.items()):
             self._read_gang(identity, moment)
@@ -93,7 +93,7 @@ class JobRecorder:
 
     def _read_workloads(self) -> set[str]:
         """Index the Workloads that have changed, and return the keys of their gangs."""
-        store, changed = self._known.store, set()
+        store, changed = self._cache.store, set()
         for key in sorted(self._moved_workloads):
             gang = self._queueing_gang.pop(key, "")
             item, workload = store["workloads.raw"].get(key), store[kueue.WORKLOADS].get(key)
@@ -112,7 +112,7 @@ class JobRecorder:
 
     def _read_gang(self, identity: observed_gangs.Identity, moment: Moment) -> None:
         """Assign a gang's new device pods to jobs, and refresh the requested resources of jobs that have not started."""
-        every = (pod for pod in self._known.gangs.members(identity.key) if pod.uid not in self._state.finished_pods)
+        every = (pod for pod in self._cache.gangs.members(identity.key) if pod.uid not in self._state.finished_pods)
         unstarted = [pod for pod in every if not (pod.uid in self._job_of and self._job_of[pod.uid].last_start_s)]
         members = sorted(filter(self.shapes.device_request, unstarted), key=lambda pod: (pod.created, pod.name))
         if not members:
@@ -156,7 +156,7 @@ class JobRecorder:
         return job
 
     def _is_over(self, job: records.Job) -> bool:
-        living = (pod for pod in map(self._known.pod_of, job.pods) if pod and not pod.deleting)
+        living = (pod for pod in map(self._cache.pod_of, job.pods) if pod and not pod.deleting)
         return bool(job.pods or job.end_s) and not any(living)
 
     def _leave(self, job: records.Job, uid: str) -> None:
@@ -179,7 +179,7 @@ class JobRecorder:
     def _follow(self, job: records.Job, uid: str, pod: pods.Pod | None, moment: Moment) -> None:
         """Record a pod's ungating, start or end in its job. For a deleted pod, `pod` is its last seen state or None."""
         self._touched[job.name] = job
-        exists = uid in self._known.by_uid
+        exists = uid in self._cache.by_uid
         if pod is not None and job.pods[uid] < 0:
             if job.pods[uid] == records.GATED and not pod.gates:
                 _ready(job, moment.now)

@@ -8,7 +8,7 @@ from dataclasses import replace
 from scheduler.claims import pod_requests
 from scheduler.cluster import world
 from scheduler.lifecycle.views import gang_views, workload_priorities
-from scheduler.model import annotations, gangs, levels, node_admission, plugin_resources, requests
+from scheduler.model import annotations, gangs, levels, node_constraints, plugin_resources, requests
 from scheduler.objects import kueue, pods
 from scheduler.observer import records
 from scheduler.workloads import observed_gangs, outlines, recognition, roles
@@ -22,10 +22,10 @@ def whole_gpus(request: requests.PodRequest) -> int:
 class JobShapes:
     """Derives job shapes (pod counts, requests, constraints) from the mirror. `spellings` maps aliases to level names."""
 
-    def __init__(self, known: world.World) -> None:
-        self._known, self._view = known, gang_views.GangView(known)
-        self._priorities = workload_priorities.WorkloadPriorities(known)
-        known.listeners.append(self._priorities.take)
+    def __init__(self, cache: world.World) -> None:
+        self._cache, self._view = cache, gang_views.GangView(cache)
+        self._priorities = workload_priorities.WorkloadPriorities(cache)
+        cache.listeners.append(self._priorities.take)
         self.spellings: Mapping[str, str] = {}
 
     def request(self, pod: pods.Pod) -> requests.PodRequest:
@@ -46,8 +46,8 @@ class JobShapes:
                 return replace(plain, accelerators=tuple(others))
         if not (pod.claims or pod.extended):
             return plain
-        specs = pod_requests.asked(pod, self._known.store["claims"], self._known.store["templates"])
-        asked = pod_requests.of(pod, specs, self._known.device_classes(), self._known.live)
+        specs = pod_requests.asked(pod, self._cache.store["claims"], self._cache.store["templates"])
+        asked = pod_requests.of(pod, specs, self._cache.device_classes(), self._cache.live)
         if asked.gpu_parts and asked.kind is requests.RequestKind.SHARE:
             plain = replace(plain, gpus=asked.gpus, gpu_parts=asked.gpu_parts)
         return replace(
@@ -63,7 +63,7 @@ class JobShapes:
 
     def stages(self, identity: observed_gangs.Identity) -> Sequence[observed_gangs.ObservedGang]:
         """Derive a workload's gangs from its pods, one for each stage that is scheduled separately."""
-        members = self._known.gangs.members(identity.key)
+        members = self._cache.gangs.members(identity.key)
         return recognition.recognize(identity, members, self._view.objects, self.request)
 
     def of_stage(self, stage: observed_gangs.ObservedGang) -> records.Shape | None:
@@ -123,8 +123,8 @@ def _alone(pod: pods.Pod) -> tuple[observed_gangs.Member]:
     return (observed_gangs.Member(0, "", 0, pod),)
 
 
-def _nodes(members: Iterable[pods.Pod]) -> node_admission.Admission:
+def _nodes(members: Iterable[pods.Pod]) -> node_constraints.NodeConstraints:
     """Return the node constraints common to all these pods, without the default node lifecycle tolerations."""
-    shared = node_admission.common([pod.nodes for pod in members] or [node_admission.Admission()])
-    own = tuple(each for each in shared.tolerations if not each.key.startswith(node_admission.LIFECYCLE))
+    shared = node_constraints.common([pod.nodes for pod in members] or [node_constraints.NodeConstraints()])
+    own = tuple(each for each in shared.tolerations if not each.key.startswith(node_constraints.LIFECYCLE))
     return replace(shared.written, tolerations=own)

@@ -7,7 +7,7 @@ import msgspec
 
 from scheduler.cluster import fleet, mirror, world
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import levels, node_admission, plugin_resources
+from scheduler.model import levels, node_constraints, plugin_resources
 from scheduler.model.nodes import MAX_GPUS
 from scheduler.objects import nodes
 from scheduler.observer import job_recorder, record_folder, records
@@ -29,8 +29,8 @@ def read_slice(item: JsonDict) -> RawSlice:
 class NodeRecorder:
     """Keeps the nodes of a record up to date."""
 
-    def __init__(self, known: world.World, record: record_folder.RecordFolder) -> None:
-        self._known, self._record = known, record
+    def __init__(self, cache: world.World, record: record_folder.RecordFolder) -> None:
+        self._cache, self._record = cache, record
         self._slices: dict[str, dict[str, RawSlice]] = defaultdict(dict)
         self.touched = set(record.state.nodes)
 
@@ -56,10 +56,10 @@ class NodeRecorder:
         A node that appeared or disappeared since the last update counts as in service for that whole period.
         """
         state = self._record.state
-        orders = (order.labels for _, order in sorted(self._known.store["topologies"].items()))
-        state.level_labels = list(self._known.options.level_labels or levels.merge(orders))
+        orders = (order.labels for _, order in sorted(self._cache.store["topologies"].items()))
+        state.level_labels = list(self._cache.options.level_labels or levels.merge(orders))
         for name in sorted(self.touched):
-            node: nodes.Node | None = self._known.store["nodes"].get(("", name))
+            node: nodes.Node | None = self._cache.store["nodes"].get(("", name))
             serves = node is not None and self._describe(node, compiled) and not (node.away or node.unschedulable)
             if (history := state.nodes.get(name)) is None:
                 continue
@@ -73,7 +73,7 @@ class NodeRecorder:
 
     def _describe(self, node: nodes.Node, compiled: fleet.Compiled) -> bool:
         """Store a node and its ResourceSlices in the record if it offers accelerators, and return whether it does."""
-        machine, counts = self._known.live.machine(node.name), dict(plugin_resources.accelerators(node.extended))
+        machine, counts = self._cache.live.machine(node.name), dict(plugin_resources.accelerators(node.extended))
         driver = machine.driver if machine and node.name not in compiled.withdrawn | compiled.flawed else ""
         slices = [data for _, (_, own, data) in sorted(self._slices.get(node.name, {}).items()) if own == driver]
         if machine is None or not (slices or counts) or (slices and not _is_whole(slices)):
@@ -99,7 +99,7 @@ def _node(node: nodes.Node, before: JsonDict | None) -> JsonDict:
     taints: list[Any] = [
         {"key": taint.key, "value": taint.value, "effect": taint.effect}
         for taint in node.taints
-        if not taint.key.startswith(node_admission.LIFECYCLE)
+        if not taint.key.startswith(node_constraints.LIFECYCLE)
     ]
     had = before["status"]["allocatable"] if before else {}
     amounts = {"cpu": f"{node.cpu_milli}m", "memory": f"{node.memory_mib}Mi", "pods": str(node.max_pods)}

@@ -39,7 +39,7 @@ class Observer:
         options = fleet.Options(level_labels=_names(config.level_labels), drivers=drivers)
         self._config, self._api = config, api
         self._recorder = recorder.Recorder(api, record, options)
-        self._store = self._recorder.known.store
+        self._store = self._recorder.cache.store
         self._readers: asyncio.Queue[asyncio.Future[records.Files]] = asyncio.Queue()
         self._recording = False
 

@@ -20,21 +20,21 @@ GAP_S = 30
 
 
 class Recorder:
-    """Records a cluster into a folder. The caller runs `known.store`, and calls `update` while it is in sync."""
+    """Records a cluster into a folder. The caller runs `cache.store`, and calls `update` while it is in sync."""
 
     def __init__(self, api: client.Client, record: record_folder.RecordFolder, options: fleet.Options) -> None:
         self.record = record
-        self.known = world.World(api, options)
-        self._jobs = job_recorder.JobRecorder(self.known, record.state)
-        self._nodes = node_recorder.NodeRecorder(self.known, record)
-        self.known.listeners += [self._jobs.changed, self._nodes.changed]
-        self.known.store.kinds = self._kinds()
+        self.cache = world.World(api, options)
+        self._jobs = job_recorder.JobRecorder(self.cache, record.state)
+        self._nodes = node_recorder.NodeRecorder(self.cache, record)
+        self.cache.listeners += [self._jobs.changed, self._nodes.changed]
+        self.cache.store.kinds = self._kinds()
         self._policy = policies.load(policies.DEFAULT)
         self._restarted = True
 
     def _kinds(self) -> tuple[mirror.Kind, ...]:
         wanted = {*STORES, *KUEUE, *operators.registry().stores}
-        kinds = {kind.name: kind for kind in self.known.store.kinds if kind.name in wanted}
+        kinds = {kind.name: kind for kind in self.cache.store.kinds if kind.name in wanted}
         kinds |= {name: replace(kinds[name], required=False) for name in DRA}  # device plugins need none of them
         kinds["pods"] = replace(kinds["pods"], read=self._read_pod)
         raw = replace(kinds["slices"], name=node_recorder.RAW_SLICES, read=node_recorder.read_slice)
@@ -50,21 +50,21 @@ class Recorder:
 
     def update(self, now: int) -> None:
         """Apply node and job changes from the mirror to the in-memory record, and extend the observed period to `now`."""
-        known, observed = self.known, self.record.state.observed
+        cache, observed = self.cache, self.record.state.observed
         before = observed[-1][1] if observed else now
         now = max(now, before)
         moment = job_recorder.Moment(now, before, self._restarted or now - before > GAP_S)
-        known.store.catch_up()
-        if known.fleet_changed or self._nodes.touched:
-            known.fleet_changed = False
-            compiled = known.compile(self._policy)
+        cache.store.catch_up()
+        if cache.fleet_changed or self._nodes.touched:
+            cache.fleet_changed = False
+            compiled = cache.compile(self._policy)
             self._jobs.shapes.spellings = compiled.spellings
             self._nodes.update(compiled, moment)
         self._jobs.update(moment)
         for unread in (
-            known.moved_claims,
-            known.moved_pools,
-            known.gangs.starting,
+            cache.moved_claims,
+            cache.moved_pools,
+            cache.gangs.starting,
         ):  # there is no control loop to drain these
             unread.clear()
         observed.append((now if moment.after_gap else observed.pop()[0], now))

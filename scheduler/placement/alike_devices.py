@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import lru_cache
 
-from scheduler.model import devices, gangs, node_admission, nodes, reasons
+from scheduler.model import devices, gangs, node_constraints, nodes, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots, topologies
@@ -58,7 +58,7 @@ def _others(node: str, own: Iterable[tuple[str, str]], text: str) -> str:
     """Return the exclusion entry for a node's devices whose value is not `text`, or for the whole node if none has it."""
     other = [name for name, its in own if its not in (text, ANY)]
     fits = any(its == text for _, its in own)
-    return node_admission.gpus_of(node, other) if fits else node
+    return node_constraints.gpus_of(node, other) if fits else node
 
 
 def ways(fleet: topologies.Topology, gang: gangs.Gang) -> Iterator[tuple[str, gangs.Gang]]:

@@ -171,15 +171,15 @@ def _share(
     suits = [g for g in range(len(free)) if int(pod.eligible[node]) >> g & 1]
     parts: list[tuple[int, tuple[int, ...]]] = []
     for _ in range(count):
-        room = [g for g in suits if free[g] >= pod.gpu_milli]
-        if not room:
+        fitting = [g for g in suits if free[g] >= pod.gpu_milli]
+        if not fitting:
             raise snapshots.InvariantError(f"no GPU of node {node} has {pod.gpu_milli} milli left")
-        if gpu in room:
+        if gpu in fitting:
             chosen = gpu
         elif rule == "first-fit":
-            chosen = room[0]
+            chosen = fitting[0]
         else:
-            chosen = min(room, key=lambda g: (free[g], g))
+            chosen = min(fitting, key=lambda g: (free[g], g))
         free[chosen] -= pod.gpu_milli
         parts.append((1 << chosen, ()))
         gpu = -1
@@ -333,8 +333,8 @@ def _sets(
     free = replace(pod, request=bare, cpu_milli=0, memory_mib=0, nics=0, groups=None)
     used: set[int] = set()
     for _ in range(turns):
-        room = device_capacity.sets_by_group(work, pod, np.array([node]))[0].tolist()
-        able = [(-sets if wanted.distinct else sets, group) for group, sets in enumerate(room) if sets]
+        capacity = device_capacity.sets_by_group(work, pod, np.array([node]))[0].tolist()
+        able = [(-sets if wanted.distinct else sets, group) for group, sets in enumerate(capacity) if sets]
         able = [choice for choice in able if choice[1] not in used]
         if not able:
             raise snapshots.InvariantError(f"node {node} has no {device_capacity.spelled(pod)} left")
@@ -346,7 +346,7 @@ def _sets(
         if wanted.gpus and pod.gpus:
             eligible = pod.eligible & pod.groups.gpus[work.topology.shape, group]
             one_set = replace(free, gpus=pod.gpus // turns, eligible=eligible)
-            part = replace(grants(work, one_set, node, min(pods, room[group]), rule)[0], pods=0)
+            part = replace(grants(work, one_set, node, min(pods, capacity[group]), rule)[0], pods=0)
             mask = part.mask
         if wanted.nics and pod.nics:
             nics = shape.nics(mask, pod.nics // turns, usable[group])

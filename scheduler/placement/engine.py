@@ -351,8 +351,8 @@ def _orders(search: searches.Search, parts: Sequence[_Part]) -> Iterator[Sequenc
     hardest = _joined(sorted(parts, key=lambda part: (-part.pod.gpus, -part.pod.cpu_milli, part.row)))
     yield hardest
     yield hardest[::-1]
-    room = {part.row: role_choice.capacity_within(search, part.pod, part.limit).room for part in parts}
-    scarcest = _joined(sorted(hardest, key=lambda part: int(np.count_nonzero(room[part.row]))))
+    capacity = {part.row: role_choice.capacity_within(search, part.pod, part.limit).per_domain for part in parts}
+    scarcest = _joined(sorted(hardest, key=lambda part: int(np.count_nonzero(capacity[part.row]))))
     if scarcest not in (hardest, hardest[::-1]):
         yield scarcest
 

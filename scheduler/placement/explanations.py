@@ -116,11 +116,11 @@ def _lacks(
 ) -> str:
     """Describe the first role that does not fit in a domain, or return "" if each role fits on its own."""
     for role, pod, capacity in zip(gang.roles, wanted, held, strict=True):
-        room = int(capacity.whole[vertex])
-        if room < role.count:
+        fits = int(capacity.whole[vertex])
+        if fits < role.count:
             who = f" of role {role.name}" if len(gang.roles) > 1 else ""
             who += " with their first alternative" * bool(role.request.alternatives)
-            return f"holds {room} of {reasons.counted(role.count, 'pod')}{who}: {_allowances(snapshot, pod, capacity, vertex)}"
+            return f"holds {fits} of {reasons.counted(role.count, 'pod')}{who}: {_allowances(snapshot, pod, capacity, vertex)}"
     return ""
 
 

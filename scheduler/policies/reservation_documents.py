@@ -11,7 +11,7 @@ from typing import Annotated, Literal
 import pydantic
 
 from scheduler.common import bad_input, document
-from scheduler.model import advance_reservations, node_admission, time_limits
+from scheduler.model import advance_reservations, node_constraints, time_limits
 
 TIME = re.compile(
     r"(\d{4})-(\d\d?)-(\d\d?)(?:[Tt ] *(\d\d?):(\d\d)(?::(\d\d)(?:\.\d*)?)? *(?:(Z|z|UTC)|([-+])(\d\d?):?(\d\d)?)?)?",
@@ -130,7 +130,7 @@ def checked(source: document.Document) -> advance_reservations.AdvanceReservatio
         end,
         tenant=spec.tenant or "",
         selector=tuple(
-            node_admission.Requirement(key, "In", (value,)) for key, value in sorted(spec.node_selector.items())
+            node_constraints.Requirement(key, "In", (value,)) for key, value in sorted(spec.node_selector.items())
         ),
         domains=tuple(spec.domains),
         gpus=spec.gpus or 0,

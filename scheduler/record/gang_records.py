@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from scheduler.gang import effects, events
-from scheduler.model import causes, gangs, node_admission, plugin_resources, reasons
+from scheduler.model import causes, gangs, node_constraints, plugin_resources, reasons
 from scheduler.placement import placements
 from scheduler.record import journals, logs
 
@@ -27,7 +27,7 @@ BLOCK_BYTES = 1 << 20
 ENDS = (events.GangFinished.__name__, events.GangCancelled.__name__)
 """The events after which the decision machine forgets a gang."""
 
-FACT_TYPES = (causes.Cause, node_admission.Admission, gangs.RolesApart, gangs.LabelRule)
+FACT_TYPES = (causes.Cause, node_constraints.NodeConstraints, gangs.RolesApart, gangs.LabelRule)
 """The classes that can appear among the facts of a logged `Cause`."""
 
 MOST_BYTES = 256 << 20

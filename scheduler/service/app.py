@@ -116,12 +116,12 @@ class Scheduler:
         explanations = explanation.Explainer(
             self.identity, self.present, self.decisions, self.past, memory_uses.MemoryUses(self.config.prometheus)
         ).routes()
-        served = servers.Served(self.decisions, self.known, explanations, self._catch_up, self.present)
+        served = servers.Served(self.decisions, self.cache, explanations, self._catch_up, self.present)
         return servers.new(self.config, self.api, served, self.meters.registry, self.tracing)
 
-    def known(self) -> world.World | None:
+    def cache(self) -> world.World | None:
         """Return the cluster cache, or None before the first sync."""
-        return self.loop.known if self.loop is not None else None
+        return self.loop.cache if self.loop is not None else None
 
     def present(self) -> control_loop.ControlLoop | None:
         """Return the running control loop, or None before the first sync and during a change of leadership."""
@@ -155,8 +155,8 @@ class Scheduler:
             mounted=self._mounted,
             standby=standby,
         )
-        term.known.listeners.append(lambda change: self._answers.changed(term.known, change))
-        term.known.store.heard = self.meters.watches.heard
+        term.cache.listeners.append(lambda change: self._answers.changed(term.cache, change))
+        term.cache.store.heard = self.meters.watches.heard
         self.meters.watches.began()
         async with term.synced() as loop:
             self.loop = loop

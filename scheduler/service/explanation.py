@@ -193,7 +193,7 @@ class Explainer:
             await readable.learn({*explainer.namespaces(), *filter(None, (namespace,))})
             if namespace and not question.reads:
                 _require(readable, (namespace,))
-            places, with_pods = explainer.places(), explainer.loop.known.indexed.namespaces()
+            places, with_pods = explainer.places(), explainer.loop.cache.indexed.namespaces()
             try:
                 answer = await question.ask(asked)
             except (problems.NotFound, extender_messages.BadRequest, bad_input.BadInput) as error:
@@ -219,10 +219,10 @@ class Explainer:
             raise problems.NotSynced("this replica is not synced with the API server yet; retry in a second")
         names = [node.name for node in loop.machine.snapshot.topology.nodes]
         asked = extender_messages.Pod(metadata=extender_messages.Metadata(pod.name, pod.namespace, pod.uid))
-        said = deciding.filter(asked, names)
+        response = deciding.filter(asked, names)
         scores = dict(zip(names, deciding.ranks(asked, names).places.tolist(), strict=True))
-        best = sorted(said.feasible, key=lambda name: (-scores[name], name))
-        return explain_gangs.NodeVerdicts(best, {**said.failed, **said.hopeless})
+        best = sorted(response.feasible, key=lambda name: (-scores[name], name))
+        return explain_gangs.NodeVerdicts(best, {**response.failed, **response.hopeless})
 
     async def _gangs(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         words = asked.words
@@ -288,13 +288,13 @@ class Explainer:
 
         The response would reveal what other workloads hold there.
         """
-        known = self._explainer(asked).loop.known
+        cache = self._explainer(asked).loop.cache
         read = await asyncio.to_thread(manifest.parse, asked.body, asked.words["namespace"])
         namespaces = read.namespaces()
         await asked.readable.learn(namespaces)
         _require(asked.readable, namespaces)
         if read.looks_elsewhere:
-            await asked.readable.learn(known.indexed.namespaces())
+            await asked.readable.learn(cache.indexed.namespaces())
         return read
 
     async def _trial(self, asked: explain_routes.ExplainRequest) -> explain_whatif.Trial:

@@ -25,8 +25,8 @@ class HoldersByPod(Mapping[str, answers.Holder]):
     loop: control_loop.ControlLoop
 
     def __getitem__(self, uid: str) -> answers.Holder:
-        known = self.loop.known
-        pod = known.pod(known.by_uid[uid])
+        cache = self.loop.cache
+        pod = cache.pod(cache.by_uid[uid])
         if pod is None:
             raise KeyError(uid)
         gang = self.loop.executor.members.get(uid)
@@ -35,7 +35,7 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         return self._alone(pod) if self.loop.leads else self._recognised(pod)
 
     def __iter__(self) -> Iterator[str]:
-        return (uid for uid in self.loop.known.by_uid if uid in self)
+        return (uid for uid in self.loop.cache.by_uid if uid in self)
 
     def __len__(self) -> int:
         return sum(1 for _ in self)
@@ -57,7 +57,7 @@ class HoldersByPod(Mapping[str, answers.Holder]):
 
     def _recognised(self, pod: pods.Pod) -> answers.Holder:
         """Return a pod's entry on a standby replica, deriving its gang from the mirror. Raise `KeyError` if it is protected."""
-        identity = self.loop.known.gangs.gang_of((pod.namespace, pod.name))
+        identity = self.loop.cache.gangs.gang_of((pod.namespace, pod.name))
         for workload in self.loop.view.see(identity, self.loop.compiled) if identity else ():
             alive = [entry.pod for entry in workload.members if not entry.pod.gone]
             if pod in alive:
@@ -75,11 +75,11 @@ class HoldersByPod(Mapping[str, answers.Holder]):
 
     def _grants(self, pod: pods.Pod) -> Iterator[snapshots.Grant]:
         """Yield the grants that are accounted as foreign usage for the pod and for the claims that only it uses."""
-        known, books = self.loop.known, self.loop.machine.foreign
+        cache, books = self.loop.cache, self.loop.machine.foreign
         holders = [f"pod/{pod.uid}"]
         for ref in pod.claims:
-            claim = known.claim(pod.namespace, ref.claim) if ref.claim else None
-            if claim is not None and known.gangs.users(claim) == [(pod.namespace, pod.name)]:
+            claim = cache.claim(pod.namespace, ref.claim) if ref.claim else None
+            if claim is not None and cache.gangs.users(claim) == [(pod.namespace, pod.name)]:
                 holders += [f"claim/{claim.uid}/{pool}" for pool in sorted(self.loop.foreign.pools.get(claim.uid, ()))]
         grants = (books.taken(holder) for holder in holders)
         yield from (grant for grant in grants if grant is not None)

@@ -7,7 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import devices, requests
-from scheduler.snapshot import admissions, device_groups, topologies
+from scheduler.snapshot import device_groups, node_masks, topologies
 
 ALL_GPUS = 0xFFFF_FFFF
 """The mask that allows every device. It is used for pods without GPUs, and for nodes with no excluded NIC."""
@@ -31,7 +31,7 @@ class Demand:
     partitions : tuple of (int, ...), one entry per node shape
         For MIG requests, the slice masks at which an instance may be put, best first; otherwise (). They describe the
         first GPU that has the profile, whereas `layouts` covers all GPUs.
-    admitted : Admitted or None
+    admitted : EligibleNodes or None
         The nodes that satisfy the pod's node constraints, or None if all do.
     groups : DeviceGroups or None
         The device groups that the pod's device constraints define, or None without constraints.
@@ -52,7 +52,7 @@ class Demand:
     nics: int
     eligible: NDArray[np.uint32]
     partitions: tuple[tuple[int, ...], ...] = ()
-    admitted: admissions.Admitted | None = None
+    admitted: node_masks.EligibleNodes | None = None
     groups: device_groups.DeviceGroups | None = None
     eligible_nics: NDArray[np.uint32] | None = None
     parts: tuple[tuple[int, NDArray[np.uint32]], ...] = ()
@@ -77,7 +77,7 @@ def compile_demand(fleet: topologies.Topology, pod: requests.PodRequest) -> Dema
     if parts:
         masks = np.stack([mask for _, mask in parts])
         eligible = np.bitwise_or.reduce(masks) * masks.all(axis=0)
-    nodes: admissions.Admitted | None = admissions.admitted(fleet, pod.nodes)
+    nodes: node_masks.EligibleNodes | None = node_masks.admitted(fleet, pod.nodes)
     if nodes is not None and nodes.both.all():
         nodes = None
     mig_layouts = tuple(layouts for _, layouts in compiled) if pod.mig else ()

@@ -131,7 +131,7 @@ def untraced(decision_id: str, given: str) -> str:
     return ""
 
 
-def decided(known: ClusterLookup, body: bytes | bytearray, trace: Trace = untraced) -> tuple[bytes, AdmissionVerdict]:
+def decided(lookup: ClusterLookup, body: bytes | bytearray, trace: Trace = untraced) -> tuple[bytes, AdmissionVerdict]:
     """Handle a pod's AdmissionReview: convert extended resources to claims, then gate and label it, or deny it.
 
     Returns the encoded response and the verdict. Raises `BadRequest` if the body is not a review of a pod.
@@ -145,14 +145,14 @@ def decided(known: ClusterLookup, body: bytes | bytearray, trace: Trace = untrac
         return admission_review.allowed(asked.uid, answered), AdmissionVerdict()
     patch: tuple[Operation, ...] = ()
     pod, whole = admission_review.pod(asked), functools.partial(admission_review.whole, asked)
-    if resources := _claimed(known, asked.namespace, pod.spec):
+    if resources := _claimed(lookup, asked.namespace, pod.spec):
         try:
-            limited = limit_ranges.named(known.limit_ranges(asked.namespace), pod, resources)
+            limited = limit_ranges.named(lookup.limit_ranges(asked.namespace), pod, resources)
             pod, changed, patch = _with_claims(whole(), resources, limited)
         except (extended_claims.Unclaimable, limit_ranges.Forbidden) as error:
             return admission_review.denied(asked.uid, str(error)), AdmissionVerdict(denied=str(error))
         whole = functools.partial(dict, changed)
-    verdict = judged(known, asked.namespace, pod, whole, trace)
+    verdict = judged(lookup, asked.namespace, pod, whole, trace)
     if verdict.denied:
         return admission_review.denied(asked.uid, verdict.denied), verdict
     if shares := unread_keys.on_template(pod.metadata.annotations or {}, pod.spec.scheduler_name):
@@ -172,26 +172,26 @@ def _extended(spec: admission_review.Spec) -> Iterator[tuple[str, object]]:
     )
 
 
-def _claimed(known: ClusterLookup, namespace: str, spec: admission_review.Spec) -> Mapping[str, str]:
+def _claimed(lookup: ClusterLookup, namespace: str, spec: admission_review.Spec) -> Mapping[str, str]:
     """Return the convertible extended resources with their DeviceClasses, or {} if the pod requests none of them."""
     asked = {resource for resource, _ in _extended(spec)}
-    classes = dict(known.claimed_resources(spec.node_name))
-    if hasattr(known, "class_of"):  # lookups written for release 0.1.0 lack it
-        classes |= {resource: name for resource in sorted(asked) if (name := known.class_of(resource))}
-    if hasattr(known, "keeps_resource"):
+    classes = dict(lookup.claimed_resources(spec.node_name))
+    if hasattr(lookup, "class_of"):  # lookups written for release 0.1.0 lack it
+        classes |= {resource: name for resource in sorted(asked) if (name := lookup.class_of(resource))}
+    if hasattr(lookup, "keeps_resource"):
         classes = {
-            resource: name for resource, name in classes.items() if not known.keeps_resource(namespace, resource)
+            resource: name for resource, name in classes.items() if not lookup.keeps_resource(namespace, resource)
         }
     return {} if asked.isdisjoint(classes) else classes
 
 
-def _asks_plugin(known: ClusterLookup, spec: admission_review.Spec) -> bool:
+def _asks_plugin(lookup: ClusterLookup, spec: admission_review.Spec) -> bool:
     """Return whether a pod without `nodeName` requests a device plugin resource that Muster plans."""
-    if spec.node_name or not hasattr(known, "plans_on_plugin"):
+    if spec.node_name or not hasattr(lookup, "plans_on_plugin"):
         return False
     # The API server has written the amounts in their canonical form.
     asked = (resource for resource, amount in _extended(spec) if str(amount) != "0")
-    return any(known.plans_on_plugin(resource, spec.scheduler_name) for resource in asked)
+    return any(lookup.plans_on_plugin(resource, spec.scheduler_name) for resource in asked)
 
 
 def _with_claims(
@@ -203,7 +203,7 @@ def _with_claims(
     return admission_review.from_whole(changed), changed, patch
 
 
-def marked(known: ClusterLookup, body: bytes | bytearray) -> tuple[bytes, AdmissionVerdict]:
+def marked(lookup: ClusterLookup, body: bytes | bytearray) -> tuple[bytes, AdmissionVerdict]:
     """Handle the AdmissionReview of a pod in an unmanaged namespace, opting it in to the extender if it uses Muster.
 
     The patch requests 0 of `names.SCORED`. kube-scheduler calls the extender only for pods that name this resource, so
@@ -215,24 +215,24 @@ def marked(known: ClusterLookup, body: bytes | bytearray) -> tuple[bytes, Admiss
     pod = admission_review.pod(asked)
     if asked.operation != "CREATE" or asked.sub_resource or pod.spec.node_name or not pod.spec.containers:
         return admission_review.allowed(asked.uid), AdmissionVerdict()
-    if not _is_scored(known, asked.namespace, pod.spec):
+    if not _is_scored(lookup, asked.namespace, pod.spec):
         return admission_review.allowed(asked.uid), AdmissionVerdict()
     verdict = AdmissionVerdict(patch=tuple(_mark(pod.spec.containers[0].resources)))
     return admission_review.allowed(asked.uid, verdict.patch), verdict
 
 
-def _is_scored(known: ClusterLookup, namespace: str, spec: admission_review.Spec) -> bool:
+def _is_scored(lookup: ClusterLookup, namespace: str, spec: admission_review.Spec) -> bool:
     """Return whether the extender should score a pod of an unmanaged namespace.
 
     The pod must claim devices that Muster owns or, if it names Muster's kube-scheduler, devices that may be Muster's.
     """
     claims = spec.resource_claims or ()
-    if spec.scheduler_name == names.KUBE_SCHEDULER or not hasattr(known, "owned"):
-        return _waits(known, namespace, claims)
+    if spec.scheduler_name == names.KUBE_SCHEDULER or not hasattr(lookup, "owned"):
+        return _waits(lookup, namespace, claims)
     return any(
-        known.owned(namespace, CLAIM, claim.resource_claim_name)
+        lookup.owned(namespace, CLAIM, claim.resource_claim_name)
         if claim.resource_claim_name
-        else known.owned(namespace, TEMPLATE, claim.resource_claim_template_name)
+        else lookup.owned(namespace, TEMPLATE, claim.resource_claim_template_name)
         for claim in claims
     )
 
@@ -251,7 +251,7 @@ def _mark(resources: extender_messages.Resources | None) -> Iterator[Operation]:
 
 
 def judged(
-    known: ClusterLookup,
+    lookup: ClusterLookup,
     namespace: str,
     pod: admission_review.Pod,
     whole: Callable[[], JsonObject],
@@ -261,9 +261,9 @@ def judged(
 
     `whole` decodes the full pod, and is called only when needed. Raises `BadRequest` for a malformed pod.
     """
-    if not (_waits(known, namespace, pod.spec.resource_claims or ()) or _asks_plugin(known, pod.spec)):
+    if not (_waits(lookup, namespace, pod.spec.resource_claims or ()) or _asks_plugin(lookup, pod.spec)):
         verdict = _without_devices(namespace, pod.metadata, whole)
-        waits = not verdict.denied and _accompanies(known, pod, whole)
+        waits = not verdict.denied and _accompanies(lookup, pod, whole)
         return replace(verdict, patch=tuple(_gate(pod.spec)), accompanies=True) if waits else verdict
     if pod.spec.node_name:  # the API server rejects a gate together with nodeName
         return AdmissionVerdict(
@@ -282,8 +282,8 @@ def judged(
                 **entire,
                 "metadata": {**metadata, "annotations": {**(metadata.get("annotations") or {}), **group}},
             }
-        stamp = _stamp(known, where, pod.metadata, entire, trace)
-        stamps = _stamps(_tenant(known, namespace, pod.metadata), pod.metadata, stamp, group)
+        stamp = _stamp(lookup, where, pod.metadata, entire, trace)
+        stamps = _stamps(_tenant(lookup, namespace, pod.metadata), pod.metadata, stamp, group)
         patch = (*_freed(before, entire), *_gate(pod.spec), *_spreads(entire["spec"]), *stamps)
     except Contradiction as error:
         return AdmissionVerdict(denied=str(error))
@@ -311,18 +311,18 @@ def _without_devices(
     return AdmissionVerdict(warnings=texts) if _is_controlled(metadata) else AdmissionVerdict(denied="; ".join(texts))
 
 
-def _accompanies(known: ClusterLookup, pod: admission_review.Pod, whole: Callable[[], JsonObject]) -> bool:
+def _accompanies(lookup: ClusterLookup, pod: admission_review.Pod, whole: Callable[[], JsonObject]) -> bool:
     """Return whether a pod without claims must be gated with its gang. Always False for lookups written for 0.1.0."""
     marked = {*(pod.metadata.labels or ()), *(pod.metadata.annotations or ())}
     if (
         pod.spec.node_name
         or pod.spec.resource_claims
         or marked.isdisjoint(GROUPED)
-        or not hasattr(known, "accompanies")
+        or not hasattr(lookup, "accompanies")
     ):
         return False
     try:
-        return bool(known.accompanies(whole()))
+        return bool(lookup.accompanies(whole()))
     except ValueError:
         return False  # the API server's validation will report it
 
@@ -343,16 +343,16 @@ def _check(metadata: admission_review.Metadata, where: str) -> None:
         raise Contradiction(faults)
 
 
-def _waits(known: ClusterLookup, namespace: str, claims: Sequence[extender_messages.PodClaim]) -> bool:
+def _waits(lookup: ClusterLookup, namespace: str, claims: Sequence[extender_messages.PodClaim]) -> bool:
     """Return whether any of the claims may request Muster's devices, so that the pod must be gated."""
-    return any(_may_be_ours(known, namespace, claim) for claim in claims)
+    return any(_may_be_ours(lookup, namespace, claim) for claim in claims)
 
 
-def _may_be_ours(known: ClusterLookup, namespace: str, claim: extender_messages.PodClaim) -> bool:
+def _may_be_ours(lookup: ClusterLookup, namespace: str, claim: extender_messages.PodClaim) -> bool:
     if claim.resource_claim_name:
-        return known.ours(namespace, CLAIM, claim.resource_claim_name) is not False
+        return lookup.ours(namespace, CLAIM, claim.resource_claim_name) is not False
     if claim.resource_claim_template_name:
-        return known.ours(namespace, TEMPLATE, claim.resource_claim_template_name) is not False
+        return lookup.ours(namespace, TEMPLATE, claim.resource_claim_template_name) is not False
     return True  # a kind of reference that is newer than this version
 
 
@@ -379,19 +379,19 @@ def _spreads(spec: JsonObject) -> Iterator[Operation]:
 
 
 def _stamp(
-    known: ClusterLookup, where: str, metadata: admission_review.Metadata, whole: JsonObject, trace: Trace
+    lookup: ClusterLookup, where: str, metadata: admission_review.Metadata, whole: JsonObject, trace: Trace
 ) -> GangMembership:
     """Determine a pod's gang, decision id and traceparent, reusing the id and trace in its annotations."""
-    annotations, gang = metadata.annotations or {}, known.gang(whole)
-    decision_id = annotations.get(names.DECISION) or known.decision_id(whole, gang)
+    annotations, gang = metadata.annotations or {}, lookup.gang(whole)
+    decision_id = annotations.get(names.DECISION) or lookup.decision_id(whole, gang)
     given = annotations.get(names.TRACEPARENT, "")
     return GangMembership(where, gang, decision_id, trace(decision_id, given) or given)
 
 
-def _tenant(known: ClusterLookup, namespace: str, metadata: admission_review.Metadata) -> str:
+def _tenant(lookup: ClusterLookup, namespace: str, metadata: admission_review.Metadata) -> str:
     """Return a pod's tenant: the one that its namespace enforces, else its label, else the namespace's default."""
-    only = known.only_tenant(namespace) if hasattr(known, "only_tenant") else ""
-    return only or (metadata.labels or {}).get(names.TENANT) or known.tenant(namespace)
+    only = lookup.only_tenant(namespace) if hasattr(lookup, "only_tenant") else ""
+    return only or (metadata.labels or {}).get(names.TENANT) or lookup.tenant(namespace)
 
 
 def _stamps(

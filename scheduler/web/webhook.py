@@ -30,7 +30,7 @@ Admitted = Callable[[str, str, float, Mapping[str, str]], None]
 class Webhook:
     """Serves the API server's AdmissionReviews from the cluster cache."""
 
-    known: admission.ClusterLookup
+    lookup: admission.ClusterLookup
     seconds: prometheus_client.Histogram
     answers: prometheus_client.Counter
     reviews: prometheus_client.Counter
@@ -41,7 +41,7 @@ class Webhook:
     @classmethod
     def new(
         cls,
-        known: admission.ClusterLookup,
+        lookup: admission.ClusterLookup,
         registry: prometheus_client.CollectorRegistry,
         trace: admission.Trace = admission.untraced,
         admitted: Admitted = lambda *_: None,
@@ -65,7 +65,7 @@ class Webhook:
         answers.labels("200")
         for outcome in OUTCOMES:
             reviews.labels(outcome)
-        return cls(known, seconds, answers, reviews, trace, admitted)
+        return cls(lookup, seconds, answers, reviews, trace, admitted)
 
     def route(self) -> Route:
         """Return the route of the webhook that gates pods."""
@@ -79,11 +79,11 @@ class Webhook:
 
     async def mutate_pods(self, request: Request) -> Response:
         """Gate the pods of managed namespaces that request Muster's devices."""
-        return await self._answer(request, lambda body: admission.decided(self.known, body, self.trace))
+        return await self._answer(request, lambda body: admission.decided(self.lookup, body, self.trace))
 
     async def mark_pods(self, request: Request) -> Response:
         """Opt pods of unmanaged namespaces in to the extender if they use Muster's devices."""
-        return await self._answer(request, lambda body: admission.marked(self.known, body))
+        return await self._answer(request, lambda body: admission.marked(self.lookup, body))
 
     async def review_owners(self, request: Request) -> Response:
         """Validate the Muster annotations of Jobs and other workloads."""
@@ -98,7 +98,7 @@ class Webhook:
         try:
             body = await request_bodies.read(request, admission_review.MAX_BYTES)
             begin, came = time.perf_counter(), time.monotonic()
-            said, verdict = decide(body)
+            response, verdict = decide(body)
         except extender_messages.BadRequest as error:
             return self._refuse(str(error))
         except ClientDisconnect:
@@ -110,7 +110,7 @@ class Webhook:
         if verdict is not None and verdict.stamp is not None:
             stamp = verdict.stamp
             self.admitted(stamp.decision_id, stamp.traceparent, came, {"pod": stamp.where, "muster.gang": stamp.gang})
-        return Response(said, media_type="application/json")
+        return Response(response, media_type="application/json")
 
     def _refuse(self, problem: str) -> Response:
         self.answers.labels("400").inc()

@@ -43,7 +43,7 @@ class CustomWorkload(interfaces.WorkloadOperator):
         # Pods of a previous owner with the same name may still be terminating.
         own = [pod for pod in members if pod.owner.kind != self.kind or pod.owner.uid in (owner.uid, "")]
         every = self.parts(objects.after_admission(identity.namespace, item), identity.where, own)
-        parts = tuple(part for part in every if part.seated or self._joins(identity, part.template, objects))
+        parts = tuple(part for part in every if part.indexed_pods or self._joins(identity, part.template, objects))
         optional = sum(part.optional for part in parts)
         return (replace(whole, parts=parts, spare_parts=optional, suspended=self.is_suspended(identity, objects)),)
 

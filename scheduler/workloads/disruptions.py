@@ -16,7 +16,7 @@ def running(members: Iterable[pods.Pod]) -> int:
 
     A gang with this number as its minimum cannot be shrunk by preemption.
     """
-    return sum(bool(pod.node or pod.released) and not (pod.gone or pod.deleting) for pod in members)
+    return sum(bool(pod.node or pod.ungated) and not (pod.gone or pod.deleting) for pod in members)
 
 
 def places(members: Sequence[pods.Pod], least: int) -> int:

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import replace
 
-from scheduler.model import gangs, node_admission, requests
+from scheduler.model import gangs, node_constraints, requests
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, roles
 
@@ -26,6 +26,6 @@ def _followers(role: roles.Role, identity: observed_gangs.Identity, foresee: For
     except ValueError:
         return None  # the error is reported when the followers are created
     asks = later.request
-    if asks is None or not roles.has_devices(asks) or asks.alternatives or roles.shares_devices(later.seats[0]):
+    if asks is None or not roles.has_devices(asks) or asks.alternatives or roles.shares_devices(later.by_position[0]):
         return None
-    return replace(role.part.followers, asks=replace(asks, nodes=node_admission.EVERYWHERE, caps=()))
+    return replace(role.part.followers, asks=replace(asks, nodes=node_constraints.EVERYWHERE, caps=()))

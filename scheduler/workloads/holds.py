@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Protocol, TypeVar
 
 from scheduler.gang import decision_machine
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 from scheduler.model.causes import Cause
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, outlines
@@ -46,7 +46,7 @@ class ClusterView(Protocol):
     def submitted(self) -> Iterator[observed_gangs.ObservedGang]:
         """Yield the gangs that the decision machine has queued or placed."""
 
-    def awaits_labels(self, nodes: node_admission.Admission) -> bool:
+    def awaits_labels(self, nodes: node_constraints.NodeConstraints) -> bool:
         """Return whether the node labels that these constraints use will only be available in the next loop iteration."""
 
     def once(self, question: Hashable, now: float, find: Callable[[], Answer]) -> Answer:

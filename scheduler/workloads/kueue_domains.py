@@ -50,7 +50,12 @@ def assigned(
             if assignment and pod_set["name"] in sets:
                 place = f"{where}, pod set {pod_set['name']}"
                 sharing = [
-                    RoleRanks(role.name, role.count, role.seats, any(map(roles.shares_devices, role.seats.values())))
+                    RoleRanks(
+                        role.name,
+                        role.count,
+                        role.by_position,
+                        any(map(roles.shares_devices, role.by_position.values())),
+                    )
                     for role in sets[pod_set["name"]]
                 ]
                 yield from places(kueue.read_assignment(assignment, place), sharing, place, staged)
@@ -90,7 +95,9 @@ def without_followers(gang_roles: Sequence[roles.Role], objects: outlines.Object
     """Return the roles, dropping the reservation for follower pods wherever Kueue spread these across domains or flavors."""
 
     def is_spread(role: roles.Role) -> bool:
-        sets = [pod_set for pod in itertools.islice(role.seats.values(), 1) for pod_set in _pod_sets(pod, objects)]
+        sets = [
+            pod_set for pod in itertools.islice(role.by_position.values(), 1) for pod_set in _pod_sets(pod, objects)
+        ]
         flavors = ((pod_set.get("flavors") or {}).values() for pod_set in sets)
         given = filter(None, (pod_set.get("topologyAssignment") for pod_set in sets))
         return has_spread(
@@ -104,7 +111,7 @@ def _by_pod_set(gang_roles: Sequence[roles.Role]) -> dict[tuple[str, str], dict[
     """Group roles by the Workload and pod set that their pods reference. Roles without a Workload are omitted."""
     gathered: dict[tuple[str, str], dict[str, list[roles.Role]]] = {}
     for role in gang_roles:
-        pod = next(iter(role.seats.values()), None)
+        pod = next(iter(role.by_position.values()), None)
         name = pod.annotations.get(well_known.KUEUE_WORKLOAD) if pod else None
         if pod and name:
             sets = gathered.setdefault((pod.namespace, name), {})
@@ -165,13 +172,13 @@ def places(
         left.clear()
     elif _running(sharing):
         return
-    room, wanted = sum(domain.count for domain in domains), sum(role.count for role in sharing)
-    part = staged and room > wanted
+    capacity, wanted = sum(domain.count for domain in domains), sum(role.count for role in sharing)
+    part = staged and capacity > wanted
     if part and waiting == wanted:
         return
-    if waiting and ((room != wanted and not part) or waiting > sum(count for count in left.values() if count > 0)):
+    if waiting and ((capacity != wanted and not part) or waiting > sum(count for count in left.values() if count > 0)):
         raise bad_input.BadInput(
-            f"has slots for {reasons.counted(room, 'pod')}, but {wanted} have to run",
+            f"has slots for {reasons.counted(capacity, 'pod')}, but {wanted} have to run",
             file=where,
             field="status.admission.podSetAssignments.topologyAssignment",
             remedy="let Kueue evict the Workload and admit it again",

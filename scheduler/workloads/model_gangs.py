@@ -35,7 +35,7 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         return None
     members = [pod for role in gang_roles for pod in _pods(role)]
     latest = outlines.latest(members)
-    newest = sorted(range(len(gang_roles)), key=lambda index: latest not in gang_roles[index].seats.values())
+    newest = sorted(range(len(gang_roles)), key=lambda index: latest not in gang_roles[index].by_position.values())
     everyone = [above, *(asked[index].wishes for index in newest)]
     topology_requests.agreed(
         filter(None, (each.expected_s for each in everyone)), outline.where, names.EXPECTED_S, latest is not None
@@ -87,7 +87,7 @@ def _described(
     latest = outlines.latest(members)
     least = min((pod.priority for pod in members), default=0)
     priority = _priority(outline, members, least, objects)
-    living = [seat.pod for part in outline.parts for seat in part.seated if not seat.pod.gone] or members
+    living = [indexed.pod for part in outline.parts for indexed in part.indexed_pods if not indexed.pod.gone] or members
     most = max((least, *(pod.priority for pod in living), *batch_pod_groups.kept_priorities(members, objects)))
     planned = {pod.uid for pod in members}
     unplanned = [pod for pod in living if pod.uid not in planned]  # they would be evicted with the gang
@@ -175,9 +175,11 @@ def _protected_pods(owner: JsonObject, gang_roles: Sequence[roles.Role], objects
     """
     protected: list[bool] = []
     for role in gang_roles:
-        seated = {position: batch_pod_groups.protects(pod, objects, owner) for position, pod in role.seats.items()}
-        coming = any(seated.values())
-        protected += (seated.get(position, coming) for position in range(role.count))
+        protects = {
+            position: batch_pod_groups.protects(pod, objects, owner) for position, pod in role.by_position.items()
+        }
+        coming = any(protects.values())
+        protected += (protects.get(position, coming) for position in range(role.count))
     ranks = max((rank + 1 for rank, stays in enumerate(protected) if stays), default=1)
     return ranks if ranks < len(protected) else 0
 
@@ -229,7 +231,7 @@ def _check_name(outline: outlines.GangOutline, owner: Mapping[str, str]) -> None
 
 
 def _pods(role: roles.Role) -> list[pods.Pod]:
-    return [role.seats[position] for position in sorted(role.seats)]
+    return [role.by_position[position] for position in sorted(role.by_position)]
 
 
 def _role(role: roles.Role, each: topology_requests.TopologyRequest, lifted: bool) -> gangs.Role:
@@ -286,7 +288,7 @@ def _together(
                 remedy="write the same required or preferred level on all pod templates of the group",
             )
     written = {pod.annotations.get(names.ROLE, "") for role in gang_roles for pod in _pods(role)}
-    parted = any(seat.neighbours for part in outline.parts for seat in part.seated)
+    parted = any(indexed.neighbours for part in outline.parts for indexed in part.indexed_pods)
     alike = len(written) < 2 and all(not part.role for part in outline.parts) and not parted
     return (len(sets) == 1 and sets != {""}) or alike or _split(outline, gang_roles)
 
@@ -345,7 +347,7 @@ def _check_within_size(minimum: int, outline: outlines.GangOutline, size: int) -
     """Raise `BadInput` if the min-member annotation of an unstarted gang exceeds its number of pods."""
     most = outline.in_all_stages if outline.in_all_stages > outline.full else size  # a smaller stage needs all pods
     # A started gang may shrink as pods succeed or its owner scales down, and continues with the remaining pods.
-    started = any(seat.pod.released for part in outline.parts for seat in part.seated)
+    started = any(indexed.pod.ungated for part in outline.parts for indexed in part.indexed_pods)
     if minimum > max(most, outline.full) and not started:
         raise bad_input.BadInput(
             f"is more than the gang's {reasons.counted(most, 'pod')}",

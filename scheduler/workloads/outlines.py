@@ -194,7 +194,7 @@ class RoleOutline:
     role: str
     where: str
     slots: Sequence[int]
-    seated: tuple[IndexedPod, ...]
+    indexed_pods: tuple[IndexedPod, ...]
     numbered: bool = True
     full: int = 0
     numbers: Sequence[int] = ()
@@ -221,7 +221,7 @@ class RoleOutline:
     @property
     def claims(self) -> bool:
         """Return whether the role's template or any of its pods, even a finished pod, requests devices."""
-        return any(seat.pod.has_devices for seat in self.seated) or has_devices(self.template)
+        return any(indexed.pod.has_devices for indexed in self.indexed_pods) or has_devices(self.template)
 
 
 @dataclass(frozen=True, slots=True)
@@ -434,7 +434,7 @@ def latest(members: Iterable[pods.Pod]) -> pods.Pod | None:
     agree.
     """
     listed = list(members)
-    return max(listed, key=lambda pod: (pod.created, pod.uid)) if any(pod.released for pod in listed) else None
+    return max(listed, key=lambda pod: (pod.created, pod.uid)) if any(pod.ungated for pod in listed) else None
 
 
 def remedy(members: Iterable[pods.Pod], usual: str) -> str:

@@ -27,7 +27,7 @@ Order = tuple[bool, bool, str, str]
 _NUMBER = re.compile(r"([0-9]+)")
 
 
-def seated(
+def assign_positions(
     slots: Sequence[int],
     numbered: bool,
     members: Iterable[outlines.IndexedPod],
@@ -50,19 +50,19 @@ def seated(
     BadInput
         A user-set rank is outside the role's range or is duplicated.
     """
-    living = [seat for seat in members if not seat.pod.gone]
+    living = [indexed for indexed in members if not indexed.pod.gone]
     places = {first + number: position for position, number in enumerate(numbers or range(len(slots)))}
     chosen = _by_written_rank(living, places)
-    rest = [seat for seat in living if names.RANK not in seat.pod.annotations]
+    rest = [indexed for indexed in living if names.RANK not in indexed.pod.annotations]
     if not numbered:
         return _filled(chosen, rest, places)
     positions = {slot: position for position, slot in enumerate(slots)}
-    for seat in sorted(rest, key=_precedence):
-        if seat.index in positions and not _has_written_rank(chosen.get(positions[seat.index])):
-            chosen[positions[seat.index]] = seat.pod
-    for among in {seat.among for seat in rest if seat.among}:
+    for indexed in sorted(rest, key=_precedence):
+        if indexed.index in positions and not _has_written_rank(chosen.get(positions[indexed.index])):
+            chosen[positions[indexed.index]] = indexed.pod
+    for among in {indexed.among for indexed in rest if indexed.among}:
         own = {rank: position for rank, position in places.items() if slots[position] in among}
-        chosen = _filled(chosen, [seat for seat in rest if seat.among == among], own)
+        chosen = _filled(chosen, [indexed for indexed in rest if indexed.among == among], own)
     return chosen
 
 
@@ -72,7 +72,7 @@ def numbers_left(members: Iterable[pods.Pod], count: int) -> tuple[int, ...]:
     return tuple(itertools.islice((number for number in itertools.count() if number not in done), max(0, count)))
 
 
-def as_released(
+def as_ungated(
     role: Sequence[pods.Pod], gang: Sequence[pods.Pod], due: Sequence[int], every: Iterable[int]
 ) -> Sequence[int]:
     """Return the ranks to use for a role's pods: normally its nominal ranks `due`, out of the gang's ranks `every`.
@@ -80,7 +80,7 @@ def as_released(
     After another role has grown or shrunk, the nominal ranks would split running segments. The ranks that the pods were
     ungated with are then used instead, and new pods get free ranks.
     """
-    own, taken = ({_planned(pod.annotations) for pod in some if pod.released} - {-1} for some in (role, gang))
+    own, taken = ({_planned(pod.annotations) for pod in some if pod.ungated} - {-1} for some in (role, gang))
     if own == taken.intersection(due):
         return due
     free = (rank for rank in every if rank not in taken)
@@ -95,7 +95,7 @@ def kept(stages: Sequence[observed_gangs.ObservedGang]) -> list[observed_gangs.O
     does not depend on other new pods, and gives a replacement the rank of the lost pod.
     """
     members = [member for stage in stages for member in stage.members]
-    had = {member.pod.uid: _planned(member.pod.annotations) for member in members if member.pod.released}
+    had = {member.pod.uid: _planned(member.pod.annotations) for member in members if member.pod.ungated}
     moved = {had[each.pod.uid]: each.written_rank for each in members if had.get(each.pod.uid, -1) >= 0}
     if all(rank == instead for rank, instead in moved.items()):
         return list(stages)
@@ -113,18 +113,18 @@ def kept(stages: Sequence[observed_gangs.ObservedGang]) -> list[observed_gangs.O
 
 def precedence(pod: pods.Pod) -> Order:
     """Return the sort key among pods with the same rank. The largest wins: not terminating, then placed, then newest."""
-    stays = (pod.released or bool(pod.node)) and not (pod.deleting or pod.evicted)
+    stays = (pod.ungated or bool(pod.node)) and not (pod.deleting or pod.evicted)
     return not pod.deleting, stays, pod.created, pod.uid
 
 
 def node_of_leader(members: Iterable[outlines.IndexedPod], index: int) -> str:
     """Return the node of the pod that currently has `index`, preferring a replacement over a terminating pod, or ""."""
-    leaders = [seat.pod for seat in members if seat.index == index and not seat.pod.finished]
+    leaders = [indexed.pod for indexed in members if indexed.index == index and not indexed.pod.finished]
     return max(leaders, key=precedence).node if leaders else ""
 
 
-def _precedence(seat: outlines.IndexedPod) -> Order:
-    return precedence(seat.pod)
+def _precedence(indexed: outlines.IndexedPod) -> Order:
+    return precedence(indexed.pod)
 
 
 def written_rank(pod: pods.Pod) -> int | None:
@@ -134,18 +134,18 @@ def written_rank(pod: pods.Pod) -> int | None:
 
 def _by_written_rank(living: Sequence[outlines.IndexedPod], places: Mapping[int, int]) -> dict[int, pods.Pod]:
     chosen: dict[int, pods.Pod] = {}
-    for seat in sorted(living, key=_precedence):
-        rank = written_rank(seat.pod)
+    for indexed in sorted(living, key=_precedence):
+        rank = written_rank(indexed.pod)
         if rank is None:
             continue
         if rank not in places:
             raise _refused(
-                seat.pod, f"is none of the role's {len(places)} ranks, {min(places)} to {max(places)}", "change it"
+                indexed.pod, f"is none of the role's {len(places)} ranks, {min(places)} to {max(places)}", "change it"
             )
         other = chosen.get(places[rank])
         if other is not None and not other.deleting:
-            raise _refused(seat.pod, f"is that of pod {other.key} too", "write another rank on one of them")
-        chosen[places[rank]] = seat.pod
+            raise _refused(indexed.pod, f"is that of pod {other.key} too", "write another rank on one of them")
+        chosen[places[rank]] = indexed.pod
     return chosen
 
 
@@ -169,22 +169,22 @@ def _filled(
     """
     for deleting in (False, True):
         waiting = []
-        for seat in sorted((seat for seat in rest if seat.pod.deleting is deleting), key=_in_order):
-            position = places.get(_planned(seat.pod.annotations))
+        for indexed in sorted((indexed for indexed in rest if indexed.pod.deleting is deleting), key=_in_order):
+            position = places.get(_planned(indexed.pod.annotations))
             if position is not None and position not in chosen:
-                chosen[position] = seat.pod
+                chosen[position] = indexed.pod
             else:
-                waiting.append(seat.pod)
+                waiting.append(indexed.pod)
         free = [position for position in sorted(places.values()) if position not in chosen]
         if len(waiting) > len(free):  # the owner is scaling down, and deletes unbound pods first
-            waiting.sort(key=lambda pod: not (pod.released or pod.node))
+            waiting.sort(key=lambda pod: not (pod.ungated or pod.node))
         chosen.update(zip(free, waiting, strict=False))
     return chosen
 
 
-def _in_order(seat: outlines.IndexedPod) -> tuple[outlines.Turn, int, list[str | int], str]:
+def _in_order(indexed: outlines.IndexedPod) -> tuple[outlines.Turn, int, list[str | int], str]:
     """Return the sort key for ranking a pod: `turn`, then index, then natural name order, since names often hold an index."""
-    return seat.turn, -1 if seat.index is None else seat.index, by_numbers(seat.pod.name), seat.pod.name
+    return indexed.turn, -1 if indexed.index is None else indexed.index, by_numbers(indexed.pod.name), indexed.pod.name
 
 
 def by_numbers(name: str) -> list[str | int]:

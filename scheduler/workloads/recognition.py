@@ -79,7 +79,7 @@ def recognize(
     if not any(part.slots for stage in stages for part in stage.parts):
         left = _present(ordered)
         return (observed_gangs.ObservedGang(identity, stages[0].owner, None, left, waiting_for=NOTHING_LEFT),)
-    everyone = [seat.pod for stage in stages for part in stage.parts for seat in part.seated]
+    everyone = [indexed.pod for stage in stages for part in stage.parts for indexed in part.indexed_pods]
     seen = [_workload(stage, everyone, objects, request_of, foresee, hopeless) for stage in stages]
     seen = _with_kept_ranks(stages, seen)
     if share is not None:
@@ -123,7 +123,7 @@ def with_templates(
             apart = tuple(rule for rule in outline.roles_apart if made.issuperset(rule.roles))
             gang = gang and replace(gang, roles_apart=apart)
             stage = observed_gangs.ObservedGang(outline.identity, outline.owner, gang, within=outline.within)
-            yield stage, {role.name: pod for role in ordered for pod in role.seats.values()}
+            yield stage, {role.name: pod for role in ordered for pod in role.by_position.values()}
 
 
 def _outlined(
@@ -161,12 +161,12 @@ def _workload(
     `everyone` lists the pods of all stages, because a PodGroup may span them.
     """
     outline = roles.without_refused(outline, request_of)
-    seated = [seat.pod for part in outline.parts for seat in part.seated]
+    outlined = [indexed.pod for part in outline.parts for indexed in part.indexed_pods]
     bare = observed_gangs.ObservedGang(
-        outline.identity, outline.owner, None, _present(seated), min_member=outline.min_member
+        outline.identity, outline.owner, None, _present(outlined), min_member=outline.min_member
     )
     try:
-        group_rules.check_alike(seated, objects)
+        group_rules.check_alike(outlined, objects)
         foreseen = [
             follower_templates.foreseen(role, outline.identity, foresee)
             for role in roles.of(outline, request_of, hopeless)
@@ -183,7 +183,12 @@ def _workload(
         waits = "; ".join(dict.fromkeys(_waiting(outline, gang_roles, size, len(members), short)))
         gated = (member.pod for member in members if names.GATE in member.pod.gates)
         lacks = pod_quorums.lacking(gated, everyone, objects)
-        if waits and lacks and not operators.of(outline.identity).uniform and any(map(outlines.has_succeeded, seated)):
+        if (
+            waits
+            and lacks
+            and not operators.of(outline.identity).uniform
+            and any(map(outlines.has_succeeded, outlined))
+        ):
             waits = lacks  # the missing pods succeeded and will not be recreated
         lacks = "" if waits else lacks
         return replace(
@@ -198,9 +203,9 @@ def _workload(
     except outlines.NotYet as missing:
         return replace(_failed(bare, missing), role_is_short=isinstance(missing, outlines.Unfilled))
     except bad_input.BadInput as problem:
-        held = [pod for pod in seated if well_known.KUEUE_TOPOLOGY_GATE in pod.gates and not pod.gone]
+        held = [pod for pod in outlined if well_known.KUEUE_TOPOLOGY_GATE in pod.gates and not pod.gone]
         if held and any(
-            pod.nodes != held[0].nodes for pod in seated if well_known.KUEUE_TOPOLOGY_GATE not in pod.gates
+            pod.nodes != held[0].nodes for pod in outlined if well_known.KUEUE_TOPOLOGY_GATE not in pod.gates
         ):
             # The pods differ only temporarily, while Kueue adds their node selectors one by one.
             return replace(bare, waiting_for=_gate_of(held[0]))
@@ -236,9 +241,9 @@ def _of_roles(
 def _members(gang_roles: Sequence[roles.Role]) -> Iterator[observed_gangs.Member]:
     first = 0
     for role in gang_roles:
-        for index in sorted(role.seats):
+        for index in sorted(role.by_position):
             number = role.numbers[index] if role.numbers else -1
-            yield observed_gangs.Member(first + index, role.name, index, role.seats[index], number)
+            yield observed_gangs.Member(first + index, role.name, index, role.by_position[index], number)
         first += role.count
 
 
@@ -251,7 +256,7 @@ def _waiting(
     for role in gang_roles:
         if role.unread:
             yield role.unread
-        leaving = [pod for pod in role.seats.values() if pod.deleting]
+        leaving = [pod for pod in role.by_position.values() if pod.deleting]
         if leaving:
             yield f"the replacement of pod {leaving[0].key}, which is being deleted"
     yield from short
@@ -262,7 +267,7 @@ def _waiting(
 
 def _in_turn(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role]) -> str:
     """Return a message suffix if a StatefulSet may be waiting for its one unbound pod before creating the next, else ""."""
-    members = [pod for role in gang_roles for pod in role.seats.values()]
+    members = [pod for role in gang_roles for pod in role.by_position.values()]
     waiting = [pod for pod in members if pod.owner.kind == "StatefulSet" and not pod.node]
     if len(waiting) != 1 or operators.of(outline.identity).has_templates:  # these create all pods at once
         return ""
@@ -278,7 +283,7 @@ def _gates(gang_roles: Sequence[roles.Role]) -> Iterator[str]:
     because Kueue assigns hosts in arbitrary order if it cannot read ranks.
     """
     for role in gang_roles:
-        for pod in role.seats.values():
+        for pod in role.by_position.values():
             if foreign_gate(pod):
                 yield _gate_of(pod)
                 return

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.common import bad_input
-from scheduler.model import annotations, causes, gangs, names, node_admission, reasons, requests
+from scheduler.model import annotations, causes, gangs, names, node_constraints, reasons, requests
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import observed_gangs, operators, outlines, ranks, topology_requests
 from scheduler.workloads.groups import group_labels
@@ -35,7 +35,7 @@ class Role:
 
     Attributes
     ----------
-    seats : dict
+    by_position : dict
         The pods by position in the role.
     request : PodRequest or None
         None until a pod's request can be read.
@@ -56,7 +56,7 @@ class Role:
     name: str
     count: int
     part: outlines.RoleOutline
-    seats: dict[int, pods.Pod]
+    by_position: dict[int, pods.Pod]
     request: requests.PodRequest | None
     unread: str = ""
     numbers: tuple[int, ...] = ()
@@ -101,7 +101,7 @@ def without_refused(outline: outlines.GangOutline, request_of: RequestOf) -> out
     """Empty the optional roles that contain a pod with an invalid request, if the gang can do without all of them."""
 
     def is_refused(part: outlines.RoleOutline) -> bool:
-        return any(problem(seat.pod, request_of) for seat in part.seated if not seat.pod.gone)
+        return any(problem(indexed.pod, request_of) for indexed in part.indexed_pods if not indexed.pod.gone)
 
     optional = (part for part in outline.parts if outline.spare_parts and part.optional and part.slots)
     refused = {part.role for part in optional if is_refused(part)}
@@ -129,7 +129,7 @@ def _with_minimums(several: list[Role], outline: outlines.GangOutline) -> list[R
     """
     if any(role.part.role or role.request is None for role in several):
         return several
-    firsts = [role.seats[min(role.seats)] for role in several]
+    firsts = [role.by_position[min(role.by_position)] for role in several]
     if len({pod.annotations.get(names.ROLE) for pod in firsts}) < 2:
         return several
     own = [_minimum_on(pod) for pod in firsts]
@@ -146,13 +146,13 @@ def _with_tasks(several: list[Role]) -> list[Role]:
     if not several or not several[0].part.task_minimums or any(role.request is None for role in several):
         return several
     needs = Counter(several[0].part.task_minimums)
-    tasks = {seat.pod.uid: seat.task for seat in several[0].part.seated}
-    seated = {pod.uid for role in several for pod in role.seats.values()}
+    tasks = {indexed.pod.uid: indexed.task for indexed in several[0].part.indexed_pods}
+    positioned = {pod.uid for role in several for pod in role.by_position.values()}
     # Pods without devices count for their tasks too.
-    needs -= Counter(seat.task for seat in _staying(several[0].part) if seat.pod.uid not in seated)
+    needs -= Counter(indexed.task for indexed in _staying(several[0].part) if indexed.pod.uid not in positioned)
     kept = []
     for role in several:
-        has = Counter(tasks[pod.uid] for pod in role.seats.values())
+        has = Counter(tasks[pod.uid] for pod in role.by_position.values())
         needed = role.count if len(has) > 1 and has & needs else (has & needs).total()
         needs -= has
         spare = role.count - needed
@@ -172,16 +172,20 @@ def below_minimums(several: Sequence[Role]) -> Iterator[str]:
     Yield nothing if no pod is waiting, or if the gang is running and a required pod is waiting.
     """
     own = [role for role in several if role.own_minimum]
-    members = [pod for role in own for pod in role.seats.values()]
-    running = Counter(pod.annotations.get(names.ROLE, "") for pod in members if pod.released)
-    waiting = [pod for pod in members if not pod.released]
+    members = [pod for role in own for pod in role.by_position.values()]
+    running = Counter(pod.annotations.get(names.ROLE, "") for pod in members if pod.ungated)
+    waiting = [pod for pod in members if not pod.ungated]
     needed = (running[pod.annotations.get(names.ROLE, "")] < (_minimum_on(pod) or len(members)) for pod in waiting)
     if not waiting or (running and any(needed)):
         return
-    there = (seat.pod for seat in own[0].part.seated if not seat.pod.gone or outlines.has_succeeded(seat.pod))
+    there = (
+        indexed.pod
+        for indexed in own[0].part.indexed_pods
+        if not indexed.pod.gone or outlines.has_succeeded(indexed.pod)
+    )
     has = Counter(pod.annotations.get(names.ROLE, "") for pod in there)
     for role in own:
-        pod = role.seats[min(role.seats)]
+        pod = role.by_position[min(role.by_position)]
         name, least = pod.annotations.get(names.ROLE, ""), _minimum_on(pod)
         if has[name] < least:
             yield f"{least - has[name]} of {reasons.counted(least, 'pod')} of role {name or role.name} ({names.MIN_MEMBER})"
@@ -218,8 +222,8 @@ def _of_optional_tasks(several: Sequence[Role], owner: topology_requests.Notes) 
     """
     if not several or not (optional := several[0].part.optional_tasks):
         return {}
-    task_of = {seat.pod.uid: seat.task for seat in several[0].part.seated}
-    tasks = {role.name: {task_of[pod.uid] for pod in role.seats.values()} for role in several}
+    task_of = {indexed.pod.uid: indexed.task for indexed in several[0].part.indexed_pods}
+    tasks = {role.name: {task_of[pod.uid] for pod in role.by_position.values()} for role in several}
     shared = {task for task, count in Counter(itertools.chain(*tasks.values())).items() if count > 1}
     able = [
         role
@@ -259,10 +263,10 @@ def _by_rules(role: Role, owner: topology_requests.Notes) -> Iterator[Role]:
     generated the rules, or if splitting would break its topology constraint.
     """
     written = role.part.role and pod_spreading.has_label_keys(role.part.template.get("spec") or {})
-    if not written or role.part.segment or len(role.seats) < role.count:
+    if not written or role.part.segment or len(role.by_position) < role.count:
         yield role
         return
-    sizes = [len(run) for run in runs(role.seats[position] for position in range(role.count))]
+    sizes = [len(run) for run in runs(role.by_position[position] for position in range(role.count))]
     if not 1 < len(sizes) <= MOST_RUNS or not _can_be_parted(role, sizes, owner):
         yield replace(role, of_jobs=len(sizes) > 1)
         return
@@ -271,7 +275,7 @@ def _by_rules(role: Role, owner: topology_requests.Notes) -> Iterator[Role]:
             role,
             name=_part_name(role.name, start),
             count=count,
-            seats={position: role.seats[start + position] for position in range(count)},
+            by_position={position: role.by_position[start + position] for position in range(count)},
             numbers=role.numbers[start : start + count],
             spare=max(0, min(count, start + count - role.count + role.spare)),
         )
@@ -291,7 +295,7 @@ def _grouped(several: Sequence[Role], outline: outlines.GangOutline) -> Sequence
     if len(several) < 2 or not several[0].part.role:
         return several
     part, owner = several[0].part, outlines.annotations(outline.item)
-    drawn = len(outline.parts) > 1 and any(pod.affinity for role in several for pod in role.seats.values())
+    drawn = len(outline.parts) > 1 and any(pod.affinity for role in several for pod in role.by_position.values())
     if not (drawn or pod_spreading.has_label_keys(part.template.get("spec") or {})):
         return several
     free = _asked(several[0], owner).constraint == gangs.TopologyConstraint()
@@ -306,7 +310,9 @@ def _can_be_parted(role: Role, sizes: Sequence[int], owner: topology_requests.No
     A role with Kueue topology annotations cannot, because Kueue assigns domains to whole roles.
     """
     asked = _asked(role, owner)
-    by_kueue = any(key in pod.annotations for pod in role.seats.values() for key in topology_requests.KUEUE_LEVELS)
+    by_kueue = any(
+        key in pod.annotations for pod in role.by_position.values() for key in topology_requests.KUEUE_LEVELS
+    )
     if by_kueue or asked.spread or asked.together or role.part.followers:
         return False
     return asked.segment is None or not any(size % asked.segment.size for size in sizes)
@@ -342,7 +348,7 @@ def _spare_last(several: Sequence[Role], owner: topology_requests.Notes) -> tupl
 
 def _is_protected(role: Role) -> bool:
     """Return whether a role has a non-preemptible pod. A gang cannot shrink past that pod's rank."""
-    return any(map(group_labels.is_protected, role.seats.values()))
+    return any(map(group_labels.is_protected, role.by_position.values()))
 
 
 def _has_topology(role: Role, owner: topology_requests.Notes) -> bool:
@@ -351,17 +357,19 @@ def _has_topology(role: Role, owner: topology_requests.Notes) -> bool:
 
 
 def _asked(role: Role, owner: topology_requests.Notes) -> topology_requests.TopologyRequest:
-    members = [role.seats[position] for position in sorted(role.seats)]
+    members = [role.by_position[position] for position in sorted(role.by_position)]
     return topology_requests.of_role(topology_requests.notes(role.part, members), owner, role.part, role.count)
 
 
 def _parted(role: Role, count: int) -> tuple[Role, Role]:
     """Split a role into its first `count` pods, which are required, and the remaining optional pods."""
-    first = {position: pod for position, pod in role.seats.items() if position < count}
-    rest = {position - count: pod for position, pod in role.seats.items() if position >= count}
+    first = {position: pod for position, pod in role.by_position.items() if position < count}
+    rest = {position - count: pod for position, pod in role.by_position.items() if position >= count}
     return (
-        replace(role, count=count, seats=first, numbers=role.numbers[:count], spare=0),
-        replace(role, name=_part_name(role.name, count), count=role.spare, seats=rest, numbers=role.numbers[count:]),
+        replace(role, count=count, by_position=first, numbers=role.numbers[:count], spare=0),
+        replace(
+            role, name=_part_name(role.name, count), count=role.spare, by_position=rest, numbers=role.numbers[count:]
+        ),
     )
 
 
@@ -375,7 +383,7 @@ def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> I
 
     They can differ if a LimitRange or autoscaler changes pods at creation, or if volumes tie pods to different zones.
     """
-    chosen = ranks.seated(part.slots, part.numbered, part.seated, first, part.numbers)
+    chosen = ranks.assign_positions(part.slots, part.numbered, part.indexed_pods, first, part.numbers)
     numbers = tuple(first + number for number in part.numbers or range(len(part.slots)))
     spare = len(part.slots) - part.least if part.least else 0
     asked: dict[int, requests.PodRequest] = {}
@@ -394,10 +402,12 @@ def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> I
     every = [last := asked.get(position, last) for position in range(len(part.slots))]
     for request, run in itertools.groupby(every):
         count = len(tuple(run))
-        seats = {position - start: chosen[position] for position in range(start, start + count) if position in chosen}
+        by_position = {
+            position - start: chosen[position] for position in range(start, start + count) if position in chosen
+        }
         name = _part_name(part.role, start)
         above = max(0, min(count, start + count - len(part.slots) + spare))
-        yield Role(name, count, part, seats, request, unread, numbers[start : start + count], above)
+        yield Role(name, count, part, by_position, request, unread, numbers[start : start + count], above)
         start += count
 
 
@@ -427,7 +437,7 @@ def _in_same_words(asked: dict[int, requests.PodRequest]) -> dict[int, requests.
 
 
 def _without_words(asked: requests.PodRequest) -> requests.PodRequest:
-    def wordless(nodes: node_admission.Admission) -> node_admission.Admission:
+    def wordless(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
         selector = tuple(
             replace(each, passing="closed", source=causes.Source.NONE) if each.passing else each
             for each in nodes.selector
@@ -443,12 +453,12 @@ def _alike(asked: dict[int, requests.PodRequest], chosen: dict[int, pods.Pod]) -
     fixed = any(requirement.field for request in asked.values() for requirement in request.nodes.selector)
     if fixed or not all(pod.node for pod in chosen.values()) or len(set(map(_anywhere, asked.values()))) > 1:
         return asked
-    nodes = node_admission.common(list(dict.fromkeys(request.nodes for request in asked.values())))
+    nodes = node_constraints.common(list(dict.fromkeys(request.nodes for request in asked.values())))
     return dict.fromkeys(asked, replace(first.with_nodes(lambda own: replace(nodes, closed=own.closed)), nodes=nodes))
 
 
 def _anywhere(asked: requests.PodRequest) -> requests.PodRequest:
-    return asked.with_nodes(lambda _: node_admission.Admission())
+    return asked.with_nodes(lambda _: node_constraints.NodeConstraints())
 
 
 def expected(part: outlines.RoleOutline, identity: observed_gangs.Identity, request_of: RequestOf) -> Role:
@@ -478,8 +488,8 @@ def in_order(
     extra = _left_out(foreseen, outline, None) if outline else {}
     needed = [role for role in foreseen if role.name not in extra]
     ordered = (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
-    templates = {role.part.role: role.seats for role in foreseen}
-    return tuple(replace(role, seats=role.seats or templates[role.part.role]) for role in ordered)
+    templates = {role.part.role: role.by_position for role in foreseen}
+    return tuple(replace(role, by_position=role.by_position or templates[role.part.role]) for role in ordered)
 
 
 def _part_name(name: str, start: int) -> str:
@@ -531,22 +541,26 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopele
         return
     kinds: dict[Kind, list[outlines.IndexedPod]] = {}
     try:
-        asked = {position: request_of(seat.pod) for position, seat in enumerate(staying)}
+        asked = {position: request_of(indexed.pod) for position, indexed in enumerate(staying)}
     except outlines.NotYet as missing:
         yield _unknown(part, staying, first, str(missing))
         return
-    asked = _with_same_preferences(asked, {position: seat.pod for position, seat in enumerate(staying)})
-    for seat, request in zip(staying, asked.values(), strict=True):
-        kinds.setdefault((seat.pod.annotations.get(names.ROLE, ""), request, _task(seat)), []).append(seat)
+    asked = _with_same_preferences(asked, {position: indexed.pod for position, indexed in enumerate(staying)})
+    for indexed, request in zip(staying, asked.values(), strict=True):
+        kinds.setdefault((indexed.pod.annotations.get(names.ROLE, ""), request, _task(indexed)), []).append(indexed)
     called = _called(kinds, part.where)
     left = part.numbers or range(len(part.slots))
-    several = Counter(seats[0].neighbours for seats in kinds.values())
-    ranked = any(names.RANK in seat.pod.annotations for seat in staying)  # reordering would clash with these ranks
+    several = Counter(indexed_pods[0].neighbours for indexed_pods in kinds.values())
+    ranked = any(
+        names.RANK in indexed.pod.annotations for indexed in staying
+    )  # reordering would clash with these ranks
     if len(kinds) < 2 or part.task_minimums:
         hopeless = None
     turns = {
-        kind: () if ranked else (_comes_last(kind[1], seats, hopeless), min(seat.turn for seat in seats))
-        for kind, seats in kinds.items()
+        kind: ()
+        if ranked
+        else (_comes_last(kind[1], indexed_pods, hopeless), min(indexed.turn for indexed in indexed_pods))
+        for kind, indexed_pods in kinds.items()
     }
     for kind in sorted(kinds, key=lambda kind: (_lowest(kinds[kind]), turns[kind], kind[:2], _order(kinds[kind][0]))):
         pods_of = kinds[kind]
@@ -554,8 +568,10 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopele
         places: Sequence[int] = numbers
         if not ranked and names.SEGMENT_SIZE in pods_of[0].pod.annotations:
             every = (first + each for each in part.numbers or range(len(part.slots)))
-            places = ranks.as_released([seat.pod for seat in pods_of], [seat.pod for seat in staying], numbers, every)
-        chosen = ranks.seated(range(len(pods_of)), False, pods_of, 0, places)
+            places = ranks.as_ungated(
+                [indexed.pod for indexed in pods_of], [indexed.pod for indexed in staying], numbers, every
+            )
+        chosen = ranks.assign_positions(range(len(pods_of)), False, pods_of, 0, places)
         role = Role(called[kind], len(pods_of), part, chosen, kind[1], numbers=numbers)
         if near := pods_of[0].neighbours:
             role = replace(role, part=replace(part, required=near.level), group=near.name if several[near] > 1 else "")
@@ -563,58 +579,68 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopele
         left = left[len(pods_of) :] if has_devices(kind[1]) else left
 
 
-def _comes_last(request: requests.PodRequest, seats: Sequence[outlines.IndexedPod], hopeless: Hopeless | None) -> bool:
+def _comes_last(
+    request: requests.PodRequest, indexed_pods: Sequence[outlines.IndexedPod], hopeless: Hopeless | None
+) -> bool:
     """Return whether identical pods should be ranked last: they can never fit, and none is a leader or was ungated."""
     if hopeless is None or not has_devices(request):
         return False
-    needed = any(seat.pod.released or group_labels.leads(seat.pod) for seat in seats)
+    needed = any(indexed.pod.ungated or group_labels.leads(indexed.pod) for indexed in indexed_pods)
     return not needed and hopeless(gangs.single("pod", replace(request, caps=())))
 
 
-def _leaders_first(role: Role, seats: Sequence[outlines.IndexedPod]) -> Role:
+def _leaders_first(role: Role, indexed_pods: Sequence[outlines.IndexedPod]) -> Role:
     """Reorder a role's ungated pods so that higher-priority pods and leaders come first, preserving user-visible ranks.
 
     A gang's last pods are evicted first, and a leader may have been created after the other pods.
     """
-    turns = {seat.pod.uid: seat.turn for seat in seats}
+    turns = {indexed.pod.uid: indexed.turn for indexed in indexed_pods}
     if len(set(turns.values())) < 2 or role.part.segment:
         return role
-    if any(key in seat.pod.annotations for seat in seats for key in (names.SEGMENT_SIZE, *topology_requests.KUEUE)):
+    if any(
+        key in indexed.pod.annotations
+        for indexed in indexed_pods
+        for key in (names.SEGMENT_SIZE, *topology_requests.KUEUE)
+    ):
         return role  # their placement depends on their ranks
-    released = sorted(position for position, pod in role.seats.items() if pod.released)
-    source = dict(zip(released, sorted(released, key=lambda position: turns[role.seats[position].uid]), strict=True))
+    ungated = sorted(position for position, pod in role.by_position.items() if pod.ungated)
+    source = dict(
+        zip(ungated, sorted(ungated, key=lambda position: turns[role.by_position[position].uid]), strict=True)
+    )
     return replace(
         role,
-        seats={position: role.seats[source.get(position, position)] for position in role.seats},
+        by_position={position: role.by_position[source.get(position, position)] for position in role.by_position},
         numbers=tuple(role.numbers[source.get(position, position)] for position in range(len(role.numbers))),
     )
 
 
-def _task(seat: outlines.IndexedPod) -> str:
+def _task(indexed: outlines.IndexedPod) -> str:
     """Return the name that separates a pod's role from others with the same request, built from its task and subgroup."""
-    task, near = seat.task if seat.parted else "", seat.neighbours.name if seat.neighbours else ""
-    if task and seat.neighbours and seat.neighbours.nested:
+    task, near = indexed.task if indexed.parted else "", indexed.neighbours.name if indexed.neighbours else ""
+    if task and indexed.neighbours and indexed.neighbours.nested:
         return task  # the task alone determines the subgroup
     return near if not task or f"{near}-".startswith(f"{task}-") else "-".join(filter(None, (task, near)))
 
 
-def _order(seat: outlines.IndexedPod) -> list[str | int]:
+def _order(indexed: outlines.IndexedPod) -> list[str | int]:
     """Return the sort key for a pod's role: the task name, in natural order for subgroups so that ranks follow them."""
-    return ranks.by_numbers(_task(seat)) if seat.neighbours else [_task(seat)]
+    return ranks.by_numbers(_task(indexed)) if indexed.neighbours else [_task(indexed)]
 
 
 def _unknown(part: outlines.RoleOutline, staying: Sequence[outlines.IndexedPod], first: int, unread: str = "") -> Role:
     """Return one placeholder role, without a request, for mixed pods that cannot be split yet. Ranks may still change."""
-    chosen = ranks.seated(part.slots, False, staying, first, part.numbers)
+    chosen = ranks.assign_positions(part.slots, False, staying, first, part.numbers)
     numbers = tuple(first + number for number in part.numbers or range(len(part.slots)))
     return Role("pods", len(part.slots), part, chosen, None, unread, numbers)
 
 
 def _staying(part: outlines.RoleOutline) -> list[outlines.IndexedPod]:
     """Pick at most one unfinished pod per slot, preferring non-terminating and then placed pods. Terminating pods come last."""
-    living = [seat for seat in part.seated if not seat.pod.gone]
-    living.sort(key=lambda seat: (seat.pod.deleting, not (seat.pod.released or seat.pod.node), seat.pod.name))
-    return sorted(living[: len(part.slots)], key=lambda seat: (seat.pod.deleting, seat.pod.name))
+    living = [indexed for indexed in part.indexed_pods if not indexed.pod.gone]
+    living.sort(
+        key=lambda indexed: (indexed.pod.deleting, not (indexed.pod.ungated or indexed.pod.node), indexed.pod.name)
+    )
+    return sorted(living[: len(part.slots)], key=lambda indexed: (indexed.pod.deleting, indexed.pod.name))
 
 
 def _lowest(members: Sequence[outlines.IndexedPod]) -> int:
@@ -629,7 +655,7 @@ def _called(kinds: dict[Kind, list[outlines.IndexedPod]], where: str) -> dict[Ki
     for kind in (kind for kind in kinds if kind[0]):
         role = kind[0]
         if any(each[0] == role for each in called) and not _updated(kinds, role):
-            _check_free([seats for each, seats in kinds.items() if each[0] == role], role)
+            _check_free([indexed_pods for each, indexed_pods in kinds.items() if each[0] == role], role)
         numbered = (f"{role}-{number}" for number in itertools.count(sum(each[0] == role for each in called)))
         called[kind] = next(name for name in itertools.chain((role,), numbered) if name not in called.values())
     for kind in sorted(kind for kind in kinds if kind[2]):
@@ -640,7 +666,12 @@ def _called(kinds: dict[Kind, list[outlines.IndexedPod]], where: str) -> dict[Ki
 
 def _check_free(kinds: Sequence[Sequence[outlines.IndexedPod]], role: str) -> None:
     """Raise `BadInput` if a named role with differing pod requests has a topology, which would only hold within each kind."""
-    if any(key in seat.pod.annotations for seats in kinds for seat in seats for key in topology_requests.KEYS):
+    if any(
+        key in indexed.pod.annotations
+        for indexed_pods in kinds
+        for indexed in indexed_pods
+        for key in topology_requests.KEYS
+    ):
         raise bad_input.BadInput(
             f"is also that of pod {kinds[0][0].pod.key}, which asks for something else, and the role has a topology",
             file=f"pod {kinds[1][0].pod.key}",
@@ -652,4 +683,4 @@ def _check_free(kinds: Sequence[Sequence[outlines.IndexedPod]], role: str) -> No
 
 def _updated(kinds: dict[Kind, list[outlines.IndexedPod]], role: str) -> bool:
     """Return whether a named role has started, so that differing requests among its pods count as a rolling update."""
-    return outlines.latest(seat.pod for kind in kinds if kind[0] == role for seat in kinds[kind]) is not None
+    return outlines.latest(indexed.pod for kind in kinds if kind[0] == role for indexed in kinds[kind]) is not None

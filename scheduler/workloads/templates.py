@@ -42,9 +42,7 @@ def one_of_each(members: Sequence[pods.Pod]) -> Sequence[pods.Pod]:
     if len(members) < 2:
         return members
     by_age = sorted(members, key=lambda pod: (pod.created, pod.name))
-    newest = {
-        (pod.owner, pod.group, pod.released, _shared(pod.labels), _shared(pod.annotations)): pod for pod in by_age
-    }
+    newest = {(pod.owner, pod.group, pod.ungated, _shared(pod.labels), _shared(pod.annotations)): pod for pod in by_age}
     return list(newest.values())
 
 

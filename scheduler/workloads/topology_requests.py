@@ -74,9 +74,9 @@ def notes(part: outlines.RoleOutline, members: Sequence[pods.Pod]) -> Notes:
         return part.annotations
     latest = outlines.latest(members)
     first = latest or members[0]
-    said = {key: first.annotations.get(key) for key in SHARED}
+    declared = {key: first.annotations.get(key) for key in SHARED}
     for other in members[1:] if latest is None else ():
-        for key, value in said.items():
+        for key, value in declared.items():
             if value != other.annotations.get(key):
                 raise bad_input.BadInput(
                     f"differs from that of pod {first.key}, {value or 'none'!r}",
@@ -233,8 +233,8 @@ def _is_past_segments(pod_notes: Notes, part: outlines.RoleOutline, count: int, 
     if part.role:
         return part.full != count and not part.full % size
     role = pod_notes.get(names.ROLE)
-    own = [seat.pod for seat in part.seated if seat.pod.annotations.get(names.ROLE) == role]
-    placed = bool(own) and all(pod.gone or pod.released or pod.node for pod in own)
+    own = [indexed.pod for indexed in part.indexed_pods if indexed.pod.annotations.get(names.ROLE) == role]
+    placed = bool(own) and all(pod.gone or pod.ungated or pod.node for pod in own)
     grown = part.full < len(part.slots) and not part.full % size  # as in a rolling update, pod by pod
     return placed or grown or any(map(outlines.has_succeeded, own))
 

@@ -13,8 +13,8 @@ from collections.abc import Awaitable, Callable
 from scheduler.cluster import world
 from scheduler.common.apiserver import timestamps
 from scheduler.lifecycle import overdue_pods
-from scheduler.lifecycle.views import occupied_devices, plugin_capacity
-from scheduler.lifecycle.views.occupied_devices import Holder
+from scheduler.lifecycle.views.planning import occupied_devices, plugin_capacity
+from scheduler.lifecycle.views.planning.occupied_devices import Holder
 from scheduler.messages import plugin_messages
 from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
@@ -38,7 +38,7 @@ class Taken(Exception):
     """Other pods have taken device plugin resources that a plan needs. Nothing of the plan has been written."""
 
 
-async def claim_plugin_devices(known: world.World, new: plans.Plan) -> None:
+async def claim_plugin_devices(cache: world.World, new: plans.Plan) -> None:
     """Wait until a plan's pods fit their nodes' device plugin capacity, and from then on count them against it.
 
     Competing pods that Muster does not manage go first, because kube-scheduler would bind them between the gang's pods.
@@ -48,26 +48,26 @@ async def claim_plugin_devices(known: world.World, new: plans.Plan) -> None:
     Taken
     TimeoutError
     """
-    if plugin_capacity.has_competitor(known, new):
+    if plugin_capacity.has_competitor(cache, new):
         await asyncio.sleep(COMPETITOR_S)
-        known.store.catch_up()
-    while (shortage := next(plugin_capacity.shortages(known, new), None)) is not None:
+        cache.store.catch_up()
+    while (shortage := next(plugin_capacity.shortages(cache, new), None)) is not None:
         if not shortage.passing:
             raise Taken(plugin_messages.taken(shortage))
-        await wait(known, new)
-    known.live.plugins.ungating.update(
-        pod.uid for pod in new.pods if pod.uid in known.live.plugins.planned_on(pod.node)
+        await wait(cache, new)
+    cache.live.plugins.ungating.update(
+        pod.uid for pod in new.pods if pod.uid in cache.live.plugins.planned_on(pod.node)
     )
 
 
-def taken_meanwhile(known: world.World, new: plans.Plan) -> str:
+def taken_meanwhile(cache: world.World, new: plans.Plan) -> str:
     """Return a message if other pods took the plan's plugin devices while its GangPlacement was written, otherwise ""."""
-    shortage = next(plugin_capacity.shortages(known, new), None)
+    shortage = next(plugin_capacity.shortages(cache, new), None)
     return plugin_messages.taken(shortage) if shortage else ""
 
 
 async def wait(
-    known: world.World,
+    cache: world.World,
     new: plans.Plan,
     timeout_s: float | None = None,
     late: Callable[[list[pods.Pod]], Awaitable[None]] | None = None,
@@ -88,28 +88,28 @@ async def wait(
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + (WAIT_S if timeout_s is None else timeout_s)
-    tell_at = loop.time()
+    report_at = loop.time()
     # Recompute the full list only after every holder in it has changed.
-    while holding := occupied_devices.holders(known, new) or _in_the_way(known, new):
-        while holding := _remaining(known, new, holding):
+    while holding := occupied_devices.holders(cache, new) or _in_the_way(cache, new):
+        while holding := _remaining(cache, new, holding):
             over = loop.time() >= end
-            if over and (timeout_s is not None or not _may_still_terminate(known, holding)):
-                raise _timeout_error(known, new, holding, is_final=timeout_s is None)
-            if late is not None and (over or loop.time() >= tell_at):
-                tell_at = loop.time() + LATE_POLL_S
-                await late(occupied_devices.users(known, holding))
+            if over and (timeout_s is not None or not _may_still_terminate(cache, holding)):
+                raise _timeout_error(cache, new, holding, is_final=timeout_s is None)
+            if late is not None and (over or loop.time() >= report_at):
+                report_at = loop.time() + LATE_POLL_S
+                await late(occupied_devices.users(cache, holding))
             await asyncio.sleep(LATE_POLL_S if over else POLL_S)
 
 
-def _may_still_terminate(known: world.World, holding: list[Holder]) -> bool:
+def _may_still_terminate(cache: world.World, holding: list[Holder]) -> bool:
     """Return whether a pod of these holders is terminating and has not used up its `awaited_s`."""
-    return any(pod.ends and awaited_s(known, pod) > 0 for pod in occupied_devices.users(known, holding))
+    return any(pod.ends and awaited_s(cache, pod) > 0 for pod in occupied_devices.users(cache, holding))
 
 
-def _timeout_error(known: world.World, new: plans.Plan, holding: list[Holder], is_final: bool) -> TimeoutError:
+def _timeout_error(cache: world.World, new: plans.Plan, holding: list[Holder], is_final: bool) -> TimeoutError:
     """Return an error that names the pods or claims which block a plan. `is_final` means that the wait is abandoned."""
-    named = sorted({name for holder in holding for name in _holders_of(known, holder)})
-    if not occupied_devices.holders(known, new):
+    named = sorted({name for holder in holding for name in _holders_of(cache, holder)})
+    if not occupied_devices.holders(cache, new):
         what = "its pods can run on their nodes"
     elif is_final:
         what = "it has waited too long for its devices, which are freed"
@@ -118,45 +118,45 @@ def _timeout_error(known: world.World, new: plans.Plan, holding: list[Holder], i
     return TimeoutError(f"{what} when these have terminated: {', '.join(named[:3])}")
 
 
-def _remaining(known: world.World, new: plans.Plan, holding: list[Holder]) -> list[Holder]:
+def _remaining(cache: world.World, new: plans.Plan, holding: list[Holder]) -> list[Holder]:
     """Return the holders whose claims are unchanged. Plugin devices are interchangeable, so their holders are recomputed."""
     if any(holder.claim is None for holder in holding):
-        return occupied_devices.holders(known, new) or _in_the_way(known, new)
-    return [holder for holder in holding if known.on_pool.get(holder.node, {}).get(holder.key) is holder.claim]
+        return occupied_devices.holders(cache, new) or _in_the_way(cache, new)
+    return [holder for holder in holding if cache.on_pool.get(holder.node, {}).get(holder.key) is holder.claim]
 
 
-def _in_the_way(known: world.World, new: plans.Plan) -> list[Holder]:
+def _in_the_way(cache: world.World, new: plans.Plan) -> list[Holder]:
     """Return holders for the gang's preemption victims that still block its pods, by node resources or anti-affinity."""
-    if not known.leaving:
+    if not cache.leaving:
         return []
-    places = [(pod, each.node) for each in new.pods if (pod := known.pod_of(each.uid)) is not None and not pod.node]
-    gang = known.gangs.gang_of((places[0][0].namespace, places[0][0].name)) if places else None
-    leaving = (known.pod_of(uid) for uid, successor in known.leaving.items() if successor == gang)
+    places = [(pod, each.node) for each in new.pods if (pod := cache.pod_of(each.uid)) is not None and not pod.node]
+    gang = cache.gangs.gang_of((places[0][0].namespace, places[0][0].name)) if places else None
+    leaving = (cache.pod_of(uid) for uid, successor in cache.leaving.items() if successor == gang)
     victims = [pod for pod in leaving if pod and pod.node and not pod.finished]
-    apart = {pod.uid for pod in inter_pod_affinity.keeping_off(victims, places, known)}
+    apart = {pod.uid for pod in inter_pod_affinity.keeping_off(victims, places, cache)}
     coming: dict[str, list[pods.Pod]] = {}
     for pod, node in places:
         coming.setdefault(node, []).append(pod)
     in_way = [
         pod
         for pod in victims
-        if pod.uid in apart or (pod.node in coming and _has_room_of(known, pod, coming[pod.node]))
+        if pod.uid in apart or (pod.node in coming and _holds_capacity_for(cache, pod, coming[pod.node]))
     ]
     return [Holder(pod.node, (pod.namespace, pod.name), None) for pod in in_way if pod.plugin_devices] + [
         Holder(pod.node, key, claim)
         for pod in in_way
         for key in ((pod.namespace, ref.claim) for ref in pod.claims)
-        if (claim := known.on_pool.get(pod.node, {}).get(key)) is not None and claim.uid not in known.holders
+        if (claim := cache.on_pool.get(pod.node, {}).get(key)) is not None and claim.uid not in cache.holders
     ]
 
 
-def _has_room_of(known: world.World, victim: pods.Pod, coming: list[pods.Pod]) -> bool:
+def _holds_capacity_for(cache: world.World, victim: pods.Pod, coming: list[pods.Pod]) -> bool:
     """Return whether the `coming` pods may need the victim's pod slot, CPU, memory, host port or third-party device."""
-    node = known.live.node(victim.node)
-    there = [*(pod for pod in known.indexed.on_node(victim.node) if not pod.finished), *coming]
+    node = cache.live.node(victim.node)
+    there = [*(pod for pod in cache.indexed.on_node(victim.node) if not pod.finished), *coming]
     if node is None or len(there) > node.max_pods or sum(pod.cpu_milli for pod in there) > node.cpu_milli:
         return True
-    has_foreign = any((victim.namespace, ref.claim) in known.foreign_claims for ref in victim.claims)
+    has_foreign = any((victim.namespace, ref.claim) in cache.foreign_claims for ref in victim.claims)
     if has_foreign and any(len(pod.claims) > 1 for pod in coming):
         return True
     had = {name for name, _ in (*victim.resources, *victim.extended)}
@@ -164,11 +164,11 @@ def _has_room_of(known: world.World, victim: pods.Pod, coming: list[pods.Pod]) -
     return sum(pod.memory_mib for pod in there) > node.memory_mib or not had.isdisjoint(wanted)
 
 
-def is_held_long(known: world.World, new: plans.Plan) -> bool:
+def is_held_long(cache: world.World, new: plans.Plan) -> bool:
     """Return whether a terminating pod on the plan's devices has more than `LONG_S` of its grace period left."""
     return any(
         pod.ends and left_s(pod) - WAIT_S > LONG_S
-        for pod in occupied_devices.users(known, occupied_devices.holders(known, new))
+        for pod in occupied_devices.users(cache, occupied_devices.holders(cache, new))
     )
 
 
@@ -177,12 +177,12 @@ def left_s(pod: pods.Pod) -> float:
     return timestamps.seconds(pod.ends) + WAIT_S - time.time() if pod.ends else math.inf
 
 
-def awaited_s(known: world.World, pod: pods.Pod) -> float:
+def awaited_s(cache: world.World, pod: pods.Pod) -> float:
     """Return how many more seconds a pod's devices count as about to be free, which prevents further preemptions."""
-    return left_s(pod) + (overdue_pods.VICTIM_S - WAIT_S if overdue_pods.is_victim(known, pod) else 0.0)
+    return left_s(pod) + (overdue_pods.VICTIM_S - WAIT_S if overdue_pods.is_victim(cache, pod) else 0.0)
 
 
-def _holders_of(known: world.World, holder: Holder) -> list[str]:
+def _holders_of(cache: world.World, holder: Holder) -> list[str]:
     """Return display names for the pods of a holder, or for its claim if it has no pods."""
-    users = [f"pod {pod.name}" for pod in occupied_devices.users(known, [holder])]
+    users = [f"pod {pod.name}" for pod in occupied_devices.users(cache, [holder])]
     return users or [f"claim {'/'.join(holder.key)}"]

@@ -139,12 +139,12 @@ def status(item: Mapping[str, Any], phase: Phase, reason: str, text: str, offere
     plan = item["spec"].get("plan") or {}
     planned, mb_s = plan.get("pods") or (), plan.get("bandwidthMBs", 0)
     before = {condition["type"]: condition for condition in (item.get("status") or {}).get("conditions") or ()}
-    released = (
+    ungated = (
         phase is Phase.RUNNING
         or reason == status_reasons.NOT_STARTED
         or (reason == status_reasons.NOT_BOUND and bool(planned))
     )
-    holds = {"Planned": bool(planned), "Allocated": released, "Released": released}
+    holds = {"Planned": bool(planned), "Allocated": ungated, "Released": ungated}
     why = reason or phase.value
     desired = sum(role["count"] for role in item["spec"].get("roles") or ())
     return {
@@ -164,12 +164,16 @@ def status(item: Mapping[str, Any], phase: Phase, reason: str, text: str, offere
     }
 
 
-def fingerprint(item: Mapping[str, Any], said: Mapping[str, Any]) -> bytes:
+def fingerprint(item: Mapping[str, Any], current_status: Mapping[str, Any]) -> bytes:
     """Return a hash of a GangPlacement's spec and owners and the main fields of the given status, without its timestamps."""
     spec, owners = dict(item["spec"]), item["metadata"].get("ownerReferences") or ()
     if "expectedSeconds" in spec:
         spec["expectedSeconds"] = float(spec["expectedSeconds"])  # the API server turns 3.0 into 3
-    content = spec, sorted(owner["uid"] for owner in owners), *map(said.get, ("phase", "reason", "message", "offer"))
+    content = (
+        spec,
+        sorted(owner["uid"] for owner in owners),
+        *map(current_status.get, ("phase", "reason", "message", "offer")),
+    )
     return hashlib.blake2b(orjson.dumps(content, option=orjson.OPT_SORT_KEYS), digest_size=16).digest()
 
 
@@ -214,8 +218,12 @@ def _condition(before: Mapping[str, Any] | None, name: str, true: bool, reason: 
 
 def read_counts(item: Mapping[str, Any]) -> PodCounts | None:
     """Return the pod counts in a GangPlacement's status, or None if an older Muster version wrote it."""
-    said = item.get("status") or {}
-    return PodCounts(said["placedPods"], said.get("desiredPods", 0)) if "placedPods" in said else None
+    current_status = item.get("status") or {}
+    return (
+        PodCounts(current_status["placedPods"], current_status.get("desiredPods", 0))
+        if "placedPods" in current_status
+        else None
+    )
 
 
 def term(item: Mapping[str, Any]) -> int:

@@ -76,7 +76,7 @@ class GangReports:
         The missing PersistentVolumeClaims that were last reported on each pod.
     """
 
-    known: world.World
+    cache: world.World
     writer: plan_writer.PlanWriter
     recorder: event_recorder.EventRecorder
     retold: set[str] = field(default_factory=set, kw_only=True)
@@ -89,16 +89,16 @@ class GangReports:
     refresh: placement_refresh.PlacementRefresh = field(init=False)
 
     def __post_init__(self) -> None:
-        self.refresh = placement_refresh.PlacementRefresh(self.known, self.writer, self.recorder, self._until_written)
+        self.refresh = placement_refresh.PlacementRefresh(self.cache, self.writer, self.recorder, self._until_written)
 
-    def say_missing_volumes(self, key: str) -> None:
+    def report_missing_volumes(self, key: str) -> None:
         """Report missing PersistentVolumeClaims in the condition of a gang's gated StatefulSet pods.
 
         The StatefulSet controller does not watch claims, and recreates one only when a pod changes. For an ungated pod,
         kube-scheduler's refusal provides that change.
         """
-        before, claims = self._missed.pop(key, {}), self.known.store["volumeclaims"]
-        for pod in self.known.gangs.members(key):
+        before, claims = self._missed.pop(key, {}), self.cache.store["volumeclaims"]
+        for pod in self.cache.gangs.members(key):
             if pod.owner.kind != "StatefulSet" or names.GATE not in pod.gates or pod.deleting:
                 continue
             named = (volume.claim for volume in pod.volumes if volume.coming is None)
@@ -111,39 +111,39 @@ class GangReports:
                     write = functools.partial(self.writer.pods.set_gated, pod, text)
                     self._until_written(f"show {pod.key}", write, lambda: key in self._missed)
 
-    def say_incomplete(self, gang: tracked_gangs.TrackedGang) -> None:
+    def report_incomplete(self, gang: tracked_gangs.TrackedGang) -> None:
         """Clear the message of a gang that is still forming, or replace an outdated `Ending` status with `Incomplete`."""
         if gang.status.reason == status_reasons.ENDING and gang.set_message(RESUMED):
             self._write_status(gang, status_reasons.INCOMPLETE, RESUMED)
         else:
             gang.set_message("")
 
-    def say_held(self, gang: tracked_gangs.TrackedGang, why: str) -> None:
+    def report_held(self, gang: tracked_gangs.TrackedGang, why: str) -> None:
         """Report that the gang's pods await admission by Kueue, with a Normal Event instead of a warning."""
-        self._say_seldom(
+        self._report_throttled(
             gang, kubernetes_events.Reason.GANG_WAITING, status_reasons.INCOMPLETE, gang_messages.incomplete(gang, why)
         )
 
-    def say_ending(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+    def report_ending(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """Report in the status, without an Event, that the gang's pods are terminating normally."""
         if gang.set_message(text):
             self._write_status(gang, status_reasons.ENDING, text)
 
-    def say_unread(self, gang: tracked_gangs.TrackedGang) -> None:
+    def report_unread(self, gang: tracked_gangs.TrackedGang) -> None:
         """Record warnings about annotations and topology rules without effect, and about a pod that should be in a gang."""
-        if text := standalone_advice.no_gang(self.known, gang.workload):
+        if text := standalone_advice.no_gang(self.cache, gang.workload):
             self._record(gang, kubernetes_events.Reason.NO_GANG, text)
-        for text in annotation_advice.unread(self.known, gang.workload):
+        for text in annotation_advice.unread(self.cache, gang.workload):
             self._record(gang, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
-        for text in level_advice.needed(self.known.live, gang.workload):
+        for text in level_advice.needed(self.cache.live, gang.workload):
             self._record(gang, kubernetes_events.Reason.LEVEL_MISSING, text)
 
-    def say_no_time(self, gang: tracked_gangs.TrackedGang, key: str, text: str) -> None:
+    def report_no_time(self, gang: tracked_gangs.TrackedGang, key: str, text: str) -> None:
         """Record a warning that the annotation `key` has the value `text`, which is not a valid timestamp."""
         advice = f"annotation {key} {text[:80]!r} is not a valid time: use the format 2026-12-01T08:30:00Z"
         self._record(gang, kubernetes_events.Reason.ANNOTATION_NOT_READ, advice)
 
-    def say_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str = "") -> None:
+    def report_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str = "") -> None:
         """Report in the status, and in an Event if that is news, why a gang or its remaining pods wait for capacity."""
         if gang.lone and gang.has_old_pods:  # its only pod is being deleted; the replacement gets the Event
             return
@@ -160,7 +160,7 @@ class GangReports:
         elif _lacks_a_part(gang) or again or (same and gang.plan is not None):
             self.renew_waiting(gang, rejection, closed)
         else:
-            (self._say if gang.plan is None else self._say_seldom)(gang, reason, word, text, about)
+            (self._report if gang.plan is None else self._report_throttled)(gang, reason, word, text, about)
 
     def renew_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> None:
         """Refresh the wait reason in a gang's status without recording an Event.
@@ -172,13 +172,13 @@ class GangReports:
         text, about = _waiting(gang, rejection, closed)
         word, reason = rejection.reason.value, kubernetes_events.Reason.GANG_WAITING
         if gang.lone and gang.plan is None and not gang.has_old_pods and _is_news(gang, text):
-            self._say_seldom(gang, reason, word, text, about)
+            self._report_throttled(gang, reason, word, text, about)
         elif gang.set_message(text, about):
             self._write_status(gang, word, text)
             if self._quiet.get((gang.key, word)):  # update the message of the deferred Event
                 self._record_seldom(gang, reason, word, text)
 
-    def say_offered(
+    def report_offered(
         self,
         gang: tracked_gangs.TrackedGang,
         rejection: reasons.Rejection,
@@ -195,11 +195,11 @@ class GangReports:
         text, about = _waiting(gang, rejection, f"; {gang_messages.offered(offer)}{closed}")
         about = replace(about, offer=gang_placement.offer(offer))
         if not quiet and gang.status.about.offer is None:
-            self._say(gang, kubernetes_events.Reason.ROOM_OFFERED, rejection.reason.value, text, about)
+            self._report(gang, kubernetes_events.Reason.ROOM_OFFERED, rejection.reason.value, text, about)
         elif gang.set_message(text, about):
             self._write_status(gang, rejection.reason.value, text)
 
-    def say_expected(
+    def report_expected(
         self, gang: tracked_gangs.TrackedGang, expected: start_times.Expected, now: float, quiet: bool = False
     ) -> None:
         """Report a gang's new estimated start time in its status and, unless `quiet`, in an Event."""
@@ -209,47 +209,49 @@ class GangReports:
             times = gang_placement.expected_start(expected, now)
             self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, times))
 
-    def say_unexpected(self, gang: tracked_gangs.TrackedGang, quiet: bool = True) -> None:
+    def report_unexpected(self, gang: tracked_gangs.TrackedGang, quiet: bool = True) -> None:
         """Remove the estimated start time from a gang's status and, unless `quiet`, retract it in an Event."""
         if not quiet:
             self._record(gang, kubernetes_events.Reason.START_EXPECTED, UNEXPECTED)
         if gang.status.recorded:
             self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, None))
 
-    def say_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = "") -> None:
+    def report_rejected(
+        self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = ""
+    ) -> None:
         """Report that the gang can never fit the cluster or its quota. `left_out` describes currently unusable nodes."""
         after = f"{gang_messages.remedy(rejection, gang)}{left_out}{gang_messages.older_pods(gang)}"
-        self._say_news(
+        self._report_if_changed(
             gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, *_refused(rejection, "", after)
         )
 
-    def say_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
+    def report_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """Report that the gang's spec is invalid. Its running pods are unaffected."""
-        self._say(
+        self._report(
             gang,
             kubernetes_events.Reason.GANG_INVALID,
             status_reasons.INVALID,
             f"{problem}{gang_messages.older_pods(gang)}",
         )
 
-    def say_unpublished(self, gang: tracked_gangs.TrackedGang, beside: str) -> None:
+    def report_unpublished(self, gang: tracked_gangs.TrackedGang, beside: str) -> None:
         """Report that no node publishes devices of the gang's DeviceClasses yet, as in a cluster that scales from zero."""
         why = "no node publishes any yet; if nodes have such devices, check that their driver is running"
         text = f"waiting for devices of DeviceClass {' or '.join(gang.workload.unpublished)}: {why}{beside}"
-        self._say_news(gang, kubernetes_events.Reason.GANG_WAITING, status_reasons.WAITS_FOR_DEVICES, text)
+        self._report_if_changed(gang, kubernetes_events.Reason.GANG_WAITING, status_reasons.WAITS_FOR_DEVICES, text)
 
-    def say_conflict(self, gang: tracked_gangs.TrackedGang, detail: str) -> None:
+    def report_conflict(self, gang: tracked_gangs.TrackedGang, detail: str) -> None:
         """Report and log that other claims hold some of the gang's devices."""
         nodes = ", ".join(sorted({member.pod.node for member in gang.workload.members if member.pod.node}))
         log.warning("devices are not free", gang=gang.key, what=detail)
         text = f"other claims hold some of this gang's devices{f' on {nodes}' if nodes else ''}"
-        self._say(gang, kubernetes_events.Reason.DEVICE_CONFLICT, status_reasons.DEVICE_CONFLICT, text)
+        self._report(gang, kubernetes_events.Reason.DEVICE_CONFLICT, status_reasons.DEVICE_CONFLICT, text)
 
-    def say_not_bound_yet(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
+    def report_not_bound_yet(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """Report that the gang's ungated pods are not bound yet, with `problem` as the reason."""
-        self._say(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND, problem)
+        self._report(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND, problem)
 
-    def say_bound(self, gang: tracked_gangs.TrackedGang) -> None:
+    def report_bound(self, gang: tracked_gangs.TrackedGang) -> None:
         """Clear the gang's status message, because all its pods are bound."""
         behind = self.writer.records.behind
         if gang.set_message("") or gang.key in behind:
@@ -262,16 +264,16 @@ class GangReports:
             plan = gang.plan
             self._until_written(f"record {gang.key}", lambda: self._restore(gang), lambda: gang.plan is plan)
 
-    def say_short(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+    def report_short(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """Report that the gang lacks pods: at once in its status, and in an Event at most every `QUIET_S`."""
         self.lacking.add(gang.key)
-        self._say_seldom(gang, kubernetes_events.Reason.GANG_INCOMPLETE, status_reasons.INCOMPLETE, text)
+        self._report_throttled(gang, kubernetes_events.Reason.GANG_INCOMPLETE, status_reasons.INCOMPLETE, text)
 
-    def say_not_started(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+    def report_not_started(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """Report that the gang's pods are bound, but none of them can start."""
-        self._say_seldom(gang, kubernetes_events.Reason.GANG_INCOMPLETE, status_reasons.NOT_STARTED, text)
+        self._report_throttled(gang, kubernetes_events.Reason.GANG_INCOMPLETE, status_reasons.NOT_STARTED, text)
 
-    def _say_seldom(
+    def _report_throttled(
         self,
         gang: tracked_gangs.TrackedGang,
         reason: kubernetes_events.Reason,
@@ -305,18 +307,18 @@ class GangReports:
             if gang.status.message == text and (_runs(gang) or not ran):
                 self._record_seldom(gang, reason, word, text)
 
-    def say_growth(self, gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> None:
+    def report_growth(self, gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> None:
         """Report the result of Kueue's request to grow a running gang by `more` pods. `refusal` is None if they fit."""
         text = gang_messages.grows(gang, more, refusal)
         gang.status.growth = text if refusal else ""
         if refusal is not None:
             gang.lacks = True
             about = MessageFacts(status=gang_messages.grows(gang, more, refusal, named=False))
-            self._say(gang, kubernetes_events.Reason.GANG_WAITING, refusal.reason.value, text, about)
+            self._report(gang, kubernetes_events.Reason.GANG_WAITING, refusal.reason.value, text, about)
         else:
             self._record(gang, kubernetes_events.Reason.GANG_PLANNED, text)
 
-    def say_hidden(self, gang: tracked_gangs.TrackedGang, node: str) -> None:
+    def report_hidden(self, gang: tracked_gangs.TrackedGang, node: str) -> None:
         """Report that the gang can't be adopted until `node` publishes its devices. The previous leader's plan is preserved."""
         state = "runs" if any(member.pod.node for member in gang.workload.members) else "has its devices"
         text = f"the gang {state}; Muster manages it again when node {node} publishes its devices"
@@ -327,7 +329,7 @@ class GangReports:
         gang.gets_record()
         self._remark(gang, status_reasons.DEVICES_NOT_PUBLISHED, text)
 
-    def say_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str, quiet: bool = False) -> None:
+    def report_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str, quiet: bool = False) -> None:
         """Report that the gang has reserved devices which its pods can't use yet. If `quiet`, record no Event."""
         self.lacking.add(gang.key)
         text = f"{KEPT}{obstacle}"
@@ -336,21 +338,21 @@ class GangReports:
             if not quiet:
                 self.record_reserved(gang, obstacle)
 
-    def say_followed(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+    def report_followed(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """Report that nodes are reserved for follower pods which the running gang's owner creates later."""
-        self._say_news(gang, kubernetes_events.Reason.GANG_WAITING, status_reasons.RESERVED, text)
+        self._report_if_changed(gang, kubernetes_events.Reason.GANG_WAITING, status_reasons.RESERVED, text)
 
     def record_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str) -> None:
         """Record an Event about the obstacle that keeps the gang's pods from using their reserved devices."""
         self._record(gang, kubernetes_events.Reason.GANG_WAITING, f"{KEPT}{obstacle}")
 
-    def say_unasked(self, gang: tracked_gangs.TrackedGang) -> None:
+    def report_unasked(self, gang: tracked_gangs.TrackedGang) -> None:
         """Report in the status that Kueue has not retried since the gang's admission check was declined."""
         text = f"waiting for Kueue to ask again, see its Workload; the last answer was {gang.status.message}"
         gang.set_message(text)
         self._write_status(gang, status_reasons.WAITS_FOR_KUEUE, text)
 
-    async def say_occupied(
+    async def report_occupied(
         self, gang: tracked_gangs.TrackedGang, problem: str, grows: bool, quiet: bool = False
     ) -> None:
         """Report that other pods still hold the gang's planned devices. If `quiet`, record no Event.
@@ -370,18 +372,18 @@ class GangReports:
                 await records.remark(gang.workload.identity, phase.RUNNING, status_reasons.DEVICES_IN_USE, text)
             else:
                 gang.gets_record()
-                await records.say(gang.workload, phase.ALLOCATING, status_reasons.DEVICES_IN_USE, text)
+                await records.write_unplanned(gang.workload, phase.ALLOCATING, status_reasons.DEVICES_IN_USE, text)
 
-    def say_unbound(self, gang: tracked_gangs.TrackedGang, problem: str, follows: str = "") -> None:
+    def report_unbound(self, gang: tracked_gangs.TrackedGang, problem: str, follows: str = "") -> None:
         """Report that ungated pods are still unbound, and are not evicted because no controller would recreate them."""
         text = f"{problem}; {follows}" if follows else problem
-        self._say_news(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND, text)
+        self._report_if_changed(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND, text)
 
-    def say_not_released(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
+    def report_not_ungated(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """Report that the gang has its devices, but not all its pods could be ungated."""
-        self._say(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_UNGATED, problem)
+        self._report(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_UNGATED, problem)
 
-    def _say(
+    def _report(
         self,
         gang: tracked_gangs.TrackedGang,
         reason: kubernetes_events.Reason,
@@ -407,7 +409,7 @@ class GangReports:
         gang.status.reason, gang.status.offer, gang.status.wait_event_pods = word, None, frozenset(gang.uids)
         return True
 
-    def _say_news(
+    def _report_if_changed(
         self,
         gang: tracked_gangs.TrackedGang,
         reason: kubernetes_events.Reason,
@@ -420,7 +422,7 @@ class GangReports:
         The numbers change with time and with every node.
         """
         if _is_news(gang, text):
-            self._say(gang, reason, word, text, about)
+            self._report(gang, reason, word, text, about)
         elif gang.set_message(text, about):
             self._write_status(gang, word, text)
 
@@ -438,7 +440,7 @@ class GangReports:
         phase = gang_statuses.phase(gang)
         self._until_written(
             f"say {gang.key}",
-            lambda: self.writer.records.say(gang.workload, phase, word, message, offer),
+            lambda: self.writer.records.write_unplanned(gang.workload, phase, word, message, offer),
             lambda: gang.status.message == text and gang.plan is None,
         )
 
@@ -477,14 +479,14 @@ class GangReports:
         self.refresh.copy_event(gang, reason, text)
         workload = gang.workload
         members = [member.pod for member in workload.members]
-        members += shared_claims.all_followers(workload, self.known) if len(members) < PODS_WITH_EVENTS else ()
+        members += shared_claims.all_followers(workload, self.cache) if len(members) < PODS_WITH_EVENTS else ()
         # A standalone pod owns itself.
         if has_owner := bool(workload.owner.uid) and workload.owner.uid not in {pod.uid for pod in members}:
             owner = kubernetes_events.Subject.owner(workload.identity.namespace, workload.owner)
             self.recorder.record(owner, reason, text)
         for pod in members[: 1 if routine and has_owner else PODS_WITH_EVENTS]:
             self.recorder.record(kubernetes_events.Subject.pod(pod), reason, text)
-        for pool, pod in inference_pools.serving(self.known, members[:PODS_WITH_EVENTS]):
+        for pool, pod in inference_pools.serving(self.cache, members[:PODS_WITH_EVENTS]):
             self.recorder.record(pool, reason, f"pod {pod.name}: {text}")
 
     def _until_written(

@@ -38,7 +38,7 @@ def message(gang: tracked_gangs.TrackedGang) -> str:
     return gang.status.about.status or gang.status.message
 
 
-def pod_counts(gang: tracked_gangs.TrackedGang, known: world.World) -> gang_placement.PodCounts:
+def pod_counts(gang: tracked_gangs.TrackedGang, cache: world.World) -> gang_placement.PodCounts:
     """Count a gang's placed and desired pods from the cache, because lost pods stay in the plan until they are replaced.
 
     A pod that shares a member's claim counts like that member.
@@ -46,17 +46,17 @@ def pod_counts(gang: tracked_gangs.TrackedGang, known: world.World) -> gang_plac
     workload, planned = gang.workload, gang.planned
     placed = sharing = 0
     for pod in gang.pods:
-        followers = len(shared_claims.followers(pod, known)) if shared_claims.may_share(pod) else 0
+        followers = len(shared_claims.followers(pod, cache)) if shared_claims.may_share(pod) else 0
         sharing += followers
-        has_node = known.live.node(pod.node) is not None if pod.node else pod.uid in planned
+        has_node = cache.live.node(pod.node) is not None if pod.node else pod.uid in planned
         if has_node and not (pod.gone or pod.deleting):
             placed += 1 + followers
     size = workload.gang.size if workload.gang else len(workload.members) + workload.missing
     operator = operators.of(workload.identity)
     if operator.has_minimum and gang.plan is not None:
         # The gang of a PodGroup is the pods that exist, so only its minimum shows that one is missing.
-        objects = mirrored_objects.MirroredObjects(known)
-        lacking = operator.lacking(workload.identity, known.gangs.members(gang.key), objects)
+        objects = mirrored_objects.MirroredObjects(cache)
+        lacking = operator.lacking(workload.identity, cache.gangs.members(gang.key), objects)
         size = max(size, sum(not (pod.gone or pod.deleting) for pod in gang.pods) + lacking)
     return gang_placement.PodCounts(placed, max(size + sharing, placed))
 
@@ -69,7 +69,7 @@ def _lacks_binding(gang: tracked_gangs.TrackedGang) -> bool:
     """
     asked, members = gang.workload.gang, (member.pod for member in gang.workload.members)
     whole = asked is not None and asked.minimum == asked.size
-    return whole and any(pod.released and not (pod.node or pod.gone) for pod in members)
+    return whole and any(pod.ungated and not (pod.node or pod.gone) for pod in members)
 
 
 async def write_again(records: placement_writer.PlacementWriter, gang: tracked_gangs.TrackedGang) -> None:
@@ -82,4 +82,4 @@ async def write_again(records: placement_writer.PlacementWriter, gang: tracked_g
             record, phase(gang), gang.status.reason if gang.status.message else "", message(gang)
         )
     elif gang.status.message:
-        await records.say(gang.workload, phase(gang), gang.status.reason, message(gang), gang.status.offer)
+        await records.write_unplanned(gang.workload, phase(gang), gang.status.reason, message(gang), gang.status.offer)

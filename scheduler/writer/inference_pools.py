@@ -16,11 +16,11 @@ API_VERSION, KIND = "inference.networking.k8s.io/v1", served_pools.POOL
 selects = served_pools.selects
 
 
-def serving(known: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[kubernetes_events.Subject, pods.Pod]]:
+def serving(cache: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[kubernetes_events.Subject, pods.Pod]]:
     """Yield the Event subject of each InferencePool that selects any of `members`, with the first such pod."""
     seen = set()
     for pod in members:
-        for (namespace, name), item in known.store["inferencepools"].items():
+        for (namespace, name), item in cache.store["inferencepools"].items():
             if namespace == pod.namespace and name not in seen and selects(item, pod):
                 seen.add(name)
                 yield (
@@ -29,9 +29,9 @@ def serving(known: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[k
                 )
 
 
-def members(known: world.World, namespace: str, name: str) -> list[pods.Pod]:
+def members(cache: world.World, namespace: str, name: str) -> list[pods.Pod]:
     """Return the pods that an InferencePool selects, or nothing if the pool does not exist."""
-    item = known.store["inferencepools"].get((namespace, name))
+    item = cache.store["inferencepools"].get((namespace, name))
     if item is None:
         return []
-    return [pod for pod in known.indexed.in_namespace(namespace) if selects(item, pod)]
+    return [pod for pod in cache.indexed.in_namespace(namespace) if selects(item, pod)]

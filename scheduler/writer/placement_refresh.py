@@ -34,7 +34,7 @@ class PlacementRefresh:
         The control loop's gangs.
     """
 
-    known: world.World
+    cache: world.World
     writer: plan_writer.PlanWriter
     recorder: event_recorder.EventRecorder
     until_written: Callable[[str, Callable[[], Coroutine[Any, Any, None]], Callable[[], bool]], None]
@@ -70,7 +70,7 @@ class PlacementRefresh:
 
     def _counts(self, key: str) -> gang_placement.PodCounts | None:
         gang = self.tracked.get(key)
-        return None if gang is None else gang_statuses.pod_counts(gang, self.known)
+        return None if gang is None else gang_statuses.pod_counts(gang, self.cache)
 
     def _refresh(self, key: str) -> None:
         del self._timers[key]

@@ -106,7 +106,7 @@ class PlacementWriter:
         faultpoint.reach("record-written")
         return item
 
-    async def say(
+    async def write_unplanned(
         self,
         gang: observed_gangs.ObservedGang,
         phase: gang_placement.Phase,

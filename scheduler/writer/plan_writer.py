@@ -40,14 +40,14 @@ class StartFailed(Exception):
     ----------
     stands : Plan or None
         The plan that now applies: the new plan if it can no longer be rolled back, otherwise the previous one.
-    unreleasable : bool
+    ungate_refused : bool
         Whether the API server refused to ungate every pod, possibly permanently.
     """
 
-    def __init__(self, detail: str, stands: plans.Plan | None = None, unreleasable: bool = False) -> None:
+    def __init__(self, detail: str, stands: plans.Plan | None = None, ungate_refused: bool = False) -> None:
         super().__init__(detail)
         self.stands = stands
-        self.unreleasable = unreleasable
+        self.ungate_refused = ungate_refused
 
 
 FAILED = (*errors.FAILED, fenced_client.Refused, StartFailed, LookupError)
@@ -121,8 +121,8 @@ class PlanWriter:
             why = fenced_client.in_words(error)
             await self._roll_back(gang, new, before, fresh, why)
             raise StartFailed(why, before) from error
-        await self._release_all(new, fresh, functools.partial(self._roll_back, gang, new, before, fresh), before)
-        await self.say_running(item)
+        await self._ungate_all(new, fresh, functools.partial(self._roll_back, gang, new, before, fresh), before)
+        await self.report_running(item)
 
     async def start_lone(self, new: plans.Plan, claim: Claim | None) -> None:
         """Allocate a standalone pod's claim, if it has one, and ungate the pod. No GangPlacement is written.
@@ -145,7 +145,7 @@ class PlanWriter:
             why = fenced_client.in_words(error)
             await self._take_back_lone(new, why)
             raise StartFailed(why) from error
-        await self._release_all(new, new.pods, functools.partial(self._take_back_lone, new))
+        await self._ungate_all(new, new.pods, functools.partial(self._take_back_lone, new))
 
     async def resume(self, whole: plans.Plan, pending: Iterable[plans.PlannedPod]) -> None:
         """Finish a partly written plan by allocating the claims of its `pending` pods and ungating them.
@@ -163,14 +163,14 @@ class PlanWriter:
             raise StartFailed(fenced_client.in_words(error), whole) from error
         except FAILED as error:
             why = fenced_client.in_words(error)
-            if not await self.pods.any_released(whole):
+            if not await self.pods.any_ungated(whole):
                 await self.undo(whole, whole.pods, why)
                 raise StartFailed(why) from error
             log.warning("a gang with running pods is incomplete", gang=whole.identity.key, problem=why)
-        await self._release_all(whole, pending, functools.partial(self.undo, whole, whole.pods))
+        await self._ungate_all(whole, pending, functools.partial(self.undo, whole, whole.pods))
         item = await self.records.read(whole.identity)
         if item is not None:
-            await self.say_running(item)
+            await self.report_running(item)
 
     async def undo(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod], why: str) -> None:
         """Deallocate the unused claims of the `planned` pods, then remove the plan from its GangPlacement.
@@ -218,7 +218,7 @@ class PlanWriter:
                 raise result
         return updated  # type: ignore[return-value]
 
-    async def _release_all(
+    async def _ungate_all(
         self,
         whole: plans.Plan,
         planned: Iterable[plans.PlannedPod],
@@ -228,15 +228,15 @@ class PlanWriter:
         """Ungate the `planned` pods. If all are denied, call `undo`, so that the plan's devices do not stay blocked."""
         try:
             with self.observer.stage(whole.identity.key, "release"):
-                await self.pods.release_all(whole, planned)
+                await self.pods.ungate_all(whole, planned)
         except (*FAILED, fenced_client.Fenced) as error:
             why = f"not all pods were ungated: {fenced_client.in_words(error)}"
-            if not fenced_client.refused(error) or await self.pods.any_released(whole):
+            if not fenced_client.refused(error) or await self.pods.any_ungated(whole):
                 raise StartFailed(why, whole) from error
             await undo(why)
-            raise StartFailed(why, before, unreleasable=True) from error
+            raise StartFailed(why, before, ungate_refused=True) from error
 
-    async def say_running(self, item: JsonDict) -> None:
+    async def report_running(self, item: JsonDict) -> None:
         """Set a GangPlacement's phase to Running. A failure is only noted for a later retry, since the gang runs anyway."""
         key, running = f"{item['metadata']['namespace']}/{item['metadata']['name']}", gang_placement.Phase.RUNNING
         try:

@@ -8,7 +8,7 @@ from scheduler.objects import pods
 from scheduler.workloads import plans
 
 
-def release(pod: JsonDict, gang: str, planned: plans.PlannedPod, size: int = 1, domain: str = "") -> None:
+def ungate_planned(pod: JsonDict, gang: str, planned: plans.PlannedPod, size: int = 1, domain: str = "") -> None:
     """Annotate a pod object with its plan, pin it to its node and remove Muster's gate, all in place.
 
     The spec of a pod without the gate is immutable and stays unchanged. The device taint stops kube-scheduler from

@@ -28,7 +28,7 @@ class PodWriter:
     api: fenced_client.FencedClient
     seen: Seen = nothing
 
-    async def release_all(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod]) -> None:
+    async def ungate_all(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod]) -> None:
         """Pin and ungate the `planned` pods concurrently. One failure does not stop the others.
 
         Raises
@@ -36,7 +36,7 @@ class PodWriter:
         ApiError, Refused, Fenced
             The first error, after all requests have finished.
         """
-        await self.api.all(self._release(whole, pod) for pod in planned)
+        await self.api.all(self._ungate(whole, pod) for pod in planned)
 
     async def let_go(self, pod: pods.Pod, avoided: tuple[str, ...] = ()) -> None:
         """Ungate a pod without pinning it, with a preference against the `avoided` nodes. Deleted pods are ignored.
@@ -88,7 +88,7 @@ class PodWriter:
         with contextlib.suppress(errors.NotFound, *outdated):
             await self.api.patch(paths.of("v1", "pods", pod.namespace, pod.name, part), change, kind)
 
-    async def any_released(self, whole: plans.Plan) -> bool:
+    async def any_ungated(self, whole: plans.Plan) -> bool:
         """Read the plan's pods from the API server and return whether any is ungated. A failed read counts as ungated."""
         for planned in whole.pods:
             try:
@@ -101,13 +101,13 @@ class PodWriter:
                 return True
         return False
 
-    async def _release(self, whole: plans.Plan, planned: plans.PlannedPod) -> None:
+    async def _ungate(self, whole: plans.Plan, planned: plans.PlannedPod) -> None:
         path = paths.of("v1", "pods", whole.identity.namespace, planned.name)
 
         def change(pod: JsonDict) -> bool:
             if pod["spec"].get("nodeName"):
                 return False
-            pod_patch.release(pod, whole.identity.name, planned, len(whole.pods), _domain(whole))
+            pod_patch.ungate_planned(pod, whole.identity.name, planned, len(whole.pods), _domain(whole))
             return True
 
         if await self._patched(path, whole, planned) or await self._change(path, planned.uid, change):

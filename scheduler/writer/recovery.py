@@ -103,7 +103,7 @@ class KnownPlan:
         )
 
     @property
-    def released(self) -> bool:
+    def ungated(self) -> bool:
         """Return whether any pod of the plan is already ungated."""
         return any(names.GATE not in pod.gates for pod in self.pods.values())
 
@@ -213,8 +213,8 @@ async def recover(writer: plan_writer.PlanWriter) -> int:
     for known in unfinished:
         await _resolve(writer, known, there, published)
     for item, known in planned:
-        if known.finished and known.pods and not _says_running(item):
-            await writer.say_running(item)
+        if known.finished and known.pods and not _shows_running(item):
+            await writer.report_running(item)
     if store and (begun or unfinished):
         store.invalidate()  # the mirror lacks these writes, and any delayed writes that preceded a stamp
     return len(unfinished)
@@ -235,7 +235,7 @@ async def _published(api: fenced_client.FencedClient, unfinished: Sequence[Known
     }
 
 
-def _says_running(item: JsonDict) -> bool:
+def _shows_running(item: JsonDict) -> bool:
     """Return whether a GangPlacement is Running and has no message. A previous leader's message may be outdated."""
     remark = (item.get("status") or {}).get("message")
     return gang_placement.phase(item) == gang_placement.Phase.RUNNING.value and not remark
@@ -296,7 +296,7 @@ async def _resolve(writer: plan_writer.PlanWriter, known: KnownPlan, there: Clus
     taken, lost = there.taken(known.plan), known.unpublished(published)
     unreserved = any(pod.plugin_devices for pod in known.pods.values())
     try:
-        if (known.released or (known.whole and not (lost or unreserved))) and not taken:
+        if (known.ungated or (known.whole and not (lost or unreserved))) and not taken:
             await writer.resume(known.plan, known.pending)
             await writer.claims.take_back(known.plan.identity.namespace, known.left)
             log.info("plan of the previous leader finished", gang=key)

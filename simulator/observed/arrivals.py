@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from scheduler.model import gangs, requests
 from scheduler.observer import records
 from scheduler.placement import engine, scorings
-from scheduler.snapshot import admissions, topologies
+from scheduler.snapshot import node_masks, topologies
 from simulator.observed import histories
 
 STARTUP_S = 60
@@ -169,7 +169,7 @@ class _Fit:
         self._roles: list[tuple[NDArray[np.intp], int, int]] = []
         left = gang.minimum
         for role in gang.roles:
-            suits = admissions.admitted(fleet, role.request.nodes).lasting
+            suits = node_masks.admitted(fleet, role.request.nodes).lasting
             suits = suits & np.isin(models, role.request.gpu_models) if role.request.gpu_models else suits
             self._roles.append((np.flatnonzero(suits), role.request.gpus, min(role.count, left)))
             left -= min(role.count, left)

@@ -11,10 +11,10 @@ from dataclasses import dataclass, replace
 
 from scheduler import policies
 from scheduler.gang import effects, events, queue_config
-from scheduler.model import fabrics, gangs, node_admission, requests
+from scheduler.model import fabrics, gangs, node_constraints, requests
 from scheduler.observer import records
 from scheduler.placement import scorings
-from scheduler.snapshot import admissions, topologies
+from scheduler.snapshot import node_masks, topologies
 from simulator import faults, replay
 from simulator.observed import arrivals, histories
 from simulator.trace import jobs
@@ -156,7 +156,7 @@ def _other_pods(
             if pod.gpus and pod.node in history.in_service and pod.end_s > history.began_s:
                 name, start_s = f"{job.gang.name}/{index}", pod.start_s if pod.start_s >= history.began_s else origin_s
                 movable = _like(job, pod, fleet) if start_s > origin_s else None
-                request = movable or requests.PodRequest(gpus=pod.gpus, nodes=node_admission.EVERYWHERE)
+                request = movable or requests.PodRequest(gpus=pod.gpus, nodes=node_constraints.EVERYWHERE)
                 # `serves`: the machine learns no run times from them.
                 gang = gangs.Gang(
                     name, (gangs.Role("pod", 1, request),), priority=muster_columns.MAX_PRIORITY, serves=True
@@ -168,7 +168,7 @@ def _like(job: histories.Job, pod: records.PodRun, fleet: topologies.Topology) -
     """Return a request for as many GPUs of the same model as a pod had; None if its job does not explain its node."""
     row = fleet.row[pod.node]
     for nodes in (role.request.nodes for role in job.gang.roles):
-        if admissions.admitted(fleet, nodes).lasting[row]:
+        if node_masks.admitted(fleet, nodes).lasting[row]:
             return requests.PodRequest(gpus=pod.gpus, gpu_models=(fleet.nodes[row].gpus[0].model.name,), nodes=nodes)
     return None
 

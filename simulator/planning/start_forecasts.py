@@ -69,7 +69,7 @@ class Forecasts:
         """Say of each gang when it starts."""
         machine = self.running.machine
         looks = [start_times.look_ahead(machine, self._past, number) for number in range(self.futures)]
-        for name, expected in self._ended.say(start_times.summary(looks, machine.now), machine.now).items():
+        for name, expected in self._ended.calibrate(start_times.summary(looks, machine.now), machine.now).items():
             self._first.setdefault(name, (machine.now, expected))
 
     def _answered(self, event: events.Event, follows: Sequence[effects.Effect], now: float) -> None:

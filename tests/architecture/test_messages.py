@@ -124,14 +124,17 @@ PROSE = {
     ("lifecycle/tracked_gangs.py", "check"): "invariants, for developers",
     ("lifecycle/holds/unplaced_members.py", ""): "kube-scheduler's words",
     ("lifecycle/phases/bindings.py", ""): "kube-scheduler's words",
-    ("lifecycle/views/storage_inputs.py", ""): "kube-scheduler's words",
-    ("lifecycle/views/scheduler_signs.py", ""): "by these, any leader tells its own conditions from kube-scheduler's",
+    ("lifecycle/views/binding/storage_inputs.py", ""): "kube-scheduler's words",
+    (
+        "lifecycle/views/binding/scheduler_signs.py",
+        "",
+    ): "by these, any leader tells its own conditions from kube-scheduler's",
     ("lifecycle/holds/self_affinity.py", ""): "the phrase of a constraint on nodes, as a node rule gives one",
     ("lifecycle/holds/self_affinity.py", "confine_to_peer_volumes"): "the same",
     ("lifecycle/views/gang_views.py", "_ignored"): "an error about the user's input",
     ("lifecycle/views/gang_views.py", "submitted"): "an error about the user's input",
     ("lifecycle/views/running_parts.py", "_of_pods"): "names the pod for an error about the user's input",
-    ("lifecycle/views/plan_builder.py", "_terms"): "the empty value of a field of the GangPlacement",
+    ("lifecycle/views/planning/plan_builder.py", "_terms"): "the empty value of a field of the GangPlacement",
     ("service/loop/control_loop.py", "check"): "invariants, for developers",
 }
 """Where these packages may have words all the same, by file and function."""

@@ -60,7 +60,7 @@ def test_there_is_only_the_observer_and_its_test_and_both_only_read(everything):
 
 
 def test_the_observer_may_read_what_it_watches_and_nothing_else(everything, tmp_path):
-    kinds = recorder.Recorder(None, record_folder.RecordFolder(tmp_path, 1), fleet.Options()).known.store.kinds
+    kinds = recorder.Recorder(None, record_folder.RecordFolder(tmp_path, 1), fleet.Options()).cache.store.kinds
     parts = (kind.paths[0].split("/") for kind in kinds)
     watched = {(part[2] if part[1] == "apis" else "", part[-1]) for part in parts}
     rules = everything["ClusterRole", NAME]["rules"]

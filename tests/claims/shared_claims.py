@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from tests.support import live, towns
+from tests.support import live, mock_clusters
 
 Item = dict[str, Any]
 
@@ -18,6 +18,8 @@ def pod_with_claims(name: str, claims: str, gang: str = "", size: int = 1, own: 
     return pod
 
 
-def share_claim(town: towns.Town, gpus: int = 1) -> None:
+def share_claim(cluster: mock_clusters.MockCluster, gpus: int = 1) -> None:
     for name in "xy":
-        town.create(towns.CLAIMS, {"metadata": {"name": name}, "spec": live.template(name, gpus)["spec"]["spec"]})
+        cluster.create(
+            mock_clusters.CLAIMS, {"metadata": {"name": name}, "spec": live.template(name, gpus)["spec"]["spec"]}
+        )

@@ -90,7 +90,7 @@ def test_true(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", CASES, ids=range(len(CASES)))
-def test_selectors_say_what_they_say_to_kube_scheduler(text: str) -> None:
+def test_selectors_report_what_they_say_to_kube_scheduler(text: str) -> None:
     program, device = cel.compile_expression(text), cel_device.device(DRIVER, SAMPLE)
     if CASES[text] == "true":
         assert program.holds(device), text

@@ -73,7 +73,7 @@ async def test_kube_scheduler_allocates_devices_that_suit(simulated: clusters.Cl
             await api.delete(paths.of(RESOURCE, "deviceclasses", name=gpu_class))
 
 
-async def test_kube_scheduler_says_what_the_cases_expect(cluster: clusters.Cluster, space: fixtures.Space) -> None:
+async def test_kube_scheduler_reports_what_the_cases_expect(cluster: clusters.Cluster, space: fixtures.Space) -> None:
     """Each selector fails on a key that names its value, so kube-scheduler reports the value and allocates nothing."""
     if cluster.kubernetes.minor < 37:
         pytest.skip("the cases are those of the environment of Kubernetes 1.37")

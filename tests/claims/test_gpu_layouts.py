@@ -12,7 +12,7 @@ from hypothesis import given, settings, strategies
 
 from scheduler.claims import constraints, device_assignment, pod_requests
 from scheduler.cluster import fleet
-from scheduler.lifecycle.views import occupied_devices
+from scheduler.lifecycle.views.planning import occupied_devices
 from scheduler.messages import refusal_messages
 from scheduler.model import claims, gangs, reasons, requests
 from scheduler.model.machine_models import catalog
@@ -75,7 +75,7 @@ def test_the_shares_of_one_request_are_of_different_gpus_and_others_may_be_of_on
     assert ways(spec(share("a", 250), share("b", 250), constraints=apart)) == [(2, 250)]
 
 
-def test_two_shares_take_two_gpus_where_none_has_room_for_both() -> None:
+def test_two_shares_take_two_gpus_where_none_has_capacity_for_both() -> None:
     two = spec(share("a", 300), share("b", 300))
     assert gpus(two, [0, 300, 0, 600, 0, 0, 0, 0]) == [3, 3]
     assert gpus(two, [0, 300, 0, 500, 0, 0, 0, 0]) == [1, 3]
@@ -158,7 +158,7 @@ def test_a_gang_is_placed_exactly_if_a_search_of_all_choices_finds_gpus(
         ),
     ],
 )
-def test_what_stays_refused_says_why(wanted: Spec, problem: str) -> None:
+def test_what_stays_refused_reports_why(wanted: Spec, problem: str) -> None:
     with pytest.raises(pod_requests.RequestError, match=problem):
         asks(wanted)
 
@@ -205,7 +205,7 @@ async def test_a_pod_that_waits_gets_the_gpus_that_suit_it_of_a_new_node(tmp_pat
         await home.create(live.pod("late", claim="numa"))
         await home.until(lambda: notes(home, "late"))
         assert home.scheduler is not None and home.scheduler.loop is not None
-        by_node = home.scheduler.loop.known.gangs.by_node
+        by_node = home.scheduler.loop.cache.gangs.by_node
         assert by_node == {"default/pod-late"}
         await live.furnish(home.api, [tuple(body for body in second if body.path == nodes.NODES)])
         node = f"{nodes.NODES}/sim-b00-r00-n01"

@@ -11,7 +11,7 @@ import pytest
 from scheduler.model import names
 from scheduler.workloads.operators import kai, volcano
 from tests.claims import shared_claims
-from tests.support import custom_resources, days, disruption_budgets, live, scenarios, towns
+from tests.support import custom_resources, disruption_budgets, episodes, live, mock_clusters, scenarios
 from tests.support.cluster_pods import delete, run
 from tests.support.shared_claim_pods import share, sharing
 from tests.support.statuses import notes
@@ -19,93 +19,95 @@ from tests.support.statuses import notes
 QUOTA = 8
 
 
-def _create(town: towns.Town, name: str, claims: str, priority: int = 0, gang: str = "", tenant: str = "a") -> None:
+def _create(
+    cluster: mock_clusters.MockCluster, name: str, claims: str, priority: int = 0, gang: str = "", tenant: str = "a"
+) -> None:
     pod = shared_claims.pod_with_claims(name, claims, gang, 2 if gang else 1)
     pod["metadata"]["labels"][names.TENANT] = tenant
     pod["spec"]["priority"] = priority
-    town.create("pods", pod)
+    cluster.create("pods", pod)
 
 
-def _share(town: towns.Town) -> None:
-    shared_claims.share_claim(town, gpus=2)
+def _share(cluster: mock_clusters.MockCluster) -> None:
+    shared_claims.share_claim(cluster, gpus=2)
 
 
-def _bind(town: towns.Town) -> None:
+def _bind(cluster: mock_clusters.MockCluster) -> None:
     """Do what kube-scheduler does for a released pod without a pin: bind it where all its claims have their devices."""
-    for pod in town.pods():
+    for pod in cluster.pods():
         spec, meta = pod["spec"], pod["metadata"]
         if spec.get("nodeName") or spec.get("schedulingGates") or "affinity" in spec:
             continue
         named = {each.get("resourceClaimName") for each in spec["resourceClaims"]}
-        states = {each["metadata"]["name"]: each.get("status") or {} for each in town.of(towns.CLAIMS)}
+        states = {each["metadata"]["name"]: each.get("status") or {} for each in cluster.of(mock_clusters.CLAIMS)}
         allocations = [states.get(name, {}).get("allocation") for name in named]
         nodes = {each["devices"]["results"][0]["pool"] for each in allocations if each}
         if all(allocations) and len(nodes) == 1:
             for name in named:
                 user = {"resource": "pods", "name": meta["name"], "uid": meta["uid"]}
                 users = [each for each in states[name].get("reservedFor", ()) if each["uid"] != meta["uid"]]
-                town.patch(towns.CLAIMS, name, {"status": {"reservedFor": [*users, user]}}, "status")
+                cluster.patch(mock_clusters.CLAIMS, name, {"status": {"reservedFor": [*users, user]}}, "status")
             binding = {"target": {"kind": "Node", "name": nodes.pop()}}
-            town.server.objects.bind(town.target("pods", meta["name"], "binding"), binding, "kube-scheduler")
+            cluster.server.objects.bind(cluster.target("pods", meta["name"], "binding"), binding, "kube-scheduler")
 
 
-def _allocated(town: towns.Town) -> int:
+def _allocated(cluster: mock_clusters.MockCluster) -> int:
     """Return the GPUs in allocated claims, by the API alone."""
-    allocations = ((claim.get("status") or {}).get("allocation") for claim in town.of(towns.CLAIMS))
+    allocations = ((claim.get("status") or {}).get("allocation") for claim in cluster.of(mock_clusters.CLAIMS))
     return sum(len(allocation["devices"]["results"]) for allocation in allocations if allocation)
 
 
-def _held(town: towns.Town) -> dict[str, int]:
-    machine = scenarios.machine(town)
+def _held(cluster: mock_clusters.MockCluster) -> dict[str, int]:
+    machine = scenarios.machine(cluster)
     assert not machine.hidden
     return {each.gang.name: sum(len(grant.gpus) for grant in each.placement.grants) for each in machine.held}
 
 
 @pytest.fixture(autouse=True)
 def quota(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(days, "QUOTAS", {"a": QUOTA})
+    monkeypatch.setattr(episodes, "QUOTAS", {"a": QUOTA})
 
 
 @pytest.mark.parametrize("seed", range(30, 36))
 def test_a_tenant_keeps_within_its_quota(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         dice, story = random.Random(seed), []
-        _share(town)
+        _share(cluster)
         for turn in range(16):
-            there = [pod["metadata"]["name"] for pod in town.pods()]
+            there = [pod["metadata"]["name"] for pod in cluster.pods()]
             if dice.random() < len(there) / 9:
                 story.append(dice.choice(there[:2]))
-                town.delete("pods", story[-1], dice.choice([0, None]))
+                cluster.delete("pods", story[-1], dice.choice([0, None]))
             else:
                 story.append(f"{dice.choice(['x', 'y', 'o', 'xo', 'xo', 'yo', 'xy', 'xyo'])}-{turn}")
-                _create(town, story[-1], story[-1].partition("-")[0], dice.choice([0, 0, 100]))
+                _create(cluster, story[-1], story[-1].partition("-")[0], dice.choice([0, 0, 100]))
             for _ in range(5):
                 await asyncio.sleep(1)
-                _bind(town)
-            held = _held(town)
-            assert sum(held.values()) == _allocated(town) <= QUOTA, story
+                _bind(cluster)
+            held = _held(cluster)
+            assert sum(held.values()) == _allocated(cluster) <= QUOTA, story
             if turn % 8 == 7:
-                await town.restart()
+                await cluster.restart()
                 await asyncio.sleep(5)
-                assert _held(town) == held, story
+                assert _held(cluster) == held, story
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
 
 
 @pytest.mark.parametrize("lost", ["p-0", "p-1"])
 def test_a_gang_keeps_the_claim_of_a_lost_pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: str) -> None:
-    async def play(town: towns.Town) -> None:
-        _share(town)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        _share(cluster)
         for name in ("p-0", "p-1"):
-            _create(town, name, "xo", gang="g")
+            _create(cluster, name, "xo", gang="g")
         for name in ("runs", "waits"):
             await asyncio.sleep(5)
-            _create(town, name, "o")
-        town.delete("pods", lost, 0)
+            _create(cluster, name, "o")
+        cluster.delete("pods", lost, 0)
         await asyncio.sleep(2)
-        _create(town, "p-2", "xo", gang="g")
+        _create(cluster, "p-2", "xo", gang="g")
         await asyncio.sleep(200)
-        assert _held(town) == {"default/gang-g": 6, "default/pod-runs": 2} and _allocated(town) == QUOTA
+        assert _held(cluster) == {"default/gang-g": 6, "default/pod-runs": 2} and _allocated(cluster) == QUOTA
 
     scenarios.run(tmp_path, monkeypatch, play, quotas=True)
 
@@ -117,17 +119,17 @@ def test_a_gang_keeps_the_claim_of_a_lost_pod(tmp_path: Path, monkeypatch: pytes
 def test_the_pods_of_a_claim_leave_unless_one_is_more_important(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ends: bool, priority: int, running: set[str]
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        _share(town)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        _share(cluster)
         for name, own in (("first", 0), ("second", 0), ("third", priority)):
-            _create(town, name, "xo", own)
+            _create(cluster, name, "xo", own)
             await asyncio.sleep(5)
         if ends:
-            town.delete("pods", "first")
+            cluster.delete("pods", "first")
             await asyncio.sleep(5)
-        town.submit(towns.Gang("high", "bare", 3 if priority else 4, 2, 1000))
+        cluster.submit(mock_clusters.Gang("high", "bare", 3 if priority else 4, 2, 1000))
         await asyncio.sleep(60)
-        assert scenarios.running(town) == running
+        assert scenarios.running(cluster) == running
 
     scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
@@ -136,33 +138,33 @@ def test_the_pods_of_a_claim_leave_unless_one_is_more_important(
 def test_the_budget_of_a_later_pod_protects_the_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, guarded: str
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await custom_resources.install(town.home, "policy/v1", "PodDisruptionBudget")
-        await town.restart()
-        _share(town)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await custom_resources.install(cluster.home, "policy/v1", "PodDisruptionBudget")
+        await cluster.restart()
+        _share(cluster)
         for name, claims in (("x-first", "x"), ("y-first", "y"), ("x-later", "xo"), ("y-later", "yo")):
-            _create(town, name, claims)
+            _create(cluster, name, claims)
             await asyncio.sleep(5)
-        town.patch("pods", f"{guarded}-later", {"metadata": {"labels": {"app": "guarded"}}})
-        town.create("poddisruptionbudgets.policy", disruption_budgets.budget("guarded", 0))
+        cluster.patch("pods", f"{guarded}-later", {"metadata": {"labels": {"app": "guarded"}}})
+        cluster.create("poddisruptionbudgets.policy", disruption_budgets.budget("guarded", 0))
         await asyncio.sleep(5)
-        town.submit(towns.Gang("high", "bare", 1, 4, 1000))
+        cluster.submit(mock_clusters.Gang("high", "bare", 1, 4, 1000))
         await asyncio.sleep(60)
-        assert scenarios.running(town) == {"high", f"{guarded}-first", f"{guarded}-later"}
+        assert scenarios.running(cluster) == {"high", f"{guarded}-first", f"{guarded}-later"}
 
     scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 def test_a_pod_that_waits_for_a_newer_one_keeps_no_quota(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
-        _share(town)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        _share(cluster)
         for name, claims, priority in (("a", "xo", 0), ("b", "o", 0), ("old", "yo", 0), ("new", "yo", 100)):
-            _create(town, name, claims, priority)
+            _create(cluster, name, claims, priority)
             await asyncio.sleep(5)
-        assert not scenarios.machine(town).knows("default/pod-old")
-        town.delete("pods", "a")
+        assert not scenarios.machine(cluster).knows("default/pod-old")
+        cluster.delete("pods", "a")
         await asyncio.sleep(10)
-        assert scenarios.running(town) == {"b", "old", "new"}
+        assert scenarios.running(cluster) == {"b", "old", "new"}
 
     scenarios.run(tmp_path, monkeypatch, play, quotas=True)
 
@@ -172,35 +174,35 @@ def test_a_pod_that_waits_for_a_newer_one_keeps_no_quota(tmp_path: Path, monkeyp
     "heir",
     [("x", "b", 1, 2), ("xo", "b", 3, 4), ("x", "unnamed", 0, 2), ("xo", "b", 4, 4), ("xo", "a", 4, 4)],
 )
-def test_an_heir_counts_for_its_tenant_and_is_told_if_that_exceeds_the_quota(
+def test_an_heir_counts_for_its_tenant_and_is_notified_if_that_exceeds_the_quota(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, heir: tuple[str, str, int, int], leads: bool
 ) -> None:
     claims, tenant, quota, uses = heir
 
-    async def play(town: towns.Town) -> None:
-        _share(town)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        _share(cluster)
         for name, own, whose in (("first", "x", "a"), ("heir", claims, tenant)):
-            _create(town, name, own, tenant=whose)
+            _create(cluster, name, own, tenant=whose)
             await asyncio.sleep(5)
-            _bind(town)
+            _bind(cluster)
         await asyncio.sleep(5)
-        assert scenarios.running(town) == {"first", "heir"}
+        assert scenarios.running(cluster) == {"first", "heir"}
         if not leads:
-            await town.home.stop()
-        town.delete("pods", "first")
+            await cluster.home.stop()
+        cluster.delete("pods", "first")
         await asyncio.sleep(5)
         if not leads:
-            await town.home.start(**town.settings)
+            await cluster.home.start(**cluster.settings)
         await asyncio.sleep(100)
-        used = scenarios.machine(town).ledger.used
+        used = scenarios.machine(cluster).ledger.used
         assert {name: milli for name, milli in used.items() if milli} == {tenant: uses * 1000}
-        warnings = [each for each in town.of("events") if each["reason"] == "QuotaExceeded"]
+        warnings = [each for each in cluster.of("events") if each["reason"] == "QuotaExceeded"]
         assert [each["involvedObject"]["name"] for each in warnings] == ["heir"] * (uses > quota)
         for each in warnings:
             assert f"ResourceClaim default/x counts for tenant {tenant}" in each["message"]
             assert f"uses {uses} of {quota}+0 GPUs" in each["message"] and not each.get("series")
 
-    monkeypatch.setattr(days, "QUOTAS", {"a": 4, "b": quota})
+    monkeypatch.setattr(episodes, "QUOTAS", {"a": 4, "b": quota})
     scenarios.run(tmp_path, monkeypatch, play, quotas=True)
 
 

@@ -112,4 +112,4 @@ async def test_a_pod_hears_that_the_ownership_taint_keeps_it_off_such_gpus(
         await asyncio.sleep(30)
         assert ("write a claim or template with tolerations" in " ".join(await notes(home, "machine"))) is is_barred
         assert not (await home.pods())["machine"]["spec"].get("schedulingGates")
-        assert home.scheduler and home.scheduler.loop and not home.scheduler.loop.known.live.unowned()
+        assert home.scheduler and home.scheduler.loop and not home.scheduler.loop.cache.live.unowned()

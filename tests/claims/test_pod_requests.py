@@ -10,7 +10,7 @@ from hypothesis import given, strategies
 from scheduler.claims import device_assignment, pod_requests
 from scheduler.claims.selectors import cel
 from scheduler.cluster import fleet
-from scheduler.model import causes, claims, levels, node_admission, requests
+from scheduler.model import causes, claims, levels, node_constraints, requests
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
 from scheduler.objects import device_classes, nodes, resource_slices
@@ -33,8 +33,8 @@ def expected(**fields: Any) -> requests.PodRequest:
     return requests.PodRequest(cpu_milli=2000, memory_mib=4096, **fields)
 
 
-def closed_to(*names: str) -> node_admission.Admission:
-    return node_admission.Admission(closed=names)
+def closed_to(*names: str) -> node_constraints.NodeConstraints:
+    return node_constraints.NodeConstraints(closed=names)
 
 
 def test_models_of_the_fleet() -> None:
@@ -150,7 +150,7 @@ def test_asked(specs: tuple[Spec, ...], fields: dict[str, Any]) -> None:
 
 
 def others(node: str, *open_gpus: int) -> str:
-    return node_admission.gpus_of(node, (f"gpu-{i}" for i in range(8) if i not in open_gpus))
+    return node_constraints.gpus_of(node, (f"gpu-{i}" for i in range(8) if i not in open_gpus))
 
 
 @pytest.mark.parametrize(
@@ -169,7 +169,7 @@ def test_single_gpus_are_chosen_by_what_tells_them_apart(
 
 def test_nics_are_chosen_by_what_tells_them_apart() -> None:
     upper = [f"nic-{i}" for i in range(4, 8)]
-    closed = closed_to(*(node_admission.gpus_of(node, upper) for node in ("a0", "h0", "h1")))
+    closed = closed_to(*(node_constraints.gpus_of(node, upper) for node in ("a0", "h0", "h1")))
     assert asks(spec(exactly("n", NIC, 2, f"{OURS}.index < 4"))) == expected(nics=2, nodes=closed)
 
 
@@ -600,9 +600,9 @@ def with_channels(*nodes_with: str, count: int = 1) -> fleet.Fleet:
     return live
 
 
-def without_channels(*names: str) -> node_admission.Admission:
+def without_channels(*names: str) -> node_constraints.NodeConstraints:
     why = f"nodes that publish too few devices of class {CHANNELS}"
-    return node_admission.Admission((node_admission.excluding(names, why, causes.Source.OTHER_DEVICES),))
+    return node_constraints.NodeConstraints((node_constraints.excluding(names, why, causes.Source.OTHER_DEVICES),))
 
 
 def both(*wanted: Spec, of: fleet.Fleet) -> requests.PodRequest:
@@ -685,7 +685,7 @@ def test_a_gpu_and_a_nic_may_have_to_differ() -> None:
     assert asks(wanted).device_constraints == (requests.DeviceConstraint("pcie_root", distinct=True),)
 
 
-def test_requests_tolerate_a_taint_however_each_says_so() -> None:
+def test_requests_tolerate_a_taint_however_each_reports_it() -> None:
     wide, narrow = {"key": "xid", "operator": "Exists"}, {"key": "xid", "operator": "Equal", "value": "79"}
     wanted = asks(spec(exactly("a", GPU, tolerations=[wide]), exactly("b", GPU, tolerations=[narrow])))
-    assert wanted.device_tolerations == (node_admission.Toleration("xid", value="79", effect="NoSchedule"),)
+    assert wanted.device_tolerations == (node_constraints.Toleration("xid", value="79", effect="NoSchedule"),)

@@ -102,10 +102,10 @@ def test_a_label_of_a_namespace_concerns_gangs_elsewhere_that_depend_on_its_pods
 def test_pods_that_run_concern_gangs_that_depend_on_them_also_when_their_labels_change_or_they_are_about_to_end() -> (
     None
 ):
-    known = world.World(cast(client.Client, None))
-    known.changed(mirror.Change("pods", ("ml", "w"), None, POD))
-    [gang] = known.gangs.identities()
-    known.gangs.subscriptions.add_terms(
+    cache = world.World(cast(client.Client, None))
+    cache.changed(mirror.Change("pods", ("ml", "w"), None, POD))
+    [gang] = cache.gangs.identities()
+    cache.gangs.subscriptions.add_terms(
         gang.key, [pod_spreading.AffinityTerm("zone", pod_spreading.PodSelector((), ("ml",)))]
     )
     before, key = replace(POD, name="db", uid="uid-db", node="n", claims=()), ("ml", "db")
@@ -114,9 +114,9 @@ def test_pods_that_run_concern_gangs_that_depend_on_them_also_when_their_labels_
         replace(before, deleting=True),
         replace(before, phase="Failed"),
     ):
-        known.gangs.dirty.clear()
-        known.changed(mirror.Change("pods", key, before, after))
-        assert gang.key in known.gangs.dirty, after
+        cache.gangs.dirty.clear()
+        cache.changed(mirror.Change("pods", key, before, after))
+        assert gang.key in cache.gangs.dirty, after
 
 
 def test_nothing_is_kept_of_pods_that_are_gone() -> None:

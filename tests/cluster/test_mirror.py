@@ -79,7 +79,7 @@ async def test_an_object_that_may_come_back_is_missed_first(api: client.Client) 
     assert [change.after for change in changes] == ["a", "a is missing", "a", "a is missing", None]
 
 
-async def test_a_change_of_what_nobody_reads_is_not_told(api: client.Client) -> None:
+async def test_a_change_of_what_nobody_reads_is_not_reported(api: client.Client) -> None:
     await api.create(paths.of("v1", "nodes"), node("a"))
     async with mirrored(api, nodes(lambda item: item["metadata"]["name"])) as (watched, changes):
         await watched.wait_synced(patient(10))
@@ -89,7 +89,7 @@ async def test_a_change_of_what_nobody_reads_is_not_told(api: client.Client) -> 
         assert [c.key[1] for c in changes] == ["a", "b"]
 
 
-async def test_an_object_that_cannot_be_read_is_left_out_and_told(api: client.Client) -> None:
+async def test_an_object_that_cannot_be_read_is_left_out_and_reported(api: client.Client) -> None:
     def read(item: dict[str, Any]) -> str:
         return str(int(item["metadata"]["labels"]["size"]))
 
@@ -194,7 +194,7 @@ async def test_a_kind_that_was_never_there_is_not_missed_after_the_server_was_aw
     assert [entry["event"] for entry in said] == ["watch interrupted"]
 
 
-async def test_a_required_kind_that_is_missing_keeps_it_unsynced_and_says_so(api: client.Client) -> None:
+async def test_a_required_kind_that_is_missing_keeps_it_unsynced_and_reports_it(api: client.Client) -> None:
     kind = mirror.Kind("ghosts", (paths.of("test.dev/v1", "ghosts"),), mirror.raw, required=True)
     async with mirrored(api, kind) as (watched, _):
         with pytest.raises(TimeoutError, match=r"ghosts: the server has no /apis/test.dev/v1/ghosts"):

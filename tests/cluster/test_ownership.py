@@ -219,7 +219,7 @@ async def test_the_webhook_changes_only_those_pods_of_unmanaged_namespaces_that_
     request = {"uid": "u", "operation": "CREATE", "namespace": "default", "object": pod}
     request["kind"] = {"group": "", "version": "v1", "kind": "Pod"}
     review = {"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request}
-    lookup = webhook_lookup.WebhookLookup(lambda: home.scheduler.loop.known)
+    lookup = webhook_lookup.WebhookLookup(lambda: home.scheduler.loop.cache)
     assert bool(admission.marked(lookup, json.dumps(review).encode())[1].patch) is is_marked
 
 

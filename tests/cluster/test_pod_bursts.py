@@ -171,7 +171,7 @@ async def filled(home: live.Cluster, name: str) -> str:
     return str(spec["nodeName"])
 
 
-async def test_a_gang_gets_no_room_that_one_pod_of_a_burst_has_left_and_another_has_taken(
+async def test_a_gang_gets_no_capacity_that_one_pod_of_a_burst_has_left_and_another_has_taken(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bursts, "AT_ONCE", 0)
@@ -189,7 +189,7 @@ async def test_a_gang_gets_no_room_that_one_pod_of_a_burst_has_left_and_another_
         await home.bound("late")
 
 
-async def test_the_extender_knows_of_the_room_that_a_pod_of_a_burst_has_left(
+async def test_the_extender_knows_of_the_capacity_that_a_pod_of_a_burst_has_left(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bursts, "AT_ONCE", 0)

@@ -19,12 +19,12 @@ def pod(name: str, **fields: object) -> pods.Pod:
 
 def cluster(topic: subscriptions.Topic, **fields: object) -> world.World:
     """Return a cluster with two standalone pods, of which ``reader`` subscribes to a topic."""
-    known = world.World(None)
+    cache = world.World(None)
     for each in (pod("reader", **fields), pod("other")):
-        known.changed(mirror.Change("pods", ("ml", each.name), None, each))
-    known.subscribe(pod("reader"), topic)
-    known.gangs.dirty.clear()
-    return known
+        cache.changed(mirror.Change("pods", ("ml", each.name), None, each))
+    cache.subscribe(pod("reader"), topic)
+    cache.gangs.dirty.clear()
+    return cache
 
 
 def web(before: dict[str, str] | None, after: dict[str, str] | None) -> mirror.Change:
@@ -45,27 +45,27 @@ def web(before: dict[str, str] | None, after: dict[str, str] | None) -> mirror.C
     ],
 )
 def test_a_topic_wakes_its_gangs_and_empties_its_cache(change: mirror.Change, matches: bool) -> None:
-    known = cluster(TOPIC)
+    cache = cluster(TOPIC)
     if change.before is not None:
-        known.changed(replace(change, before=None, after=change.before))
-        known.gangs.dirty.clear()
-    known.cached(TOPIC, "question", lambda: "old")
-    known.changed(change)
-    assert list(known.gangs.dirty) == (["ml/pod-reader"] if matches else [])
-    assert known.cached(TOPIC, "question", lambda: "new") == ("new" if matches else "old")
+        cache.changed(replace(change, before=None, after=change.before))
+        cache.gangs.dirty.clear()
+    cache.cached(TOPIC, "question", lambda: "old")
+    cache.changed(change)
+    assert list(cache.gangs.dirty) == (["ml/pod-reader"] if matches else [])
+    assert cache.cached(TOPIC, "question", lambda: "new") == ("new" if matches else "old")
 
 
 @pytest.mark.parametrize(("only_unbound", "node", "woken"), [(True, "", True), (True, "n", False), (False, "n", True)])
 def test_an_announcement_may_spare_bound_gangs(only_unbound: bool, node: str, woken: bool) -> None:
-    known = cluster(replace(TOPIC, only_unbound=only_unbound), node=node)
-    known.gangs.announce(subscriptions.RESERVED_VOLUMES)
-    assert bool(known.gangs.dirty) is woken
+    cache = cluster(replace(TOPIC, only_unbound=only_unbound), node=node)
+    cache.gangs.announce(subscriptions.RESERVED_VOLUMES)
+    assert bool(cache.gangs.dirty) is woken
 
 
 @pytest.mark.parametrize("phase", ["Pending", "Running"])
 def test_subscriptions_end_when_the_pods_have_started_or_are_gone(phase: str) -> None:
-    known = cluster(TOPIC, node="n", phase=phase)
-    known.gangs.unsubscribe_started("ml/pod-reader")
-    assert ("ml/pod-reader" in known.gangs.subscriptions) is (phase == "Pending")
-    known.changed(mirror.Change("pods", ("ml", "reader"), pod("reader"), None))
-    assert not known.gangs.subscriptions
+    cache = cluster(TOPIC, node="n", phase=phase)
+    cache.gangs.unsubscribe_started("ml/pod-reader")
+    assert ("ml/pod-reader" in cache.gangs.subscriptions) is (phase == "Pending")
+    cache.changed(mirror.Change("pods", ("ml", "reader"), pod("reader"), None))
+    assert not cache.gangs.subscriptions

@@ -143,10 +143,10 @@ async def test_a_gpu_for_a_virtual_machine_is_left_to_kube_scheduler_and_given_t
         await home.start()
         await home.create(live.pod("machine", claim="vfio"))
 
-        async def released() -> bool:
+        async def ungated() -> bool:
             return not (await home.pods())["machine"]["spec"].get("schedulingGates")
 
-        await home.until(released)
+        await home.until(ungated)
         [claim], _ = await home.api.list(paths.of(paths.RESOURCE, "resourceclaims"))
         request = claim["spec"]["devices"]["requests"][0]["name"]
         results = [{"request": request, "driver": DRIVER, "pool": node, "device": "gpu-vfio-0"}]

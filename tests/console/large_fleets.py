@@ -36,7 +36,7 @@ def explainer(
     core: decision_machine.Machine, leads: bool = True, past: history.History | None = None
 ) -> explain_gangs.Explain:
     """Return who answers for a machine without a cluster."""
-    known = types.SimpleNamespace(gangs=types.SimpleNamespace(heeded=lambda: ()))
+    cache = types.SimpleNamespace(gangs=types.SimpleNamespace(heeded=lambda: ()))
     compiled = types.SimpleNamespace(
         topology=core.scoring.topology, failed=(), tainted=(), closed_gpus_at=(), closed={}, rejected={}
     )
@@ -45,7 +45,7 @@ def explainer(
         compiled=compiled,
         leads=leads,
         tracked={},
-        known=known,
+        cache=cache,
         expected={},
         journal=core,
         declined=lambda: (),

@@ -290,7 +290,7 @@ async def test_a_gang_far_back_in_a_long_queue_is_found_and_counted(home: live.C
     await page.until("document.getElementById('search').validationMessage.includes('namespace/name')")
 
 
-async def test_the_map_shows_how_full_the_memory_is_and_says_where_nobody_knows(page: browser.Page) -> None:
+async def test_the_map_shows_how_full_the_memory_is_and_reports_where_nobody_knows(page: browser.Page) -> None:
     core = large_fleets.machine("fleet_16")
     [first, second, *_] = core.scoring.topology.nodes[0].gpus
     size = first.model.memory_mib

@@ -40,7 +40,7 @@ async def waiting(home: live.Cluster, asker: questions.Asker, name: str) -> dict
     return line
 
 
-async def test_a_running_gang_is_told_with_its_devices_by_rank(home: live.Cluster, asker: questions.Asker) -> None:
+async def test_a_running_gang_is_reported_with_its_devices_by_rank(home: live.Cluster, asker: questions.Asker) -> None:
     await gang(home, "train", 2)
     nodes = await home.bound("train-0", "train-1")
     claims = await home.claims()
@@ -61,7 +61,7 @@ async def test_a_running_gang_is_told_with_its_devices_by_rank(home: live.Cluste
     assert explained["by"]["leads"] and explained["by"]["identity"] == "test"
 
 
-async def test_the_domain_that_came_second_is_told(tmp_path: Path) -> None:
+async def test_the_domain_that_came_second_is_reported(tmp_path: Path) -> None:
     asker = questions.Asker(questions.free_port())
     async with live.cluster(tmp_path, "hgx-h100=16") as home:
         await home.start(port=asker.port)
@@ -169,7 +169,7 @@ async def test_a_pod_is_not_sent_to_nodes_that_it_rules_out(home: live.Cluster, 
     assert [each["reason"] for each in explained["refused"]] == [explain_gangs.RULED_OUT]
 
 
-async def test_a_pod_that_ends_is_not_said_to_wait(home: live.Cluster, asker: questions.Asker) -> None:
+async def test_a_pod_that_ends_is_not_reported_to_wait(home: live.Cluster, asker: questions.Asker) -> None:
     await home.create(live.pod("bare"))
     await home.bound("bare")
     await home.api.delete("/api/v1/namespaces/default/pods/bare", grace_s=900)
@@ -183,7 +183,7 @@ async def test_a_pod_that_ends_is_not_said_to_wait(home: live.Cluster, asker: qu
 async def test_a_gang_whose_pods_are_all_lost_does_not_run(
     home: live.Cluster, asker: questions.Asker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    monkeypatch.setattr(patience, "REPORT_S", 0.2)
     await gang(home, "train", 2)
     await home.bound("train-0", "train-1")
     await home.api.delete("/api/v1/namespaces/default/pods/train-1", grace_s=900)
@@ -275,7 +275,7 @@ def test_a_follower_is_told_of_its_own_stage() -> None:
     for identity, members in (leaders, ()), (stage, (observed_gangs.Member(0, "workers", 0, pod),)):
         registry.track(observed_gangs.ObservedGang(identity, Owner(), None, members))
     loop: Any = SimpleNamespace(
-        known=SimpleNamespace(gangs=SimpleNamespace(gang_of=lambda _: leaders), holders={}),
+        cache=SimpleNamespace(gangs=SimpleNamespace(gang_of=lambda _: leaders), holders={}),
         core=SimpleNamespace(registry=registry),
         tracked=registry.gangs,
     )
@@ -316,7 +316,7 @@ async def test_what_if_names_the_devices_that_the_gang_then_gets(home: live.Clus
         assert [f"{row['pool']}/{row['device']}" for row in member["devices"]] == claims[member["pod"]]
 
 
-async def test_what_if_says_who_would_have_to_go_and_changes_nothing(
+async def test_what_if_reports_who_would_have_to_go_and_changes_nothing(
     home: live.Cluster, asker: questions.Asker
 ) -> None:
     await gang(home, "first", 3)
@@ -337,7 +337,7 @@ async def test_what_if_says_who_would_have_to_go_and_changes_nothing(
     core.check_invariants()
 
 
-async def test_what_if_says_whether_a_gang_may_take_its_room(home: live.Cluster) -> None:
+async def test_what_if_reports_whether_a_gang_may_take_its_capacity(home: live.Cluster) -> None:
     """It has to be more important, and its class has to let it preempt; a priority may be negative, as in Kubernetes."""
     asker = questions.Asker(questions.free_port())
     await home.start(preempt="execute", port=asker.port)
@@ -491,7 +491,7 @@ async def test_every_route_is_in_the_document_and_the_document_is_valid(
         questions.DIALECT(top_of).validate({**top, "more": 1})
 
 
-async def test_before_the_first_sync_it_says_so(home: live.Cluster) -> None:
+async def test_before_the_first_sync_it_reports_it(home: live.Cluster) -> None:
     asker = questions.Asker(questions.free_port())
     scheduler = app.Scheduler(config.Config(port=asker.port, host="127.0.0.1"), home.api, "early")
     [web] = scheduler.webs()
@@ -505,7 +505,7 @@ async def test_before_the_first_sync_it_says_so(home: live.Cluster) -> None:
         await serving
 
 
-async def test_a_standby_answers_and_says_that_it_does_not_lead(
+async def test_a_standby_answers_and_reports_that_it_does_not_lead(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(app, "LEASE", {"lease_s": 600, "renew_s": 500.0, "retry_s": 0.05})

@@ -98,10 +98,10 @@ async def test_pods_go_where_it_was_said(home: live.Cluster, rule: str, count: i
     pod = (await templates(home))[rule]
     asker, members = await started(home), as_gang(*[pod] * count)
     assert home.scheduler and home.scheduler.loop
-    known, machine = home.scheduler.loop.known, home.scheduler.loop.machine
+    cache, machine = home.scheduler.loop.cache, home.scheduler.loop.machine
     said = await tried(asker, *members)
     assert bool(said) == fits and await tried(asker, as_job(pod, count)) == said
-    assert not (known.gangs.subscriptions or known.gangs.gang_of(("default", "w-0")) or machine.decisions)
+    assert not (cache.gangs.subscriptions or cache.gangs.gang_of(("default", "w-0")) or machine.decisions)
     await home.create(*members)
     if fits:
         assert sorted((await home.bound(*(f"w-{i}" for i in range(count)))).values()) == sorted(said)

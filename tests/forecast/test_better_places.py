@@ -36,7 +36,7 @@ def neighbour(machine: decision_machine.Machine) -> str:
 
 
 @pytest.mark.parametrize("mode", ["skip", "quick"])
-def test_it_waits_for_a_better_place_and_says_so(mode: str) -> None:
+def test_it_waits_for_a_better_place_and_reports_it(mode: str) -> None:
     machine = scattered(mode=mode)
     [wait] = machine.handle(events.GangSubmitted(PAIR), 1)
     assert isinstance(wait, effects.Wait) and wait.rejection.reason is reasons.Reason.SLOW
@@ -81,7 +81,7 @@ def test_it_starts_at_once_where_nothing_tells_how_long_gangs_run(own_s: float, 
     assert isinstance(answer[0], effects.Start)
 
 
-def test_others_take_the_room_meanwhile() -> None:
+def test_others_take_the_capacity_meanwhile() -> None:
     machine = scattered()
     machine.handle(events.GangSubmitted(PAIR), 1)
     [start] = machine.handle(events.GangSubmitted(gang("next", 1)), 2)

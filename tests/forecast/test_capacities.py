@@ -91,7 +91,7 @@ def test_as_many_start_as_were_counted_and_not_one_more(data: strategies.DataObj
 
 @settings(max_examples=40, deadline=None)
 @given(data=strategies.data(), executes=strategies.booleans())
-def test_those_that_are_said_to_leave_do_and_without_those_that_could_the_next_one_fits(
+def test_those_that_are_reported_to_leave_do_and_without_those_that_could_the_next_one_fits(
     data: strategies.DataObject, executes: bool
 ) -> None:
     machine = busy(

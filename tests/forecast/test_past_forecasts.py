@@ -23,7 +23,7 @@ def test_four_starts_of_five_come_to_be_in_the_interval_whatever_the_futures_are
         name, now = f"g{number}", number * 1e5
         looks = sorted(1e4 * draw.lognormvariate(0, 1) for _ in range(12))
         futures = start_times.summary([{name: now + look} for look in looks], now)
-        said = ended.say(futures, now)[name]
+        said = ended.calibrate(futures, now)[name]
         time = now + 1e4 * longer * draw.lognormvariate(0, spread)
         ended.decided(events.Tick(), [replace(start, gang=replace(start.gang, name=name))], time)
         inside.append(said.earliest <= time <= said.latest)
@@ -32,7 +32,7 @@ def test_four_starts_of_five_come_to_be_in_the_interval_whatever_the_futures_are
 
 def test_a_gang_that_leaves_teaches_nothing_and_an_open_end_stays_open() -> None:
     ended = past_forecasts.PastForecasts(late=2.0)
-    said = ended.say({"next": start_times.Expected(0.0, 1000.0, math.inf)}, 0.0)
+    said = ended.calibrate({"next": start_times.Expected(0.0, 1000.0, math.inf)}, 0.0)
     assert said["next"] == start_times.Expected(0.0, 1000.0, math.inf)
     ended.decided(events.GangCancelled("next"), (), 5.0)
     machine = core()

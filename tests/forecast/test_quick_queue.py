@@ -124,7 +124,7 @@ def test_who_asks_hears_of_no_nodes_that_are_kept_no_more():
     assert after is not None and "excluded for it" not in refusal_messages.detail(after)
 
 
-def test_a_waiting_gang_says_what_is_kept_for_it():
+def test_a_waiting_gang_reports_what_is_kept_for_it():
     machine = core(mode="quick")
     submit(machine, 0, gang("all", 6, expected_s=10 * HOUR), gang("large", 6, expected_s=90 * 60.0))
     submit(machine, 6 * HOUR, gang("next", 1))

@@ -107,7 +107,9 @@ def test_servers_and_other_work_say_nothing_of_each_other():
 
 
 def test_a_few_runs_tell_nothing_unless_they_bear_out_a_declaration() -> None:
-    assert not learned(20).tells_of(training()) and not learned(20, 30).tells_of(training())
-    assert learned(20, 30, 25).tells_of(training())
-    assert learned().tells_of(training(expected_s=3600.0)) and learned(3000).tells_of(training(expected_s=3600.0))
-    assert not learned(20).tells_of(training(expected_s=3600.0))
+    assert not learned(20).can_estimate(training()) and not learned(20, 30).can_estimate(training())
+    assert learned(20, 30, 25).can_estimate(training())
+    assert learned().can_estimate(training(expected_s=3600.0)) and learned(3000).can_estimate(
+        training(expected_s=3600.0)
+    )
+    assert not learned(20).can_estimate(training(expected_s=3600.0))

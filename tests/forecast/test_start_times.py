@@ -47,7 +47,7 @@ def test_who_waits_starts_when_gangs_like_those_that_run_have_ended() -> None:
     assert home.expected()["next"] == start, "and the same is said again"
 
 
-def test_the_first_of_a_batch_to_end_say_when_the_others_will() -> None:
+def test_the_first_of_a_batch_to_end_report_when_the_others_will() -> None:
     home = Followed()
     for number in range(6):
         home.ran(gang(f"old-{number}", 1), number * HOUR, 100.0)
@@ -75,7 +75,7 @@ def test_gangs_that_only_come_together_by_chance_say_nothing_of_each_other() -> 
     assert len(home.past.runs(gang("second", 1), 0.0)) > 20
 
 
-def test_nothing_is_said_of_a_gang_for_which_no_end_makes_room() -> None:
+def test_nothing_is_reported_of_a_gang_for_which_no_end_frees_capacity() -> None:
     home = Followed()
     home.handle(events.NodeCordoned("r0n0"), 0)
     home.handle(events.GangSubmitted(gang("small", 1)), 0)
@@ -94,6 +94,6 @@ def test_four_starts_of_five_are_in_the_interval_where_they_are_drawn_as_the_fut
     assert 0.77 < inside / 2000 < 0.84
 
 
-def test_an_open_end_is_said_in_words() -> None:
+def test_an_open_end_is_reported_in_words() -> None:
     assert start_times.Expected(600, 2400, math.inf).in_words(0) == "starts in about 40 min (80 %: in 10 min or later)"
     assert start_times.Expected(600, 2400, 3000).in_words(4000) == "was expected to start by now"

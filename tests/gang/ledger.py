@@ -8,14 +8,14 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from scheduler.gang import effects, queue_config
-from scheduler.model import gangs, node_admission, reasons, requests
+from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.model.nodes import NodeTopology
 from scheduler.placement import placements
 from scheduler.snapshot import topologies
 
-IN_POOL_A = node_admission.Admission((node_admission.Requirement("pool", "In", ("a",)),))
+IN_POOL_A = node_constraints.NodeConstraints((node_constraints.Requirement("pool", "In", ("a",)),))
 TAINT = ("k", "v", "NoSchedule")
-TOLERANT = node_admission.Admission(tolerations=(node_admission.Toleration("k", "Equal", "v"),))
+TOLERANT = node_constraints.NodeConstraints(tolerations=(node_constraints.Toleration("k", "Equal", "v"),))
 """What pods of the tests say about their nodes, beside nothing."""
 
 

@@ -9,7 +9,7 @@ from hypothesis import given, settings, strategies
 
 from scheduler.gang import decision_machine, effects, events
 from scheduler.messages import refusal_messages
-from scheduler.model import gangs, node_admission, reasons, requests
+from scheduler.model import gangs, node_constraints, reasons, requests
 from tests.placement import fleets
 from tests.support.small_core import NAMES, core, gang
 
@@ -192,13 +192,13 @@ def test_a_wish_that_can_not_be_met_is_broken_as_little_as_possible(most: int) -
 
 
 def test_preferred_nodes_come_first_and_avoided_ones_last() -> None:
-    spot = node_admission.Requirement("capacity", "In", ("spot",))
+    spot = node_constraints.Requirement("capacity", "In", ("spot",))
     paths = {name: ("b0", name[:2]) for name in NAMES}
-    labels = {NAMES[0]: ((node_admission.AVOIDED, "true"),), NAMES[5]: (("capacity", "spot"),)}
+    labels = {NAMES[0]: ((node_constraints.AVOIDED, "true"),), NAMES[5]: (("capacity", "spot"),)}
     built = {name: replace(fleets.machine(name, 4, 16), labels=labels.get(name, ())) for name in NAMES}
     machine = core()
     machine.handle(events.TopologyChanged(fleets.compiled(fleets.fleet(paths, built))), 0)
-    request = requests.PodRequest(gpus=4, nodes=node_admission.Admission(preferred=((100, (spot,)),)))
+    request = requests.PodRequest(gpus=4, nodes=node_constraints.NodeConstraints(preferred=((100, (spot,)),)))
     order = []
     for number in range(6):
         gang = gangs.Gang(f"g{number}", (gangs.Role("w", 1, request),))
@@ -206,7 +206,7 @@ def test_preferred_nodes_come_first_and_avoided_ones_last() -> None:
     assert order[0] == NAMES[5] and order[-1] == NAMES[0] and len(order) == 6
 
 
-SPOT = node_admission.Requirement("capacity", "In", ("spot",))
+SPOT = node_constraints.Requirement("capacity", "In", ("spot",))
 
 
 def labelled(**labels: dict[str, str]) -> decision_machine.Machine:
@@ -219,11 +219,11 @@ def labelled(**labels: dict[str, str]) -> decision_machine.Machine:
 
 
 def test_who_tolerates_a_taint_that_asks_likes_its_nodes_as_much_as_others() -> None:
-    taints = node_admission.avoided([("team", "ml", "PreferNoSchedule")])
-    machine = labelled(**{NAMES[4]: {node_admission.AVOIDED: taints, "capacity": "spot"}})
-    tolerations = (node_admission.Toleration("team", "Equal", "ml", "PreferNoSchedule"),)
+    taints = node_constraints.avoided([("team", "ml", "PreferNoSchedule")])
+    machine = labelled(**{NAMES[4]: {node_constraints.AVOIDED: taints, "capacity": "spot"}})
+    tolerations = (node_constraints.Toleration("team", "Equal", "ml", "PreferNoSchedule"),)
     for name, tolerated in (("others", ()), ("ml", tolerations)):
-        admission = node_admission.Admission(preferred=((100, (SPOT,)),), tolerations=tolerated)
+        admission = node_constraints.NodeConstraints(preferred=((100, (SPOT,)),), tolerations=tolerated)
         role = gangs.Role("w", 1, requests.PodRequest(gpus=4, nodes=admission))
         [node] = starts(machine.handle(events.GangSubmitted(gangs.Gang(name, (role,))), 1)).values()
         assert (node == NAMES[4]) is bool(tolerated)
@@ -231,8 +231,10 @@ def test_who_tolerates_a_taint_that_asks_likes_its_nodes_as_much_as_others() -> 
 
 def test_nodes_are_taken_in_the_order_of_many_weights() -> None:
     machine = core()
-    named = (node_admission.Requirement(node_admission.NAME, "In", (name,), field=True) for name in NAMES)
-    wishes = node_admission.Admission(preferred=tuple((weight, (each,)) for weight, each in enumerate(named, 1)))
+    named = (node_constraints.Requirement(node_constraints.NAME, "In", (name,), field=True) for name in NAMES)
+    wishes = node_constraints.NodeConstraints(
+        preferred=tuple((weight, (each,)) for weight, each in enumerate(named, 1))
+    )
     for node in reversed(NAMES):
         asked = gangs.Gang(node, (gangs.Role("w", 1, requests.PodRequest(gpus=4, nodes=wishes)),))
         assert starts(machine.handle(events.GangSubmitted(asked), 1)) == {node: node}
@@ -258,14 +260,16 @@ def test_pods_that_join_a_gang_together_keep_off_each_other_if_they_wish_to(size
 
 
 def test_each_role_has_its_own_wishes() -> None:
-    wish = node_admission.Admission(preferred=((100, (SPOT,)),))
+    wish = node_constraints.NodeConstraints(preferred=((100, (SPOT,)),))
     for wishing in ("driver", "worker", "both"):
         machine = labelled(**{NAMES[3]: {"capacity": "spot"}, NAMES[4]: {"capacity": "spot"}})
         roles = tuple(
             gangs.Role(
                 name,
                 1,
-                requests.PodRequest(gpus=4, nodes=wish if wishing in (name, "both") else node_admission.Admission()),
+                requests.PodRequest(
+                    gpus=4, nodes=wish if wishing in (name, "both") else node_constraints.NodeConstraints()
+                ),
             )
             for name in ("driver", "worker")
         )
@@ -277,11 +281,15 @@ def test_each_role_has_its_own_wishes() -> None:
 
 def test_one_role_has_its_wish_where_another_can_not() -> None:
     machine = labelled(**{NAMES[4]: {"capacity": "spot"}, NAMES[1]: {"disk": "fast"}})
-    taken = gangs.Gang("t", (gangs.Role("w", 1, requests.PodRequest(gpus=4, nodes=node_admission.Admission((SPOT,)))),))
+    taken = gangs.Gang(
+        "t", (gangs.Role("w", 1, requests.PodRequest(gpus=4, nodes=node_constraints.NodeConstraints((SPOT,)))),)
+    )
     machine.handle(events.GangSubmitted(taken), 1)
-    fast = node_admission.Requirement("disk", "In", ("fast",))
+    fast = node_constraints.Requirement("disk", "In", ("fast",))
     roles = [
-        gangs.Role(name, 1, requests.PodRequest(gpus=4, nodes=node_admission.Admission(preferred=((1, (wish,)),))))
+        gangs.Role(
+            name, 1, requests.PodRequest(gpus=4, nodes=node_constraints.NodeConstraints(preferred=((1, (wish,)),)))
+        )
         for name, wish in (("driver", SPOT), ("worker", fast))
     ]
     machine.handle(events.GangSubmitted(gangs.Gang("g", tuple(roles))), 2)

@@ -6,7 +6,7 @@ import pytest
 
 from scheduler.gang import effects, events
 from scheduler.gang.diagnosis import diagnoses, relaxations
-from scheduler.model import gangs, node_admission
+from scheduler.model import gangs, node_constraints
 from scheduler.model.causes import Source
 from scheduler.model.reasons import Reason
 from tests.support.small_core import NAMES, core, gang
@@ -37,7 +37,7 @@ def test_the_first_drop_that_suffices_is_found_and_a_true_shortage_costs_one_sea
     ],
 )
 def test_the_source_of_a_requirement_decides_the_reason(source: Source, reason: Reason) -> None:
-    machine, rule = core(), node_admission.only(NAMES[:1], "any words", source)
+    machine, rule = core(), node_constraints.only(NAMES[:1], "any words", source)
     asked = gangs.with_nodes(gang("g", 2, 4), lambda nodes: replace(nodes, selector=(rule,)))
     event = events.GangSubmitted(asked)
     [effect] = machine.handle(event, 0)

@@ -5,12 +5,12 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang import effects, events, queue_config, serving
+from scheduler.gang import effects, events, queue_config, scheduling_pass
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.messages import refusal_messages
-from scheduler.model import gangs, node_admission
+from scheduler.model import gangs, node_constraints
 from scheduler.record import lines
 from tests.gang.spread_checks import where
 from tests.support.small_core import NAMES, core, gang, gpus, led
@@ -81,7 +81,7 @@ def test_of_two_that_start_in_stages_one_gets_through(later: int, starts: str) -
 
 
 @pytest.mark.parametrize("ending", [(), (0,)], ids=["gone", "ending"])
-def test_a_new_leader_leaves_a_domain_in_which_its_followers_have_no_room_any_more(ending: tuple[int, ...]) -> None:
+def test_a_new_leader_leaves_a_domain_in_which_its_followers_have_no_capacity_any_more(ending: tuple[int, ...]) -> None:
     """A JobSet was suspended and resumed, and somebody has taken the place of a follower."""
     machine = core()
     machine.handle(events.GangSubmitted(gang("other", 1, 1, within="b0/r0")), 0)
@@ -144,13 +144,13 @@ def test_a_pass_ends_though_nodes_are_kept_in_vain_again_and_again(monkeypatch: 
     machine = core(patience_s=5, quotas=quotas)
     # Nodes for the leader without its followers are always reserved in vain.
     monkeypatch.setattr(reserved_nodes, "_whole", lambda state, entry: state.asked(entry.gang))
-    serve, turns = serving.Service._serve, iter(range(50))
+    serve, turns = scheduling_pass.SchedulingPass._serve, iter(range(50))
 
-    def counted(service: serving.Service) -> None:
+    def counted(current_pass: scheduling_pass.SchedulingPass) -> None:
         assert next(turns, None) is not None, "the pass does not end"
-        serve(service)
+        serve(current_pass)
 
-    monkeypatch.setattr(serving.Service, "_serve", counted)
+    monkeypatch.setattr(scheduling_pass.SchedulingPass, "_serve", counted)
     for rack in ("r0", "r1"):
         machine.handle(events.GangSubmitted(gang(rack, 1, 1, within=f"b0/{rack}", tenant="ops")), 0)
     machine.handle(events.GangSubmitted(replace(led("first", 1), tenant="ml")), 1)
@@ -161,7 +161,7 @@ def test_a_pass_ends_though_nodes_are_kept_in_vain_again_and_again(monkeypatch: 
     machine.check_invariants()
 
 
-def test_room_stays_kept_for_followers_when_their_leader_changes_in_place() -> None:
+def test_capacity_stays_kept_for_followers_when_their_leader_changes_in_place() -> None:
     machine = core()
     machine.handle(events.GangSubmitted(led("first", 1)), 0)
     machine.handle(events.GangChanged(led("first", 1, priority=1), (0,)), 1)
@@ -184,7 +184,7 @@ def test_no_nodes_stay_kept_for_followers_that_have_moved_to_their_new_leader() 
 
 
 @pytest.mark.parametrize("ending", [1, 2])
-def test_pods_that_end_are_enough_for_a_leader_only_with_room_for_its_followers(ending: int) -> None:
+def test_pods_that_end_are_enough_for_a_leader_only_with_capacity_for_its_followers(ending: int) -> None:
     machine = core()
     for node in ("r0n0", "r0n1", "r1n0"):
         machine.handle(events.Occupied(f"claim/{node}", node, gpus(0b1111, pods=0)), 0)
@@ -196,7 +196,7 @@ def test_pods_that_end_are_enough_for_a_leader_only_with_room_for_its_followers(
     ) is (ending == 2)
 
 
-def test_pods_that_end_are_still_enough_when_other_room_is_taken() -> None:
+def test_pods_that_end_are_still_enough_when_other_capacity_is_taken() -> None:
     machine = core()
     for node in ("r0n0", "r0n1", "r1n0"):
         machine.handle(events.Occupied(f"claim/{node}", node, gpus(0b1111, pods=0)), 0)
@@ -229,8 +229,8 @@ def test_pods_that_end_are_not_enough_for_roles_that_lack_domains() -> None:
 
 def test_leaders_of_several_roles_are_rejected_if_their_nodes_are_too_few_for_the_followers() -> None:
     machine, asked = core(), led("g", 1)
-    near = node_admission.Requirement(node_admission.NAME, "In", tuple(NAMES[:3]), field=True)
-    request = replace(asked.roles[0].request, nodes=node_admission.Admission((near,)))
+    near = node_constraints.Requirement(node_constraints.NAME, "In", tuple(NAMES[:3]), field=True)
+    request = replace(asked.roles[0].request, nodes=node_constraints.NodeConstraints((near,)))
     roles = tuple(replace(asked.roles[0], name=name, request=request) for name in "ab")
     [effect] = machine.handle(events.GangSubmitted(replace(asked, roles=roles)), 0)
     assert isinstance(effect, effects.Reject) and "with the pods that follow its leaders" in refusal_messages.summary(

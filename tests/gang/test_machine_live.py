@@ -9,7 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.messages import refusal_messages
-from scheduler.model import gangs, node_admission, nodes, reasons, requests
+from scheduler.model import gangs, node_constraints, nodes, reasons, requests
 from scheduler.snapshot import snapshots
 from tests.placement import fleets
 from tests.support.small_core import FULL, NAMES, compiled, core, elastic, gang, gpus, nodes_of, only
@@ -17,7 +17,7 @@ from tests.support.small_core import FULL, NAMES, compiled, core, elastic, gang,
 LOST_1 = (0, -1, 2)
 
 
-def test_a_stranger_takes_room_and_gives_it_back() -> None:
+def test_a_stranger_takes_capacity_and_gives_it_back() -> None:
     machine = core()
     for name in NAMES[:5]:
         machine.handle(events.Occupied(f"pod/{name}", name, gpus(0b1)), 0)
@@ -99,7 +99,7 @@ def test_what_a_stranger_had_passes_on_to_the_gang_that_it_was_and_to_no_other()
 
 def test_a_tainted_device_goes_to_a_gang_that_tolerates_the_taint_and_to_no_other() -> None:
     taint, every = ("ops.example/broken", "", "NoSchedule"), snapshots.Grant(0, 0b1111, FULL, pods=0)
-    tolerant = node_admission.Toleration("ops.example/broken", "Exists")
+    tolerant = node_constraints.Toleration("ops.example/broken", "Exists")
     machine = core()
     for name in NAMES:
         machine.handle(events.Occupied(f"taint/{name}", name, every, (taint,)), 0)
@@ -304,7 +304,7 @@ def test_what_is_left_of_a_gang_is_made_whole_or_leaves() -> None:
         machine.check_invariants()
 
 
-def test_a_lost_pod_without_room_in_the_domain_takes_the_whole_gang_along() -> None:
+def test_a_lost_pod_without_capacity_in_the_domain_takes_the_whole_gang_along() -> None:
     machine = core()
     started = only(machine.handle(events.GangSubmitted(gang("g", 3, required="rack")), 0), effects.Start)
     before = nodes_of(started.placement, machine)
@@ -526,7 +526,7 @@ def test_pods_that_are_resized_hold_what_they_ask_for_now_also_more_than_their_n
     assert machine.held["g"].placement.grants[0] == started.placement.grants[0]
 
 
-def test_growth_without_room_leaves_the_gang_as_it_is_and_says_why() -> None:
+def test_growth_without_capacity_leaves_the_gang_as_it_is_and_reports_why() -> None:
     machine = core()
     machine.handle(events.GangSubmitted(gang("g", 3, required="rack")), 0)
     waits = only(machine.handle(events.GangChanged(gang("g", 4, required="rack"), (0, 1, 2, -1)), 1), effects.Wait)
@@ -677,7 +677,7 @@ def test_a_tainted_gpu_fails_when_it_is_free_and_nobody_leaves_for_it() -> None:
     assert not machine.snapshot.failed_gpus.any()
 
 
-def test_a_replacement_without_room_goes_on_with_its_tainted_gpu() -> None:
+def test_a_replacement_without_capacity_goes_on_with_its_tainted_gpu() -> None:
     machine = core()
     machine.handle(events.GangSubmitted(gang("a", 6)), 0)
     held = machine.held["a"]

@@ -23,7 +23,7 @@ def test_every_reason_but_the_quota_has_a_stage() -> None:
     assert refusal_changes.STAGE.keys() == set(Reason) - {Reason.QUOTA}
 
 
-def test_a_reason_that_alternates_is_told_once() -> None:
+def test_a_reason_that_alternates_is_reported_once() -> None:
     assert told([Reason.DOMAIN, Reason.SHAPE] * 5) == [Reason.DOMAIN]
     assert told([Reason.SHAPE, Reason.DOMAIN] * 5) == [Reason.SHAPE, Reason.DOMAIN]
     assert told([Reason.CPU, Reason.MEMORY] * 3) == [Reason.CPU]
@@ -40,7 +40,7 @@ def test_a_change_between_quota_and_fleet_is_always_told(fleet: Reason) -> None:
 
 
 @given(strategies.lists(strategies.sampled_from(sorted(refusal_changes.STAGE, key=refusal_changes.STAGE.__getitem__))))
-def test_what_is_told_only_ever_goes_further(stay: list[Reason]) -> None:
+def test_what_is_reported_only_ever_goes_further(stay: list[Reason]) -> None:
     stages = [refusal_changes.STAGE[reason] for reason in told(stay)]
     assert stages == sorted(set(stages))
     assert max(stages, default=-1) == max((refusal_changes.STAGE[reason] for reason in stay), default=-1)

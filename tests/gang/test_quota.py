@@ -55,7 +55,7 @@ def test_a_tenant_without_quota_runs_only_what_needs_no_gpu() -> None:
     assert not ledger().allows(gang("a", "stranger"))
 
 
-def test_a_refusal_counts_the_gpus_beyond_the_ceiling_and_says_whose_it_is() -> None:
+def test_a_refusal_counts_the_gpus_beyond_the_ceiling_and_reports_whose_it_is() -> None:
     refused = ledger(ml=5).refusal(gang("a", "ml", 3))
     assert refused is not None
     assert (refused.reason, refused.nearest, refused.missing) == (reasons.Reason.QUOTA, "tenant ml", 2)

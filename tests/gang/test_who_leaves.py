@@ -11,7 +11,7 @@ from hypothesis import given, settings, strategies
 from scheduler.gang import decision_machine, effects, events, foreign_pods, queue_config
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.messages import refusal_messages
-from scheduler.model import causes, gangs, node_admission, requests
+from scheduler.model import causes, gangs, node_constraints, requests
 from scheduler.snapshot import snapshots
 from tests.support import small_core
 from tests.support.small_core import NAMES, core, gang, nodes_of, only
@@ -66,7 +66,9 @@ def test_who_leaves_hears_nothing_of_gangs_on_nodes_that_the_other_does_not_sele
         machine.handle(events.GangSubmitted(gang(f"b{number}", 1)), 100 * number)
     high, theirs = gang("high", 1, priority=5), tuple(nodes_of(machine.held["b5"].placement, machine))
     [role] = high.roles
-    elsewhere = node_admission.Admission((node_admission.Requirement(node_admission.NAME, "NotIn", theirs, True),))
+    elsewhere = node_constraints.NodeConstraints(
+        (node_constraints.Requirement(node_constraints.NAME, "NotIn", theirs, True),)
+    )
     high = replace(high, roles=(replace(role, request=replace(role.request, nodes=elsewhere)),))
     [leaves] = [each for each in machine.handle(events.GangSubmitted(high), 700) if isinstance(each, effects.Evict)]
     assert (leaves.gang.name, leaves.spared) == ("b4", "")
@@ -136,7 +138,7 @@ def test_nobody_has_to_leave_for_a_gang_that_fits_when_pods_are_gone_that_end_no
     machine.check_invariants()
 
 
-def test_a_less_important_gang_does_not_start_on_room_that_gets_free_bit_by_bit() -> None:
+def test_a_less_important_gang_does_not_start_on_capacity_that_gets_free_bit_by_bit() -> None:
     """As for a new leader, which does not know for whom the pods were evicted."""
     machine = core(preempt=True)
     for node in NAMES:
@@ -328,8 +330,8 @@ def crowded(common: dict[str, Any], **fields: Any) -> tuple[decision_machine.Mac
 def kept_off(there: dict[str, str], firm: str = "") -> gangs.Gang:
     """Return an important gang that keeps off all nodes, because of the gangs that are there; `firm` has other pods too."""
     keepers = tuple(() if node == firm else (there[node],) for node in NAMES)
-    rule = node_admission.Requirement(node_admission.NAME, "NotIn", NAMES, True, "its podAntiAffinity", keepers)
-    request = requests.PodRequest(gpus=1, nodes=node_admission.Admission((rule,)))
+    rule = node_constraints.Requirement(node_constraints.NAME, "NotIn", NAMES, True, "its podAntiAffinity", keepers)
+    request = requests.PodRequest(gpus=1, nodes=node_constraints.NodeConstraints((rule,)))
     return gangs.Gang("high", (gangs.Role("worker", 1, request),), priority=9)
 
 

@@ -72,7 +72,7 @@ async def test_a_quota_of_the_implicit_name_is_warned_where_it_counts_no_claims(
         assert home.scheduler and home.scheduler.loop
         resource = f"{device_classes.IMPLICIT}own"
         quota = {"metadata": {"name": "team", "uid": "q"}, "spec": {"hard": {f"requests.{resource}": "4"}}}
-        home.scheduler.loop.known.store["resourcequotas"]["default", "team"] = quota  # the server has no such kind
+        home.scheduler.loop.cache.store["resourcequotas"]["default", "team"] = quota  # the server has no such kind
         await create(home, asking("w", resource))
         [event] = await home.until(lambda: statuses.events_with_reason(home, "QuotaNotApplied", "ResourceQuota"))
         assert f"limit own{device_classes.DEVICES}" in event["note"]

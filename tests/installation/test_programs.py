@@ -54,7 +54,7 @@ sys.exit(programs.plugin())
         ("plugin", "kubectl-muster", "click", "kubectl"),
     ],
 )
-def test_a_command_without_its_extra_says_which_one_to_install(function, call, package, extra):
+def test_a_command_without_its_extra_reports_which_one_to_install(function, call, package, extra):
     program, *arguments = call.split()
     text = BLOCKED.format(package=package, function=function)
     done = subprocess.run([sys.executable, "-c", text, *arguments], capture_output=True, text=True, check=False)

@@ -33,7 +33,7 @@ async def verdicts(api):
     return {finding.subject: finding.verdict for finding in found}
 
 
-async def test_the_preview_only_reads_and_says_what_would_happen_to_each_node(api):
+async def test_the_preview_only_reads_and_reports_what_would_happen_to_each_node(api):
     await in_use(api)
     await clusters_in_use.namespace(api, "ml", {names.MANAGED: "true"})
     await api.patch(f"/api/v1/namespaces/{SPACE}", {"metadata": {"labels": {names.MANAGED: "true"}}})

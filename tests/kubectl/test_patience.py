@@ -40,7 +40,7 @@ async def test_a_scheduler_that_is_not_ready_yet_is_asked_again(refusals: int, m
 
 
 @pytest.mark.parametrize("standbys", [2, 99])
-async def test_only_the_leader_says_how_many_can_start(standbys: int) -> None:
+async def test_only_the_leader_reports_how_many_can_start(standbys: int) -> None:
     """The others know neither the queue nor what of the quotas is used, and would say too many."""
     clients = []
 

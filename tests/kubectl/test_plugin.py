@@ -149,7 +149,7 @@ async def test_what_if_tells_by_its_exit_code_too(home: live.Cluster, server: st
     assert (said.code, said.out) == (1, "") and "send a Pod, Job, JobSet" in said.err
 
 
-async def test_copies_are_counted_and_the_exit_code_says_when_all_start(home: live.Cluster, server: str) -> None:
+async def test_copies_are_counted_and_the_exit_code_reports_when_all_start(home: live.Cluster, server: str) -> None:
     await two_gangs(home)
 
     async def count(pods: int, replicas: int, where: str = server) -> plugin.Said:
@@ -223,12 +223,12 @@ async def test_without_a_scheduler_gangs_are_told_from_records_and_events(home: 
     assert said.code == 3 and said.out == ""
 
 
-async def test_through_the_api_server_a_missing_service_is_told(home: live.Cluster, server: str) -> None:
+async def test_through_the_api_server_a_missing_service_is_reported(home: live.Cluster, server: str) -> None:
     said = await plugin.call("top", "--kubeconfig", home.kubeconfig)
     assert said.code == 3 and "muster-system/https:muster-scheduler:webhook" in said.err
 
 
-async def test_help_says_what_can_be_asked() -> None:
+async def test_help_reports_what_can_be_asked() -> None:
     said = await plugin.call("--help")
     assert said.code == 0 and all(name in said.out for name in ("gangs", "explain", "topology", "top", "whatif"))
     assert "Exit codes" in said.out

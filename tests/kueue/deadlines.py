@@ -22,4 +22,4 @@ def check_time(virtual_time: None, monkeypatch: pytest.MonkeyPatch) -> None:
 async def admitted(home: live.Cluster) -> None:
     conditions = [{"type": name, "status": "True"} for name in ("QuotaReserved", "Admitted")]
     await home.api.patch(workload_path("ring", "status"), {"status": {"conditions": conditions}}, client.MERGE)
-    await until(lambda: shell(home).known.store[kueue.WORKLOADS]["default", "job-ring"].admitted)
+    await until(lambda: shell(home).cache.store[kueue.WORKLOADS]["default", "job-ring"].admitted)

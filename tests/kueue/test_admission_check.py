@@ -11,7 +11,7 @@ from hypothesis import given, strategies
 
 from scheduler.kueue import admission_check
 from scheduler.messages import reservation_answer
-from scheduler.model import names, node_admission
+from scheduler.model import names, node_constraints
 from scheduler.objects import kueue, pods
 from tests.kueue.check_objects import CHECK, PENDING, QUOTA, READY, REJECT, RETRY, WAIT, WORKLOAD, desk, workload
 
@@ -34,7 +34,7 @@ def test_a_workload_is_read() -> None:
     assert (podset.count, podset.minimum, podset.flavors) == (3, 2, ("h100",))
     assert (podset.template.cpu_milli, podset.template.memory_mib) == (2000, 1024)
     assert podset.template.claims[0].template == "eight"
-    assert podset.template.nodes.selector == (node_admission.Requirement("zone", "In", ("a",)),)
+    assert podset.template.nodes.selector == (node_constraints.Requirement("zone", "In", ("a",)),)
     assert podset.template.annotations == {names.REQUIRED_LEVEL: "rack"}
     assert podset.request == kueue.TopologyRequest(
         required="example.com/rack",
@@ -76,8 +76,8 @@ def test_an_assignment_that_contradicts_itself_is_refused(path: tuple[Any, ...],
 def test_flavors_and_topologies_are_read() -> None:
     taint = {"key": "dedicated", "operator": "Exists", "effect": "NoSchedule"}
     spec = {"nodeLabels": {"gpu": "h100"}, "topologyName": "dc", "tolerations": [taint]}
-    tolerations = (node_admission.Toleration("dedicated", "Exists", "", "NoSchedule"),)
-    nodes = node_admission.Admission((node_admission.Requirement("gpu", "In", ("h100",)),), (), tolerations)
+    tolerations = (node_constraints.Toleration("dedicated", "Exists", "", "NoSchedule"),)
+    nodes = node_constraints.NodeConstraints((node_constraints.Requirement("gpu", "In", ("h100",)),), (), tolerations)
     flavor = kueue.read_flavor({"metadata": {"name": "h100"}, "spec": spec})
     assert flavor == kueue.Flavor("h100", {"gpu": "h100"}, "dc", nodes)
     assert kueue.read_flavor({"metadata": {"name": "any"}}) == kueue.Flavor("any", {})
@@ -207,7 +207,7 @@ def test_after_the_eviction_of_a_retry_it_is_asked_anew(desk: admission_check.Ch
     assert desk.changed(workload(), 5) == [admission_check.Reserve(workload())]
 
 
-def test_reject_says_why(desk: admission_check.CheckedWorkloads) -> None:
+def test_reject_reports_why(desk: admission_check.CheckedWorkloads) -> None:
     desk.changed(workload(), 0)
     [entry] = entries(desk.answered("u", REJECT, 1))
     assert (entry["state"], entry["message"]) == ("Rejected", "no such device")
@@ -311,7 +311,7 @@ def test_while_another_check_is_pending_ours_stays_pending(desk: admission_check
     assert entries(desk.answered("u", START, 10_002))[0]["state"] == READY
 
 
-def test_a_pending_check_says_that_its_reason_is_an_old_one(desk: admission_check.CheckedWorkloads) -> None:
+def test_a_pending_check_reports_that_its_reason_is_an_old_one(desk: admission_check.CheckedWorkloads) -> None:
     desk.changed(both(PENDING, PENDING), 0)
     desk.answered("u", WAIT, 1)
     desk.tick(2)
@@ -456,7 +456,7 @@ def test_an_admitted_job_that_is_asked_about_anew_names_no_devices_that_it_has_n
     assert (entry["state"], entry["message"]) == (READY, reservation_answer.NOTHING_KEPT)
 
 
-def test_a_repeated_retry_says_that_the_quota_is_kept_from_others(desk: admission_check.CheckedWorkloads) -> None:
+def test_a_repeated_retry_reports_that_the_quota_is_kept_from_others(desk: admission_check.CheckedWorkloads) -> None:
     desk.changed(workload(checks=(kueue.Check("place", PENDING, retries=1), kueue.Check("foreign", READY))), 0)
     [entry] = entries(desk.answered("u", reservation_answer.Wait("lacks 2" + "." * 2000), 1))
     assert entry["message"].startswith("lacks 2") and entry["message"].endswith("to let them pass")

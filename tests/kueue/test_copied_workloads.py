@@ -116,7 +116,7 @@ def holders(home: live.Cluster) -> set[str]:
 
 
 @pytest.mark.usefixtures("check_time")
-async def test_a_prebuilt_workload_is_admitted_only_with_room_and_its_refusal_goes_when_the_job_has_come(
+async def test_a_prebuilt_workload_is_admitted_only_with_capacity_and_its_refusal_goes_when_the_job_has_come(
     home: live.Cluster,
 ) -> None:
     await home.start()

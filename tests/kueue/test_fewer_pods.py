@@ -17,7 +17,7 @@ __all__ = ["home"]
 
 
 @pytest.mark.parametrize(("notes", "answer"), [({}, "Retry"), ({names.MIN_MEMBER: "2"}, "Ready")])
-async def test_all_pods_that_are_admitted_in_part_need_room(
+async def test_all_pods_that_are_admitted_in_part_need_capacity(
     home: live.Cluster, notes: dict[str, str], answer: str
 ) -> None:
     """Kueue's minimum bounds the parallelism that it writes into the Job; that many pods are one gang."""
@@ -44,7 +44,7 @@ async def test_a_job_with_segments_is_admitted_again_after_a_pod_has_finished(ho
 
 
 @pytest.mark.parametrize("domains", [0, 4])
-async def test_a_jobset_needs_no_room_for_pods_that_have_succeeded(home: live.Cluster, domains: int) -> None:
+async def test_a_jobset_needs_no_capacity_for_pods_that_have_succeeded(home: live.Cluster, domains: int) -> None:
     """Kueue admits them again as long as their Job has not finished, and assigns them places, but they never come."""
     hosts = sorted(await nodes(home))[:domains]
     version = "jobset.x-k8s.io/v1alpha2"
@@ -109,7 +109,7 @@ def test_pods_above_the_size_of_a_group_are_left_to_kueue(held: bool) -> None:
     assert ("Kueue to delete 1 pod" in seen.waiting_for, bool(seen.problem)) == (held, not held)
 
 
-async def test_two_roles_of_a_jobset_need_room_only_for_their_minimums(home: live.Cluster) -> None:
+async def test_two_roles_of_a_jobset_need_capacity_only_for_their_minimums(home: live.Cluster) -> None:
     version = "jobset.x-k8s.io/v1alpha2"
     await custom_resources.install(home, version, jobsets.KIND)
     pods = template() | {"metadata": {"annotations": {names.MIN_MEMBER: "2"}}}
@@ -181,7 +181,7 @@ async def test_a_group_with_fast_admission_does_not_wait_for_its_stateful_set(ho
 
 
 @pytest.mark.parametrize("domains", [0, 4])
-async def test_a_job_needs_no_room_for_indices_that_have_failed_for_good(home: live.Cluster, domains: int) -> None:
+async def test_a_job_needs_no_capacity_for_indices_that_have_failed_for_good(home: live.Cluster, domains: int) -> None:
     """Kueue counts only the pods that have succeeded as done. It lists hosts by rack, not by name."""
     hosts = sorted(await nodes(home), reverse=True)[:domains]
     await job(home, "ring", 4)

@@ -27,18 +27,18 @@ async def ask(home: live.Cluster, name: str, pods: int) -> None:
     await admit(home, name, pods)
 
 
-async def test_a_workload_waits_until_the_claim_has_room_for_all_its_pods(home: live.Cluster) -> None:
+async def test_a_workload_waits_until_the_claim_has_capacity_for_all_its_pods(home: live.Cluster) -> None:
     await share(home, 254)
     await ask(home, "ring", 3)
     assert await says(home, "ring", "this one is for 254 already and for 3 more") == "Retry"
     assert not shell(home).machine.held
     await reserve(home, 253)
-    await until(lambda: len(shell(home).known.claim("default", "channel").reserved) == 253)
+    await until(lambda: len(shell(home).cache.claim("default", "channel").reserved) == 253)
     await admit(home, "ring", 3)
     await state(home, "ring", "Ready")
 
 
-async def test_the_room_that_a_workload_was_promised_is_not_promised_again(home: live.Cluster) -> None:
+async def test_the_capacity_that_a_workload_was_promised_is_not_promised_again(home: live.Cluster) -> None:
     await share(home, 253)
     await ask(home, "first", 2)
     await state(home, "first", "Ready")

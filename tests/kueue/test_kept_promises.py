@@ -145,7 +145,7 @@ async def test_what_is_kept_follows_the_priority(home: live.Cluster) -> None:
     await until(lambda: [holding.gang.priority for holding in shell(home).machine.held] == [7])
 
 
-async def test_pods_that_go_elsewhere_say_so_as_their_check_does(home: live.Cluster) -> None:
+async def test_pods_that_go_elsewhere_report_it_as_their_check_does(home: live.Cluster) -> None:
     owner = await kept(home, 1)
     host = await other(home, *placed(home, "ring"))
     await admitted(home)
@@ -157,7 +157,7 @@ async def test_pods_that_go_elsewhere_say_so_as_their_check_does(home: live.Clus
 
 
 @pytest.mark.parametrize("comes", [True, False])
-async def test_the_check_of_an_admitted_job_says_that_its_devices_are_lost(home: live.Cluster, comes: bool) -> None:
+async def test_the_check_of_an_admitted_job_reports_that_its_devices_are_lost(home: live.Cluster, comes: bool) -> None:
     owner = await kept(home, 4)
     await admitted(home)
     if comes:
@@ -198,7 +198,7 @@ async def test_a_gate_does_not_hide_the_answer(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch, pods: int, gate: str, words: str
 ) -> None:
     """The pods of a LeaderWorkerSet or pod group exist while their Workload waits."""
-    monkeypatch.setattr(patience, "SAY_S", 0.0)
+    monkeypatch.setattr(patience, "REPORT_S", 0.0)
     monkeypatch.setattr(reservation_requests, "ASKS_AGAIN_S", 0.2)
     owner = await job(home, "ring", pods)
     await home.api.patch(JOB, {"spec": {"suspend": False}}, client.MERGE)
@@ -235,11 +235,11 @@ async def test_what_another_check_writes_into_the_pods_counts(home: live.Cluster
     await until(lambda: "default/job-ring" in shell(home).machine.held and placed(home, "ring") == [host])
 
 
-async def test_an_eviction_is_said_although_a_pod_has_succeeded(
+async def test_an_eviction_is_reported_although_a_pod_has_succeeded(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The Job pauses before it makes the next pods, and the one that has succeeded stays."""
-    monkeypatch.setattr(patience, "SAY_S", 0.0)
+    monkeypatch.setattr(patience, "REPORT_S", 0.0)
     claims = live.pod("x", claim="one")["spec"]["resourceClaims"]
     owner = await job(home, "ring", 3, resourceClaims=claims)
     await home.api.patch(JOB, {"metadata": {"annotations": {names.REQUIRED_LEVEL: "node"}}}, client.MERGE)
@@ -267,7 +267,7 @@ async def test_an_eviction_is_said_although_a_pod_has_succeeded(
     assert await says(home, "ring", "has evicted") == "Ready"
 
 
-async def test_a_gang_that_lacks_pods_says_that_devices_are_kept(home: live.Cluster) -> None:
+async def test_a_gang_that_lacks_pods_reports_that_devices_are_kept(home: live.Cluster) -> None:
     owner = await kept(home, 2)
     await come(home, owner, 1)
     gang = shell(home).tracked["default/job-ring"]
@@ -298,7 +298,7 @@ def test_a_suspended_job_of_a_jobset_is_named_unless_the_jobset_is_suspended(who
 
 
 @pytest.mark.parametrize("lost", [["w-1"], []])
-def test_a_jobset_that_has_lost_pods_says_where_a_refusal_of_the_next_ones_is_told(lost: list[str]) -> None:
+def test_a_jobset_that_has_lost_pods_reports_where_a_refusal_of_the_next_ones_is_reported(lost: list[str]) -> None:
     """JobSet's webhook may refuse the followers of an exclusive Job for good."""
     half = bodies.Cluster(bodies.jobset({"w": bodies.role(2, 2)})).gang(*bodies.jobset_pods("w", [0], 2))
     assert ("FailedCreate" in gang_messages.short(tracked_gangs.TrackedGang(half), lost, 600.0)) == bool(lost)

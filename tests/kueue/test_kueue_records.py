@@ -35,10 +35,10 @@ async def declined(home: live.Cluster) -> dict[str, Any]:
     return owner
 
 
-async def test_a_gang_that_had_no_room_says_so_no_longer_when_it_has(
+async def test_a_gang_that_had_no_capacity_reports_it_no_longer_when_it_has(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(patience, "SAY_S", live.LONG_S)
+    monkeypatch.setattr(patience, "REPORT_S", live.LONG_S)
     owner = await declined(home)
     await home.api.delete("/api/v1/namespaces/default/pods/other", grace_s=0)
     await home.only()
@@ -60,7 +60,7 @@ async def test_a_gang_that_had_no_room_says_so_no_longer_when_it_has(
 
 async def test_devices_that_are_kept_for_long_are_told_of(home: live.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """Another check may be pending for minutes."""
-    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    monkeypatch.setattr(patience, "REPORT_S", 0.2)
     await home.start()
     await job(home, "ring", 2)
     await admit(home, "ring", 2)
@@ -72,7 +72,7 @@ async def test_devices_that_are_kept_for_long_are_told_of(home: live.Cluster, mo
 async def test_the_checks_are_named_for_which_devices_are_kept(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    monkeypatch.setattr(patience, "REPORT_S", 0.2)
     await home.start()
     await job(home, "ring", 2)
     await admit(home, "ring", 2)
@@ -92,7 +92,7 @@ async def test_the_checks_are_named_for_which_devices_are_kept(
 async def test_kueue_is_not_blamed_once_it_has_started_the_job(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    monkeypatch.setattr(patience, "REPORT_S", 0.2)
     await home.start()
     owner = await job(home, "ring", 2)
     await admit(home, "ring", 2)
@@ -114,7 +114,7 @@ async def test_kueue_is_not_blamed_once_it_has_started_the_job(
 async def test_nor_is_it_when_nobody_makes_the_pods_of_an_admitted_workload(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch, conditions: list[str], said: str
 ) -> None:
-    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    monkeypatch.setattr(patience, "REPORT_S", 0.2)
     await home.start()
     await job(home, "ring", 2)
     await admit(home, "ring", 2)
@@ -131,7 +131,7 @@ async def test_nor_is_it_when_nobody_makes_the_pods_of_an_admitted_workload(
 
 
 @pytest.mark.parametrize("end", ["deleted", "deactivated", "finished"])
-async def test_nothing_is_said_to_wait_whose_workload_has_ended(home: live.Cluster, end: str) -> None:
+async def test_nothing_is_reported_to_wait_whose_workload_has_ended(home: live.Cluster, end: str) -> None:
     """The owner of the record stays: a LeaderWorkerSet that needs its surge replica no longer, say."""
     await declined(home)
     if end == "deleted":
@@ -165,7 +165,7 @@ async def test_nor_is_it_after_a_change_of_leader(home: live.Cluster, asks: bool
     await no_record(home)
 
 
-async def test_a_refusal_is_not_told_as_news_while_kueue_does_not_ask(
+async def test_a_refusal_is_not_reported_as_news_while_kueue_does_not_ask(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its queue was stopped, or others got the quota: there may be room by now."""
@@ -203,11 +203,11 @@ async def test_a_refusal_of_a_part_of_a_job_stands_when_the_quota_goes(home: liv
     await state(home, "ring", "Retry")
     await evict(home, "ring")
     loop = shell(home)
-    await until(lambda: loop.known.store[kueue.WORKLOADS]["default", "job-ring"].podsets[0].count == 6)
+    await until(lambda: loop.cache.store[kueue.WORKLOADS]["default", "job-ring"].podsets[0].count == 6)
     assert loop._reservations._unasked["default/job-ring"] > 0
 
 
-async def test_nothing_is_said_to_wait_for_kueue_whose_pods_were_all_deleted(
+async def test_nothing_is_reported_to_wait_for_kueue_whose_pods_were_all_deleted(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The Workload of a pod group outlasts its pods."""
@@ -215,13 +215,13 @@ async def test_nothing_is_said_to_wait_for_kueue_whose_pods_were_all_deleted(
     true = [{"type": "WaitingForReplacementPods", "status": "True"}]
     await home.api.patch(workload_path("ring", "status"), {"status": {"conditions": true}}, client.MERGE)
     loop = shell(home)
-    await until(lambda: "WaitingForReplacementPods" in loop.known.store[kueue.WORKLOADS]["default", "job-ring"].true)
+    await until(lambda: "WaitingForReplacementPods" in loop.cache.store[kueue.WORKLOADS]["default", "job-ring"].true)
     monkeypatch.setattr(loop._reservations, "_unasked", dict.fromkeys(loop.core.declined, 0.0))
-    loop.known.wake.set()
+    loop.cache.wake.set()
     await no_record(home)
 
 
-async def test_an_important_workload_without_room_is_told_who_would_have_to_leave(home: live.Cluster) -> None:
+async def test_an_important_workload_without_capacity_is_told_who_would_have_to_leave(home: live.Cluster) -> None:
     """Kueue preempts for quota and topology, not for devices, and the gang is queued for no longer than the question."""
     await home.start(preempt="offer")
     await home.create(live.pod("other"))
@@ -278,11 +278,11 @@ async def test_only_an_obstacle_that_lasts_is_an_event(virtual_time: None, home:
     await come(home, owner, 1)
     said = await home.until(status(home, "job-ring", "some of its pods or their claims have not been created yet"))
     assert await recorded(home, "GangWaiting") == before
-    await asyncio.sleep(patience.SAY_S + 1)
+    await asyncio.sleep(patience.REPORT_S + 1)
     assert await recorded(home, "GangWaiting") == {*before, said["message"]}
 
 
-async def test_a_gated_group_says_what_its_workload_waits_for(virtual_time: None, home: live.Cluster) -> None:
+async def test_a_gated_group_reports_what_its_workload_waits_for(virtual_time: None, home: live.Cluster) -> None:
     await job(home, "group", 1)
     pod = live.pod("a")
     pod["metadata"]["labels"] = {well_known.KUEUE_GROUP: "job-group"}
@@ -320,7 +320,9 @@ async def test_a_gated_group_is_explained_by_the_answer_to_kueue(home: live.Clus
     assert explained["text"].startswith("InsufficientGPUs") and explained["gang"]["why"] == explained["text"]
 
 
-async def test_a_gated_group_says_that_it_has_no_workload_until_it_has(virtual_time: None, home: live.Cluster) -> None:
+async def test_a_gated_group_reports_that_it_has_no_workload_until_it_has(
+    virtual_time: None, home: live.Cluster
+) -> None:
     pod = live.pod("a")
     pod["metadata"] |= {"labels": {well_known.KUEUE_GROUP: "job-group"}, "annotations": {well_known.KUEUE_TOTAL: "1"}}
     pod["spec"]["schedulingGates"].append({"name": well_known.KUEUE_ADMISSION_GATE})

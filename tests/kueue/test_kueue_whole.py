@@ -162,7 +162,7 @@ async def test_pods_that_ask_for_more_than_was_reserved_wait_and_are_not_deleted
 
 
 @pytest.mark.parametrize("pods", [4, 5])
-async def test_a_job_that_grows_is_admitted_if_the_new_pods_have_room(home: live.Cluster, pods: int) -> None:
+async def test_a_job_that_grows_is_admitted_if_the_new_pods_have_capacity(home: live.Cluster, pods: int) -> None:
     """Kueue makes another Workload for an elastic Job, with all its pods."""
     await home.start()
     owner = await job(home, "train", 3)
@@ -528,9 +528,9 @@ async def test_a_workload_that_comes_back_at_once_is_kept_new_devices(
     await state(home, "ring", "Ready")
     await come(home, owner, 2)
     await home.bound("ring-0", "ring-1")
-    known = shell(home).known
+    cache = shell(home).cache
     with monkeypatch.context() as busy:
-        busy.setattr(control_loop.ControlLoop, "turn", lambda loop: loop.known.wake.clear())
+        busy.setattr(control_loop.ControlLoop, "turn", lambda loop: loop.cache.wake.clear())
         suspended = {"spec": {"suspend": True}}
         await home.api.patch(paths.of("batch/v1", "jobs", "default", "ring"), suspended, client.MERGE)
         await evict(home, "ring")
@@ -538,19 +538,19 @@ async def test_a_workload_that_comes_back_at_once_is_kept_new_devices(
             await home.api.delete(paths.of("v1", "pods", "default", name), grace_s=0)
 
         async def seen() -> bool:
-            workload = known.store[kueue.WORKLOADS]["default", "job-ring"]
-            return not known.store["pods"] and not workload.reserved
+            workload = cache.store[kueue.WORKLOADS]["default", "job-ring"]
+            return not cache.store["pods"] and not workload.reserved
 
         await home.until(seen)
         await admit(home, "ring", 2)
         await home.until(lambda: reserved(home, "ring"))
-    known.wake.set()
+    cache.wake.set()
     await state(home, "ring", "Ready")
     assert len(placed(home, "ring")) == 2
 
 
 async def reserved(home: live.Cluster, name: str) -> bool:
-    workload = shell(home).known.store[kueue.WORKLOADS].get(("default", f"job-{name}"))
+    workload = shell(home).cache.store[kueue.WORKLOADS].get(("default", f"job-{name}"))
     return workload is not None and workload.reserved
 
 
@@ -593,9 +593,9 @@ async def test_what_the_api_server_adds_to_pods_is_kept_for_them_too(
         "limitranges": {"metadata": {"namespace": "default", "name": "usual"}, "spec": spec},
         "runtimeclasses": {"metadata": {"name": "kata"}, "overhead": {"podFixed": {"cpu": "10", "memory": "1Gi"}}},
     }
-    known = shell(home).known
+    cache = shell(home).cache
     for kind in (kind for kind in world.KINDS if kind.name in added):
-        known.store._note(kind, watch.Changed(added[kind.name]))
+        cache.store._note(kind, watch.Changed(added[kind.name]))
     containers = [{"name": "main", "image": "x", "resources": container}]
     await job(home, "kata", 2, containers=containers, runtimeClassName="kata")
     await admit(home, "kata", 2)

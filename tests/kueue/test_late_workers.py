@@ -143,7 +143,7 @@ async def test_a_full_host_of_a_worker_is_named(home: live.Cluster) -> None:
     assert hosts[-1] in (await state(home, "first", "Retry"))["message"]
 
 
-async def test_workers_of_another_flavour_need_no_room_on_that_of_their_leader(home: live.Cluster) -> None:
+async def test_workers_of_another_flavour_need_no_capacity_on_that_of_their_leader(home: live.Cluster) -> None:
     """That has nodes for all three, but one of them is taken."""
     await define_sets(home)
     hosts = sorted(await nodes(home))
@@ -181,7 +181,7 @@ async def test_nothing_is_kept_for_a_replica_that_kueue_has_evicted(home: live.C
     host = (await home.bound("first-0"))["first-0"]
     evicted = {"conditions": [{"type": "Evicted", "status": "True"}], "admission": None}
     await home.api.patch(workload_path("first", "status"), {"status": evicted})
-    await until(lambda: "Evicted" in shell(home).known.store[kueue.WORKLOADS]["default", "job-first"].true)
+    await until(lambda: "Evicted" in shell(home).cache.store[kueue.WORKLOADS]["default", "job-first"].true)
     await home.api.delete(paths.of("v1", "pods", "default", "first-0"), grace_s=0)
     successor, other = member("first-0", owner, labels), live.pod("other")
     successor["spec"]["schedulingGates"].append({"name": "kueue.x-k8s.io/admission"})
@@ -216,7 +216,7 @@ async def test_nor_when_its_pods_have_ended_at_once_and_the_next_ones_are_not_th
         assert "default/lws-first-0" in shell(home).machine.held
     evicted = {"conditions": [{"type": "Evicted", "status": "True"}], "admission": None}
     await home.api.patch(workload_path("first", "status"), {"status": evicted})
-    await until(lambda: "Evicted" in shell(home).known.store[kueue.WORKLOADS]["default", "job-first"].true)
+    await until(lambda: "Evicted" in shell(home).cache.store[kueue.WORKLOADS]["default", "job-first"].true)
     if end == "failed":
         await home.api.patch(f"{pod}/status", failed)
     else:

@@ -35,7 +35,7 @@ async def admitted(home: live.Cluster) -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize(("kind", "late"), [("MPIJob", "launcher"), ("RayJob", "submitter")])
-async def test_a_late_pod_with_devices_needs_room_too(home: live.Cluster, kind: str, late: str) -> None:
+async def test_a_late_pod_with_devices_needs_capacity_too(home: live.Cluster, kind: str, late: str) -> None:
     await home.start()
     await training_job(home, "m", 4, late, kind)
     await admit(home, "m", 1)
@@ -81,7 +81,7 @@ async def test_nothing_is_kept_for_pods_that_have_got_nothing_from_kueue(home: l
     status["conditions"].append({**status["conditions"][0], "type": "Admitted"})
     await home.api.patch(f"{workload_path('m')}/status", {"status": status}, client.MERGE)
     await make(home, owner, {"labels": {}, "annotations": {}}, "master", *WORKERS[:2])
-    await asyncio.sleep(2 * patience.SAY_S)
+    await asyncio.sleep(2 * patience.REPORT_S)
     assert "lack what Kueue writes" in (await state(home, "m", "Ready"))["message"]
     await home.create(live.pod("rival"))
     await home.bound("rival", "master", *WORKERS[:2])
@@ -103,7 +103,7 @@ async def test_the_devices_of_a_lost_launcher_are_kept_for_the_next(home: live.C
     node = (await home.bound("launcher", *WORKERS))["launcher"]
     await home.create(live.pod("rival"))
     await home.api.delete(paths.of("v1", "pods", "default", "launcher"), grace_s=0)
-    await asyncio.sleep(2 * patience.SAY_S)
+    await asyncio.sleep(2 * patience.REPORT_S)
     assert "rival" not in await home.claims()
     await make(home, owner, launcher, "next")
     assert (await home.bound("next"))["next"] == node
@@ -133,7 +133,7 @@ async def test_workers_that_name_their_own_gang_do_not_wait_for_what_is_kept_for
     _, worker = (await state(home, "m", "Ready"))["podSetUpdates"]
     assert [holding.gang.name for holding in shell(home).machine.held] == [f"default/{kept}"]
     await make(home, owner, worker | {"annotations": worker["annotations"] | own}, *WORKERS)
-    await asyncio.sleep(patience.SAY_S)
+    await asyncio.sleep(patience.REPORT_S)
     assert set(await home.claims()) == set(WORKERS)
 
 

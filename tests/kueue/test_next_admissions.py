@@ -197,7 +197,7 @@ async def test_a_flavour_leaves_a_pod_its_choice_of_gpus_and_its_wishes(home: li
 async def test_a_gate_of_another_owner_is_not_blamed_on_kueue(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(patience, "SAY_S", 0.0)
+    monkeypatch.setattr(patience, "REPORT_S", 0.0)
     owner = await fake_kueue.job(home, "ring", 1)
     await home.api.patch(paths.of("batch/v1", "jobs", "default", "ring"), {"spec": {"suspend": False}}, client.MERGE)
     pod = indexed("ring-0", owner, 0)
@@ -301,16 +301,16 @@ async def test_the_check_waits_for_the_ending_pod_of_a_set_that_is_on_hold(home:
     await home.create(pod)
     await home.start()
     host = (await home.bound("set-0"))["set-0"]
-    known = fake_kueue.shell(home).known
+    cache = fake_kueue.shell(home).cache
 
     async def loses_quota() -> None:
         await fake_kueue.evict(home, "set")
-        await until(lambda: not known.store[kueue.WORKLOADS]["default", "job-set"].true)
+        await until(lambda: not cache.store[kueue.WORKLOADS]["default", "job-set"].true)
 
     if first == "quota":
         await loses_quota()
     await home.api.delete(paths.of("v1", "pods", "default", "set-0"), grace_s=600)
-    await until(lambda: known.store["pods"]["default", "set-0"].deleting)
+    await until(lambda: cache.store["pods"]["default", "set-0"].deleting)
     if first == "pod":
         await loses_quota()
     await fake_kueue.job(home, "next", 1)
@@ -352,9 +352,9 @@ async def test_the_check_waits_for_the_ending_pod_of_a_group_whose_workload_is_d
     await home.create(pod)
     await home.start()
     host = (await home.bound("a"))["a"]
-    known = fake_kueue.shell(home).known
+    cache = fake_kueue.shell(home).cache
     await home.api.delete(paths.of("v1", "pods", "default", "a"), grace_s=600)
-    await until(lambda: known.store["pods"]["default", "a"].deleting)
+    await until(lambda: cache.store["pods"]["default", "a"].deleting)
     await home.api.delete(fake_kueue.workload_path("group"))
     await fake_kueue.job(home, "next", 1)
     await fake_kueue.admit(home, "next", 1, {host: 1})
@@ -362,7 +362,7 @@ async def test_the_check_waits_for_the_ending_pod_of_a_group_whose_workload_is_d
     assert "enough capacity for it is still held by terminating pods" in said["message"]
 
 
-async def test_a_retry_says_that_it_has_counted_the_gpus_of_a_pod_that_ends(home: live.Cluster) -> None:
+async def test_a_retry_reports_that_it_has_counted_the_gpus_of_a_pod_that_ends(home: live.Cluster) -> None:
     pod = live.pod("a")
     pod["metadata"]["finalizers"] = ["test.example/ends-slowly"]
     await home.create(pod)
@@ -370,10 +370,10 @@ async def test_a_retry_says_that_it_has_counted_the_gpus_of_a_pod_that_ends(home
     await home.bound("a")
     await home.create(live.pod("b"))
     await home.bound("b")
-    known = fake_kueue.shell(home).known
+    cache = fake_kueue.shell(home).cache
     await home.api.delete(paths.of("v1", "pods", "default", "a"), grace_s=600)
-    await until(lambda: known.store["pods"]["default", "a"].deleting)
-    size = len(known.store["nodes"])
+    await until(lambda: cache.store["pods"]["default", "a"].deleting)
+    size = len(cache.store["nodes"])
     await fake_kueue.job(home, "next", size)
     await fake_kueue.admit(home, "next", size)
     assert "pods that were terminating" in (await fake_kueue.state(home, "next", "Retry"))["message"]

@@ -159,7 +159,7 @@ def test_kueue_is_made_to_look_when_the_retry_of_another_check_ends(desk: Desk, 
         (True, frozenset({"Evicted"}), ""),
     ],
 )
-def test_a_pending_check_says_what_a_stopped_queue_has_done(
+def test_a_pending_check_reports_what_a_stopped_queue_has_done(
     desk: Desk, runs: bool, true: frozenset[str], words: str
 ) -> None:
     desk.changed(workload(checks=(kueue.Check("place", "Pending"), kueue.Check("budget", "Pending"))), 0)

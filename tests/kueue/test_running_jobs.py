@@ -32,7 +32,7 @@ async def runs(home: live.Cluster, name: str, pods: int, priority: int = 0) -> d
     return owner
 
 
-async def test_the_next_leader_looks_for_no_room_for_pods_that_have_succeeded(home: live.Cluster) -> None:
+async def test_the_next_leader_looks_for_no_capacity_for_pods_that_have_succeeded(home: live.Cluster) -> None:
     """The admission keeps the count with which the Job began."""
     await home.start()
     await runs(home, "ring", 4)
@@ -86,7 +86,7 @@ async def test_a_job_that_has_grown_follows_the_priority_of_its_present_workload
 
 
 @pytest.mark.parametrize("preempt", ["offer", "execute"])
-async def test_the_room_of_a_job_that_kueue_has_evicted_is_waited_for(
+async def test_the_capacity_of_a_job_that_kueue_has_evicted_is_waited_for(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch, preempt: str
 ) -> None:
     """Kueue gives its quota away while its pods still end. Nobody else has to leave, and the quota is kept."""
@@ -213,7 +213,7 @@ async def test_a_workload_gives_up_its_quota_when_the_pod_of_a_victim_hangs(
     assert "pod default/ring-0 should have terminated" in (await fake_kueue.state(home, "top", "Retry"))["message"]
 
 
-async def test_the_room_of_a_victim_is_kept_at_once_from_less_important_gangs(
+async def test_the_capacity_of_a_victim_is_kept_at_once_from_less_important_gangs(
     check_time: None, home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They would take each node that gets free. Where a pod of the victim hangs, the free nodes serve others in the end."""

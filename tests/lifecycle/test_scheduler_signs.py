@@ -4,7 +4,7 @@ import math
 from dataclasses import replace
 
 from scheduler.cluster import mirror
-from scheduler.lifecycle.views import scheduler_signs
+from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.objects import pods
 
 POD = pods.Pod("ml", "w", "u", "1", {}, {})

@@ -14,7 +14,8 @@ from scheduler.lifecycle import context, gang_phases, gang_registry, holds, pati
 from scheduler.lifecycle.actions import Decide, Do, GiveUp, Task, WakeAt
 from scheduler.lifecycle.phases import bindings, gang_ends, incomplete_gangs, starting_gangs
 from scheduler.lifecycle.reports import Report, Topic
-from scheduler.lifecycle.views import gang_views, scheduler_signs
+from scheduler.lifecycle.views import gang_views
+from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, plans
 from scheduler.workloads.holds import Verdict
@@ -27,13 +28,13 @@ LIMITS = patience.Patience(bind_s=300.0, incomplete_s=30.0, respawn_s=120.0)
 
 @pytest.fixture
 def ctx():
-    known, machine = world.World(None), small_core.core()
+    cache, machine = world.World(None), small_core.core()
     writes = SimpleNamespace(unbegun={}, late=set(), late_since={}, abandoned=set(), staying=set())
     compiled = fleet.Compiled(machine.scoring, {}, {}, (), (), {})
     signs = scheduler_signs.SchedulerSigns(lambda: 0.0, LIMITS.bind_s)
     registry = gang_registry.GangRegistry(lambda _: None)
     return context.Context(
-        known, gang_views.GangView(known), writes, registry, machine, compiled, lambda: 1.8e9, signs, LIMITS
+        cache, gang_views.GangView(cache), writes, registry, machine, compiled, lambda: 1.8e9, signs, LIMITS
     )
 
 
@@ -94,8 +95,8 @@ def test_refused_pods_are_reported_and_then_given_up(ctx):
     gang = tracked(ctx, observed(unbound="0/6 nodes are available"))
     planned = (plans.PlannedPod(rank, "w", f"w-{rank}", f"u{rank}", small_core.NAMES[rank]) for rank in range(2))
     gang.writes(plans.Plan(IDENTITY, tuple(planned), 1))
-    gang.released(100.0)
-    assert list(bindings.watch(ctx, gang, 101.0)) == [WakeAt(gang, 100 + patience.SAY_S)]
+    gang.mark_ungated(100.0)
+    assert list(bindings.watch(ctx, gang, 101.0)) == [WakeAt(gang, 100 + patience.REPORT_S)]
     assert list(bindings.watch(ctx, gang, 150.0)) == [Report(gang, Topic.REFUSED, gang.pods), WakeAt(gang, 400.0)]
     assert list(bindings.watch(ctx, gang, 400.0)) == [GiveUp(Report(gang, Topic.BIND_TIMEOUT, gang.pods, seconds=300))]
 

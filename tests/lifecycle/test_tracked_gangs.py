@@ -26,18 +26,18 @@ def writes(gang: TrackedGang) -> None:
     gang.writes(PLAN)
 
 
-def released(gang: TrackedGang) -> None:
-    gang.released(5.0)
+def ungated(gang: TrackedGang) -> None:
+    gang.mark_ungated(5.0)
 
 
 @pytest.mark.parametrize(
     ("steps", "state"),
     [
-        ((placed, writes, released, TrackedGang.runs), "Running"),
+        ((placed, writes, ungated, TrackedGang.runs), "Running"),
         ((placed, writes, lambda gang: gang.write_failed(None, 6.0)), "Waiting"),
         ((placed, writes, lambda gang: gang.write_failed(PLAN, 6.0, begun=True)), "Allocating"),
-        ((placed, writes, released, placed, lambda gang: gang.write_failed(PLAN, 6.0)), "Running"),
-        ((placed, writes, released, lambda gang: gang.evicted(7.0)), "Waiting"),
+        ((placed, writes, ungated, placed, lambda gang: gang.write_failed(PLAN, 6.0)), "Running"),
+        ((placed, writes, ungated, lambda gang: gang.evicted(7.0)), "Waiting"),
         ((placed, TrackedGang.waits, placed), "Reserved"),
         (
             (lambda gang: gang.adopted(PLAN, 5.0, gated=True), lambda gang: setattr(gang, "placement", PLACEMENT)),
@@ -45,7 +45,7 @@ def released(gang: TrackedGang) -> None:
         ),
         ((lambda gang: gang.rejected(invalid=True), lambda gang: gang.see(seen(2))), "New"),
         ((lambda gang: gang.recognised(PLAN, PLACEMENT, gated=False),), "Running"),
-        ((placed, writes, released, TrackedGang.drop_plan), "New"),
+        ((placed, writes, ungated, TrackedGang.drop_plan), "New"),
     ],
 )
 def test_what_happens_to_a_gang_keeps_its_rules(steps: tuple[Step, ...], state: str) -> None:
@@ -58,7 +58,7 @@ def test_what_happens_to_a_gang_keeps_its_rules(steps: tuple[Step, ...], state: 
 
 def test_a_state_that_contradicts_itself_is_named() -> None:
     gang = TrackedGang(seen(2))
-    gang.released(5.0)  # without a plan
+    gang.mark_ungated(5.0)  # without a plan
     with pytest.raises(tracked_gangs.IllegalState, match=r"ml/gang-train is Running: a plan stands if and only if"):
         gang.check()
 
@@ -80,7 +80,7 @@ def test_a_part_stands_for_the_gang_only_while_it_is_decided_about() -> None:
     assert gang.uids == ("u0", "u1") and phase.incomplete_since == 3.0
 
 
-def test_a_release_is_announced_only_for_new_pods() -> None:
+def test_ungating_is_announced_only_for_new_pods() -> None:
     gang = TrackedGang(seen(3))
     announced = []
     for plan in (PLAN, LARGER, PLAN):
@@ -89,12 +89,12 @@ def test_a_release_is_announced_only_for_new_pods() -> None:
     assert announced == [True, True, False]
 
 
-def test_the_same_message_is_not_said_twice() -> None:
+def test_the_same_message_is_not_reported_twice() -> None:
     gang = TrackedGang(seen(2))
     assert [gang.set_message(text) for text in ("no room", "no room", "", "no room")] == [True, False, True, True]
 
 
-def test_a_release_is_announced_after_a_wait() -> None:
+def test_ungating_is_announced_after_a_wait() -> None:
     gang = TrackedGang(seen(2))
     gang.status.wait_event_pods = frozenset(gang.uids)
     gang.writes(PLAN)

@@ -8,7 +8,16 @@ from tests.manual import markdown, sources
 SOURCE = "the docstrings in the files that tests/manual/reasons.py lists"
 STATUS = "scheduler/writer/status_reasons.py"
 CONDITIONS = "scheduler/documents/condition_reasons.py"
-WRITING_A_STATUS = {"_say", "_say_news", "_say_seldom", "_write_status", "_remark", "say", "remark", "update_status"}
+WRITING_A_STATUS = {
+    "_report",
+    "_report_if_changed",
+    "_report_throttled",
+    "_write_status",
+    "_remark",
+    "write_unplanned",
+    "remark",
+    "update_status",
+}
 
 INTRODUCTION = """
 A reason is a code that says why an object is in its current state. `kubectl get gangplacements` shows the reason of each

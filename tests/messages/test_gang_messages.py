@@ -81,7 +81,7 @@ def test_who_names_a_label_that_is_no_level_hears_of_the_option() -> None:
     assert not gang_messages.remedy(reasons.Rejection("g", reasons.Reason.GPUS, permanent=True))
 
 
-def test_only_pods_of_a_controller_are_said_to_be_made_anew() -> None:
+def test_only_pods_of_a_controller_are_reported_to_be_made_anew() -> None:
     """Who reads that of a bare pod waits for ever."""
     plan = plans.Plan(IDENTITY, (plans.PlannedPod(0, "worker", "w-0", "a", "n"),), 1)
     for owner, bare in ((pods.Owner(), True), (pods.Owner("batch/v1", "Job", "train", "u"), False)):
@@ -106,7 +106,7 @@ def test_only_pods_of_a_controller_are_said_to_be_made_anew() -> None:
         (1, requests.devices_of_class("nic", 2), "1 device of class nic, of which a node has at most 2"),
     ],
 )
-def test_what_lacks_is_said_in_the_words_of_users(missing: int, resource: str, words: str) -> None:
+def test_what_lacks_is_reported_in_the_words_of_users(missing: int, resource: str, words: str) -> None:
     refusal = reasons.Rejection("g", reasons.Reason.RESOURCE, "", refusal_messages.WHOLE_FLEET, missing, resource)
     assert f"gang g lacks {words} on the nodes" in refusal_messages.text(refusal)
 

@@ -92,7 +92,7 @@ def test_kinds_of_requests(fields: dict[str, object], kind: str, milli: int) -> 
     assert (pod.kind.name, pod.total_gpu_milli) == (kind, milli)
 
 
-def test_a_rejection_says_what_blocked_where_and_what_is_missing() -> None:
+def test_a_rejection_reports_what_blocked_where_and_what_is_missing() -> None:
     refused = reasons.Rejection("g", reasons.Reason.GPUS, "rack", "block-0/rack-3", 4, "GPUs")
     assert refusal_messages.summary(refused) == (
         "InsufficientGPUs: no rack can hold gang g now; the closest fit is block-0/rack-3, which lacks 4 GPUs"

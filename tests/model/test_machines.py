@@ -99,7 +99,7 @@ def larger_possible(model: GpuModel, taken: list[int], compute: int) -> bool:
     )
 
 
-def test_single_slices_leave_room_for_the_largest_partitions() -> None:
+def test_single_slices_leave_capacity_for_the_largest_partitions() -> None:
     model = gpu_models.H100_SXM5_80
     small = model.profile("1g.10gb")
     assert small is not None
@@ -127,7 +127,7 @@ def test_nodes_without_links_get_those_of_their_only_twin() -> None:
     assert catalog.assume(known) is known
 
 
-def test_a_partition_with_all_media_engines_leaves_room_for_those_without_alone() -> None:
+def test_a_partition_with_all_media_engines_leaves_capacity_for_those_without_alone() -> None:
     names = {"1g.24gb": 1, "1g.24gb+gfx": 1, "1g.24gb+me": 1, "1g.24gb+me.all": 1, "1g.24gb-me": 1, "4g.96gb": 4}
     profiles = tuple(
         MigProfile(name, number, width, width, tuple(range(5 - width)), 4 // width, 24_000 * width)

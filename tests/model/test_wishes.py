@@ -136,7 +136,7 @@ def test_all_faults_come_at_once() -> None:
     assert len(refused.value.faults) == 4
 
 
-def test_a_slip_of_the_keyboard_is_told_with_what_was_meant() -> None:
+def test_a_slip_of_the_keyboard_is_reported_with_what_was_meant() -> None:
     slips = {"muster.dev/gang-sise": "4", "muster.dev/colour": "red", "other.dev/gang-size": "1", names.DECISION: "d"}
     assert annotations.unread(slips | GANG) == (
         "annotation muster.dev/colour is not read by Muster",

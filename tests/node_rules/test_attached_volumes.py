@@ -119,7 +119,7 @@ async def test_a_volume_counts_on_when_its_first_user_has_left(home: live.Cluste
     await home.bound("w-2")
 
 
-async def test_a_gang_leaves_room_for_the_volume_that_its_pods_share(home: live.Cluster) -> None:
+async def test_a_gang_leaves_capacity_for_the_volume_that_its_pods_share(home: live.Cluster) -> None:
     pods, _ = await disks(home, "ReadWriteMany"), await limit(home, 2, 2)
     for pod in pods[:2]:
         pod["metadata"]["annotations"] |= live.pod("x", "pair", 2)["metadata"]["annotations"]

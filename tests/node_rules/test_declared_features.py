@@ -4,7 +4,7 @@ import pytest
 
 from scheduler.node_rules import framework, registry
 from scheduler.objects import pods
-from tests.support.worlds import known
+from tests.support.worlds import cache
 
 NEEDED = "RestartAllContainersOnContainerExits"
 
@@ -12,7 +12,7 @@ NEEDED = "RestartAllContainersOnContainerExits"
 @pytest.mark.parametrize(("declared", "able"), [([], False), (["Other"], False), ([NEEDED], True)])
 def test_only_a_node_that_is_known_to_declare_a_feature_takes_its_pods(declared: list[str], able: bool) -> None:
     """All kubelets may be older than the control plane, and a node may join while the pod waits."""
-    there = known(nodes={"metadata": {"name": "n"}, "status": {"declaredFeatures": declared}})
+    there = cache(nodes={"metadata": {"name": "n"}, "status": {"declaredFeatures": declared}})
     container = {"name": "c", "restartPolicyRules": [{"action": "RestartAllContainers"}]}
     pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [container]}})
     [requirement] = registry.filter_nodes(pod, framework.Context(there, None)).nodes.selector

@@ -106,7 +106,7 @@ async def test_a_device_of_several_nodes_is_on_each_until_a_claim_has_it(home: l
     there = {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [last]}]}]}
     allocation = {"devices": {"results": rows}, "nodeSelector": there}
     await home.api.replace(f"{CLAIMS}/{own['metadata']['name']}/status", own | {"status": {"allocation": allocation}})
-    await home.until(lambda: asyncio.sleep(0, home.scheduler.loop.known.foreign_claims))
+    await home.until(lambda: asyncio.sleep(0, home.scheduler.loop.cache.foreign_claims))
     await waits(home, with_port("second"), "several nodes publish")
 
 
@@ -218,7 +218,7 @@ async def test_a_list_of_choices_needs_a_node_with_one_of_them(home: live.Cluste
 
 @pytest.mark.parametrize("key", [RACK, other_drivers.SWITCH], ids=["a level", "another label"])
 @pytest.mark.parametrize("replicas", [True, False], ids=["replicas that come one by one", "pods that wait"])
-async def test_the_first_pod_of_a_shared_claim_goes_where_the_others_have_room(
+async def test_the_first_pod_of_a_shared_claim_goes_where_the_others_have_capacity(
     home: live.Cluster, key: str, replicas: bool
 ) -> None:
     first, second, third = await nodes(home)
@@ -245,7 +245,7 @@ async def test_the_first_pod_of_a_shared_claim_goes_where_the_others_have_room(
         assert {await pinned(home, f"w-{i}") for i in range(3)} == {second, third}
 
 
-async def test_the_first_pod_of_a_shared_claim_searches_no_nodes_that_have_no_more_room(
+async def test_the_first_pod_of_a_shared_claim_searches_no_nodes_that_have_no_more_capacity(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await label(home, other_drivers.SWITCH, n0="a", n1="b", n2="c")

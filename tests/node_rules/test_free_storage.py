@@ -39,7 +39,7 @@ async def test_storage_that_nobody_measures_is_taken_to_suffice(home: live.Clust
     await home.bound("w")
 
 
-async def test_pods_of_a_gang_share_the_nodes_with_room(home: live.Cluster) -> None:
+async def test_pods_of_a_gang_share_the_nodes_with_capacity(home: live.Cluster) -> None:
     names = await nodes(home)
     await driver(home, True)
     for name in names[1:3]:

@@ -51,7 +51,7 @@ async def told_of_room(home: live.Cluster, *pods: str) -> str:
     return words
 
 
-async def test_a_gang_holds_nothing_until_the_claim_has_room_for_all_its_pods(home: live.Cluster) -> None:
+async def test_a_gang_holds_nothing_until_the_claim_has_capacity_for_all_its_pods(home: live.Cluster) -> None:
     await reserve(home, 254)
     await home.start()
     await home.create(*sharing("g", 3))
@@ -61,7 +61,7 @@ async def test_a_gang_holds_nothing_until_the_claim_has_room_for_all_its_pods(ho
     assert all([await pinned(home, f"g-{i}") for i in range(3)])
 
 
-async def test_gangs_that_start_in_one_pass_do_not_both_take_the_last_room(home: live.Cluster) -> None:
+async def test_gangs_that_start_in_one_pass_do_not_both_take_the_last_capacity(home: live.Cluster) -> None:
     await reserve(home, 253)
     await home.start()
     await home.create(*(live.pod(f"old-{i}", "old", 2) for i in range(2)))
@@ -79,7 +79,7 @@ async def test_gangs_that_start_in_one_pass_do_not_both_take_the_last_room(home:
     assert await home.until(lambda: holding(home)) in ({"a"}, {"b"})
 
 
-async def test_a_claim_that_the_pod_group_lists_needs_no_room_for_each_pod(home: live.Cluster) -> None:
+async def test_a_claim_that_the_pod_group_lists_needs_no_capacity_for_each_pod(home: live.Cluster) -> None:
     await install(home, NATIVE, "PodGroup")
     await reserve(home, 255)
     spec = {"schedulingPolicy": {"gang": {"minCount": 2}}, "resourceClaims": [ENTRY]}

@@ -41,7 +41,9 @@ async def daemon(home: live.Cluster, node: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("end", ["deleted", "1 Insufficient memory", "1 Too many pods"])
-async def test_room_is_left_for_the_pod_of_a_daemon_set_while_it_can_still_get_it(home: live.Cluster, end: str) -> None:
+async def test_capacity_is_left_for_the_pod_of_a_daemon_set_while_it_can_still_get_it(
+    home: live.Cluster, end: str
+) -> None:
     first, second = await nodes(home)
     await home.create(await daemon(home, first))
     await home.refuse("daemon", "0/2 nodes are available: 1 node(s) had untolerated taint(s)")
@@ -60,7 +62,7 @@ async def test_room_is_left_for_the_pod_of_a_daemon_set_while_it_can_still_get_i
 @pytest.mark.parametrize("comes", [True, False])
 @pytest.mark.parametrize("how", ["added", "uncordoned", "untainted"])
 @clocks.virtual
-async def test_room_is_left_for_a_pod_that_a_daemon_set_is_about_to_make(
+async def test_capacity_is_left_for_a_pod_that_a_daemon_set_is_about_to_make(
     how: str, comes: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
@@ -95,7 +97,7 @@ async def test_room_is_left_for_a_pod_that_a_daemon_set_is_about_to_make(
 
 @pytest.mark.parametrize("closed", [{"unschedulable": True}, {"taints": [{"key": "starting", "effect": "NoSchedule"}]}])
 @clocks.virtual
-async def test_room_is_left_for_a_pod_that_comes_in_the_moment_in_which_its_node_opens(
+async def test_capacity_is_left_for_a_pod_that_comes_in_the_moment_in_which_its_node_opens(
     closed: dict[str, Any], tmp_path: Path
 ) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
@@ -114,7 +116,7 @@ async def test_room_is_left_for_a_pod_that_comes_in_the_moment_in_which_its_node
 
 @pytest.mark.parametrize("cause", ["a new selector", "another label", "its label", "its label and its pod"])
 @clocks.virtual
-async def test_others_are_evicted_only_when_a_daemon_set_has_taken_the_room(cause: str, tmp_path: Path) -> None:
+async def test_others_are_evicted_only_when_a_daemon_set_has_taken_the_capacity(cause: str, tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         first, second = await nodes(home)
 
@@ -181,7 +183,7 @@ async def test_a_node_gets_volumes_once_it_has_said_how_many_it_attaches(home: l
     assert await home.bound("w-1") == {"w-1": second}
 
 
-async def test_a_deleted_node_is_not_said_to_lack_the_storage_driver(home: live.Cluster) -> None:
+async def test_a_deleted_node_is_not_reported_to_lack_the_storage_driver(home: live.Cluster) -> None:
     first, second = await nodes(home)
     await home.api.create(CSI_NODES, storage("CSINode", first, spec=registered(first)))
     pods = await disks(home)
@@ -231,7 +233,7 @@ async def test_a_pod_that_waits_for_an_attachment_does_not_rush_to_a_node_that_c
     assert await home.bound("w-2") == {"w-2": new}
 
 
-async def test_the_first_limit_counts_for_waiting_pods_that_get_room_in_the_same_turn(
+async def test_the_first_limit_counts_for_waiting_pods_that_get_capacity_in_the_same_turn(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, _ = names = await nodes(home)
@@ -241,20 +243,20 @@ async def test_the_first_limit_counts_for_waiting_pods_that_get_room_in_the_same
     await home.start()
     await home.until(lambda: notes(home, "w-1"))
     assert home.scheduler and home.scheduler.loop
-    known = home.scheduler.loop.known
+    cache = home.scheduler.loop.cache
 
     async def heard() -> bool:
-        return known.live.limited(EBS) and not known.store["nodes"]["", first].unschedulable
+        return cache.live.limited(EBS) and not cache.store["nodes"]["", first].unschedulable
 
     async def decided() -> bool:
         said, served = [*await notes(home, "w-0"), *await notes(home, "w-1")], len(await home.claims())
         return served > 1 or (served == 1 and "1 volume of" in " ".join(said))
 
     with monkeypatch.context() as paused:
-        paused.setattr(control_loop.ControlLoop, "turn", lambda _: known.wake.clear())
+        paused.setattr(control_loop.ControlLoop, "turn", lambda _: cache.wake.clear())
         await home.api.create(CSI_NODES, storage("CSINode", first, spec=registered(first)))
         await home.api.patch(paths.of("v1", "nodes", "", first), {"spec": {"unschedulable": False}})
         await home.until(heard)
-    known.wake.set()
+    cache.wake.set()
     await home.until(decided)
     assert len(await home.claims()) == 1

@@ -9,7 +9,7 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.model import names
-from scheduler.model.node_admission import Admission, Requirement, Toleration
+from scheduler.model.node_constraints import NodeConstraints, Requirement, Toleration
 from scheduler.objects import node_selection, pods
 from scheduler.workloads import plans
 from scheduler.writer import pod_patch
@@ -35,7 +35,7 @@ SPEC: dict[str, Any] = {
         }
     },
 }
-READ = Admission(
+READ = NodeConstraints(
     (Requirement("pool", "In", ("a",)), Requirement("zone", "In", ("z",))),
     ((Requirement("gpus", "Gt", ("4",)),), (Requirement("metadata.name", "NotIn", ("bad",), field=True),)),
     (
@@ -48,7 +48,7 @@ READ = Admission(
 
 def test_selectors_affinities_and_tolerations_are_read() -> None:
     assert node_selection.read(SPEC) == READ
-    assert node_selection.read({}) == Admission()
+    assert node_selection.read({}) == NodeConstraints()
     assert READ.keys == {"pool", "zone", "gpus"}
 
 
@@ -58,7 +58,7 @@ def test_our_own_pin_is_not_taken_for_the_users_wish(spec: dict[str, Any]) -> No
     body["metadata"] |= {"namespace": "ml", "uid": "u"}
     body["spec"] |= copy.deepcopy(spec)
     before = pods.read(body)
-    pod_patch.release(body, "gang", plans.PlannedPod(0, "w", "p", "u", "n7"))
+    pod_patch.ungate_planned(body, "gang", plans.PlannedPod(0, "w", "p", "u", "n7"))
     after = pods.read(body)
     assert after.pinned == "n7" and after.nodes == before.nodes == node_selection.read(spec)
     by_hand = live.pod("p", gated=False)
@@ -75,7 +75,7 @@ def test_an_empty_term_gets_no_pin() -> None:
     required = body["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
     required["nodeSelectorTerms"].insert(0, {})
     before = pods.read(body)
-    pod_patch.release(body, "gang", plans.PlannedPod(0, "w", "p", "u", "n7"))
+    pod_patch.ungate_planned(body, "gang", plans.PlannedPod(0, "w", "p", "u", "n7"))
     after = pods.read(body)
     assert required["nodeSelectorTerms"][0] == {}
     assert after.pinned == "n7" and after.nodes == before.nodes

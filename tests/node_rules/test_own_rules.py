@@ -10,19 +10,21 @@ import pytest
 from scheduler.model import names
 from scheduler.workloads import roles, well_known
 from scheduler.workloads.operators import jobsets, leader_worker_sets
-from tests.support import custom_resources, live, scenarios, towns
+from tests.support import custom_resources, live, mock_clusters, scenarios
 
 RACK, BLOCK = "muster.dev/rack", "muster.dev/block"
 JOBSET, LWS = "jobset.x-k8s.io/v1alpha2", "leaderworkerset.x-k8s.io/v1"
 
 
-async def arrange(town: towns.Town, version: str, kind: str, racks: str, blocks: str) -> dict[str, str]:
+async def arrange(
+    cluster: mock_clusters.MockCluster, version: str, kind: str, racks: str, blocks: str
+) -> dict[str, str]:
     """Install a kind, and return the rack that each node is put in."""
-    await custom_resources.install(town.home, version, kind)
-    nodes = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+    await custom_resources.install(cluster.home, version, kind)
+    nodes = sorted(node["metadata"]["name"] for node in cluster.of("nodes"))
     for node, rack, block in zip(nodes, racks, blocks, strict=True):
-        town.patch("nodes", node, {"metadata": {"labels": {RACK: rack, BLOCK: block}}})
-    await town.restart()
+        cluster.patch("nodes", node, {"metadata": {"labels": {RACK: rack, BLOCK: block}}})
+    await cluster.restart()
     return dict(zip(nodes, racks, strict=True))
 
 
@@ -32,11 +34,13 @@ def template(key: str, notes: dict[str, str]) -> dict[str, Any]:
     return {"metadata": {"annotations": notes}, "spec": live.pod("x", gated=False)["spec"] | {"affinity": affinity}}
 
 
-def make(town: towns.Town, name: str, made: dict[str, Any], labels: dict[str, str], owner: dict[str, Any]) -> None:
+def make(
+    cluster: mock_clusters.MockCluster, name: str, made: dict[str, Any], labels: dict[str, str], owner: dict[str, Any]
+) -> None:
     pod = live.pod(name)
     pod["spec"]["affinity"] = made["spec"]["affinity"]
     pod["metadata"] |= {"labels": labels, "annotations": made["metadata"]["annotations"]} | owned(owner)
-    town.create("pods", pod)
+    cluster.create("pods", pod)
 
 
 def owned(owner: dict[str, Any]) -> dict[str, Any]:
@@ -44,9 +48,9 @@ def owned(owner: dict[str, Any]) -> dict[str, Any]:
     return {"ownerReferences": [{"apiVersion": owner["apiVersion"], "kind": owner["kind"], "controller": True} | named]}
 
 
-def placed(town: towns.Town, racks: dict[str, str]) -> str:
+def placed(cluster: mock_clusters.MockCluster, racks: dict[str, str]) -> str:
     """Return the rack of each pod in the order of their names, a dot for none."""
-    pods = sorted(town.pods(), key=lambda pod: pod["metadata"]["name"])
+    pods = sorted(cluster.pods(), key=lambda pod: pod["metadata"]["name"])
     return "".join(racks.get(pod["spec"].get("nodeName"), ".") for pod in pods)
 
 
@@ -63,29 +67,29 @@ def placed(town: towns.Town, racks: dict[str, str]) -> str:
 def test_jobs_of_a_role_with_a_topology_keep_to_their_racks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, notes: dict[str, str], blocks: str
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        racks = await arrange(town, JOBSET, "JobSet", "xxxyzz", blocks)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        racks = await arrange(cluster, JOBSET, "JobSet", "xxxyzz", blocks)
         made = template(jobsets.JOB_INDEX, notes)
         job = {"parallelism": 2, "completions": 2, "completionMode": "Indexed", "template": made}
         spec = {"replicatedJobs": [{"name": "w", "replicas": 2, "template": {"spec": job}}]}
-        owner = town.create("jobsets.jobset.x-k8s.io", {"metadata": {"name": "g"}, "spec": spec})
+        owner = cluster.create("jobsets.jobset.x-k8s.io", {"metadata": {"name": "g"}, "spec": spec})
         for number in "01":
             own = {"jobset-name": "g", "replicatedjob-name": "w", "job-index": number, "restart-attempt": "0"}
             labels = {f"jobset.sigs.k8s.io/{key}": value for key, value in own.items()}
             metadata = {"name": f"g-w-{number}", "labels": labels} | owned(owner)
-            parent = town.create("jobs.batch", {"metadata": metadata, "spec": job})
+            parent = cluster.create("jobs.batch", {"metadata": metadata, "spec": job})
             for index in "01":
                 numbered = labels | {"batch.kubernetes.io/job-completion-index": index}
-                make(town, f"g-w-{number}-{index}", made, numbered, parent)
+                make(cluster, f"g-w-{number}-{index}", made, numbered, parent)
         await asyncio.sleep(15)
         fits = "q" not in blocks or names.REQUIRED_LEVEL not in notes
-        assert placed(town, racks) in (("xxzz", "zzxx") if fits else ("....",))
-        before = placed(town, racks)
-        await town.restart()
-        town.delete("pods", "g-w-1-1", 0)
-        make(town, "g-w-1-2", made, numbered, parent)
+        assert placed(cluster, racks) in (("xxzz", "zzxx") if fits else ("....",))
+        before = placed(cluster, racks)
+        await cluster.restart()
+        cluster.delete("pods", "g-w-1-1", 0)
+        make(cluster, "g-w-1-2", made, numbered, parent)
         await asyncio.sleep(15)
-        assert placed(town, racks) == before
+        assert placed(cluster, racks) == before
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6")
 
@@ -95,23 +99,25 @@ def rule(field: str, label: str = RACK, keys: str = "matchLabelKeys") -> dict[st
     return {field: {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
 
 
-def apply_jobs(town: towns.Town, jobs: int, notes: dict[str, str], rules: dict[str, Any]) -> list[dict[str, Any]]:
+def apply_jobs(
+    cluster: mock_clusters.MockCluster, jobs: int, notes: dict[str, str], rules: dict[str, Any]
+) -> list[dict[str, Any]]:
     """Create a JobSet of Jobs with two pods; return the manifests of the pods."""
     made = {"metadata": {"annotations": notes}, "spec": live.pod("x", gated=False)["spec"] | rules}
     job = {"parallelism": 2, "completions": 2, "completionMode": "Indexed", "template": made}
     spec = {"replicatedJobs": [{"name": "w", "replicas": jobs, "template": {"spec": job}}]}
-    owner, members = town.create("jobsets.jobset.x-k8s.io", {"metadata": {"name": "g"}, "spec": spec}), []
+    owner, members = cluster.create("jobsets.jobset.x-k8s.io", {"metadata": {"name": "g"}, "spec": spec}), []
     for number in map(str, range(jobs)):
         own = {"jobset-name": "g", "replicatedjob-name": "w", "job-index": number, "restart-attempt": "0"}
         labels = {f"jobset.sigs.k8s.io/{key}": value for key, value in own.items()}
         metadata = {"name": f"g-w-{number}", "labels": labels} | owned(owner)
-        parent = town.create("jobs.batch", {"metadata": metadata, "spec": job})
+        parent = cluster.create("jobs.batch", {"metadata": metadata, "spec": job})
         for index in "01":
             pod = live.pod(f"g-w-{number}-{index}")
             numbered = labels | {"batch.kubernetes.io/job-completion-index": index}
             pod["metadata"] |= {"labels": numbered, "annotations": notes} | owned(parent)
             members.append(pod | {"spec": pod["spec"] | rules})
-            town.create("pods", copy.deepcopy(members[-1]))
+            cluster.create("pods", copy.deepcopy(members[-1]))
     return members
 
 
@@ -138,19 +144,19 @@ def test_jobs_that_are_one_role_keep_to_their_racks(
     if why == "many":
         monkeypatch.setattr(roles, "MOST_RUNS", 2)
 
-    async def play(town: towns.Town) -> None:
-        racks = await arrange(town, JOBSET, "JobSet", layout, "p" * len(layout))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        racks = await arrange(cluster, JOBSET, "JobSet", layout, "p" * len(layout))
         apart = rule("podAntiAffinity", keys="mismatchLabelKeys") if exclusive else {}
-        members = apply_jobs(town, 3, WHOLE_ROLES[why], {"affinity": rule("podAffinity") | apart})
+        members = apply_jobs(cluster, 3, WHOLE_ROLES[why], {"affinity": rule("podAffinity") | apart})
         await asyncio.sleep(15)
-        before = placed(town, racks)
+        before = placed(cluster, racks)
         assert "".join(sorted(before)) == expected and before[::2] == before[1::2]
-        assert bool(town.of(towns.RECORDS)[0]["status"]["message"]) == ("." in before)
-        await town.restart()
-        town.delete("pods", "g-w-1-1", 0)
-        town.create("pods", members[3])
+        assert bool(cluster.of(mock_clusters.RECORDS)[0]["status"]["message"]) == ("." in before)
+        await cluster.restart()
+        cluster.delete("pods", "g-w-1-1", 0)
+        cluster.create("pods", members[3])
         await asyncio.sleep(15)
-        assert placed(town, racks) == before
+        assert placed(cluster, racks) == before
 
     scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={len(layout)}")
 
@@ -172,12 +178,12 @@ def spread_over(label: str) -> dict[str, Any]:
 def test_rules_that_a_whole_role_cannot_keep_are_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rules: dict[str, Any], said: str
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        racks = await arrange(town, JOBSET, "JobSet", "xxyy", "pppp")
-        apply_jobs(town, 2, WHOLE_ROLES["spread"], rules)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        racks = await arrange(cluster, JOBSET, "JobSet", "xxyy", "pppp")
+        apply_jobs(cluster, 2, WHOLE_ROLES["spread"], rules)
         await asyncio.sleep(15)
-        [record] = town.of(towns.RECORDS)
-        assert said in record["status"].get("message", "") and placed(town, racks).count(".") == (4 if said else 0)
+        [record] = cluster.of(mock_clusters.RECORDS)
+        assert said in record["status"].get("message", "") and placed(cluster, racks).count(".") == (4 if said else 0)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
@@ -186,16 +192,18 @@ def test_rules_that_a_whole_role_cannot_keep_are_refused(
 def test_a_leader_that_starts_first_goes_where_its_workers_can_be_beside_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, layout: str, expected: str
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        racks = await arrange(town, LWS, "LeaderWorkerSet", layout, "pppppp")
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        racks = await arrange(cluster, LWS, "LeaderWorkerSet", layout, "pppppp")
         made = template(leader_worker_sets.GROUP_KEY, {})
         spec = {"startupPolicy": "LeaderReady", "leaderWorkerTemplate": {"size": 3, "workerTemplate": made}}
-        owner = town.create("leaderworkersets.leaderworkerset.x-k8s.io", {"metadata": {"name": "g"}, "spec": spec})
+        owner = cluster.create("leaderworkersets.leaderworkerset.x-k8s.io", {"metadata": {"name": "g"}, "spec": spec})
         for indexes in ("0", "12" if "y" in expected else ""):
             for index in indexes:
                 own = {"name": "g", "group-index": "0", "group-key": "k", "worker-index": index}
-                make(town, f"g-{index}", made, {f"leaderworkerset.sigs.k8s.io/{key}": own[key] for key in own}, owner)
+                make(
+                    cluster, f"g-{index}", made, {f"leaderworkerset.sigs.k8s.io/{key}": own[key] for key in own}, owner
+                )
             await asyncio.sleep(15)
-        assert placed(town, racks) == expected
+        assert placed(cluster, racks) == expected
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6")

@@ -76,7 +76,7 @@ async def test_a_gang_with_too_few_local_disks_is_told_so(home: live.Cluster) ->
     assert "lack disks of class disks" in " ".join(await home.until(lambda: notes(home, "w-0")))
 
 
-async def test_a_local_disk_is_kept_for_a_released_pod_until_its_claim_is_bound(home: live.Cluster) -> None:
+async def test_a_local_disk_is_kept_for_an_ungated_pod_until_its_claim_is_bound(home: live.Cluster) -> None:
     """From then on the disk is not free any more, and the pod must not count a second time."""
     await local_disks(home, 1, 1)
     await home.start()

@@ -7,7 +7,7 @@ import pytest
 
 from scheduler.cluster import subscriptions, world
 from scheduler.common.apiserver import client, paths
-from scheduler.model import causes, node_admission
+from scheduler.model import causes, node_constraints
 from scheduler.node_rules import framework, registry, served_pools
 from scheduler.objects import pods
 from tests.support import fake_kueue, live
@@ -23,12 +23,12 @@ class Maintenance(framework.NodeRule):
 
     wake_ups = subscriptions.Topic(("runtimeclasses",))
 
-    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
         return True
 
-    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
-        named = sorted(name for _, name in context.known.store["runtimeclasses"])
-        yield node_admission.excluding(named, "it is in maintenance", causes.Source.NONE)
+    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:
+        named = sorted(name for _, name in context.cache.store["runtimeclasses"])
+        yield node_constraints.excluding(named, "it is in maintenance", causes.Source.NONE)
 
 
 @pytest.fixture
@@ -77,11 +77,11 @@ async def test_the_templates_of_a_workload_say_which_pool_it_serves(home: live.C
 class Uncertified(framework.NodeRule):
     """Names a node label that no pod names."""
 
-    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
         return True
 
-    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
-        yield node_admission.Requirement("example.com/uncertified", "DoesNotExist", passing="it is not certified")
+    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:
+        yield node_constraints.Requirement("example.com/uncertified", "DoesNotExist", passing="it is not certified")
 
 
 async def test_a_rule_may_name_any_node_label(home: live.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

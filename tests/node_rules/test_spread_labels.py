@@ -76,7 +76,7 @@ async def test_a_node_that_was_deleted_is_no_empty_domain(tmp_path: Path, levels
         *_, last = await labelled(home)
         await home.start(level_labels=levels)
         assert home.scheduler and home.scheduler.loop
-        store = home.scheduler.loop.known.store
+        store = home.scheduler.loop.cache.store
         store.missing_s = 3600.0
 
         async def missed() -> bool:
@@ -101,7 +101,7 @@ async def test_a_pod_of_a_deleted_node_keeps_no_other_off(tmp_path: Path, levels
     async with live.cluster(tmp_path, "hgx-h100=3") as home:
         await labelled(home)
         await home.start(level_labels=levels)
-        home.scheduler.loop.known.store.missing_s = 3600.0
+        home.scheduler.loop.cache.store.missing_s = 3600.0
         await home.create(pods["a"])
         [node] = (await home.bound("a")).values()
         await home.create(pods["b"])

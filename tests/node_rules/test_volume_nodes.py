@@ -8,17 +8,17 @@ import pytest
 
 from scheduler.cluster import world
 from scheduler.common.apiserver import paths, watch
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 from scheduler.node_rules import framework, registry
 from scheduler.objects import pods, volumes
 from scheduler.workloads import outlines
 from tests.support import clocks, cluster_pods, live
-from tests.support.worlds import known
+from tests.support.worlds import cache
 
 ZONE = "topology.kubernetes.io/zone"
 
 
-def admission(pod: pods.Pod, there: world.World) -> node_admission.Admission:
+def admission(pod: pods.Pod, there: world.World) -> node_constraints.NodeConstraints:
     """Return the nodes that the rules leave a pod without a topology spread, which alone reads the compiled fleet."""
     return registry.filter_nodes(pod, framework.Context(there, None)).nodes
 
@@ -26,7 +26,7 @@ def admission(pod: pods.Pod, there: world.World) -> node_admission.Admission:
 def test_a_zone_that_a_volume_asks_for_is_not_called_the_pods_own_wish() -> None:
     term = {"matchExpressions": [{"key": ZONE, "operator": "In", "values": ["b"]}]}
     affinity = {"required": {"nodeSelectorTerms": [term]}}
-    there = known(
+    there = cache(
         volumeclaims={"metadata": {"namespace": "ml", "name": "home"}, "spec": {"volumeName": "v"}},
         volumes={"metadata": {"name": "v"}, "spec": {"nodeAffinity": affinity}},
     )
@@ -49,7 +49,7 @@ LABELS = {"new": {ZONE: "b"}, "old": {OLD: "b"}, "bare": {}, "far": {ZONE: "a"},
 def test_the_zone_label_of_a_volume_is_compared_as_kube_scheduler_does(
     label: str, value: str, able: set[str], present: list[str]
 ) -> None:
-    there = known(
+    there = cache(
         volumeclaims={"metadata": {"namespace": "ml", "name": "home"}, "spec": {"volumeName": "v"}},
         volumes={"metadata": {"name": "v", "labels": {label: value}}},
     )
@@ -84,7 +84,7 @@ def test_no_plan_is_made_for_a_claim_that_keeps_its_pods_off_every_node(
     spec: dict[str, Any], phase: str, exists: bool, awaited: str
 ) -> None:
     claim = {"metadata": {"namespace": "ml", "name": "home"}, "spec": spec, "status": {"phase": phase}}
-    there = known(
+    there = cache(
         volumeclaims=claim, storageclasses=DEFAULT, **({"volumes": {"metadata": {"name": "v"}}} if exists else {})
     )
     mounted = [{"name": "home", "persistentVolumeClaim": {"claimName": "home"}}]
@@ -95,7 +95,7 @@ def test_no_plan_is_made_for_a_claim_that_keeps_its_pods_off_every_node(
 
 def test_disks_of_storage_that_was_built_in_count_for_the_driver_that_attaches_them_now() -> None:
     spec = {"drivers": [{"name": "ebs.csi.aws.com", "allocatable": {"count": 1}}]}
-    there = known(
+    there = cache(
         csinodes={"metadata": {"name": "n"}, "spec": spec},
         storageclasses=DEFAULT | {"provisioner": "kubernetes.io/aws-ebs"},
         volumeclaims={"metadata": {"namespace": "ml", "name": "home"}, "spec": {"volumeName": "v"}},
@@ -121,7 +121,7 @@ def test_a_volume_that_is_meant_for_a_claim_is_the_only_one_for_it(provisioner: 
             "spec": {"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}, **spec},
         }
 
-    there = known(
+    there = cache(
         storageclasses={
             "metadata": {"name": "x"},
             "provisioner": provisioner,
@@ -147,7 +147,7 @@ def test_a_pod_waits_for_a_volume_beside_the_one_that_it_has(free: str) -> None:
     def claim(name: str, **spec: str) -> dict[str, Any]:
         return {"metadata": {"namespace": "ml", "name": name}, "spec": {"storageClassName": "local", **spec}}
 
-    there = known(
+    there = cache(
         volumeclaims=claim("home", volumeName="v"),
         volumes=volume("v", "a", "Bound"),
         storageclasses={
@@ -182,7 +182,7 @@ def test_free_volumes_serve_outside_the_zones_in_which_their_class_makes_some(
     zones: str, storage_class: str, members: int, able: str
 ) -> None:
     allowed = [{"matchLabelExpressions": [{"key": ZONE, "values": ["a"]}]}]
-    there = known(storageclasses=DEFAULT | {"provisioner": "example.com/disk", "allowedTopologies": allowed})
+    there = cache(storageclasses=DEFAULT | {"provisioner": "example.com/disk", "allowedTopologies": allowed})
     kinds = {kind.name: kind for kind in world.KINDS}
 
     def put(kind: str, namespace: str, name: str, item: dict[str, Any]) -> None:

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 from scheduler.objects import nodes
 
 OPENED = nodes.Taint("dedicated", "ml", "NoSchedule")
@@ -58,9 +58,9 @@ def test_closed(change: dict[str, Any], reason: str) -> None:
 def test_a_taint_is_opened_by_who_tolerates_it_unless_the_node_is_not_well() -> None:
     sick = nodes.Taint("node.kubernetes.io/unreachable", "", "NoExecute")
     node = replace(nodes.read(OBJECT), taints=(OPENED, sick))
-    tolerant = node_admission.Toleration("dedicated", "Equal", "ml")
+    tolerant = node_constraints.Toleration("dedicated", "Equal", "ml")
     assert nodes.opened(node, [tolerant]) == (OPENED,)
-    assert nodes.opened(node, node_admission.ANYTHING) == (OPENED,)
+    assert nodes.opened(node, node_constraints.ANYTHING) == (OPENED,)
     assert nodes.opened(node, [replace(tolerant, value="web")]) == () == nodes.opened(node, [])
 
 

@@ -34,7 +34,7 @@ async def test_one_container_gives_cpu_to_another(
         await home.api.patch(paths.of("v1", "pods", "default", "resized", "status"), {"status": status})
         await home.start()
         assert home.scheduler and home.scheduler.loop
-        seen = home.scheduler.loop.known.pod(("default", "resized"))
+        seen = home.scheduler.loop.cache.pod(("default", "resized"))
         assert seen is not None and seen.cpu_milli == 1000 * cpu
 
 

@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 from scheduler.objects import volumes
 
-Requirement = node_admission.Requirement
+Requirement = node_constraints.Requirement
 ZONE = "topology.kubernetes.io/zone"
 
 
@@ -38,7 +38,7 @@ def test_a_class_allows_one_of_its_topologies() -> None:
 
 
 def test_volumes_narrow_the_nodes_of_a_pod_together() -> None:
-    own = node_admission.Admission(terms=((Requirement("gpu", "Exists"),),))
+    own = node_constraints.NodeConstraints(terms=((Requirement("gpu", "Exists"),),))
     single, either = volume(zone("a")), (*volume(zone("a")), *volume(zone("b")))
     joined = volumes.joined(own, [single, either])
     assert joined.selector == single[0]

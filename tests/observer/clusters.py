@@ -52,7 +52,7 @@ class Cluster:
         self.observer = recorder.Recorder(
             None, record_folder.RecordFolder(self.folder, self.limit_bytes), fleet.Options()
         )
-        for kind in self.observer.known.store.kinds:
+        for kind in self.observer.cache.store.kinds:
             self._load(kind, [item for (plural, _, _), item in self.objects.items() if kind.paths[0].endswith(plural)])
         return self.at(self.now)
 
@@ -70,13 +70,13 @@ class Cluster:
 
     def _kinds(self, plural):
         return (
-            [kind for kind in self.observer.known.store.kinds if kind.paths[0].endswith(plural)]
+            [kind for kind in self.observer.cache.store.kinds if kind.paths[0].endswith(plural)]
             if self.observer
             else []
         )
 
     def _load(self, kind, items):
-        self.observer.known.store.load(kind, kind.paths[0], orjson.loads(orjson.dumps(items)))
+        self.observer.cache.store.load(kind, kind.paths[0], orjson.loads(orjson.dumps(items)))
 
     def put(self, plural, item):
         metadata = item["metadata"]
@@ -101,7 +101,7 @@ class Cluster:
             key = "" if plural == "nodes" else "ml", name
             del self.objects[(f"/{plural}", *key)]
             for kind in self._kinds(f"/{plural}"):
-                self.observer.known.store._drop(kind, key)
+                self.observer.cache.store._drop(kind, key)
         return self
 
     def pod(self, name, spec=None, **metadata):

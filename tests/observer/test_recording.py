@@ -184,5 +184,5 @@ def test_the_gang_of_every_operator_is_one_job(cluster, name):
 def test_the_devices_of_extra_drivers_count_as_gpus(tmp_path):
     config = observer_config.Config(extra_drivers="npu.example.com, gpu.amd.com")
     observer = observers.Observer(config, None, record_folder.RecordFolder(tmp_path, 1 << 20))
-    drivers = observer._recorder.known.options.drivers
+    drivers = observer._recorder.cache.options.drivers
     assert drivers[-1] == "npu.example.com" and drivers.count("gpu.amd.com") == drivers.count("gpu.nvidia.com") == 1

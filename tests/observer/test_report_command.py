@@ -94,7 +94,7 @@ def observer_pod(status, **spec):
         ({}, "o is not ready"),
     ],
 )
-def test_the_doctor_says_why_nothing_is_recorded(status, observation):
+def test_the_doctor_reports_why_nothing_is_recorded(status, observation):
     finding = observer_findings.of_pod(observer_pod(status))
     assert (finding.verdict, finding.observation) == ("fail", observation)
 

@@ -92,7 +92,7 @@ def test_what_muster_would_not_change_is_no_gain(cluster, happens):
     assert assumes(answer, "1 job spent a mean of 33.3 min suspended") == (happens is quota_of_kueue)
 
 
-def test_tainted_nodes_and_other_gpu_models_are_no_room_to_gain(tmp_path):
+def test_tainted_nodes_and_other_gpu_models_are_no_capacity_to_gain(tmp_path):
     cluster = clusters.Cluster(tmp_path, racks={"n0": "a", "tainted": "a"})
     cluster.change(
         "nodes", "tainted", lambda node: node["spec"].update(taints=[{"key": "team", "effect": "NoSchedule"}])

@@ -9,7 +9,7 @@ from typing import Any
 from hypothesis import strategies
 from numpy.typing import NDArray
 
-from scheduler.model import devices, fabrics, node_admission, nodes, reasons, requests
+from scheduler.model import devices, fabrics, node_constraints, nodes, reasons, requests
 from scheduler.model.gangs import Gang, Role, Spread, TopologyConstraint, nested
 from scheduler.model.machine_models import gpu_models
 from scheduler.placement import placements, scoring_policies, scorings
@@ -181,7 +181,7 @@ def demanding(draw: strategies.DrawFn) -> Gang:
         strategies.frozensets(strategies.sampled_from(("b0", "b0/r1", "n1-0", "n2-1", "nowhere")), max_size=1)
     )
     pod = replace(role.request, caps=tuple(sorted(caps.items())), resources=tuple(sorted(amounts.items())))
-    pod = replace(pod, nodes=replace(pod.nodes, closed=tuple(sorted(closed)), tolerations=node_admission.ANYTHING))
+    pod = replace(pod, nodes=replace(pod.nodes, closed=tuple(sorted(closed)), tolerations=node_constraints.ANYTHING))
     if pod.gpus and draw(strategies.booleans()):
         pod = replace(pod, nics=draw(strategies.integers(0, 2)))
         rule = requests.DeviceConstraint("numa", draw(strategies.booleans()) and pod.gpu_milli == 1000)

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, strategies
 
 from scheduler.messages import refusal_messages
-from scheduler.model import gangs, node_admission, reasons, requests
+from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.placement import engine, placements
 from scheduler.placement.feasibility import role_pools
 from scheduler.snapshot import bulk, snapshots
@@ -83,8 +83,8 @@ def test_a_request_that_no_machine_serves_does_not_refuse_its_alternative_for_go
 def either(name: str, count: int, *nodes: range) -> gangs.Role:
     """Return a role whose pods fill a node of `MANY`: one of some nodes, or else one of the next."""
     named = (tuple(sorted(MANY.nodes[row].name for row in rows)) for rows in nodes)
-    chosen = (node_admission.Requirement(node_admission.NAME, "In", names, field=True) for names in named)
-    first, *rest = (requests.PodRequest(gpus=4, nodes=node_admission.Admission((each,))) for each in chosen)
+    chosen = (node_constraints.Requirement(node_constraints.NAME, "In", names, field=True) for names in named)
+    first, *rest = (requests.PodRequest(gpus=4, nodes=node_constraints.NodeConstraints((each,))) for each in chosen)
     return gangs.Role(name, count, replace(first, alternatives=tuple(rest), mixes=True))
 
 
@@ -103,7 +103,7 @@ MANY = fleets.racks(70)
         ([either(name, 1, range(0), range(6)) for name in "abcdef"], 0, (1,) * 6),
     ],
 )
-def test_room_is_found_however_many_combinations_there_are(
+def test_capacity_is_found_however_many_combinations_there_are(
     roles: list[gangs.Role], least: int, choices: tuple[int, ...]
 ) -> None:
     gang, score, snapshot = (

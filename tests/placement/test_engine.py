@@ -9,7 +9,7 @@ from hypothesis import given, settings, strategies
 
 from scheduler.gang import replacements
 from scheduler.messages import refusal_messages
-from scheduler.model import gangs, node_admission, reasons, requests
+from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.model.machine_models import catalog
 from scheduler.placement import bandwidths, engine, placements, scoring_policies
 from scheduler.placement.feasibility import refusals
@@ -274,7 +274,7 @@ def test_a_pod_that_is_larger_than_any_node_is_refused_with_the_largest() -> Non
 
 def test_single_nics_can_be_closed_to_a_pod() -> None:
     fleet = fleets.racks(1)
-    nodes = node_admission.Admission(closed=("n00/nic-0",))
+    nodes = node_constraints.NodeConstraints(closed=("n00/nic-0",))
     for pods in (1, 2):
         gang = fleets.workers(pods, gpus=1, nics=1, nodes=nodes)
         answer = engine.place(snapshots.empty(fleet), gang, fleets.compiled(fleet))
@@ -542,7 +542,7 @@ def test_a_lost_pod_returns_to_the_domain_of_its_group_and_a_lost_group_to_any()
     assert refilled({1: "n20"}, busy="n00") == ["n10", "n20", "n11"], "the node beside the one that runs is too little"
 
 
-def test_a_share_that_fits_on_no_gpu_is_told_in_parts_of_one() -> None:
+def test_a_share_that_fits_on_no_gpu_is_reported_in_parts_of_one() -> None:
     fleet = fleets.racks(1, 1)
     snapshot = snapshots.empty(fleet)
     for row in range(len(fleet.nodes)):

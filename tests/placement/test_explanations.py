@@ -24,7 +24,7 @@ def test_a_placement_tells_terms_runners_up_and_why_nothing_tighter() -> None:
     assert racks.keys() == {"b0/r0", "b0/r2"} and "holds 2 of 3" in racks["b0/r0"]
 
 
-def test_a_refusal_is_told_with_what_every_domain_lacks() -> None:
+def test_a_refusal_is_reported_with_what_every_domain_lacks() -> None:
     fleet = fleets.racks(2, 1)
     story = explanations.explain(
         snapshots.empty(fleet), fleets.workers(3, required="rack", gpus=4, cpu_milli=1000), fleets.compiled(fleet)
@@ -62,7 +62,7 @@ def test_lone_pods_and_unknown_levels_have_a_story_too() -> None:
     assert "NoSuchLevel" in str(unknown) and not unknown.passed_over
 
 
-def test_domains_beyond_the_beam_are_said_to_hold_the_gang() -> None:
+def test_domains_beyond_the_beam_are_reported_to_hold_the_gang() -> None:
     fleet = fleets.racks(2, 2, 2, 2, 2, 2)
     story = explanations.explain(snapshots.empty(fleet), fleets.workers(2, gpus=4), fleets.compiled(fleet))
     racks = [c.refusal for c in story.passed_over if c.level == "rack"]
@@ -84,7 +84,7 @@ def test_the_terms_of_a_lone_pod_are_those_of_the_policy_and_add_up_to_its_score
     assert "open" in dict(other.terms) and "open" not in dict(chosen.terms)
 
 
-def test_a_domain_is_not_said_to_have_lost_against_others_where_the_gang_was_refused() -> None:
+def test_a_domain_is_not_reported_to_have_lost_against_others_where_the_gang_was_refused() -> None:
     fleet = fleets.racks(1, 1)
     [role] = fleets.workers(1, gpus=4).roles
     both = gangs.Gang("g", (role, gangs.Role("other", 1, role.request)), constraint=gangs.TopologyConstraint("rack"))

@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.gang import effects, events
 from scheduler.messages import refusal_messages
-from scheduler.model import causes, gangs, node_admission
+from scheduler.model import causes, gangs, node_constraints
 from scheduler.record import gang_records, journals
 from tests.support import small_core
 
@@ -54,25 +54,27 @@ def test_a_run_goes_on_under_the_next_leader(tmp_path: Path) -> None:
     assert gang_records.ended(tmp_path, 10) == [(record.steps[-1].at, "ml/train")]
 
 
-def test_a_search_that_takes_too_long_says_how_far_it_came(tmp_path: Path) -> None:
+def test_a_search_that_takes_too_long_reports_how_far_it_came(tmp_path: Path) -> None:
     feed(log(tmp_path, "20261222T220000.000000"), events.Tick())
     with pytest.raises(gang_records.TooLong, match="20261222T220000"):
         gang_records.find(tmp_path, "ml", ["train"], -1.0)
 
 
-def on_nodes(*required: node_admission.Requirement) -> gangs.Gang:
+def on_nodes(*required: node_constraints.Requirement) -> gangs.Gang:
     gang = small_core.gang("ml/train", 1, 4)
     [role] = gang.roles
     return replace(
-        gang, roles=(replace(role, request=replace(role.request, nodes=node_admission.Admission(required))),)
+        gang, roles=(replace(role, request=replace(role.request, nodes=node_constraints.NodeConstraints(required))),)
     )
 
 
 @pytest.mark.parametrize(
     "gang",
     [
-        on_nodes(node_admission.Requirement("pool", "In", ("h200",))),
-        on_nodes(node_admission.Requirement(node_admission.NAME, "NotIn", tuple(small_core.NAMES), True, "its volume")),
+        on_nodes(node_constraints.Requirement("pool", "In", ("h200",))),
+        on_nodes(
+            node_constraints.Requirement(node_constraints.NAME, "NotIn", tuple(small_core.NAMES), True, "its volume")
+        ),
     ],
     ids=["selector", "nested-causes"],
 )

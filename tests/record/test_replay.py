@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from scheduler.gang import events
-from scheduler.model import gangs, node_admission, requests
+from scheduler.model import gangs, node_constraints, requests
 from scheduler.model.machine_models import catalog
 from scheduler.placement import scorings
 from scheduler.record import fleet_files, journals, ledger, lines, logs, replays
@@ -23,10 +23,10 @@ from tests.support import small_core
 def bound(dice: random.Random, gang: gangs.Gang) -> gangs.Gang:
     """Return a gang that says on which nodes it may be, or whose places others have chosen."""
     [role] = gang.roles
-    pool = node_admission.Requirement("pool", dice.choice(("In", "NotIn")), (dice.choice("ab"),))
-    term = (node_admission.Requirement("metadata.name", "NotIn", (dice.choice(small_core.NAMES),), field=True),)
-    tolerations = dice.choice(((), (node_admission.Toleration("k", "Equal", "v"),)))
-    nodes = node_admission.Admission((pool,), dice.choice(((), (term,))), tolerations)
+    pool = node_constraints.Requirement("pool", dice.choice(("In", "NotIn")), (dice.choice("ab"),))
+    term = (node_constraints.Requirement("metadata.name", "NotIn", (dice.choice(small_core.NAMES),), field=True),)
+    tolerations = dice.choice(((), (node_constraints.Toleration("k", "Equal", "v"),)))
+    nodes = node_constraints.NodeConstraints((pool,), dice.choice(((), (term,))), tolerations)
     hosts = tuple(gangs.Place(name, 1) for name in dice.sample(small_core.NAMES, role.count))
     places = dice.choice(((), hosts, (gangs.Place("b0/r1", role.count),)))
     return replace(gang, roles=(replace(role, request=replace(role.request, nodes=nodes), places=places),))
@@ -169,7 +169,7 @@ def test_a_leader_that_is_restarted_again_and_again_keeps_the_log_of_the_work_be
     assert replays.replay(tmp_path, "a").events == 200
 
 
-def test_fleets_count_for_the_room_that_logs_may_take(tmp_path: Path) -> None:
+def test_fleets_count_for_the_capacity_that_logs_may_take(tmp_path: Path) -> None:
     """Nodes that come and go make a fleet each time; a volume with a limit would be full, and its pod evicted."""
     for number in range(8):
         run(tmp_path, 4, 3, f"t{number}")
@@ -181,7 +181,7 @@ def test_fleets_count_for_the_room_that_logs_may_take(tmp_path: Path) -> None:
     assert journals.terms(tmp_path) == ["t5", "t6", "t7"]
 
 
-def test_a_log_says_when_it_alone_takes_half_of_the_room(tmp_path: Path) -> None:
+def test_a_log_reports_when_it_alone_takes_half_of_the_capacity(tmp_path: Path) -> None:
     said: list[int] = []
     core = small_core.core()
     log = journals.Journal(core, tmp_path, "t1", most_bytes=40_000, filled=lambda: said.append(log._number))
@@ -216,7 +216,7 @@ def test_a_full_disk_ends_the_log_and_no_decision(tmp_path: Path) -> None:
     assert replayed.difference is None and replayed.events == 1
 
 
-def test_bad_logs_are_told(tmp_path: Path) -> None:
+def test_bad_logs_are_reported(tmp_path: Path) -> None:
     with pytest.raises(logs.LogError, match="--audit-folder"):
         replays.replay(tmp_path / "none")
     run(tmp_path, 5, 20)

@@ -1,5 +1,6 @@
 """The import hook for former names, and the command that keeps its table."""
 
+import dataclasses
 import importlib
 import subprocess
 import sys
@@ -13,7 +14,11 @@ from tests.released import former_rows
 
 ROOT = Path(__file__).parents[2]
 BOXES = """
+import dataclasses
 LIMIT = 7
+@dataclasses.dataclass
+class Lid:
+    width: int = 1
 class Box:
     def __init__(self, width): self.width = width
     def put(self, item): return self.width, item
@@ -78,6 +83,17 @@ def test_former_members_and_parameters_work_beside_those_of_today(shop) -> None:
     assert type(Crate.of(size=1)) is Crate
     with pytest.raises(TypeError):
         box.put(other=4)
+
+
+def test_a_renamed_dataclass_field_is_read_assigned_and_replaced_by_its_former_name(shop) -> None:
+    shop("shop.boxes:Lid.size -> Lid.width\nshop.boxes:Lid(size) -> width")
+    from shop.boxes import Lid
+
+    lid = Lid(size=3)
+    assert lid.size == 3
+    lid.size = 4
+    assert lid.width == 4
+    assert dataclasses.replace(lid, size=5) == Lid(5)
 
 
 def test_no_new_member_takes_a_former_name(shop) -> None:

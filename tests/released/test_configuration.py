@@ -10,7 +10,7 @@ import pytest
 
 from scheduler.common.apiserver import timestamps
 from tests.released import stored
-from tests.support import clocks, live, towns
+from tests.support import clocks, live, mock_clusters
 
 CONFIGURATION = ("tenants", "scoringpolicies", "reservations")
 WORKLOADS = ("resourceclaimtemplates", "jobs", "pods", "resourceclaims", "gangplacements")
@@ -59,5 +59,5 @@ def test_the_configuration_stays_in_force(release: Path, tmp_path: Path, monkeyp
             assert devices and await home.claims() == devices, "the gang at its time limit must not start again"
 
     monkeypatch.setattr(clocks, "START", timestamps.seconds(was["stopped"]))
-    towns.quiet_scheduler(monkeypatch)
+    mock_clusters.quiet_scheduler(monkeypatch)
     clocks.run(take_over(), monkeypatch)

@@ -10,7 +10,7 @@ from scheduler.claims import claim_drivers, device_catalog
 from scheduler.cluster import foreign_usage, world
 from scheduler.gang import events
 from scheduler.lifecycle import tracked_gangs
-from scheduler.lifecycle.views import refused_nodes, scheduler_signs
+from scheduler.lifecycle.views.binding import refused_nodes, scheduler_signs
 from scheduler.model import gangs, requests
 from scheduler.objects import pods
 from scheduler.service.loop import executors

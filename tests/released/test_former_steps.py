@@ -30,7 +30,7 @@ def test_a_tracked_gang_takes_and_shows_its_former_fields():
 
 
 def test_former_methods_carry_out_the_actions_of_their_steps():
-    known, machine, executor = worlds.known(), small_core.core(), mock.Mock(unbegun={})
+    known, machine, executor = worlds.cache(), small_core.core(), mock.Mock(unbegun={})
     registry, compiled = gang_registry.GangRegistry(lambda _: None), fleet.Compiled(machine.scoring, {}, {}, (), (), {})
     core = decisions.Decisions(known, gang_views.GangView(known), executor, registry, machine, compiled)
     core.submit(WORKLOAD, 1.0)
@@ -38,7 +38,7 @@ def test_former_methods_carry_out_the_actions_of_their_steps():
     gang, _ = registry.track(WORKLOAD)
     missing = missing_pods.MissingPods(core, patience.Patience(1.0, 1.0, 1.0))
     missing.say_reserved(gang, "a pod is late", now=2.0)
-    assert registry.next_due() == 1.0 + patience.SAY_S
+    assert registry.next_due() == 1.0 + patience.REPORT_S
     gang_ends.GangEnds(core, None, missing).end(gang, 3.0)
     assert not machine.knows(IDENTITY.key) and not registry.gangs
     executor.finished.assert_called_once_with(gang)

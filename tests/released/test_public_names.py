@@ -62,7 +62,8 @@ def missing(module: str, offered: dict[str, Any]) -> Iterator[str]:
             if not (issubclass(value, enum.Enum) and member in value.__members__ and str(value[member].value) == text):
                 yield f"{path}.{member} is not {text!r} any more"
         kind = type(value).__name__
-        if "type" in was and kind not in NUMBERS.get(was["type"], (was["type"],)):
+        is_same_class = getattr(now, was.get("type", ""), None) is type(value)  # also under a former name
+        if "type" in was and not is_same_class and kind not in NUMBERS.get(was["type"], (was["type"],)):
             yield f"{path} is a {kind}, it was a {was['type']}"
 
 

@@ -5,7 +5,7 @@ import importlib
 
 import pytest
 
-from scheduler.gang import better_placements, events, serving
+from scheduler.gang import better_placements, events, scheduling_pass
 from scheduler.messages import device_holders
 from scheduler.model import gangs, reasons
 from scheduler.placement import explanations
@@ -37,7 +37,7 @@ def test_the_true_reasons_are_the_diagnosis() -> None:
         machine.handle(events.GangSubmitted(gang(name, 6, 4)), 0)
     refusal = true_reasons.why(machine, "second")
     assert "it lacks 24 GPUs" in str(refusal) and true_reasons.restated(machine, refusal) == refusal
-    assert true_reasons.says_soon(f"no ({serving.ENDING})") and not true_reasons.says_soon(str(refusal))
+    assert true_reasons.says_soon(f"no ({scheduling_pass.ENDING})") and not true_reasons.says_soon(str(refusal))
     assert true_reasons.kept_nodes(machine, refusal) == ""
     idle = {"first": machine.held["first"].placement.grants}
     assert (

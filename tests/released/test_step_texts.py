@@ -5,7 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from scheduler.lifecycle.views import refused_nodes, unattached_devices, used_quotas
+from scheduler.lifecycle.views.binding import refused_nodes, unattached_devices
+from scheduler.lifecycle.views.capacity import used_quotas
 from scheduler.objects import pods
 
 

@@ -90,7 +90,7 @@ async def test_an_impossible_gang_is_told_why(home: live.Cluster) -> None:
 async def test_what_a_busy_api_server_did_not_take_is_in_the_status_when_it_does(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    refused = live.busy(monkeypatch, placement_writer.PlacementWriter, "say", 2)
+    refused = live.busy(monkeypatch, placement_writer.PlacementWriter, "write_unplanned", 2)
     await home.start()
     await home.create(*(live.pod(f"w-{i}", "train", 4) for i in range(4)))
     await home.bound(*(f"w-{i}" for i in range(4)))
@@ -282,7 +282,7 @@ async def test_a_node_whose_object_is_deleted_and_made_anew_keeps_its_pods(home:
     item = await home.api.get(f"/api/v1/nodes/{node}")
     await home.api.delete(f"/api/v1/nodes/{node}")
     assert home.scheduler and home.scheduler.loop
-    fleet = home.scheduler.loop.known.live
+    fleet = home.scheduler.loop.cache.live
     await home.until(lambda: _true(fleet.node(node).deleting))
     await home.create(live.pod("next"))
     await home.until(lambda: _waits(home, "was deleted"))
@@ -324,7 +324,7 @@ async def test_a_leader_that_starts_after_a_node_left_makes_the_gang_whole(home:
     assert again["a-1"] not in nodes.values()
 
 
-async def test_a_gang_that_fits_nowhere_else_keeps_its_place_and_says_what_it_lacks(home: live.Cluster) -> None:
+async def test_a_gang_that_fits_nowhere_else_keeps_its_place_and_reports_what_it_lacks(home: live.Cluster) -> None:
     await _without_the_node_of(home, 4)
 
     async def explained() -> bool:

@@ -73,9 +73,9 @@ class Site:
             if len(held) != 1 or held != bound:
                 return False
         assert self.home.scheduler and self.home.scheduler.loop
-        machine, known = self.home.scheduler.loop.machine, self.home.scheduler.loop.known
+        machine, cache = self.home.scheduler.loop.machine, self.home.scheduler.loop.cache
         used = sum(len(devices) for devices in claims.values())
-        stored = {pod.uid for pod in known.store["pods"].values()}
+        stored = {pod.uid for pod in cache.store["pods"].values()}
         return (
             machine.snapshot.free_gpus == 32 - used
             and stored == {pod["metadata"]["uid"] for pod in pods.values()}

@@ -81,7 +81,7 @@ async def test_pods_may_end_while_a_new_leader_counts_them(cluster, monkeypatch)
     def deciding(core, event, now):
         if isinstance(event, events.Occupied) and event.holder == "pod/uid-web-0":
             for pod in (first, last):
-                asyncio.get_running_loop().call_soon(core.known.store._note, KINDS["pods"], watch.Deleted(pod))
+                asyncio.get_running_loop().call_soon(core.cache.store._note, KINDS["pods"], watch.Deleted(pod))
         assert getattr(event, "holder", "") != "pod/uid-web-39", "no other task has run since the first pod"
         decide(core, event, now)
 
@@ -96,7 +96,7 @@ async def test_pods_that_end_together_have_the_queue_served_once(cluster, monkey
     monkeypatch.setattr(decisions.Decisions, "decide", lambda *call: decided.append(type(call[1])) or decide(*call))
     async with still.scheduler(cluster, 0) as scheduler:
         for pod in cluster.items[still.PODS][:30]:
-            scheduler.loop.known.store._note(KINDS["pods"], watch.Deleted(pod))
+            scheduler.loop.cache.store._note(KINDS["pods"], watch.Deleted(pod))
         scheduler.loop.turn()
         assert used_cpus(scheduler.loop) == 10 and decided.count(events.Vacated) == 1
 
@@ -105,11 +105,11 @@ async def test_a_change_for_all_gangs_leaves_other_pods_alone(cluster):
     cluster.pod("train", 8)
     [namespace] = cluster.items[paths.of("v1", "namespaces")]
     async with still.scheduler(cluster, 0) as scheduler:
-        known = scheduler.loop.known
+        cache = scheduler.loop.cache
         namespace["metadata"]["labels"] = {names.MANAGED: "true"}
-        known.store._note(KINDS["namespaces"], watch.Changed(namespace))
-        known.gangs.mark_all()
-        assert list(known.gangs.dirty) == ["ml/pod-train"]
+        cache.store._note(KINDS["namespaces"], watch.Changed(namespace))
+        cache.gangs.mark_all()
+        assert list(cache.gangs.dirty) == ["ml/pod-train"]
 
 
 def some_fleet(chance):
@@ -156,7 +156,7 @@ async def test_a_gang_that_waits_with_a_volume_is_read_again_only_for_pods_with_
     other = cluster.items[still.PODS][0]
     other["spec"]["volumes"] = volumes * mounts
     async with still.scheduler(cluster, 0) as scheduler:
-        known = scheduler.loop.known
-        known.gangs.dirty.clear()
-        known.store._note(KINDS["pods"], watch.Deleted(other))
-        assert ("ml/pod-train" in known.gangs.dirty) == mounts
+        cache = scheduler.loop.cache
+        cache.gangs.dirty.clear()
+        cache.store._note(KINDS["pods"], watch.Deleted(other))
+        assert ("ml/pod-train" in cache.gangs.dirty) == mounts

@@ -17,7 +17,7 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
         yield cluster
 
 
-async def test_a_device_of_two_claims_is_told_on_both_and_closed_until_one_is_gone(home: live.Cluster) -> None:
+async def test_a_device_of_two_claims_is_reported_on_both_and_closed_until_one_is_gone(home: live.Cluster) -> None:
     await home.start()
     await home.create(*(live.pod(f"g-{i}", "train", 2, "two") for i in range(2)))
     await home.bound("g-0", "g-1")

@@ -3,7 +3,7 @@
 import gc
 
 from scheduler.placement import engine
-from scheduler.snapshot import admissions, fleet_caches, topologies
+from scheduler.snapshot import fleet_caches, node_masks, topologies
 from tests.support.small_core import compiled, gang
 
 GENERATIONS = 60
@@ -19,7 +19,7 @@ def test_former_fleets_are_not_kept() -> None:
     for _ in range(GENERATIONS):
         scoring = compiled()
         assert engine.never(gang("large", 7), scoring) is not None
-        admissions.labelled(scoring.topology, "pool")
+        node_masks.labelled(scoring.topology, "pool")
     assert alive() - before < GENERATIONS / 2
 
 

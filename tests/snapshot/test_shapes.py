@@ -120,7 +120,7 @@ def test_the_search_of_large_nodes_agrees_with_the_table_of_small_ones(
 
 @settings(max_examples=25, deadline=None)
 @given(strategies.topologies(max_gpus=8))
-def test_tables_say_what_the_methods_say(machine: nodes.NodeTopology) -> None:
+def test_tables_report_what_the_methods_say(machine: nodes.NodeTopology) -> None:
     shape = shape_of(machine)
     assert shape.best_table.shape == shape.peak_table.shape == (shape.gpus + 1, 1 << shape.gpus)
     for free in range(1 << shape.gpus):

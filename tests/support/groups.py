@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from scheduler.model import names
-from tests.support import custom_resources, live, scenarios, towns, truths
+from tests.support import custom_resources, invariants, live, mock_clusters, scenarios
 
 NATIVE, SIGS = "podgroups.scheduling.k8s.io", "podgroups.scheduling.x-k8s.io"
 COMPOSITE = "compositepodgroups.scheduling.k8s.io"
@@ -21,7 +21,7 @@ KINDS = ("native", "sigs", "composite")
 class Group:
     """Gang ``g``, whose pods have a controller; a composite one has a PodGroup for each of `minimums`."""
 
-    town: towns.Town
+    cluster: mock_clusters.MockCluster
     kind: str
     minimums: tuple[int, ...]
     spec: dict[str, Any] = field(default_factory=dict)
@@ -32,17 +32,17 @@ class Group:
 
     def __post_init__(self) -> None:
         self._numbers = itertools.count()
-        self._uid = self.town.create("configmaps", {"metadata": {"name": "g"}})["metadata"]["uid"]
+        self._uid = self.cluster.create("configmaps", {"metadata": {"name": "g"}})["metadata"]["uid"]
         self.storage = {"native": NATIVE, "sigs": SIGS, "composite": COMPOSITE}.get(self.kind, "")
         rule = {"minGroupCount": self.groups or len(self.minimums)}
         rule = rule if self.kind == "composite" else {"minCount": sum(self.minimums)}
         spec = {"minMember": sum(self.minimums)} if self.kind == "sigs" else {"schedulingPolicy": {"gang": rule}}
         if self.storage:
             metadata = {"name": "g", "annotations": self.annotations}
-            self.town.create(self.storage, {"metadata": metadata, "spec": spec | self.spec})
+            self.cluster.create(self.storage, {"metadata": metadata, "spec": spec | self.spec})
         for index, least in enumerate(self.minimums if self.kind == "composite" else ()):
             spec = {"parentCompositePodGroupName": "g", "schedulingPolicy": {"gang": {"minCount": least}}}
-            self.town.create(NATIVE, {"metadata": {"name": f"g{index}"}, "spec": spec | self.inner})
+            self.cluster.create(NATIVE, {"metadata": {"name": f"g{index}"}, "spec": spec | self.inner})
 
     def make(
         self,
@@ -71,40 +71,43 @@ class Group:
                 metadata["annotations"] = {names.GANG_NAME: "g", names.GANG_SIZE: str(sum(self.minimums))}
             spec |= more or {}
             metadata |= above or {}
-            made.append(self.town.create("pods", pod)["metadata"]["name"])
+            made.append(self.cluster.create("pods", pod)["metadata"]["name"])
         return made
 
     def delete(self, *pods: str) -> None:
         for name in pods:
-            self.town.delete("pods", name)
+            self.cluster.delete("pods", name)
 
     def status(self) -> dict[str, Any]:
-        records = (item for item in self.town.of(truths.RECORDS) if item["metadata"]["name"].endswith("-g"))
+        records = (item for item in self.cluster.of(invariants.RECORDS) if item["metadata"]["name"].endswith("-g"))
         return next((dict(item["status"]) for item in records), {})
 
 
-def running(town: towns.Town, name: str = "g") -> int:
+def running(cluster: mock_clusters.MockCluster, name: str = "g") -> int:
     """Return how many pods of a gang have devices and stay."""
-    pods = (pod for pod in town.pods(name) if truths.alive(pod) and pod["spec"].get("resourceClaims"))
+    pods = (pod for pod in cluster.pods(name) if invariants.alive(pod) and pod["spec"].get("resourceClaims"))
     return sum(bool(pod["spec"].get("nodeName")) for pod in pods)
 
 
-async def job(town: towns.Town, name: str, size: int = 1, priority: int = 0) -> None:
+async def job(cluster: mock_clusters.MockCluster, name: str, size: int = 1, priority: int = 0) -> None:
     """Submit a Job when what happened before has had its effect, and wait for its own."""
     await asyncio.sleep(5)
-    town.submit(towns.Gang(name, "job", size, 8, priority))
+    cluster.submit(mock_clusters.Gang(name, "job", size, 8, priority))
     await asyncio.sleep(5)
 
 
 def run(
-    folder: Path, monkeypatch: pytest.MonkeyPatch, play: Callable[[towns.Town], Awaitable[None]], nodes: int
+    folder: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    play: Callable[[mock_clusters.MockCluster], Awaitable[None]],
+    nodes: int,
 ) -> None:
     """Have something happen on a cluster that has the PodGroups of Kubernetes, and where gangs are evicted."""
 
-    async def installed(town: towns.Town) -> None:
+    async def installed(cluster: mock_clusters.MockCluster) -> None:
         for kind in ("PodGroup", "CompositePodGroup"):
-            await custom_resources.install(town.home, custom_resources.NATIVE, kind)
-        await town.restart()
-        await play(town)
+            await custom_resources.install(cluster.home, custom_resources.NATIVE, kind)
+        await cluster.restart()
+        await play(cluster)
 
     scenarios.run(folder, monkeypatch, installed, f"hgx-h100={nodes}", preempt="execute")

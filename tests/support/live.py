@@ -222,10 +222,10 @@ class Cluster:
     async def refuse(self, name: str, why: str = "0/4 nodes are available") -> None:
         """Do what kube-scheduler does with a released pod that it can't bind."""
 
-        async def released() -> bool:
+        async def ungated() -> bool:
             return not (await self.pods())[name]["spec"].get("schedulingGates")
 
-        await self.until(released)
+        await self.until(ungated)
         condition = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": why}
         path = paths.of("v1", "pods", "default", name, "status")
         await self.api.patch(path, {"status": {"conditions": [condition]}})
@@ -243,8 +243,8 @@ class Cluster:
         loop = self.scheduler.loop if self.scheduler is not None and self.task is not None else None
         if loop is None:
             return True
-        pods = [loop.known.pod((space, name)) for name in bound]
-        return all(pod is not None and pod.node for pod in pods) and not loop.known.wake.is_set()
+        pods = [loop.cache.pod((space, name)) for name in bound]
+        return all(pod is not None and pod.node for pod in pods) and not loop.cache.wake.is_set()
 
 
 @contextlib.asynccontextmanager

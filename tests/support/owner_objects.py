@@ -9,7 +9,7 @@ from scheduler.common.apiserver import paths
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import jobsets, leader_worker_sets
 from tests.demo import jobset
-from tests.support import live, towns
+from tests.support import live, mock_clusters
 from tests.support.cluster_nodes import change, nodes
 
 JOBSETS = "jobsets.jobset.x-k8s.io"
@@ -56,8 +56,8 @@ def jobset_member(role: str, index: int) -> dict[str, Any]:
     return pod
 
 
-async def create_and_wait(town: towns.Town, member: dict[str, Any], wait_s: float = 5) -> None:
-    town.create("pods", member | {"metadata": dict(member["metadata"])})
+async def create_and_wait(cluster: mock_clusters.MockCluster, member: dict[str, Any], wait_s: float = 5) -> None:
+    cluster.create("pods", member | {"metadata": dict(member["metadata"])})
     await asyncio.sleep(wait_s)
 
 

@@ -13,7 +13,7 @@ from tests.support import live
 
 @pytest.fixture
 async def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[live.Cluster]:
-    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    monkeypatch.setattr(patience, "REPORT_S", 0.2)
     async with live.cluster(tmp_path) as cluster:
         yield cluster
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from scheduler.model import names
-from tests.support import live, towns, truths
+from tests.support import invariants, live, mock_clusters
 from tests.testbed.fleet import presets
 
 Step = tuple[Any, ...]
@@ -59,10 +59,10 @@ def steps(seed: int, nodes: list[str]) -> list[Step]:
     return made
 
 
-def _gang(dice: random.Random, name: str, nodes: list[str]) -> towns.Gang:
+def _gang(dice: random.Random, name: str, nodes: list[str]) -> mock_clusters.Gang:
     kind = dice.choice(["bare", "bare", "job", "job", "owned", "group"])
     size = dice.choice([1, 1, 2, 2, 3, 4])
-    return towns.Gang(
+    return mock_clusters.Gang(
         name,
         kind,
         size,
@@ -76,18 +76,18 @@ def _gang(dice: random.Random, name: str, nodes: list[str]) -> towns.Gang:
     )
 
 
-def _wider(dice: random.Random, gang: towns.Gang, following: str) -> list[towns.Gang]:
+def _wider(dice: random.Random, gang: mock_clusters.Gang, following: str) -> list[mock_clusters.Gang]:
     """Return a gang as it is, or as one of the rarer kinds; two that share a PodGroup come together."""
     match dice.choice(["same", "same", "marked", "shared", "lone"]):
         case "marked" if (gang.least or gang.size) > 1:  # else each pod is a gang of its own
             return [replace(gang, kind="marked", driver=False, level="")]
         case "shared":
             size, kind = dice.choice([2, 2, 3]), dice.choice(["bare", "owned"])
-            first = towns.Gang(gang.name, kind, 2, gang.gpus, gang.priority, gang.tenant)
+            first = mock_clusters.Gang(gang.name, kind, 2, gang.gpus, gang.priority, gang.tenant)
             first = replace(first, group=f"with-{gang.name}", together=2 + size)
             return [first, replace(first, name=following, size=size)]
         case "lone":
-            return [towns.Gang(gang.name, "bare", 1, gang.gpus, gang.priority, gang.tenant)]
+            return [mock_clusters.Gang(gang.name, "bare", 1, gang.gpus, gang.priority, gang.tenant)]
     return [gang]
 
 
@@ -129,92 +129,94 @@ def _step(dice: random.Random, gangs: list[str], nodes: list[str]) -> Step:
     return dice.choices([step for _, step in choices], [weight for weight, _ in choices])[0]
 
 
-def take(town: towns.Town, step: Step) -> None:
+def take(cluster: mock_clusters.MockCluster, step: Step) -> None:
     """Do what a step says; what it names may be gone."""
     match step:
         case "submit", gang:
-            town.submit(gang)
+            cluster.submit(gang)
         case "end", str(gang):
-            town.end(gang)
+            cluster.end(gang)
         case "succeed" | "fail" as word, str(gang), *which:
-            _finish(town, gang, "Succeeded" if word == "succeed" else "Failed", *which)
+            _finish(cluster, gang, "Succeeded" if word == "succeed" else "Failed", *which)
         case "lose", str(gang), int(which), grace_s:
-            for pod in town.pods(gang)[which : which + 1]:
-                town.delete("pods", pod["metadata"]["name"], grace_s)
+            for pod in cluster.pods(gang)[which : which + 1]:
+                cluster.delete("pods", pod["metadata"]["name"], grace_s)
         case "linger", str(gang), int(which):
-            for pod in town.pods(gang)[which : which + 1]:
-                town.patch("pods", pod["metadata"]["name"], {"metadata": {"finalizers": [towns.SLOW]}})
-                town.delete("pods", pod["metadata"]["name"], 0)
+            for pod in cluster.pods(gang)[which : which + 1]:
+                cluster.patch("pods", pod["metadata"]["name"], {"metadata": {"finalizers": [mock_clusters.SLOW]}})
+                cluster.delete("pods", pod["metadata"]["name"], 0)
         case "let go", str(gang):
-            for pod in town.pods(gang):
-                town.patch("pods", pod["metadata"]["name"], {"metadata": {"finalizers": None}})
+            for pod in cluster.pods(gang):
+                cluster.patch("pods", pod["metadata"]["name"], {"metadata": {"finalizers": None}})
         case "suspend", str(gang), bool(value):
-            if gang in town.gangs and town.gangs[gang].kind == "job":
-                town.patch("jobs.batch", gang, {"spec": {"suspend": value}})
+            if gang in cluster.gangs and cluster.gangs[gang].kind == "job":
+                cluster.patch("jobs.batch", gang, {"spec": {"suspend": value}})
         case "cordon", str(node), bool(value):
-            town.taint(node, towns.CORDONED, value)
+            cluster.taint(node, mock_clusters.CORDONED, value)
         case "drain", str(node):
-            town.taint(node, towns.CORDONED, True)
-            for pod in town.pods():
+            cluster.taint(node, mock_clusters.CORDONED, True)
+            for pod in cluster.pods():
                 if pod["spec"].get("nodeName") == node:
-                    town.delete("pods", pod["metadata"]["name"])
+                    cluster.delete("pods", pod["metadata"]["name"])
         case "taint", str(node), bool(value):
-            town.taint(node, towns.SERVICE, value)
+            cluster.taint(node, mock_clusters.SERVICE, value)
         case "ready", str(node), bool(value):
-            town.ready(node, value)
+            cluster.ready(node, value)
         case "remove", str(node):
-            town.remove(node)
+            cluster.remove(node)
         case "withdraw", str(node):
-            town.withdraw(node)
+            cluster.withdraw(node)
         case "return", str(node):
-            town.bring_back(node)
+            cluster.bring_back(node)
         case "broken", str(node), bool(value):
-            town.taint_device(node, value)
+            cluster.taint_device(node, value)
         case "refuse", int(code), int(count):
-            town.failing += [code] * count
+            cluster.failing += [code] * count
         case _:
-            _meddle(town, step)
+            _meddle(cluster, step)
 
 
-def _meddle(town: towns.Town, step: Step) -> None:
+def _meddle(cluster: mock_clusters.MockCluster, step: Step) -> None:
     """Do what people do to objects that others depend on."""
     match step:
         case ("unrecord",):
-            for record in town.of(towns.RECORDS):
-                town.delete(towns.RECORDS, record["metadata"]["name"])
+            for record in cluster.of(mock_clusters.RECORDS):
+                cluster.delete(mock_clusters.RECORDS, record["metadata"]["name"])
         case "resize", str(gang), int(size):
-            town.resize(gang, size)
+            cluster.resize(gang, size)
         case "apply again", str(gang):
-            if (before := town.gangs.get(gang)) is not None:
-                town.end(gang)
-                town.submit(before)
+            if (before := cluster.gangs.get(gang)) is not None:
+                cluster.end(gang)
+                cluster.submit(before)
         case "unclaim", str(gang), int(which):
-            owners = {pod["metadata"]["name"] for pod in town.pods(gang)[which : which + 1]}
-            for claim in town.of(towns.CLAIMS):
+            owners = {pod["metadata"]["name"] for pod in cluster.pods(gang)[which : which + 1]}
+            for claim in cluster.of(mock_clusters.CLAIMS):
                 if claim["metadata"]["ownerReferences"][0]["name"] in owners:
-                    town.delete(towns.CLAIMS, claim["metadata"]["name"])
+                    cluster.delete(mock_clusters.CLAIMS, claim["metadata"]["name"])
         case "template", int(gpus):
-            town.delete(towns.TEMPLATES, f"gpus-{gpus}")
-            town.create(towns.TEMPLATES, live.template(f"gpus-{gpus}", gpus))
+            cluster.delete(mock_clusters.TEMPLATES, f"gpus-{gpus}")
+            cluster.create(mock_clusters.TEMPLATES, live.template(f"gpus-{gpus}", gpus))
         case "move", str(node), str(rack):
-            town.patch("nodes", node, {"metadata": {"labels": {"muster.dev/rack": rack}}})
+            cluster.patch("nodes", node, {"metadata": {"labels": {"muster.dev/rack": rack}}})
         case "close", str(gang):
-            for pod in town.pods(gang):
-                town.taint((pod["metadata"].get("annotations") or {}).get(names.PLANNED_NODE, ""), towns.CORDONED, True)
+            for pod in cluster.pods(gang):
+                cluster.taint(
+                    (pod["metadata"].get("annotations") or {}).get(names.PLANNED_NODE, ""), mock_clusters.CORDONED, True
+                )
         case "advertise", str(node), int(allocatable):
-            town.advertise(node, allocatable)
+            cluster.advertise(node, allocatable)
         case "foreign", str(name), str(node), int(gpus):
-            if len(truths.free(town).get(node, ())) >= gpus:
-                town.bind_foreign(name, node, gpus)
+            if len(invariants.free(cluster).get(node, ())) >= gpus:
+                cluster.bind_foreign(name, node, gpus)
         case "rejoin", str(node):
-            town.remove(node)
-            town.bring_back(node)
+            cluster.remove(node)
+            cluster.bring_back(node)
         case _:
             raise ValueError(step)
 
 
-def _finish(town: towns.Town, gang: str, phase: str, which: int | None = None) -> None:
-    pods = [pod for pod in town.pods(gang) if pod["spec"].get("nodeName")]
+def _finish(cluster: mock_clusters.MockCluster, gang: str, phase: str, which: int | None = None) -> None:
+    pods = [pod for pod in cluster.pods(gang) if pod["spec"].get("nodeName")]
     for pod in pods if which is None else pods[which : which + 1]:
-        if pod["status"].get("phase") not in towns.DONE:
-            town.patch("pods", pod["metadata"]["name"], {"status": {"phase": phase}}, "status")
+        if pod["status"].get("phase") not in mock_clusters.DONE:
+            cluster.patch("pods", pod["metadata"]["name"], {"status": {"phase": phase}}, "status")

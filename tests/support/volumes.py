@@ -4,7 +4,7 @@ import asyncio
 from typing import Any
 
 from scheduler.common.apiserver import paths
-from tests.support import live, towns
+from tests.support import live, mock_clusters
 from tests.support.cluster_nodes import HOSTNAME, ZONE, Item, change_all, nodes
 
 EBS = "ebs.csi.aws.com"
@@ -38,14 +38,14 @@ async def with_disk(home: live.Cluster, pod: dict[str, Any], claim: str = "") ->
     return pod
 
 
-async def disk(town: towns.Town, name: str, *places: str, key: str = ZONE) -> dict[str, Any]:
+async def disk(cluster: mock_clusters.MockCluster, name: str, *places: str, key: str = ZONE) -> dict[str, Any]:
     """Make a bound claim, and return the part of a pod's spec that names it."""
     there = {"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": "In", "values": list(places)}]}]}
     spec = {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "nodeAffinity": {"required": there}}
-    await town.home.api.create(paths.of("v1", "persistentvolumes"), storage("PersistentVolume", name, spec=spec))
+    await cluster.home.api.create(paths.of("v1", "persistentvolumes"), storage("PersistentVolume", name, spec=spec))
     claim = storage("PersistentVolumeClaim", name, spec={"volumeName": name}, status={"phase": "Bound"})
     claim["metadata"]["annotations"] = {"pv.kubernetes.io/bind-completed": "yes"}
-    await town.home.api.create(paths.of("v1", "persistentvolumeclaims", "default"), claim)
+    await cluster.home.api.create(paths.of("v1", "persistentvolumeclaims", "default"), claim)
     await asyncio.sleep(2)
     return {"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]}
 
@@ -69,16 +69,18 @@ async def disks(home: live.Cluster, modes: str = "ReadWriteOnce") -> list[dict[s
     return pods
 
 
-def disk_class(town: towns.Town, provisioner: str = "kubernetes.io/no-provisioner", waits: bool = True) -> None:
+def disk_class(
+    cluster: mock_clusters.MockCluster, provisioner: str = "kubernetes.io/no-provisioner", waits: bool = True
+) -> None:
     mode = "WaitForFirstConsumer" if waits else "Immediate"
     fields = {"provisioner": provisioner, "volumeBindingMode": mode}
-    town.create("storageclasses.storage.k8s.io", {"metadata": {"name": "disks"}, **fields})
+    cluster.create("storageclasses.storage.k8s.io", {"metadata": {"name": "disks"}, **fields})
 
 
-def claim(town: towns.Town, name: str) -> list[dict[str, Any]]:
+def claim(cluster: mock_clusters.MockCluster, name: str) -> list[dict[str, Any]]:
     """Create a PersistentVolumeClaim; return the volumes of a pod that uses it."""
     spec = DISK | {"resources": {"requests": {"storage": "1Gi"}}}
-    town.create("persistentvolumeclaims", {"metadata": {"name": name}, "spec": spec})
+    cluster.create("persistentvolumeclaims", {"metadata": {"name": name}, "spec": spec})
     return [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]
 
 

@@ -6,7 +6,7 @@ from scheduler.cluster import world
 from scheduler.common.apiserver import client, watch
 
 
-def known(**items: dict[str, Any]) -> world.World:
+def cache(**items: dict[str, Any]) -> world.World:
     """Return what is known of a cluster with one object of some kinds."""
     made = world.World(cast(client.Client, None))
     for kind in world.KINDS:

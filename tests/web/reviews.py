@@ -73,8 +73,8 @@ def body(obj: Any, **request: Any) -> bytes:
     ).encode()
 
 
-def asked(known: admission.ClusterLookup, obj: Any, **request: Any) -> dict[str, Any]:
-    reply = json.loads(admission.decided(known, body(obj, **request))[0])
+def asked(lookup: admission.ClusterLookup, obj: Any, **request: Any) -> dict[str, Any]:
+    reply = json.loads(admission.decided(lookup, body(obj, **request))[0])
     assert (reply["apiVersion"], reply["kind"]) == ("admission.k8s.io/v1", "AdmissionReview")
     assert reply["response"]["uid"] == UID
     return reply["response"]

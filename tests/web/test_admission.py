@@ -33,9 +33,9 @@ def patch(response: Mapping[str, Any]) -> list[dict[str, Any]]:
     return json.loads(base64.b64decode(response["patch"], validate=True))
 
 
-def patched(known: admission.ClusterLookup, obj: dict[str, Any]) -> dict[str, Any]:
+def patched(lookup: admission.ClusterLookup, obj: dict[str, Any]) -> dict[str, Any]:
     """Return the pod as the API server would keep it."""
-    response = asked(known, obj)
+    response = asked(lookup, obj)
     assert response["allowed"] is True
     return patches.apply_operations(copy.deepcopy(obj), patch(response)) if "patch" in response else obj
 
@@ -55,7 +55,9 @@ def test_a_pod_that_is_restored_from_a_backup_is_planned_anew(wish: dict[str, An
     if wish is not None:
         placed["spec"]["affinity"] = copy.deepcopy(wish)
     placed["spec"]["schedulingGates"] = [{"name": names.GATE}]
-    pod_patch.release(placed, "gang-ring", plans.PlannedPod(0, "worker", "w-0", "uid", "old-node", group_terms="{}"))
+    pod_patch.ungate_planned(
+        placed, "gang-ring", plans.PlannedPod(0, "worker", "w-0", "uid", "old-node", group_terms="{}")
+    )
     assert "old-node" in str(placed)
     made = patched(Cluster({"gpu": True}), placed)
     assert made["spec"]["schedulingGates"] == [{"name": names.GATE}]
@@ -106,15 +108,15 @@ def server_pod(container: str, nodes: str, **metadata: Any) -> dict[str, Any]:
 
 
 def test_the_nodes_of_a_model_server_of_kserve_are_one_gang() -> None:
-    known = Cluster({"gpu": True})
+    lookup = Cluster({"gpu": True})
     for container in ("kserve-container", "worker-container"):
-        notes = patched(known, server_pod(container, "4"))["metadata"]["annotations"]
+        notes = patched(lookup, server_pod(container, "4"))["metadata"]["annotations"]
         assert (notes[names.GANG_NAME], notes[names.GANG_SIZE]) == ("llama-3", "4")
-        assert known.called[-1]["metadata"]["annotations"][names.GANG_SIZE] == "4"
+        assert lookup.called[-1]["metadata"]["annotations"][names.GANG_SIZE] == "4"
     own = {names.GANG_NAME: "mine", names.GANG_SIZE: "2"}
     for obj in (server_pod("x", "1"), server_pod("x", "$(N)"), server_pod("x", "4", labels={}), pod()):
-        assert names.GANG_NAME not in patched(known, obj)["metadata"]["annotations"]
-    assert own.items() <= patched(known, server_pod("x", "4", annotations=own))["metadata"]["annotations"].items()
+        assert names.GANG_NAME not in patched(lookup, obj)["metadata"]["annotations"]
+    assert own.items() <= patched(lookup, server_pod("x", "4", annotations=own))["metadata"]["annotations"].items()
 
 
 SELECTED = {"nodeSelector": {"pool": "ml"}}
@@ -224,15 +226,15 @@ def gpu_pod(*counts: int) -> dict[str, Any]:
 @pytest.mark.parametrize(("kind", "most"), [("Container", "2"), ("Pod", "3")])
 def test_a_maximum_of_gpus_holds_for_pods_that_get_claims(kind: str, most: str) -> None:
     """The API server looks at the pod afterwards, and refuses one that lacks the resource."""
-    known = limited(kind, max=most, default=most)
-    made = patched(known, gpu_pod(2, 1))
+    lookup = limited(kind, max=most, default=most)
+    made = patched(lookup, gpu_pod(2, 1))
     templates = [claim["resourceClaimTemplateName"] for claim in made["spec"]["resourceClaims"]]
     assert templates == ["muster-2-gpu.muster.dev", "muster-1-gpu.muster.dev"]
     for container in made["spec"]["containers"]:
         kept = container["resources"]
         assert kept["limits"] == kept["requests"] == {"nvidia.com/gpu": "0"}
-    assert "patch" not in asked(known, made), "the API server asks again when others have changed the pod"
-    message = asked(known, gpu_pod(3, 1))["status"]["message"]
+    assert "patch" not in asked(lookup, made), "the API server asks again when others have changed the pod"
+    message = asked(lookup, gpu_pod(3, 1))["status"]["message"]
     assert message == f"LimitRange fair allows nvidia.com/gpu: {most} per {kind}, got {3 if kind == 'Container' else 4}"
 
 
@@ -256,26 +258,26 @@ def test_what_is_there_stays_and_what_is_right_is_left_alone() -> None:
 
 
 def test_asked_again_it_changes_nothing() -> None:
-    known = Cluster()
-    made = patched(known, pod(generateName="w-", name=""))
-    again = asked(known, made)
+    lookup = Cluster()
+    made = patched(lookup, pod(generateName="w-", name=""))
+    again = asked(lookup, made)
     assert again["allowed"] and "patch" not in again
-    assert known.given == ["d-0"]
+    assert lookup.given == ["d-0"]
 
 
 @pytest.mark.parametrize(("mine", "gated"), [(True, True), (None, True), (False, False)])
 def test_foreign_claims_are_left_alone_and_unknown_ones_wait(mine: bool | None, gated: bool) -> None:
-    known = Cluster({} if mine is None else {"gpu": mine})
-    assert ("patch" in asked(known, pod())) is gated
-    assert known.asked == [("ml", admission.TEMPLATE, "gpu")]
+    lookup = Cluster({} if mine is None else {"gpu": mine})
+    assert ("patch" in asked(lookup, pod())) is gated
+    assert lookup.asked == [("ml", admission.TEMPLATE, "gpu")]
 
 
 def test_one_claim_of_ours_among_foreign_ones_is_enough() -> None:
     obj = pod("foreign")
     obj["spec"]["resourceClaims"].append({"name": "b", "resourceClaimName": "mine"})
-    known = Cluster({"foreign": False, "mine": True})
-    assert "patch" in asked(known, obj)
-    assert known.asked == [("ml", admission.TEMPLATE, "foreign"), ("ml", admission.CLAIM, "mine")]
+    lookup = Cluster({"foreign": False, "mine": True})
+    assert "patch" in asked(lookup, obj)
+    assert lookup.asked == [("ml", admission.TEMPLATE, "foreign"), ("ml", admission.CLAIM, "mine")]
 
 
 def test_a_reference_of_a_kind_that_we_do_not_know_waits() -> None:
@@ -406,8 +408,8 @@ def test_any_patch_applies_and_is_idempotent(
 ) -> None:
     obj = pod(labels=labels, annotations=annotations)
     obj["spec"]["schedulingGates"] = gates
-    known = Cluster(gangs=gang)
-    response = asked(known, obj)
+    lookup = Cluster(gangs=gang)
+    response = asked(lookup, obj)
     if not response["allowed"]:
         assert any(name in response["status"]["message"] for name in (names.DECISION, names.TENANT))
         return
@@ -415,7 +417,7 @@ def test_any_patch_applies_and_is_idempotent(
     assert {"name": names.GATE} in made["spec"]["schedulingGates"]
     assert made["metadata"]["labels"].get(names.GANG, "") == gang
     assert made["metadata"]["labels"][names.TENANT] and made["metadata"]["annotations"][names.DECISION]
-    assert "patch" not in asked(known, made)
+    assert "patch" not in asked(lookup, made)
 
 
 async def test_over_http_bad_input_is_a_400_and_all_is_counted() -> None:

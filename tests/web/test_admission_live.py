@@ -234,7 +234,7 @@ async def test_the_policy_gates_without_a_webhook(here: world.World) -> None:
             restored = pod(f"restored-{number}", annotations={"mine": "1", names.TERM: "99", names.PLANNED_GROUP: "{}"})
             restored["spec"] |= {"affinity": {"nodeAffinity": copy.deepcopy(wish)}}
             restored["spec"]["schedulingGates"] = [{"name": names.GATE}]
-            pod_patch.release(restored, "gang-ring", plans.PlannedPod(0, "worker", "w-0", "uid", "old-node"))
+            pod_patch.ungate_planned(restored, "gang-ring", plans.PlannedPod(0, "worker", "w-0", "uid", "old-node"))
             made = await here.api.create(here.path("pods"), restored)
             assert made["spec"]["affinity"]["nodeAffinity"] == wish
             assert made["spec"]["schedulingGates"] == [{"name": names.GATE}]

@@ -81,7 +81,7 @@ async def test_slow_but_honest_requests_are_served(port: int) -> None:
     writer.close()
 
 
-async def test_who_connects_most_makes_room_for_others(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_who_connects_most_frees_capacity_for_others(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection_limits, "MOST", 4)
     api_server = await connected(port, "127.0.0.1")
     assert await answered(api_server)

@@ -86,7 +86,7 @@ def test_unknown_nodes_score_nothing() -> None:
     assert given.decided().ranks(given.pod(1), ["n-0", "cpu-node"]).places.tolist()[1] == 0
 
 
-def test_victims_must_make_room_and_gangs_are_spared() -> None:
+def test_victims_must_free_capacity_and_gangs_are_spared() -> None:
     decided = given.decided(3)
     full = (1 << int(decided.snapshot.topology.gpus[0])) - 1
     grants = {f"v-{node}": snapshots.Grant(node, full, 1000) for node in range(3)}
@@ -147,7 +147,7 @@ def test_prioritize_ranks_as_the_engine_does_scarcity_and_all() -> None:
     assert sorted(range(4), key=lambda n: (int(plain[n]), int(decided.snapshot.topology.tie[n]))) != engine
 
 
-def test_a_candidate_without_victims_stays_where_there_is_room() -> None:
+def test_a_candidate_without_victims_stays_where_there_is_capacity() -> None:
     request = extender_messages.ExtenderPreemptionArgs(
         given.pod(1), None, {"n-0": extender_messages.MetaVictims(None, 0)}
     )

@@ -91,7 +91,7 @@ def test_victims_come_whole_or_by_uid() -> None:
         (b" " * (extender_messages.MAX_BYTES + 1), "larger than 16777216"),
     ],
 )
-def test_what_is_wrong_is_said(body: bytes, problem: str) -> None:
+def test_what_is_wrong_is_reported(body: bytes, problem: str) -> None:
     with pytest.raises(extender_messages.BadRequest, match=problem):
         extender_messages.read_args(body)
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from scheduler.gang import effects, events
 from scheduler.messages import refusal_messages
-from scheduler.model import gangs, levels, node_admission, reasons, requests
+from scheduler.model import gangs, levels, node_constraints, reasons, requests
 from scheduler.node_rules import assigned_domains
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import observed_gangs
@@ -111,7 +111,7 @@ def test_a_gang_with_topology_spread_is_even_with_the_pods_that_run() -> None:
     core = small_core.core()
     rule = gangs.Balance("example.com/rack", "app=x", skew=1)
 
-    def spread(name: str, count: int, nodes: node_admission.Admission) -> gangs.Gang:
+    def spread(name: str, count: int, nodes: node_constraints.NodeConstraints) -> gangs.Gang:
         caps = ((f"{pod_spreading.BALANCED}example.com/rack", 1),)
         request = requests.PodRequest(gpus=1, caps=caps, nodes=nodes)
         gang = gangs.Gang(f"ml/{name}", (gangs.Role("pods", count, request),), balances=(rule,))
@@ -121,12 +121,12 @@ def test_a_gang_with_topology_spread_is_even_with_the_pods_that_run() -> None:
         assert confined is not None
         return confined
 
-    in_one_rack = node_admission.Admission(
-        (node_admission.Requirement(node_admission.NAME, "In", small_core.NAMES[:3], field=True),)
+    in_one_rack = node_constraints.NodeConstraints(
+        (node_constraints.Requirement(node_constraints.NAME, "In", small_core.NAMES[:3], field=True),)
     )
     first = core.handle(events.GangSubmitted(spread("old", 3, in_one_rack)), 0)
     started = small_core.only(first, effects.Start)
     assert {name[:2] for name in small_core.nodes_of(started.placement, core)} == {"r0"}
-    second = core.handle(events.GangSubmitted(spread("new", 3, node_admission.EVERYWHERE)), 1)
+    second = core.handle(events.GangSubmitted(spread("new", 3, node_constraints.EVERYWHERE)), 1)
     started = small_core.only(second, effects.Start)
     assert {name[:2] for name in small_core.nodes_of(started.placement, core)} == {"r1"}

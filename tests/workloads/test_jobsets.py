@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.model import gangs, names, node_admission, requests
+from scheduler.model import gangs, names, node_constraints, requests
 from scheduler.objects import node_selection, pod_spreading
 from scheduler.workloads import identities, observed_gangs, recognition, well_known
 from scheduler.workloads.operators import jobsets, leader_worker_sets
@@ -143,11 +143,11 @@ def test_jobs_that_start_in_order_are_gangs_of_their_own() -> None:
     assert second.identity.name == "jobset-train.workers" and second.waiting_for == "2 of 2 pods"
 
 
-def _released(pod: Any) -> Any:
+def _ungated(pod: Any) -> Any:
     return replace(pod, gates=(), node="n0", annotations={**pod.annotations, names.PLANNED_RANK: "0"})
 
 
-def test_stages_whose_pods_were_all_made_again_start_in_their_order_and_with_room_for_all() -> None:
+def test_stages_whose_pods_were_all_made_again_start_in_their_order_and_with_capacity_for_all() -> None:
     parts = {"driver": bodies.role(1, 1), "workers": bodies.role(1, 2)}
     for part in parts.values():
         part["template"]["spec"]["template"]["spec"]["resourceClaims"] = [{"name": "gpus"}]
@@ -157,12 +157,12 @@ def test_stages_whose_pods_were_all_made_again_start_in_their_order_and_with_roo
     assert first.complete and first.gang and first.gang.roles[0].followers == gangs.Followers("", 2)
     assert later.waiting_for == "the start of the first stage, jobset-train"
     assert not cluster.gangs(*workers)[1].complete, "the next driver is still to be made"
-    assert cluster.gangs(_released(driver), *workers)[1].complete
-    assert cluster.gangs(driver, *map(_released, workers))[1].complete
-    assert cluster.gangs(replace(_released(driver), phase="Succeeded"), *workers)[1].complete
+    assert cluster.gangs(_ungated(driver), *workers)[1].complete
+    assert cluster.gangs(driver, *map(_ungated, workers))[1].complete
+    assert cluster.gangs(replace(_ungated(driver), phase="Succeeded"), *workers)[1].complete
 
 
-def test_the_first_stage_needs_room_for_those_that_run_beside_it() -> None:
+def test_the_first_stage_needs_capacity_for_those_that_run_beside_it() -> None:
     def followers(*there: Any, **fields: Any) -> list[gangs.Followers | None]:
         first = bodies.Cluster(bodies.jobset(parts, **fields)).gangs(*bodies.jobset_pods("driver", [0], 1), *there)[0]
         return [role.followers for role in first.gang.roles] if first.gang else []
@@ -172,14 +172,14 @@ def test_the_first_stage_needs_room_for_those_that_run_beside_it() -> None:
     assert followers(**in_order) == [gangs.Followers("", 7)]
     [failed] = bodies.jobset_pods("driver", [0], 1, phase="Failed")
     failed = replace(failed, name="failed", uid="failed", annotations={**failed.annotations, names.PLANNED_RANK: "0"})
-    workers = [_released(pod) for pod in bodies.jobset_pods("workers", [0], 2)]
+    workers = [_ungated(pod) for pod in bodies.jobset_pods("workers", [0], 2)]
     assert followers(failed, *workers, **in_order) == [None], "they run, and the driver is made again"
     parts["last"] |= {"dependsOn": [{"name": "workers", "status": "Complete"}]}
     parts["workers"] |= {"dependsOn": [{"name": "driver", "status": "Ready"}]}
     assert followers() == [gangs.Followers("", 4)]
 
 
-def test_no_room_is_asked_for_followers_that_have_finished() -> None:
+def test_no_capacity_is_asked_for_followers_that_have_finished() -> None:
     parts = {"driver": bodies.role(1, 1), "workers": bodies.role(1, 3)}
     made = bodies.job("train-workers-0", {}, {"completedIndexes": "1"}, **_of_train())
     in_order = bodies.Cluster(bodies.jobset(parts, startupPolicy={"startupPolicyOrder": "InOrder"}), made)
@@ -274,7 +274,7 @@ def test_pods_are_no_contradiction_while_kueue_writes_their_hosts_into_them() ->
     notes = {well_known.KUEUE_REQUIRED: RACK}
     cluster = bodies.Cluster(bodies.jobset({"driver": bodies.role(1, 1), "workers": bodies.role(1, 2, notes)}))
     first, second = bodies.jobset_pods("workers", [0], 2, annotations=notes)
-    host = node_admission.Admission(node_selection.selector({"kubernetes.io/hostname": "n7"}))
+    host = node_constraints.NodeConstraints(node_selection.selector({"kubernetes.io/hostname": "n7"}))
     cluster.requests[first.name] = requests.PodRequest(gpus=8, nodes=host)
     workers = replace(first, nodes=host), replace(second, gates=(well_known.KUEUE_TOPOLOGY_GATE, names.GATE))
     gang = cluster.gang(*bodies.jobset_pods("driver", [0], 1), *workers)
@@ -329,7 +329,7 @@ def test_a_driver_without_devices_counts_for_whom_the_gang_leaves() -> None:
     cluster = bodies.Cluster(bodies.jobset({"driver": bodies.role(1, 1), "workers": bodies.role(2, 4)}))
     cluster.requests |= {pod.name: requests.PodRequest(cpu_milli=1000) for pod in drivers}
     gang = cluster.gang(*drivers, *workers).gang
-    assert gang is not None and (gang.size, gang.priority, gang.as_victim) == (8, 10, 1000)
+    assert gang is not None and (gang.size, gang.priority, gang.victim_priority) == (8, 10, 1000)
 
 
 def test_stages_are_known_before_their_pods() -> None:
@@ -378,9 +378,9 @@ def test_pods_that_keep_off_the_same_nodes_in_other_words_are_one_role() -> None
     """The anti-affinity of each exclusive Job names its own key."""
     cluster = bodies.Cluster(bodies.jobset({"workers": bodies.role(2, 1)}))
     for job in range(2):
-        off = node_admission.Requirement(RACK, "NotIn", ("r0",), passing=f"pods of other Jobs than {job}")
+        off = node_constraints.Requirement(RACK, "NotIn", ("r0",), passing=f"pods of other Jobs than {job}")
         cluster.requests[f"train-workers-{job}-0-x"] = requests.PodRequest(
-            gpus=8, nodes=node_admission.Admission((off,))
+            gpus=8, nodes=node_constraints.NodeConstraints((off,))
         )
     assert bodies.counts(cluster.gang(*bodies.jobset_pods("workers", range(2), 1))) == {"workers": 2}
 

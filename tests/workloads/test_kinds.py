@@ -142,7 +142,7 @@ def test_a_suspended_or_ended_job_is_no_gang(state: dict[str, Any]) -> None:
     assert gang.gang is None and gang.waiting_for and not gang.problem
 
 
-def test_pods_that_live_are_told_also_while_their_owner_is_unknown_suspended_wrong_or_ended() -> None:
+def test_pods_that_live_are_reported_also_while_their_owner_is_unknown_suspended_wrong_or_ended() -> None:
     """They hold devices; whoever takes the gang for vanished gives those away."""
     pods = [*bodies.job_pods("j", [1, 0]), *bodies.job_pods("j", [2], phase="Failed")]
     ended = {"conditions": [{"type": "Failed", "status": "True"}]}
@@ -569,7 +569,9 @@ def test_minimums_on_plain_pods_are_those_of_their_roles_where_they_cannot_be_th
 
 
 @pytest.mark.parametrize(("running", "waits"), [(0, True), (2, False), (3, True), (5, False)])
-def test_pods_above_a_minimum_leave_the_room_to_a_role_that_lacks_pods_for_its_own(running: int, waits: bool) -> None:
+def test_pods_above_a_minimum_leave_the_capacity_to_a_role_that_lacks_pods_for_its_own(
+    running: int, waits: bool
+) -> None:
     cluster = bodies.Cluster({**SIGS, "metadata": {"namespace": "ml", "name": "g"}})
     made = [
         grouped(name, SIGS, annotations={names.ROLE: name[0], names.MIN_MEMBER: "2"})
@@ -604,7 +606,7 @@ def test_a_sandbox_that_is_only_kept_warm_is_less_important_than_its_class() -> 
     owner, pool = bodies.owner("Sandbox", "s", "agents.x-k8s.io/v1beta1"), "agents.x-k8s.io/warm-pool-sandbox"
     for labels, priority in (({pool: "8f2c91d0"}, 9), ({}, 10)):
         gang = bodies.Cluster().gang(bodies.pod("s", owner=owner, labels=labels, priority=10)).gang
-        assert gang and (gang.priority, gang.as_victim) == (priority, priority)
+        assert gang and (gang.priority, gang.victim_priority) == (priority, priority)
         assert gang.pod_priority == (None if priority == 10 else 10)
 
 
@@ -720,7 +722,7 @@ def test_an_updated_template_is_no_contradiction_of_the_pods_that_run(
 
 
 @pytest.mark.parametrize("change", [{names.GANG_SIZE: "3"}, {names.REQUIRED_LEVEL: "rack"}])
-def test_an_update_of_a_deployment_that_has_not_started_says_what_to_do(change: dict[str, str]) -> None:
+def test_an_update_of_a_deployment_that_has_not_started_reports_what_to_do(change: dict[str, str]) -> None:
     """The Deployment keeps the old pods until the new ones run."""
     old, new, other = (bodies.owner("ReplicaSet", name, "apps/v1") for name in ("web-1", "web-2", "router-2"))
     pods = [replace(_annotated(name, 2), owner=old, labels={well_known.TEMPLATE_HASH: "1"}) for name in "ab"]

@@ -114,7 +114,9 @@ async def test_subgroups_are_parted_where_many_domains_could_hold_them_all(tmp_p
 
 
 @pytest.mark.parametrize("sizes", [(2, 2, 2, 2), (1, 4, 1, 2)], ids=["even", "one-could-hold-all"])
-async def test_kueue_is_told_of_room_for_each_subgroup_in_its_flavour(tmp_path: Path, sizes: tuple[int, ...]) -> None:
+async def test_kueue_is_told_of_capacity_for_each_subgroup_in_its_flavour(
+    tmp_path: Path, sizes: tuple[int, ...]
+) -> None:
     async with live.cluster(tmp_path, "hgx-h100=8") as home:
         pools = await pooled(home, *sizes)
         for node in (node for node, pool in pools.items() if pool in ("p1", "p3")):

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.model import gangs, names, node_admission, requests
+from scheduler.model import gangs, names, node_constraints, requests
 from scheduler.objects.pods import ClaimRef, Pod
 from scheduler.workloads import observed_gangs
 from tests.support import bodies
@@ -228,16 +228,19 @@ def test_a_pod_that_kueue_has_told_its_host_stays_there_and_the_others_share_the
 
 def test_pods_of_a_template_have_their_own_nodes_until_all_of_them_run() -> None:
     cluster = bodies.Cluster(bodies.jobset({"w": bodies.role(1, 2)}))
-    zone = node_admission.Requirement("zone", "In", ("z",))
+    zone = node_constraints.Requirement("zone", "In", ("z",))
     pods = [
-        replace(jobset_pod, nodes=node_admission.Admission((node_admission.Requirement("host", "In", (host,)), zone)))
+        replace(
+            jobset_pod,
+            nodes=node_constraints.NodeConstraints((node_constraints.Requirement("host", "In", (host,)), zone)),
+        )
         for jobset_pod, host in zip(bodies.jobset_pods("w", [0], 2), "ab", strict=True)
     ]
     cluster.requests = {pod.name: replace(bodies.EIGHT, nodes=pod.nodes) for pod in pods}
     waiting = cluster.gang(*pods)
     assert waiting.gang and [role.request.nodes for role in waiting.gang.roles] == [pod.nodes for pod in pods]
     running = cluster.gang(*(replace(pod, node="n") for pod in pods))
-    assert running.gang and running.gang.roles[0].request.nodes == node_admission.Admission((zone,))
+    assert running.gang and running.gang.roles[0].request.nodes == node_constraints.NodeConstraints((zone,))
 
 
 def test_leader_and_workers_of_one_pod_set_share_its_domains_by_rank() -> None:
@@ -309,8 +312,8 @@ def _assigned(
         for jobset_pod in bodies.jobset_pods("w", range(2), 2, annotations=notes, **more)
     ]
     for rank, host in (selected or {}).items():
-        chosen = node_admission.Requirement("kubernetes.io/hostname", "In", (host,))
-        pods[rank] = replace(pods[rank], nodes=node_admission.Admission((chosen,)))
+        chosen = node_constraints.Requirement("kubernetes.io/hostname", "In", (host,))
+        pods[rank] = replace(pods[rank], nodes=node_constraints.NodeConstraints((chosen,)))
     return cluster.gang(*pods)
 
 

@@ -16,7 +16,7 @@ async def own_devices(home: live.Cluster) -> None:
     await home.api.create(paths.of(paths.RESOURCE, "devicetaintrules"), rule)
 
 
-async def released(home: live.Cluster, pod: dict[str, Any]) -> dict[str, Any]:
+async def ungated(home: live.Cluster, pod: dict[str, Any]) -> dict[str, Any]:
     await home.start()
     await home.create(pod)
     await asyncio.sleep(1)

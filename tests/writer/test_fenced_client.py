@@ -72,5 +72,5 @@ async def test_a_write_that_waits_for_its_turn_is_not_sent_after_the_term() -> N
         (errors.ApiError(500, "InternalError", "etcd"), "500 InternalError: etcd"),
     ],
 )
-def test_a_failure_is_told_in_words(error: Exception, words: str) -> None:
+def test_a_failure_is_reported_in_words(error: Exception, words: str) -> None:
     assert fenced_client.in_words(error) == words

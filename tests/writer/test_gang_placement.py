@@ -23,5 +23,5 @@ def test_a_gang_without_a_run_time_keeps_its_deadline_after_a_rollback(size):
     observed = observed_gangs.ObservedGang(observed_gangs.Identity("ml", "train", "Job"), pods.Owner(), gang)
     item = gang_placement.body(observed, None, 1, queued_s=1000.0, lasts_s=0.0)
     assert gang_placement.read_queued([item])["ml/train"].lasts_s == 0
-    released = min(7 * 24 * 3600, 8 * item["spec"]["expectedSeconds"] / size**0.25)
-    assert released == pytest.approx(deadlines.deadline(0.0, gang, 0.0), abs=4)
+    ungated = min(7 * 24 * 3600, 8 * item["spec"]["expectedSeconds"] / size**0.25)
+    assert ungated == pytest.approx(deadlines.deadline(0.0, gang, 0.0), abs=4)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.lifecycle.views import pins
+from scheduler.lifecycle.views.planning import pins
 from scheduler.workloads import well_known
 from tests.support import affinities, clocks, cluster_nodes, cluster_pods, live
 from tests.writer import single_pods
@@ -40,7 +40,7 @@ async def test_a_replica_names_no_node(
         pod = await replica(home, "p")
         pod = affinities.spread(pod, HOSTNAME) if spread else pod
         pod["metadata"]["annotations"] = {well_known.SAFE_TO_EVICT: safe} if safe else {}
-        assert ("affinity" in (await single_pods.released(home, pod))["spec"]) is pinned
+        assert ("affinity" in (await single_pods.ungated(home, pod))["spec"]) is pinned
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ async def test_replicas_share_nodes_where_there_are_enough_domains(
 async def test_a_replica_that_is_tried_out_of_order_keeps_the_right_to_its_node(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await single_pods.own_devices(home)
-        await single_pods.released(home, affinities.spread(await replica(home, "p"), HOSTNAME, minDomains=2))
+        await single_pods.ungated(home, affinities.spread(await replica(home, "p"), HOSTNAME, minDomains=2))
         for _ in range(3):
             await single_pods.free(home)
             assert await single_pods.node_after(home, 15)

@@ -102,7 +102,7 @@ def test_pods_that_run_already_are_not_waited_for(observer: observers.Observer, 
     assert heard.events[-1] == ("bound", False)
 
 
-def test_a_gang_that_becomes_smaller_is_not_released_again(observer: observers.Observer, heard: Heard) -> None:
+def test_a_gang_that_becomes_smaller_is_not_ungated_again(observer: observers.Observer, heard: Heard) -> None:
     whole = begun(observer, member(0, "n"), member(1, "n"))
     observer.written(whole)
     before = list(heard.events)
@@ -149,7 +149,9 @@ def test_an_evicted_gang_begins_anew_with_its_new_pods(observer: observers.Obser
     assert observer.by_gang["ml/g"].complete is not None
 
 
-def test_a_stage_that_fails_is_told_with_its_problem_and_raises_on(observer: observers.Observer, heard: Heard) -> None:
+def test_a_stage_that_fails_is_reported_with_its_problem_and_raises_on(
+    observer: observers.Observer, heard: Heard
+) -> None:
     begun(observer, member(0), member(1))
     with pytest.raises(LookupError, match="gone"), observer.stage("ml/g", "claims"):
         raise LookupError("gone")

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.lifecycle.views import pins
+from scheduler.lifecycle.views.planning import pins
 from scheduler.objects import pods
 from scheduler.web.pod_rules import former_places
 from scheduler.writer import evictors
 from tests.support import clocks, cluster_pods, live
-from tests.writer.single_pods import CLAIMS, free, node_after, own_devices, released, told
+from tests.writer.single_pods import CLAIMS, free, node_after, own_devices, told, ungated
 
 
 @pytest.fixture(autouse=True)
@@ -27,7 +27,7 @@ def unbound(monkeypatch: pytest.MonkeyPatch) -> None:
 async def test_it_is_planned_again_as_it_is(tmp_path: Path, change: dict[str, Any], leader: str) -> None:
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         await own_devices(home)
-        pod = await released(home, live.pod("p"))
+        pod = await ungated(home, live.pod("p"))
         assert "affinity" not in pod["spec"]
         assert not former_places.without(pod)["metadata"]["annotations"]
         first = await node_after(home, 0)
@@ -45,7 +45,7 @@ async def test_it_is_planned_again_as_it_is(tmp_path: Path, change: dict[str, An
 async def test_a_node_that_fails_it_for_no_known_reason_gets_one_more_try(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await own_devices(home)
-        await released(home, live.pod("p"))
+        await ungated(home, live.pod("p"))
         await free(home)
         assert await node_after(home, 15)
         await free(home)
@@ -58,7 +58,7 @@ async def test_it_leaves_a_node_on_which_each_binding_fails(tmp_path: Path, rese
     """While its claim is reserved, kube-scheduler could bind it without another look at the claim."""
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         await own_devices(home)
-        await released(home, live.pod("p"))
+        await ungated(home, live.pod("p"))
         first = await node_after(home, 0)
         await fail_binding(home)
         assert not reserved or await node_after(home, 400) == first
@@ -78,7 +78,7 @@ async def test_other_pods_are_pinned(tmp_path: Path, monkeypatch: pytest.MonkeyP
         await home.create(live.template("tolerant", 1, tolerations=[{"operator": "Exists"}]))
         pod = live.pod("p", "g" if why == "gang" else "", 1, "tolerant" if why == "tolerates" else "one")
         pod = await cluster_pods.owned(home, "p") if why == "controller" else pod
-        assert "affinity" in (await released(home, pod))["spec"]
+        assert "affinity" in (await ungated(home, pod))["spec"]
 
 
 async def close(home: live.Cluster, name: str, closed: bool = True) -> str:
@@ -91,7 +91,7 @@ async def close(home: live.Cluster, name: str, closed: bool = True) -> str:
 @clocks.virtual
 async def test_a_pinned_bare_pod_is_deleted_when_its_node_stays_closed(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
-        await released(home, live.pod("p"))
+        await ungated(home, live.pod("p"))
         for closed, seconds in ((True, 200), (False, 200), (True, 290)):
             node = await close(home, "p", closed)
             await asyncio.sleep(seconds)
@@ -108,7 +108,7 @@ async def test_a_pinned_bare_pod_is_deleted_when_its_node_stays_closed(tmp_path:
 async def test_a_pod_without_a_pin_outlasts_a_closed_node(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await own_devices(home)
-        await released(home, live.pod("p"))
+        await ungated(home, live.pod("p"))
         await close(home, "p")
         await asyncio.sleep(700)
         assert "p" in await home.pods() and "can't move to another node" not in await told(home, "p")
@@ -118,7 +118,7 @@ async def test_a_pod_without_a_pin_outlasts_a_closed_node(tmp_path: Path) -> Non
 async def test_a_bare_gang_loses_only_the_pod_of_the_closed_node_and_takes_the_next(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=3") as home:
         await home.create(live.pod("q", "g", 2))
-        await released(home, live.pod("p", "g", 2))
+        await ungated(home, live.pod("p", "g", 2))
         await cluster_pods.bind(home, "q", (await home.claims())["q"][0].partition("/")[0])
         node = await close(home, "p")
         await home.stop()
@@ -147,7 +147,7 @@ async def test_a_gang_that_has_its_minimum_outlasts_a_pod_that_is_given_up(
         first, second = (live.pod(name, "g", 2, min_member="1") for name in "qp")
         first["metadata"]["ownerReferences"] = second["metadata"]["ownerReferences"] = above
         await home.create(first)
-        await released(home, second)
+        await ungated(home, second)
         await cluster_pods.bind(home, "q", (await home.claims())["q"][0].partition("/")[0])
         await close(home, "p")
         await asyncio.sleep(30)
@@ -175,7 +175,7 @@ async def fail_binding(home: live.Cluster, **status: str) -> None:
 @clocks.virtual
 async def test_a_pinned_bare_pod_that_stays_refused_leaves_once_another_waits(tmp_path: Path, gang: str) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        pod = await released(home, live.pod("p", gang, 1))
+        pod = await ungated(home, live.pod("p", gang, 1))
         await fail_binding(home, nominatedNodeName=pods.read(pod).pinned)
         await asyncio.sleep(700)
         assert "p" in await home.pods() and "while another gang waits for its node" in await told(home, "p")
@@ -191,7 +191,7 @@ async def test_a_pinned_bare_pod_that_stays_refused_leaves_once_another_waits(tm
 @clocks.virtual
 async def test_a_refused_bare_pod_stays_until_its_scheduler_repeats_that(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        await released(home, live.pod("p"))
+        await ungated(home, live.pod("p"))
         await home.refuse("p")
         await home.create(live.pod("next"))
         await asyncio.sleep(800)
@@ -208,7 +208,7 @@ async def test_refused_bare_pods_leave_only_for_a_gang_that_then_fits(
 ) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await home.create(live.pod("q", claim="four"))
-        await released(home, live.pod("p", claim="four"))
+        await ungated(home, live.pod("p", claim="four"))
         await home.create(live.pod("next"))
         for _ in range(4):
             for name in set(refused) & set(await home.pods()):
@@ -221,7 +221,7 @@ async def test_refused_bare_pods_leave_only_for_a_gang_that_then_fits(
 @clocks.virtual
 async def test_a_pinned_bare_pod_that_only_waits_stays(tmp_path: Path, nominated: bool) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        pod = await released(home, live.pod("p"))
+        pod = await ungated(home, live.pod("p"))
         if nominated:
             large = {"name": "c", "image": "i", "resources": {"requests": {"cpu": "1000"}}}
             spec = {"nodeName": pods.read(pod).pinned, "containers": [large]}
@@ -242,7 +242,7 @@ async def test_the_volume_is_named_that_keeps_a_pod_without_a_pin_on_its_node(tm
         await home.api.create(volumes, {"metadata": {"name": "data"}, "spec": {"storageClassName": "s"}})
         pod = live.pod("p")
         pod["spec"]["volumes"] = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
-        await released(home, pod)
+        await ungated(home, pod)
         first = await node_after(home, 0)
         selected = {"volume.kubernetes.io/selected-node": first}
         await home.api.patch(f"{volumes}/data", {"metadata": {"annotations": selected}})
@@ -264,7 +264,7 @@ async def test_a_pinned_bare_pod_that_was_refused_may_have_a_right_to_stay(tmp_p
         await home.api.create(volumes, {"metadata": {"name": "data"}, "spec": {"storageClassName": "s"}})
         pod, mounted = live.pod("p"), [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
         pod["spec"] |= {"volumes": mounted} if why == "slow volume" else {"priority": 10}
-        selected = {"volume.kubernetes.io/selected-node": pods.read(await released(home, pod)).pinned}
+        selected = {"volume.kubernetes.io/selected-node": pods.read(await ungated(home, pod)).pinned}
         await home.api.patch(f"{volumes}/data", {"metadata": {"annotations": selected}})
         await fail_binding(home)
         await home.create(live.pod("next"))
@@ -287,7 +287,7 @@ async def replace_claim(home: live.Cluster) -> None:
 async def test_a_pod_without_a_pin_gets_devices_for_a_claim_that_was_replaced(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await own_devices(home)
-        await released(home, live.pod("p"))
+        await ungated(home, live.pod("p"))
         await replace_claim(home)
         assert await node_after(home, 30)
 
@@ -297,7 +297,7 @@ async def test_a_pod_without_a_pin_gets_devices_for_a_claim_that_was_replaced(tm
 @clocks.virtual
 async def test_a_pod_that_is_bound_while_its_claim_is_replaced_leaves(tmp_path: Path, gang: str, leader: str) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        pod = await released(home, live.pod("p", gang, 1))
+        pod = await ungated(home, live.pod("p", gang, 1))
         await replace_claim(home)
         await cluster_pods.bind(home, "p", pods.read(pod).pinned)
         await asyncio.sleep(30)
@@ -313,7 +313,7 @@ async def test_a_pod_that_is_bound_while_its_claim_is_replaced_leaves(tmp_path: 
 @clocks.virtual
 async def test_a_failed_binding_that_is_asked_about_calls_no_autoscaler(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        await released(home, live.pod("p"))
+        await ungated(home, live.pod("p"))
         await fail_binding(home)
         await home.create(live.pod("next"))
         await asyncio.sleep(800)

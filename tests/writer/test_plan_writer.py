@@ -169,13 +169,13 @@ async def test_a_pod_that_cannot_be_let_go_does_not_hold_the_others_back(site: w
     with pytest.raises(plan_writer.StartFailed) as failed:
         await writer.start(writing.GANG, site.plan, None)
     assert failed.value.stands is site.plan and stuck
-    assert len(await site.released()) == 2 and len(await site.home.claims()) == 3
+    assert len(await site.ungated()) == 2 and len(await site.home.claims()) == 3
     site.api.before = None
     await writer.resume(site.plan, site.plan.pods)
     await site.whole()
 
 
-async def test_a_gang_of_which_no_pod_may_be_released_gives_its_devices_back(site: writing.Site) -> None:
+async def test_a_gang_of_which_no_pod_may_be_ungated_gives_its_devices_back(site: writing.Site) -> None:
     """A policy of the cluster refuses each change of its pods."""
 
     async def refuse(_: int, __: str, path: str) -> None:
@@ -190,7 +190,7 @@ async def test_a_gang_of_which_no_pod_may_be_released_gives_its_devices_back(sit
         await site.absent()
 
 
-async def test_a_gang_of_which_a_pod_may_have_been_released_keeps_its_devices(site: writing.Site) -> None:
+async def test_a_gang_of_which_a_pod_may_have_been_ungated_keeps_its_devices(site: writing.Site) -> None:
     async def refuse(_: int, __: str, path: str) -> None:
         if "/pods/" in path:
             raise TimeoutError if path.endswith("/w-1") else errors.ApiError(422, "Invalid", "a fault on purpose")
@@ -231,7 +231,7 @@ async def test_a_claim_with_other_devices_is_not_taken_for_done(site: writing.Si
     with pytest.raises(plan_writer.StartFailed, match="is allocated to other devices already; delete its pod"):
         await site.writer().start(writing.GANG, site.plan, None)
     assert before and await site.home.claims() == before
-    assert await site.released() == set()
+    assert await site.ungated() == set()
 
 
 async def test_an_undone_plan_leaves_the_record_last(site: writing.Site) -> None:
@@ -255,7 +255,7 @@ async def test_an_undone_plan_leaves_the_record_last(site: writing.Site) -> None
     await site.absent()
 
 
-async def test_what_is_said_meanwhile_does_not_take_a_plan_off_the_record(site: writing.Site) -> None:
+async def test_what_is_reported_meanwhile_does_not_take_a_plan_off_the_record(site: writing.Site) -> None:
     """What was to be said first is late on its way; the plan waits for it."""
 
     async def late(turn: int, *_: object) -> None:
@@ -264,7 +264,7 @@ async def test_what_is_said_meanwhile_does_not_take_a_plan_off_the_record(site: 
 
     site.api.before = late
     writer = site.writer()
-    saying = asyncio.create_task(writer.records.say(writing.GANG, gang_placement.Phase.WAITING, "No", "no"))
+    saying = asyncio.create_task(writer.records.write_unplanned(writing.GANG, gang_placement.Phase.WAITING, "No", "no"))
     await asyncio.sleep(0.05)
     await writer.start(writing.GANG, site.plan, None)
     await saying

@@ -53,7 +53,7 @@ async def test_two_leaders_leave_one_whole_plan(site: writing.Site, number: int,
     old = Paused(site, number, after, clock)
     await old.stopped_there()
     unfinished = await site.recover(2)
-    if not unfinished and not await site.released():
+    if not unfinished and not await site.ungated():
         shifted = await writing.planned(site.home, writing.GANG, shift=1)
         await site.writer(2, site.home.api).start(writing.GANG, shifted, None)
     await old.go_on()
@@ -126,7 +126,7 @@ async def test_the_end_of_a_record_that_comes_late_takes_no_newer_plan_away(site
     await site.whole()
 
 
-async def test_what_is_said_late_does_not_stand_over_what_is_newer(site: writing.Site) -> None:
+async def test_what_is_reported_late_does_not_stand_over_what_is_newer(site: writing.Site) -> None:
     item = await site.writer(1).records.write(writing.GANG, site.plan)
     held, reached = asyncio.Event(), asyncio.Event()
 

@@ -85,7 +85,7 @@ async def test_a_claim_that_is_refused_is_taken_back(site: writing.Site, number:
     with pytest.raises(plan_writer.StartFailed, match="no") as failed:
         await site.writer().start_lone(plan, await seen(site, plan))
     assert failed.value.stands is None
-    assert await site.home.claims() == {} and await site.released() == set()
+    assert await site.home.claims() == {} and await site.ungated() == set()
     claim = await seen(site, plan)
     assert not claim.finalizers and not claim.reserved
 

@@ -62,10 +62,10 @@ def test_a_plan_that_is_written_is_finished() -> None:
 
 def test_gates_and_claims_that_are_missing_are_pending() -> None:
     compared = compare([pod(POD), pod(SECOND)], [claim(POD, True), claim(SECOND, False)])
-    assert (compared.pending, compared.whole, compared.released) == ([POD, SECOND], True, False)
+    assert (compared.pending, compared.whole, compared.ungated) == ([POD, SECOND], True, False)
     assert [claim.uid for claim in compared.unallocated] == ["uid-c-b"]
     later = compare([pod(POD, False), pod(SECOND)], [claim(POD, True), claim(SECOND, True)])
-    assert (later.pending, later.released) == ([SECOND], True)
+    assert (later.pending, later.ungated) == ([SECOND], True)
 
 
 def test_a_pod_that_is_done_gets_no_devices_again() -> None:
@@ -194,7 +194,7 @@ async def test_a_gang_whose_record_was_deleted_before_it_was_let_go_is_let_go(si
     assert await site.home.claims() == before
 
 
-async def test_a_plan_is_undone_whose_node_left_before_any_pod_was_released(site: writing.Site) -> None:
+async def test_a_plan_is_undone_whose_node_left_before_any_pod_was_ungated(site: writing.Site) -> None:
     """The pods would be released for it, and nobody makes them anew."""
 
     async def stop(_: int, __: str, path: str) -> None:
@@ -214,7 +214,7 @@ async def test_a_plan_is_undone_whose_node_left_before_any_pod_was_released(site
     assert {pod["metadata"]["uid"] for pod in (await site.home.pods()).values()} == uids
 
 
-async def test_a_gang_that_was_let_go_is_said_to_run_when_its_leader_could_not_say_it(site: writing.Site) -> None:
+async def test_a_gang_that_was_let_go_is_reported_to_run_when_its_leader_could_not_say_it(site: writing.Site) -> None:
     async def stop(number: int, _: str, path: str) -> None:
         if path.endswith("gang-train/status") and number > 2:
             raise RuntimeError("the process ends here")
@@ -222,7 +222,7 @@ async def test_a_gang_that_was_let_go_is_said_to_run_when_its_leader_could_not_s
     site.api.before = stop
     with pytest.raises(RuntimeError):
         await site.writer().start(writing.GANG, site.plan, None)
-    assert await site.released() == set(writing.MEMBERS)
+    assert await site.ungated() == set(writing.MEMBERS)
     assert (await site.record())["status"]["phase"] == "Allocating"
     assert await site.recover() == 0
     assert (await site.record())["status"]["phase"] == "Running"

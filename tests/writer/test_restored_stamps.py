@@ -72,7 +72,7 @@ async def test_pods_and_claims_that_are_restored_beside_a_leader_are_written(sit
 
 
 @pytest.mark.parametrize("why", ["taken over", "deleted", "no answer"])
-async def test_a_later_stamp_stops_a_leader_unless_the_lease_says_that_it_is_the_latest(
+async def test_a_later_stamp_stops_a_leader_unless_the_lease_reports_that_it_is_the_latest(
     site: writing.Site, why: str
 ) -> None:
     async def silent(_: int) -> bool:

@@ -74,7 +74,7 @@ class Site:
         assert placement is not None
         return placement
 
-    async def released(self) -> set[str]:
+    async def ungated(self) -> set[str]:
         pods = await self.home.pods()
         return {name for name in MEMBERS if name in pods and not pods[name]["spec"].get("schedulingGates")}
 
@@ -84,7 +84,7 @@ class Site:
 
     async def whole(self) -> None:
         """Assert that every pod is released with its devices, none of them twice."""
-        assert await self.released() == set(MEMBERS)
+        assert await self.ungated() == set(MEMBERS)
         await self.home.bound(*MEMBERS)
         claims = await self.home.claims()
         devices = [device for claim in claims.values() for device in claim]
@@ -94,7 +94,7 @@ class Site:
     async def absent(self) -> None:
         """Assert that nothing holds anything and no plan is left to go on with."""
         assert await self.home.claims() == {}
-        assert await self.released() == set()
+        assert await self.ungated() == set()
         placement = await self.home.placement("gang-train")
         assert placement is None or gang_placement.read_plan(placement) is None
 

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 
 from scheduler.cluster import plugin_nodes
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 from scheduler.objects import node_devices, resource_slices, taint_rules
 from scheduler.objects.nodes import Node
 
@@ -43,7 +43,7 @@ class NodeFacts:
     attachable: dict[str, tuple[tuple[str, int], ...]] = field(default_factory=dict)
     last_whole: dict[str, node_devices.NodeDevices] = field(default_factory=dict)
     labels: frozenset[str] = frozenset()
-    tolerations: set[node_admission.Toleration] = field(default_factory=set)
+    tolerations: set[node_constraints.Toleration] = field(default_factory=set)
 
     def slices_of(self, node: str) -> Collection[resource_slices.ResourceSlice]:
         return self.slices.get(node, {}).values()

@@ -1,7 +1,7 @@
 """Internal device taints that Muster uses to exclude devices from scheduling."""
 
 from scheduler.cluster import ownership_rules
-from scheduler.model import names, node_admission
+from scheduler.model import names, node_constraints
 from scheduler.objects import resource_slices
 
 UNPUBLISHED = resource_slices.DeviceTaint("muster.dev/unpublished", "", "NoSchedule")
@@ -34,7 +34,7 @@ OWN = {
 
 def in_words(taint: resource_slices.DeviceTaint) -> str:
     """Return the user-facing reason why a GPU with this taint is unavailable."""
-    return OWN.get(taint) or f"has taint {node_admission.spelled((taint.key, taint.value, taint.effect))}"
+    return OWN.get(taint) or f"has taint {node_constraints.spelled((taint.key, taint.value, taint.effect))}"
 
 
 def bars(taint: resource_slices.DeviceTaint) -> bool:

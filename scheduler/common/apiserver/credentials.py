@@ -133,7 +133,7 @@ class Program:
             raise CredentialError(f"exec plugin {self.argv[0]} cannot be run: {error.strerror}") from error
         try:
             async with asyncio.timeout(PROGRAM_S):
-                said, complained = await child.communicate()
+                stdout, complained = await child.communicate()
         except TimeoutError as error:
             child.kill()
             await child.wait()
@@ -141,7 +141,7 @@ class Program:
         if child.returncode:
             text = complained[-500:].decode(errors="replace").strip()
             raise CredentialError(f"exec plugin {self.argv[0]} ended with {child.returncode}: {text}")
-        return said
+        return stdout
 
 
 async def pair(own: Credentials) -> tuple[str, str]:
@@ -161,10 +161,10 @@ async def renewed(own: Credentials, refused: tuple[str, str]) -> bool:
     return False
 
 
-def given(said: bytes, version: str, name: str) -> PluginCredential:
+def given(stdout: bytes, version: str, name: str) -> PluginCredential:
     """Read the ``ExecCredential`` that a program printed."""
     try:
-        document: Any = orjson.loads(said)
+        document: Any = orjson.loads(stdout)
         status = document["status"]
         if document["apiVersion"] != version:
             raise CredentialError(f"exec plugin {name}: apiVersion is {document['apiVersion']!r}, not {version!r}")

@@ -96,23 +96,23 @@ async def ignore_not_found(request: Awaitable[Result]) -> Result | None:
 def from_response(status: int, headers: Mapping[str, str], body: bytes) -> ApiError:
     """Build an `ApiError` from a `Status` body, a problem document (RFC 9457), or the start of any other body."""
     try:
-        said = orjson.loads(body)
+        status_body = orjson.loads(body)
     except orjson.JSONDecodeError:
-        said = None
-    if not isinstance(said, dict):
-        said = protobuf_fields.status(body) or {"message": body[:300].decode(errors="replace").strip()}
+        status_body = None
+    if not isinstance(status_body, dict):
+        status_body = protobuf_fields.status(body) or {"message": body[:300].decode(errors="replace").strip()}
     if headers.get("Content-Type", "").startswith(PROBLEM):
-        said = {"reason": said.get("title"), "message": said.get("detail"), "details": said}
-    return from_status(said | {"code": status}, _seconds(headers.get("Retry-After")))
+        status_body = {"reason": status_body.get("title"), "message": status_body.get("detail"), "details": status_body}
+    return from_status(status_body | {"code": status}, _seconds(headers.get("Retry-After")))
 
 
-def from_status(said: Mapping[str, Any], retry_after_s: float | None = None) -> ApiError:
+def from_status(status_body: Mapping[str, Any], retry_after_s: float | None = None) -> ApiError:
     """Read a ``Status`` that came as the body of an answer or as the object of a watch's ERROR event."""
-    details = said.get("details")
+    details = status_body.get("details")
     if retry_after_s is None and isinstance(details, dict):
         retry_after_s = _seconds(details.get("retryAfterSeconds"))
-    reason, text = said.get("reason") or "Unknown", said.get("message") or "no message"
-    return ApiError(int(said.get("code") or 500), str(reason), str(text), retry_after_s, details)
+    reason, text = status_body.get("reason") or "Unknown", status_body.get("message") or "no message"
+    return ApiError(int(status_body.get("code") or 500), str(reason), str(text), retry_after_s, details)
 
 
 def _seconds(value: Any) -> float | None:

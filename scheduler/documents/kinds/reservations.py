@@ -12,7 +12,7 @@ from scheduler.documents import condition_reasons, definitions, interfaces
 from scheduler.gang import events
 from scheduler.gang.reservations import calendars
 from scheduler.messages import calendar_messages, calendar_states
-from scheduler.model import node_admission, reasons
+from scheduler.model import node_constraints, reasons
 from scheduler.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.policies import reservation_documents
 
@@ -60,13 +60,13 @@ def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> No
     wanted = list(in_force.objects(KIND).values())
     if wanted != [replace(each.wanted, recorded=None) for each in loop.machine.calendar.entries.values()]:
         for each in wanted:
-            loop.known.look_for(node_admission.Admission(each.selector))
+            loop.cache.look_for(node_constraints.NodeConstraints(each.selector))
         recorded = tuple(replace(each, recorded=_recorded(loop, each.name)) for each in wanted)
         loop.reconfigure(events.CalendarChanged(recorded, timestamps.now() - loop.clock()), now)
 
 
 def _recorded(loop: interfaces.Loop, name: str) -> Booking | None:
-    written = (loop.known.store[RESOURCE.name].get(("", name)) or {}).get("status") or {}
+    written = (loop.cache.store[RESOURCE.name].get(("", name)) or {}).get("status") or {}
     try:
         start, end = timestamps.seconds(written["start"]), timestamps.seconds(written["end"])
         return Booking(start, end, written.get("tenant", ""), tuple(written["nodes"]))
@@ -88,7 +88,7 @@ def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequ
     if wanted.end <= today:
         return [f"it has ended already, at {calendar_messages.moment(wanted.end)}"]
     entry = None  # stays None until the selector's node labels are indexed
-    if not (loop.known.look_for(node_admission.Admission(wanted.selector)) or loop.known.fleet_changed):
+    if not (loop.cache.look_for(node_constraints.NodeConstraints(wanted.selector)) or loop.cache.fleet_changed):
         entry = calendars.try_out(machine, wanted, today - loop.clock())
     before = machine.calendar.entries.get(wanted.name)
     if wanted.start < today - LATE_S and not (before and before.wanted.start <= today < before.wanted.end):

@@ -9,7 +9,9 @@ from scheduler.placement import placements
 from scheduler.placement.evictions import victim_search
 
 
-def room(explainer: explain_gangs.Explain, namespace: str, kind: str, name: str) -> Callable[[], console_types.Room]:
+def find_capacity(
+    explainer: explain_gangs.Explain, namespace: str, kind: str, name: str
+) -> Callable[[], console_types.Room]:
     """Return a callable that searches for the gangs to preempt so that the named waiting gang could start.
 
     It runs a what-if for that gang alone. Raises `NotFound` or `Ambiguous` unless exactly one gang matches.
@@ -27,7 +29,7 @@ def room(explainer: explain_gangs.Explain, namespace: str, kind: str, name: str)
         [manifest.ManifestGang(tracked.workload, {})],
         [],
         [],
-        explainer.room(),
+        explainer.free_snapshot(),
         explainer.scoring(),
         [victim_search.Running(holding.gang, holding.placement.grants) for holding in machine.held],
         [],

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang import holdings
 from scheduler.gang.constraints import separate_roles, spread_placement
-from scheduler.model import gangs, node_admission, reasons
+from scheduler.model import gangs, node_constraints, reasons
 from scheduler.placement import placements, searches
 from scheduler.placement.evictions import preemption, victim_search
 
@@ -22,7 +22,7 @@ Victims = Sequence[victim_search.Running]
 def opened(gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
     """Return `gang` without the node exclusions that are caused only by the gangs named in `gone`."""
 
-    def open_in(nodes: node_admission.Admission) -> node_admission.Admission:
+    def open_in(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
         selector = tuple(_without(requirement, gone) for requirement in nodes.selector)
         if selector == nodes.selector:
             return nodes
@@ -32,7 +32,7 @@ def opened(gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
     return gang if after.roles == gang.roles else after
 
 
-def _without(requirement: node_admission.Requirement, gone: Collection[str]) -> node_admission.Requirement | None:
+def _without(requirement: node_constraints.Requirement, gone: Collection[str]) -> node_constraints.Requirement | None:
     """Drop the values that a node requirement excludes only because of the gangs in `gone`; None if no value remains."""
     if not requirement.kept_by:
         return requirement

@@ -7,9 +7,9 @@ from dataclasses import replace
 import numpy as np
 
 from scheduler.gang import holdings
-from scheduler.model import gangs, node_admission, topology_spread
+from scheduler.model import gangs, node_constraints, topology_spread
 from scheduler.placement import placements
-from scheduler.snapshot import admissions, topologies, trees
+from scheduler.snapshot import node_masks, topologies, trees
 
 LevelCounter = topology_spread.SpreadCounter[int]
 """A spread counter whose domains are vertex indexes of the topology tree, in ascending order."""
@@ -33,7 +33,7 @@ def counter(
     return empty(fleet.tree, rule, eligible).plus(pods)
 
 
-def empty(tree: trees.CompiledTree, rule: gangs.Balance, eligible: admissions.Mask) -> LevelCounter:
+def empty(tree: trees.CompiledTree, rule: gangs.Balance, eligible: node_masks.Mask) -> LevelCounter:
     """Return a spread counter with zero pods in each domain that has an eligible node."""
     vertices = np.unique(tree.ancestor[tree.levels.index(rule.level)][eligible])
     pods = dict.fromkeys(vertices[vertices >= 0].tolist(), 0)
@@ -63,10 +63,10 @@ def matching_nodes(rule: gangs.Balance, gang: gangs.Gang, answer: placements.Pla
 
 
 def eligible_nodes(
-    fleet: topologies.Topology, rule: gangs.Balance, wanted: node_admission.Admission
-) -> admissions.Mask:
+    fleet: topologies.Topology, rule: gangs.Balance, wanted: node_constraints.NodeConstraints
+) -> node_masks.Mask:
     """Return a mask of the nodes that count for a spread constraint, by node selector and ``nodeTaintsPolicy``."""
-    nodes = admissions.admitted(fleet, wanted)
+    nodes = node_masks.admitted(fleet, wanted)
     return nodes.selected if rule.tainted else nodes.both
 
 

@@ -21,7 +21,7 @@ Fill = Callable[
 
 def parted(
     fill: Fill,
-    room: snapshots.Snapshot,
+    available: snapshots.Snapshot,
     gang: gangs.Gang,
     kept: Mapping[int, snapshots.Grant],
     chosen: Mapping[int, int],
@@ -34,11 +34,11 @@ def parted(
     joining = [rank for rank in range(len(answer.grants)) if rank not in kept]
     if len(joining) < 2 or not any(rule.soft for rule in gang.balances):
         return answer
-    room, kept, chosen = room.copy(), dict(kept), dict(chosen)
+    available, kept, chosen = available.copy(), dict(kept), dict(chosen)
     for rank in joining[:-1][:MOST]:
         kept[rank], chosen[rank] = answer.grants[rank], answer.choices[rank] if answer.choices else 0
-        bulk.take_all(room, (kept[rank],))
-        rest = fill(room, gang, kept, chosen)
+        bulk.take_all(available, (kept[rank],))
+        rest = fill(available, gang, kept, chosen)
         if not isinstance(rest, placements.Placement) or len(rest.grants) != len(answer.grants):
             break
         answer = rest

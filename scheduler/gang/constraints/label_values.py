@@ -13,7 +13,7 @@ import numpy as np
 from scheduler.model import gangs, reasons, requests, topology_spread
 from scheduler.model.causes import Cause
 from scheduler.placement import engine, placements, searches
-from scheduler.snapshot import admissions, snapshots, topologies
+from scheduler.snapshot import node_masks, snapshots, topologies
 
 TRIES = 64
 """The base limit on engine calls for one gang. Each pod of the gang adds one."""
@@ -169,7 +169,7 @@ class _Rules:
 
     def _counts(self, rule: gangs.LabelRule, pods: Pods, roles: Collection[str] = ()) -> Counter[str]:
         """Count the pods of the rule's roles, or of `roles`, by their node's label value. Unlabelled nodes are ignored."""
-        column = admissions.compared(self.fleet, rule.label)
+        column = node_masks.compared(self.fleet, rule.label)
         values = (column.values[column.code[node]] for role, node in pods if role in (roles or rule.roles))
         return Counter(value for value in values if value is not None)
 
@@ -213,7 +213,7 @@ class _Rules:
         """
         if before := self._counts(rule, self.running):
             return list(before)
-        column, liked = admissions.compared(self.fleet, rule.label), self._counts(rule, new)
+        column, liked = node_masks.compared(self.fleet, rule.label), self._counts(rule, new)
         milli = np.bincount(column.code, free.gpu_free.sum(axis=1))
         least = gangs.first(self.gang, self.gang.minimum).roles
         fixed = (role for role in least if role.name in rule.roles and not role.request.alternatives)
@@ -268,11 +268,11 @@ class _Rules:
         fullest = max(wrong, key=after.pods.__getitem__)
         return above or {fullest: added[fullest] - 1}
 
-    def _having(self, rule: gangs.LabelRule, values: Collection[str | None]) -> admissions.Mask:
-        column = admissions.compared(self.fleet, rule.label)
+    def _having(self, rule: gangs.LabelRule, values: Collection[str | None]) -> node_masks.Mask:
+        column = node_masks.compared(self.fleet, rule.label)
         return np.array([value in values for value in column.values], dtype=np.bool_)[column.code]
 
-    def _excluding(self, way: _Way, nodes: admissions.Mask, roles: Collection[str]) -> _Way:
+    def _excluding(self, way: _Way, nodes: node_masks.Mask, roles: Collection[str]) -> _Way:
         gang, machines = way.gang, self.fleet.nodes
         names = [machines[row].name for row in np.flatnonzero(nodes)]
         for role in roles:

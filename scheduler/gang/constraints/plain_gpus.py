@@ -8,7 +8,7 @@ from typing import TypeGuard
 
 from scheduler.gang import holdings
 from scheduler.gang.constraints import separate_roles, spread_placement
-from scheduler.model import gangs, node_admission, reasons, requests
+from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.placement import placements, searches
 from scheduler.placement.feasibility import domain_capacity
 from scheduler.snapshot import fleet_caches, topologies
@@ -74,9 +74,9 @@ def _levels(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Pla
 
 @fleet_caches.per_fleet(1)
 def _in_mig_mode(fleet: topologies.Topology) -> frozenset[str]:
-    """Return the MIG-enabled GPUs in the format of `Admission.closed`; empty unless a GPU model exists in both modes."""
+    """Return the MIG-enabled GPUs in the format of `NodeConstraints.closed`; empty unless a GPU model exists in both modes."""
     modes = {(gpu.model.name, gpu.mig_enabled) for shape in fleet.shapes for gpu in shape.machine.gpus}
     if len(modes) == len({model for model, _ in modes}):
         return frozenset()
     cut = ((node.name, [gpu.name for gpu in node.gpus if gpu.mig_enabled]) for node in fleet.nodes)
-    return frozenset(node_admission.gpus_of(node, gpus) for node, gpus in cut if gpus)
+    return frozenset(node_constraints.gpus_of(node, gpus) for node, gpus in cut if gpus)

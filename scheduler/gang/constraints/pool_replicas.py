@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 
 from scheduler.gang import holdings
 from scheduler.gang.constraints import separate_roles
-from scheduler.model import gangs, node_admission, requests
+from scheduler.model import gangs, node_constraints, requests
 from scheduler.placement import placements, searches
 from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import snapshots, topologies, trees
@@ -297,7 +297,7 @@ def _other_gpus(fleet: topologies.Topology, past: Iterable[Place]) -> Iterator[s
         row = fleet.row.get(node)
         others = [gpu.name for gpu in fleet.nodes[row].gpus if gpu.name not in names] if row is not None else []
         if others:
-            yield node_admission.gpus_of(node, others)
+            yield node_constraints.gpus_of(node, others)
 
 
 def _are_loaded(fleet: topologies.Topology, answer: placements.Placement, past: Sequence[Place]) -> bool:

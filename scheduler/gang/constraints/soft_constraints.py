@@ -15,10 +15,10 @@ from numpy.typing import NDArray
 
 from scheduler.gang import holdings
 from scheduler.gang.constraints import domain_counts, excluded_domains, separate_roles, spread_placement
-from scheduler.model import gangs, node_admission, requests
+from scheduler.model import gangs, node_constraints, requests
 from scheduler.placement import placements, searches
 from scheduler.placement.feasibility import node_capacity
-from scheduler.snapshot import admissions, snapshots, topologies
+from scheduler.snapshot import node_masks, snapshots, topologies
 
 MOST_EXCESSES = 8
 """The maximum number of score tiers that nodes are divided into. Each tier can cost a placement search."""
@@ -117,7 +117,7 @@ def _level(search: searches.Search, answer: placements.Placement) -> int:
 
 def _emptiest(
     search: searches.Search, gang: gangs.Gang, narrower: gangs.Gang, answer: placements.Placement
-) -> admissions.Mask | None:
+) -> node_masks.Mask | None:
     """Return the node mask of the domain with the most capacity on preferred nodes, or None if those are all full.
 
     Only domains at the finest level that contains `answer` are compared.
@@ -330,9 +330,9 @@ def _worse(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Nam
         return
     grades = np.zeros(len(fleet.nodes), dtype=np.int64)
     for weight, term in pod.nodes.preferred:
-        fulfilled = node_admission.Admission(terms=(term,), tolerations=node_admission.ANYTHING)
-        grades += weight * admissions.admitted(fleet, fulfilled).selected
-    able = admissions.admitted(fleet, pod.nodes).both
+        fulfilled = node_constraints.NodeConstraints(terms=(term,), tolerations=node_constraints.ANYTHING)
+        grades += weight * node_masks.admitted(fleet, fulfilled).selected
+    able = node_masks.admitted(fleet, pod.nodes).both
     best = np.unique(grades[able])[:0:-1]
     for grade in _some(best):
         yield _names(fleet, grades < grade)
@@ -340,21 +340,21 @@ def _worse(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Nam
 
 @lru_cache(maxsize=16)
 def _avoided(
-    fleet: topologies.Topology, tolerations: tuple[node_admission.Toleration, ...], spread: tuple[str, ...]
+    fleet: topologies.Topology, tolerations: tuple[node_constraints.Toleration, ...], spread: tuple[str, ...]
 ) -> tuple[Names, ...]:
     """Return shrinking sets of nodes to avoid: those with any penalty, then those with more, and finally none.
 
     A node gets a penalty for each untolerated PreferNoSchedule taint, and for each level in `spread` at which it has no
     domain.
     """
-    column = admissions.labelled(fleet, node_admission.AVOIDED)
+    column = node_masks.labelled(fleet, node_constraints.AVOIDED)
     taints = (() if value is None else value.split(",") for value in column.values)
-    asks = [sum(node_admission.avoided_by(taint, tolerations) for taint in own) for own in taints]
+    asks = [sum(node_constraints.avoided_by(taint, tolerations) for taint in own) for own in taints]
     counts = np.array(asks, dtype=np.int64)[column.code]
     for level in filter(None, map(fleet.tree.level_index, spread)):
         counts += fleet.tree.ancestor[level] < 0
     return tuple(_names(fleet, counts > most) for most in _some(np.union1d(counts, [0])))
 
 
-def _names(fleet: topologies.Topology, nodes: admissions.Mask) -> Names:
+def _names(fleet: topologies.Topology, nodes: node_masks.Mask) -> Names:
     return frozenset(fleet.nodes[row].name for row in np.flatnonzero(nodes))

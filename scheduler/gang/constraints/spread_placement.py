@@ -17,7 +17,7 @@ from scheduler.model.causes import Cause, Source
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.feasibility import domain_capacity, refusals
 from scheduler.placement.packing import exact_packs, role_choice
-from scheduler.snapshot import admissions, bulk, topologies, trees
+from scheduler.snapshot import bulk, node_masks, topologies, trees
 
 Counted = Sequence[tuple[gangs.Balance, int, domain_counts.LevelCounter]]
 """Constraints, each with the index of its level and its counter."""
@@ -228,7 +228,7 @@ def _exceeds_limit(before: Counted, after: Counted) -> bool:
 
 def _usable_domains(search: searches.Search, role: gangs.Role, level: int) -> int:
     """Return how many domains of a level have a node that the pods of a role may use."""
-    usable = admissions.admitted(search.snapshot.topology, role.request.nodes).both
+    usable = node_masks.admitted(search.snapshot.topology, role.request.nodes).both
     return len(np.unique(search.tree.ancestor[level][usable]))
 
 

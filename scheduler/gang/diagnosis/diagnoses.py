@@ -7,7 +7,7 @@ from collections.abc import Callable, Container, Iterable
 from dataclasses import replace
 from typing import TypeVar
 
-from scheduler.gang import decision_machine, effects, events, foreign_pods, serving
+from scheduler.gang import decision_machine, effects, events, foreign_pods, scheduling_pass
 from scheduler.gang.diagnosis import growth, probes, relaxations, shortfalls, written_rules
 from scheduler.model import causes
 from scheduler.model.causes import Cause, Source
@@ -33,7 +33,7 @@ def _of_holders(probe: probes.Probe, refusal: Rejection) -> Rejection:
     for kind, cause in NO_PODS.items() if causes.PODS_TERMINATING in refusal.causes else ():
         own = {holder for holder in probe.machine.foreign.ending if holder.startswith(f"{kind}/")}
         staying |= own
-        if own and probe.entry and not serving.starts_soon(probe.machine, probe.entry, staying):
+        if own and probe.entry and not scheduling_pass.starts_soon(probe.machine, probe.entry, staying):
             return refusal.replacing(causes.PODS_TERMINATING, cause)
     return refusal
 
@@ -109,7 +109,7 @@ def why(machine: decision_machine.Machine, name: str) -> Rejection | None:
         return None
     if refusal.reason not in (Reason.QUOTA, Reason.QUEUED, Reason.SLOW) and not refusal.ends_soon:
         # Otherwise this is only computed during a scheduling pass.
-        refusal = serving.with_ending_pods(machine, machine.queue.waiting[name], refusal)
+        refusal = scheduling_pass.with_ending_pods(machine, machine.queue.waiting[name], refusal)
     return diagnose(machine, refusal)
 
 

@@ -9,12 +9,12 @@ from dataclasses import replace
 
 from scheduler.gang.constraints import excluded_domains
 from scheduler.gang.diagnosis import probes
-from scheduler.model import causes, gangs, node_admission, reasons, requests
+from scheduler.model import causes, gangs, node_constraints, reasons, requests
 from scheduler.model.causes import Cause, Source
 from scheduler.model.reasons import Reason, Rejection
 from scheduler.placement import alternatives
 from scheduler.placement.feasibility import refusals, unsuited_nodes
-from scheduler.snapshot import admissions
+from scheduler.snapshot import node_masks
 
 Drop = Callable[[gangs.Gang], gangs.Gang]
 """Returns a gang without the constraints of one source."""
@@ -75,7 +75,7 @@ def by_unschedulable_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection
     Otherwise the reason stays a shortage, because tainted nodes are usually meant for other users.
     """
     gang = probe.gang
-    if alternatives.exist(gang) or (probe.machine.idle_for(gang) is None and not admissions.tainted(probe.fleet)):
+    if alternatives.exist(gang) or (probe.machine.idle_for(gang) is None and not node_masks.tainted(probe.fleet)):
         return refusal
 
     def may_fit(variant: gangs.Gang) -> bool:
@@ -95,7 +95,7 @@ def without_idle_rules(probe: probes.Probe, refusal: Rejection) -> Rejection:
         return refusal
     fleet, asked = probe.fleet, probe.asked
     full = (vertex for vertex, _ in excluded_domains.excess(asked, probe.machine.held, fleet, soft=False))
-    if admissions.may_use(fleet, asked, full):
+    if node_masks.may_use(fleet, asked, full):
         return refusal
     return refusal.without(
         *unsuited_nodes.balances(fleet.tree, asked, probe.machine.scoring.demand(asked.roles[0].request))
@@ -115,7 +115,7 @@ def _excluding(probe: probes.Probe) -> reasons.Reason:
     return Reason.CLOSED
 
 
-def _unruled(nodes: node_admission.Admission) -> node_admission.Admission:
+def _unruled(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
     """Drop the node requirements that come from other pods or from volumes.
 
     Requirements for other drivers' devices stay, because a node without them has no capacity either way.

@@ -7,7 +7,7 @@ from scheduler.gang.diagnosis import probes
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.model.reasons import Reason, Rejection
-from scheduler.snapshot import admissions
+from scheduler.snapshot import node_masks
 
 
 def of_selectors(probe: probes.Probe, refusal: Rejection) -> Rejection:
@@ -19,7 +19,7 @@ def of_selectors(probe: probes.Probe, refusal: Rejection) -> Rejection:
         return refusal
     for role in gang.roles:
         for name in filter(None, [place.domain for place in role.places] or [gang.within]):
-            there, own = admissions.rows_of(fleet, name), admissions.admitted(fleet, role.request.nodes)
+            there, own = node_masks.rows_of(fleet, name), node_masks.admitted(fleet, role.request.nodes)
             if there is not None and own.lasting.any() and not own.lasting[there].any():
                 tainted = bool(own.selected[there].any())
                 cause = Cause.of("NoNodeInDomain", role=role.name, domain=name, tainted=tainted)

@@ -6,11 +6,11 @@ from dataclasses import dataclass
 import numpy as np
 
 from scheduler.gang.tenants import cluster_models
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 from scheduler.model.advance_reservations import AdvanceReservation
 from scheduler.model.causes import Cause
 from scheduler.model.machine_models import gpu_models
-from scheduler.snapshot import admissions, snapshots, topologies, trees
+from scheduler.snapshot import node_masks, snapshots, topologies, trees
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,10 +90,10 @@ def _domains_called(name: str, fleet: topologies.Topology) -> tuple[str, ...]:
 
 def _matching(wanted: AdvanceReservation, fleet: topologies.Topology, domains: list[str]) -> dict[int, int]:
     """Map the index of each node that a reservation selects to its number of GPUs of the requested model."""
-    mask = admissions.admitted(fleet, node_admission.Admission(wanted.selector)).selected
+    mask = node_masks.admitted(fleet, node_constraints.NodeConstraints(wanted.selector)).selected
     if wanted.domains:
         inside = np.zeros_like(mask)
-        for rows in filter(None, (admissions.rows_of(fleet, name) for name in domains)):
+        for rows in filter(None, (node_masks.rows_of(fleet, name) for name in domains)):
             inside[rows] = True
         mask &= inside
     product = cluster_models.of(fleet).named(wanted.gpu_model) if wanted.gpu_model else None

@@ -162,7 +162,7 @@ def stays(gang: gangs.Gang, whole: gangs.Gang) -> tuple[int, ...]:
     return (*ranks, *[-1] * (whole.size - len(ranks)))
 
 
-def seated(
+def grants_by_rank(
     gang: gangs.Gang,
     whole: gangs.Gang,
     grants: Sequence[snapshots.Grant],
@@ -173,18 +173,18 @@ def seated(
 
     Leaders get their `grants`. Followers get grants from `held` that lie in their leader's domain.
     """
-    seats, left, domain = {}, list(held), -1
+    by_rank, left, domain = {}, list(held), -1
     roles = [role for _, role, _ in gang.ranks()]
     for rank, leader in enumerate(stays(gang, whole)):
         if leader >= 0:
-            seats[rank], domain = grants[leader], _domain(roles[leader], grants[leader], tree)
+            by_rank[rank], domain = grants[leader], _domain(roles[leader], grants[leader], tree)
             continue
         beside = (grant for grant in left if tree.first_node[domain] <= grant.node <= tree.last_node[domain])
         own = next(beside, None) if domain >= 0 else None
         if own is not None:
-            seats[rank] = own
+            by_rank[rank] = own
             left.remove(own)
-    return seats
+    return by_rank
 
 
 def _follows(role: gangs.Role, tree: trees.CompiledTree) -> bool:

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.model import gangs, node_admission, plugin_resources, requests
+from scheduler.model import gangs, node_constraints, plugin_resources, requests
 from scheduler.model.machine_models import gpu_models, gpu_products
-from scheduler.snapshot import admissions, snapshots, topologies
+from scheduler.snapshot import node_masks, snapshots, topologies
 
 Held = tuple[tuple[str, int], ...]
 """Milli-GPUs by GPU model."""
@@ -40,7 +40,9 @@ class ClusterModels:
     gpus: dict[str, int] = field(default_factory=dict)
     weights: dict[str, float] = field(default_factory=dict)
     _in_fleet: frozenset[str] = frozenset()
-    _usable: dict[tuple[tuple[str, ...], node_admission.Admission], frozenset[str]] = field(default_factory=dict)
+    _usable: dict[tuple[tuple[str, ...], node_constraints.NodeConstraints], frozenset[str]] = field(
+        default_factory=dict
+    )
 
     def named(self, name: str) -> str | None:
         """Return the model that a name or a product label stands for, None if the cluster has no such GPU."""
@@ -61,7 +63,7 @@ class ClusterModels:
         key = pod.gpu_models, replace(pod.nodes, closed=()) if pod.nodes.closed else pod.nodes
         found = self._usable.get(key)
         if found is None and self.fleet is not None:
-            shapes = np.unique(self.fleet.shape[admissions.admitted(self.fleet, key[1]).lasting]).tolist()
+            shapes = np.unique(self.fleet.shape[node_masks.admitted(self.fleet, key[1]).lasting]).tolist()
             there = frozenset(gpu.model.name for shape in shapes for gpu in self.fleet.shapes[shape].machine.gpus)
             if len(self._usable) >= REMEMBERED:
                 self._usable.clear()

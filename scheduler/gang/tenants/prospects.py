@@ -74,14 +74,14 @@ class Prospects:
             return
         alike = (
             gang.tenant,
-            gang.as_victim,
+            gang.victim_priority,
             None if gang.min_member else ledger.need(holding.counted()),
             ledger.on_models.get(gang.name),
         )
         if alike in self._counted:
             return
         self._counted.add(alike)
-        self.lowest[gang.tenant] = min(self.lowest.get(gang.tenant, gang.as_victim), gang.as_victim)
+        self.lowest[gang.tenant] = min(self.lowest.get(gang.tenant, gang.victim_priority), gang.victim_priority)
         node = ledger.tree[gang.tenant]
         if not (node.has_children or ledger.borrows(gang.tenant)):
             return
@@ -90,8 +90,8 @@ class Prospects:
             without.charge(holding.counted(), -1)
         for name, parent in zip(node.path, (*node.path[1:], ROOT), strict=True):
             offers = self.shares.setdefault(parent, {})
-            before, (present, with_past) = offers.get(gang.as_victim, (0.0, 0.0)), self._shares(without, name)
-            offers[gang.as_victim] = max(before[0], present), max(before[1], with_past)
+            before, (present, with_past) = offers.get(gang.victim_priority, (0.0, 0.0)), self._shares(without, name)
+            offers[gang.victim_priority] = max(before[0], present), max(before[1], with_past)
 
     def _shares(self, trial: quotas.Ledger, name: str) -> tuple[float, float]:
         return self.ledger.shares.as_if(trial.use, name, self.now)

@@ -40,7 +40,7 @@ def of(cluster: clusters.Cluster, read: inputs.Input) -> report_types.Assessment
     }
     parts |= {"other_in_use": total - sum(parts.values()), "total": total}
 
-    store, by_key = cluster.known.store, {job.key: job for job in cluster.jobs}
+    store, by_key = cluster.cache.store, {job.key: job for job in cluster.jobs}
     assessment = report_types.Assessment(
         source=read.source,
         at=read.listed_at or max((str(pod.created) for pod in store["pods"].values()), default=""),

@@ -73,7 +73,7 @@ def _add(item: Any, file: str, into: inputs.Input) -> tuple[str, str] | None:
 
 def _check(into: inputs.Input) -> None:
     """Reject a dump that lacks Nodes or needed ResourceClaims, and add a note if its pods look incomplete."""
-    store = into.listing.known.store
+    store = into.listing.cache.store
     if not into.listing.has("nodes"):
         raise bad_input.BadInput("has no Nodes", file=into.source, remedy=f"save at least {COMMAND}")
     if store["slices"] and not store["claims"] and any(pod.node and pod.claims for pod in store["pods"].values()):

@@ -27,7 +27,7 @@ def notes(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
     yield from _of_levels(cluster)
     yield from _of_podless_groups(cluster)
     yield from _of_unknown_kinds(cluster, read)
-    if unreadable := cluster.known.store.unreadable:
+    if unreadable := cluster.cache.store.unreadable:
         (store, key), problem = min(unreadable.items())
         yield (
             f"{reasons.counted(len(unreadable), 'object is', 'objects are')} left out, and what they hold counts as free. "
@@ -44,7 +44,7 @@ def _of_nodes(cluster: clusters.Cluster) -> Iterator[str]:
     if rejected:
         name = min(rejected)
         yield f"The GPUs of {reasons.counted(len(rejected), 'node')} are not counted. Node {name}: {rejected[name]}."
-    without_gpus = [node for each in topology.nodes if not each.gpus and (node := cluster.known.live.node(each.name))]
+    without_gpus = [node for each in topology.nodes if not each.gpus and (node := cluster.cache.live.node(each.name))]
     sliced = [node.name for node in without_gpus if plugin_resources.accelerators(node.extended)]
     if sliced:
         yield (
@@ -56,8 +56,8 @@ def _of_nodes(cluster: clusters.Cluster) -> Iterator[str]:
         name for name in offered if GPU_LIKE.match(name) and not plugin_resources.is_accelerator(name)
     ):
         yield f"Muster does not know these resources, and counts neither them nor their jobs: {reasons.some(unknown, NAMED)}."
-    planned = {machine.driver for machine in cluster.known.live.machines()}
-    if others := sorted({part.driver for part in cluster.known.store["slices"].values()} - planned):
+    planned = {machine.driver for machine in cluster.cache.live.machines()}
+    if others := sorted({part.driver for part in cluster.cache.store["slices"].values()} - planned):
         yield f"The devices of these DRA drivers are not counted as GPUs: {reasons.some(others, NAMED)}."
 
 
@@ -69,7 +69,7 @@ def _of_levels(cluster: clusters.Cluster) -> Iterator[str]:
     if not outside.any():
         return
     nodes = (
-        cluster.known.store["nodes"]["", node.name]
+        cluster.cache.store["nodes"]["", node.name]
         for node, lacks in zip(topology.nodes, outside, strict=True)
         if lacks
     )
@@ -85,10 +85,10 @@ def _of_levels(cluster: clusters.Cluster) -> Iterator[str]:
 
 def _of_podless_groups(cluster: clusters.Cluster) -> Iterator[str]:
     """Yield a note about PodGroups that have no pods until another scheduler, such as Volcano, admits them."""
-    known, kinds = cluster.known, set(operators.registry().groups_by_key.values())
-    groups = (kind(*key, item) for kind in kinds for key, item in known.store[kind.watch.store].items())
+    cache, kinds = cluster.cache, set(operators.registry().groups_by_key.values())
+    groups = (kind(*key, item) for kind in kinds for key, item in cache.store[kind.watch.store].items())
     waiting = (
-        group for group in groups if group.awaits_verdict() and not known.gangs.naming(group.namespace, group.name)
+        group for group in groups if group.awaits_verdict() and not cache.gangs.naming(group.namespace, group.name)
     )
     if named := sorted(f"{group.namespace}/{group.name}" for group in waiting):
         yield (
@@ -99,9 +99,9 @@ def _of_podless_groups(cluster: clusters.Cluster) -> Iterator[str]:
 
 def _of_unknown_kinds(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
     """Yield a note about owners whose GPU pods are not recognized as a gang, such as a TFJob or an undumped MPIJob."""
-    known = cluster.known
-    owned = (pod for pod in known.store["pods"].values() if pod.owner.kind not in REPLICATING and not pod.gone)
-    alone = (pod for pod in owned if (gang := known.gang_of(pod)) and gang.kind == identities.STANDALONE)
+    cache = cluster.cache
+    owned = (pod for pod in cache.store["pods"].values() if pod.owner.kind not in REPLICATING and not pod.gone)
+    alone = (pod for pod in owned if (gang := cache.gang_of(pod)) and gang.kind == identities.STANDALONE)
     counts = Counter(
         f"{pod.owner.kind} {pod.namespace}/{pod.owner.name}" for pod in alone if jobs.asks_for_devices(pod)
     )
@@ -124,13 +124,13 @@ def _of_owners(cluster: clusters.Cluster) -> Iterator[str]:
 
 def _of_missing_kinds(cluster: clusters.Cluster) -> Iterator[str]:
     """Yield a note for each kind that GPU pods refer to but that is missing from the dump."""
-    known, served = cluster.known, cluster.known.store.served
-    living = [pod for pod in known.store["pods"].values() if jobs.asks_for_devices(pod) and not pod.gone]
+    cache, served = cluster.cache, cluster.cache.store.served
+    living = [pod for pod in cache.store["pods"].values() if jobs.asks_for_devices(pod) and not pod.gone]
     if "slices" not in served and any(pod.claims for pod in living):
         yield "Pods have ResourceClaims, but the dump has no ResourceSlices: the GPUs of DRA drivers are not counted."
-    if not jobs.has_volumes(known) and any(pod.volumes and not pod.node for pod in living):
+    if not jobs.has_volumes(cache) and any(pod.volumes and not pod.node for pod in living):
         yield "Pending pods have volumes that the dump lacks: these are taken to be usable on every node."
     if not any(group.watch.store in served for group in operators.registry().groups_by_key.values()):
-        alone = (pod for pod in living if (gang := known.gang_of(pod)) and gang.kind == identities.STANDALONE)
+        alone = (pod for pod in living if (gang := cache.gang_of(pod)) and gang.kind == identities.STANDALONE)
         if count := sum(bool(group_rules.key_of(pod)) for pod in alone):
             yield f"The dump has no PodGroups, so {reasons.counted(count, 'pod')} that name one count as standalone pods."

@@ -29,7 +29,7 @@ def hold_until_devices_are_distinct(
     ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float
 ) -> Verdict | None:
     """Hold a gang while another driver publishes too few distinct devices for it."""
-    why = foreign_devices.too_few_distinct(ctx.known, workload.gang) if workload.gang else ""
+    why = foreign_devices.too_few_distinct(ctx.cache, workload.gang) if workload.gang else ""
     return holds.wait(workload, why, release=True) if why else None
 
 

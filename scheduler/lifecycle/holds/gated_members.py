@@ -55,7 +55,7 @@ def _not_held(
             continue
         yield WakeAt(identity, held.recheck_at)
         if held.message and member.uid not in ctx.reported_gates:
-            ctx.reported_gates = {member.uid, *(uid for uid in ctx.reported_gates if uid in ctx.known.by_uid)}
+            ctx.reported_gates = {member.uid, *(uid for uid in ctx.reported_gates if uid in ctx.cache.by_uid)}
             yield SetCondition([member], Condition.HELD, held.message)
     return free
 
@@ -68,7 +68,7 @@ def _ungate_unless_it_preempts(ctx: Context, key: str, member: pods.Pod, now: fl
         yield Ungate(member, _too_full(ctx, key, member))
         return
     yield WakeAt(gang, held.recheck_at)
-    if not member.unbound and not ctx.known.fleet_changed:
+    if not member.unbound and not ctx.cache.fleet_changed:
         yield SetCondition([member], Condition.NO_NODE, cause=Cause.of("PodHeld", causes=(held.cause,)))
 
 
@@ -76,10 +76,14 @@ def _too_full(ctx: Context, key: str, member: pods.Pod) -> tuple[str, ...]:
     """Return the nodes reserved for gang `key` that lack spare CPU or memory for `member` besides the reserved pods."""
     if key not in ctx.machine.held:
         return ()
-    room = ctx.machine.snapshot
+    available = ctx.machine.snapshot
     rows = sorted(set(ctx.machine.held[key].placement.nodes))
-    full = [row for row in rows if room.cpu_free[row] < member.cpu_milli or room.memory_free[row] < member.memory_mib]
-    return tuple(room.topology.nodes[row].name for row in full[:MOST_AVOIDED])
+    full = [
+        row
+        for row in rows
+        if available.cpu_free[row] < member.cpu_milli or available.memory_free[row] < member.memory_mib
+    ]
+    return tuple(available.topology.nodes[row].name for row in full[:MOST_AVOIDED])
 
 
 def _can_wait(workload: ObservedGang) -> bool:

@@ -145,9 +145,9 @@ def _lacks_capacity(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], lack
     if needed <= 0 or own.minimum < own.size or (needed < len(asked) and len(set(asked)) > 1):
         return False  # other pods than the smallest might fit
     whole = _sum(own, [*(role.request for _, role, _ in own.ranks()), *asked[:needed]])
-    room = machine.open_to(whole).copy()
-    bulk.release_all(room, [grant for key in sorted(victims) for grant in machine.held[key].placement.grants])
-    return not engine.fits(room, whole, machine.scoring, machine.tiers)
+    available = machine.open_to(whole).copy()
+    bulk.release_all(available, [grant for key in sorted(victims) for grant in machine.held[key].placement.grants])
+    return not engine.fits(available, whole, machine.scoring, machine.tiers)
 
 
 def _yields(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: list[pods.Pod], now: float) -> bool:

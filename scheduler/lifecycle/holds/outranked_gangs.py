@@ -15,7 +15,7 @@ from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import gangs, names
 from scheduler.model.causes import Cause
 from scheduler.objects import pods
-from scheduler.snapshot import admissions
+from scheduler.snapshot import node_masks
 
 
 class Held(NamedTuple):
@@ -31,24 +31,26 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
     The caller must poll, because no pod of the gang changes when capacity is freed.
     """
     machine, fleet = ctx.machine, ctx.compiled.topology
-    if names.GATE not in member.gates or not member.preempts or len(fleet.nodes) < len(ctx.known.store["nodes"]):
+    if names.GATE not in member.gates or not member.preempts or len(fleet.nodes) < len(ctx.cache.store["nodes"]):
         return None
     exposed = [
-        each for each in machine.held if each.gang.in_pods < member.priority and each.gang.priority > asked.priority
+        each
+        for each in machine.held
+        if each.gang.kube_priority < member.priority and each.gang.priority > asked.priority
     ]
     if not exposed:
         return None
-    if ctx.known.awaits_labels(member.nodes):
+    if ctx.cache.awaits_labels(member.nodes):
         return Held(now + patience.LOOK_S, Cause.of("NodeLabelsPending", pod=member.name))
     own = {gang.key} if gang.plan is None else set()  # kube-scheduler does not see reservations
-    leaving, least = own | preemptible_gangs.names(machine, asked), min(each.gang.in_pods for each in exposed)
-    usable = admissions.admitted(fleet, member.nodes).both & machine.snapshot.up
-    if (usable & _has_room(machine, member, leaving, least)).any():
+    leaving, least = own | preemptible_gangs.names(machine, asked), min(each.gang.kube_priority for each in exposed)
+    usable = node_masks.admitted(fleet, member.nodes).both & machine.snapshot.up
+    if (usable & _has_capacity(machine, member, leaving, least)).any():
         return None
     theirs = {each.gang.name for each in exposed}
     nodes = sorted({fleet.nodes[row].name for each in exposed for row in each.placement.nodes if usable[row]})
     hit = (
-        ctx.known.holders.get(pod.uid) for node in nodes for pod in _victims(ctx.known, member, node, leaving, theirs)
+        ctx.cache.holders.get(pod.uid) for node in nodes for pod in _victims(ctx.cache, member, node, leaving, theirs)
     )
     other = next((name for name in hit if name in theirs), "")
     if not other:
@@ -56,35 +58,39 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
     return Held(now + patience.BEHIND_S, Cause.of("MemberWouldPreempt", pod=member.name, victim=other))
 
 
-def _has_room(machine: decision_machine.Machine, member: pods.Pod, leaving: set[str], least: int) -> admissions.Mask:
+def _has_capacity(
+    machine: decision_machine.Machine, member: pods.Pod, leaving: set[str], least: int
+) -> node_masks.Mask:
     """Return a mask of the nodes where `member` fits without the `leaving` gangs and all pods below priority `least`.
 
     kube-scheduler preempts those pods first.
     """
     foreign = machine.foreign
-    gangs_gone = [each for each in machine.held if each.gang.name in leaving or each.gang.in_pods < least]
+    gangs_gone = [each for each in machine.held if each.gang.name in leaving or each.gang.kube_priority < least]
     gone = foreign.preemptible((node.name for node in machine.scoring.topology.nodes), least) | foreign.ending
     gone |= {holder for holder, name in foreign.members.items() if name in leaving}
-    room = foreign.without(machine.snapshot, gone, [grant for each in gangs_gone for grant in each.placement.grants])
-    return (room.cpu_free >= member.cpu_milli) & (room.memory_free >= member.memory_mib)
+    available = foreign.without(
+        machine.snapshot, gone, [grant for each in gangs_gone for grant in each.placement.grants]
+    )
+    return (available.cpu_free >= member.cpu_milli) & (available.memory_free >= member.memory_mib)
 
 
 def _victims(
-    known: world.World, member: pods.Pod, name: str, leaving: set[str], theirs: set[str]
+    cache: world.World, member: pods.Pod, name: str, leaving: set[str], theirs: set[str]
 ) -> Iterator[pods.Pod]:
     """Yield the pods that kube-scheduler would preempt on node `name` to fit `member`.
 
     It spares every pod that still fits, highest priority first. At equal priority, pods of the gangs in `theirs` are
     assumed to be spared last.
     """
-    node = known.live.node(name)
-    there = [pod for pod in known.indexed.on_node(name) if not (pod.finished or pod.deleting)]
-    there = [pod for pod in there if known.holders.get(pod.uid) not in leaving]
+    node = cache.live.node(name)
+    there = [pod for pod in cache.indexed.on_node(name) if not (pod.finished or pod.deleting)]
+    there = [pod for pod in there if cache.holders.get(pod.uid) not in leaving]
     staying = [member, *(pod for pod in there if pod.priority >= member.priority)]
     cpu = (node.cpu_milli if node else 0) - sum(pod.cpu_milli for pod in staying)
     memory = (node.memory_mib if node else 0) - sum(pod.memory_mib for pod in staying)
     lower = [pod for pod in there if pod.priority < member.priority] if min(cpu, memory) >= 0 else []
-    for pod in sorted(lower, key=lambda pod: (-pod.priority, known.holders.get(pod.uid) in theirs)):
+    for pod in sorted(lower, key=lambda pod: (-pod.priority, cache.holders.get(pod.uid) in theirs)):
         if pod.cpu_milli > cpu or pod.memory_mib > memory:
             yield pod
         else:

@@ -16,8 +16,8 @@ from scheduler.lifecycle.actions import (
 )
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import peer_volumes
-from scheduler.model import causes, gangs, names, node_admission, reasons, requests
+from scheduler.lifecycle.views.capacity import peer_volumes
+from scheduler.model import causes, gangs, names, node_constraints, reasons, requests
 from scheduler.node_rules import assigned_domains, dynamic_resources, inter_pod_affinity
 from scheduler.objects import pods
 from scheduler.placement import engine, placements
@@ -77,14 +77,14 @@ def _tying(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> list[TrackedGa
 
     The result is empty unless all these stages can be restarted.
     """
-    known, members = ctx.known, (member.pod for member in gang.workload.members)
+    cache, members = ctx.cache, (member.pod for member in gang.workload.members)
     new = [pod for pod in members if pod.has_required_affinity and not (pod.place or pod.gone or pod.evicted)]
-    if not new or any(inter_pod_affinity.has_targets(pod, known) for pod in new):
+    if not new or any(inter_pod_affinity.has_targets(pod, cache) for pod in new):
         return []
 
     def ties(other: pods.Pod) -> bool:
         runs = other.node and not (other.gone or other.deleting or other.evicted)
-        return bool(runs) and any(inter_pod_affinity.beside(pod, other, known) for pod in new)
+        return bool(runs) and any(inter_pod_affinity.beside(pod, other, cache) for pod in new)
 
     stages = ctx.registry.stages(identities.base(gang.workload.identity).key)
     tying = [stage for stage in stages if any(ties(member.pod) for member in stage.workload.members)]
@@ -97,23 +97,23 @@ def _tying(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> list[TrackedGa
 
 def prefer_capacity_for_peers(ctx: Context, workload: ObservedGang) -> ObservedGang:
     """Make the first of several standalone pods that must be co-located prefer the nodes where most of its peers fit."""
-    gang, known = workload.gang, ctx.known
+    gang, cache = workload.gang, ctx.cache
     if gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
         return workload
     pod = workload.members[0].pod
-    if known.node_of(pod) or (tied := _by_affinity(ctx, pod) or _by_claim(ctx, pod)) is None:
+    if cache.node_of(pod) or (tied := _by_affinity(ctx, pod) or _by_claim(ctx, pod)) is None:
         return workload
     tracked = ctx.registry.gangs.get(gang.name)
     succeeds = tracked is not None and tracked.plan is not None and pod.uid not in tracked.ranked
     if gang.name in ctx.machine.held and not succeeds:
         return workload
     ties, peers = tied
-    nodes = _roomiest(ctx, gang, pod, list(itertools.islice(peers, MOST_PEERS - 1)), ties)
+    nodes = _with_most_capacity(ctx, gang, pod, list(itertools.islice(peers, MOST_PEERS - 1)), ties)
     if not nodes:
         return workload
     [role] = gang.roles
     own = role.request.nodes
-    there = node_admission.Requirement(node_admission.NAME, "In", nodes, field=True)
+    there = node_constraints.Requirement(node_constraints.NAME, "In", nodes, field=True)
     preference = 1 + sum(weight for weight, _ in own.preferred), (there,)
     request = role.request.with_nodes(lambda each: replace(each, preferred=(*each.preferred, preference)))
     return replace(workload, gang=replace(gang, roles=(replace(role, request=request),)))
@@ -125,19 +125,19 @@ def confine_to_peer_volumes(ctx: Context, gang: TrackedGang, workload: ObservedG
     This lasts for `patience.NODE_S`, while an autoscaler may still add a node. The pod does not preempt meanwhile: a
     peer that can run preempts for itself, and a peer that can't is not worth a preemption.
     """
-    known = ctx.known
+    cache = ctx.cache
     if workload.gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
         return None
     pod = workload.members[0].pod
-    if not pod.has_required_affinity or known.node_of(pod) or inter_pod_affinity.has_targets(pod, known):
+    if not pod.has_required_affinity or cache.node_of(pod) or inter_pod_affinity.has_targets(pod, cache):
         return None
     left_s = ctx.seconds_until(pod.created, patience.NODE_S)
-    if left_s <= 0 or not inter_pod_affinity.beside(pod, pod, known):
+    if left_s <= 0 or not inter_pod_affinity.beside(pod, pod, cache):
         return None
     peers = itertools.islice(_with_volumes(ctx, pod), MOST_PEERS)
-    with known.unchanged():
+    with cache.unchanged():
         reach = peer_volumes.reached(
-            pod, (each for each in peers if not inter_pod_affinity.has_targets(each, known)), known
+            pod, (each for each in peers if not inter_pod_affinity.has_targets(each, cache)), cache
         )
     if reach is None:
         return None
@@ -158,9 +158,9 @@ def is_beside_volumes(workload: ObservedGang) -> bool:
 
 def _with_volumes(ctx: Context, pod: pods.Pod) -> Iterator[pods.Pod]:
     """Yield the pods with volumes that have required affinity to `pod`, both pending pods and future StatefulSet pods."""
-    known = ctx.known
+    cache = ctx.cache
     waiting = (
-        other for other in known.indexed.of(known.indexed.waiting) if other.has_required_affinity and other.volumes
+        other for other in cache.indexed.of(cache.indexed.waiting) if other.has_required_affinity and other.volumes
     )
     last = (gang.last_pod for gang in ctx.registry.gangs.values() if gang.lone)
     others = itertools.chain(
@@ -168,33 +168,33 @@ def _with_volumes(ctx: Context, pod: pods.Pod) -> Iterator[pods.Pod]:
         (
             other
             for other in last
-            if other and other.has_required_affinity and other.volumes and _is_recreated(other, known)
+            if other and other.has_required_affinity and other.volumes and _is_recreated(other, cache)
         ),
-        _unmade(pod, known) if pod.volumes else (),
+        _unmade(pod, cache) if pod.volumes else (),
     )
-    return (other for other in others if other.key != pod.key and inter_pod_affinity.beside(other, pod, known))
+    return (other for other in others if other.key != pod.key and inter_pod_affinity.beside(other, pod, cache))
 
 
-def _is_recreated(pod: pods.Pod, known: world.World) -> bool:
+def _is_recreated(pod: pods.Pod, cache: world.World) -> bool:
     """Return whether a pod is gone or has lost its node, and its StatefulSet will recreate it."""
-    there = known.pod((pod.namespace, pod.name))
-    wanted = any(pod.name == f"{pod.owner.name}-{number}" for number in _ordinals(pod, known))
-    return wanted and (there is None or there.gone or known.live.is_absent(there.node))
+    there = cache.pod((pod.namespace, pod.name))
+    wanted = any(pod.name == f"{pod.owner.name}-{number}" for number in _ordinals(pod, cache))
+    return wanted and (there is None or there.gone or cache.live.is_absent(there.node))
 
 
-def _ordinals(pod: pods.Pod, known: world.World) -> Sequence[int]:
+def _ordinals(pod: pods.Pod, cache: world.World) -> Sequence[int]:
     """Return the desired ordinals of the pod's StatefulSet, or nothing if the pod has another kind of owner."""
     of_set = (pod.owner.api_version, pod.owner.kind) == ("apps/v1", "StatefulSet")
-    return known.store["statefulsets"].get((pod.namespace, pod.owner.name), ()) if of_set else ()
+    return cache.store["statefulsets"].get((pod.namespace, pod.owner.name), ()) if of_set else ()
 
 
 def _by_affinity(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
     """Return the co-location constraints and peers of a self-affine pod, if no matching pod is placed yet."""
-    known, tree = ctx.known, ctx.compiled.topology.tree
+    cache, tree = ctx.cache, ctx.compiled.topology.tree
     if (
         not pod.has_required_affinity
-        or not inter_pod_affinity.beside(pod, pod, known)
-        or inter_pod_affinity.has_targets(pod, known)
+        or not inter_pod_affinity.beside(pod, pod, cache)
+        or inter_pod_affinity.has_targets(pod, cache)
     ):
         return None
     asked = (
@@ -203,16 +203,16 @@ def _by_affinity(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.
     depths = {level: depth for level in asked if (depth := tree.level_index(level)) is not None}
     if not depths:
         return None
-    waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.has_required_affinity)
-    peers = (other for other in waiting if other.uid != pod.uid and inter_pod_affinity.beside(other, pod, known))
+    waiting = (other for other in cache.indexed.of(cache.indexed.waiting) if other.has_required_affinity)
+    peers = (other for other in waiting if other.uid != pod.uid and inter_pod_affinity.beside(other, pod, cache))
     # Only a StatefulSet states how many pods will follow. Otherwise the domain with the most capacity is the safest.
-    coming = _unmade(pod, known) if _ordinals(pod, known) else itertools.repeat(pod)
+    coming = _unmade(pod, cache) if _ordinals(pod, cache) else itertools.repeat(pod)
     return [Tie(max(depths, key=depths.__getitem__))], itertools.chain(peers, coming)
 
 
 def _by_claim(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
     """Return the candidate node sets and the peers of the first pod to use a shared claim that only some nodes can reach."""
-    undecided = next(dynamic_resources.undecided(pod, ctx.known), None)
+    undecided = next(dynamic_resources.undecided(pod, ctx.cache), None)
     if undecided is None:
         return None
     reaches, others = undecided
@@ -224,13 +224,13 @@ def _by_claim(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod
 def _within(nodes: tuple[str, ...], gang: gangs.Gang, passing: str = "") -> gangs.Gang:
     """Return the gang with a node selector that restricts it to `nodes`."""
     source = causes.Source.PEER_VOLUMES if passing else causes.Source.NONE
-    there = node_admission.Requirement(node_admission.NAME, "In", nodes, field=True, passing=passing, source=source)
+    there = node_constraints.Requirement(node_constraints.NAME, "In", nodes, field=True, passing=passing, source=source)
     return gangs.with_nodes(gang, lambda own: replace(own, selector=tuple(sorted({*own.selector, there}))))
 
 
-def _unmade(pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
+def _unmade(pod: pods.Pod, cache: world.World) -> Iterator[pods.Pod]:
     """Yield predicted peers that the pod's StatefulSet has not created yet. By default it creates pods one by one."""
-    for number in _ordinals(pod, known)[:MOST_PEERS]:
+    for number in _ordinals(pod, cache)[:MOST_PEERS]:
         name = f"{pod.owner.name}-{number}"
         own = {"statefulset.kubernetes.io/pod-name": name, "apps.kubernetes.io/pod-index": str(number)}
         volumes = tuple(
@@ -240,7 +240,7 @@ def _unmade(pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
             for volume in pod.volumes
         )
         other = replace(pod, name=name, uid="", labels={**pod.labels, **own}, volumes=volumes)
-        if known.pod((pod.namespace, name)) is None and inter_pod_affinity.beside(pod, other, known):
+        if cache.pod((pod.namespace, name)) is None and inter_pod_affinity.beside(pod, other, cache):
             yield other
 
 
@@ -265,17 +265,17 @@ def _requests(
 
 def _kept_for(ctx: Context, waiting: Iterable[pods.Pod]) -> list[snapshots.Grant]:
     """Return the grants that are reserved for the `waiting` standalone pods, such as those of the pods they replace."""
-    own = {gang.key for pod in waiting if (gang := ctx.known.gangs.gang_of((pod.namespace, pod.name))) is not None}
+    own = {gang.key for pod in waiting if (gang := ctx.cache.gangs.gang_of((pod.namespace, pod.name))) is not None}
     held = (ctx.machine.held[key].placement.grants for key in sorted(own) if key in ctx.machine.held)
     return [grants[0] for grants in held if len(grants) == 1]
 
 
-def _roomiest(
+def _with_most_capacity(
     ctx: Context, gang: gangs.Gang, pod: pods.Pod, peers: list[pods.Pod], ties: Iterable[Tie]
 ) -> tuple[str, ...]:
     """Return the nodes on which `pod` can be co-located with the most peers, or nothing if no peer fits with it."""
     machine, fleet = ctx.machine, ctx.compiled.topology
-    room = machine.open_to(gang, _kept_for(ctx, [pod, *peers]))
+    available = machine.open_to(gang, _kept_for(ctx, [pod, *peers]))
 
     [first] = gang.roles
 
@@ -285,7 +285,7 @@ def _roomiest(
         return machine.asked(inter_pod_affinity.without_affinity(tie.applied(replace(gang, roles=roles))))
 
     def fit(some: list[requests.PodRequest], tie: Tie) -> bool:
-        return engine.fits(room, beside(some, tie), machine.scoring, machine.tiers)
+        return engine.fits(available, beside(some, tie), machine.scoring, machine.tiers)
 
     wanted = list(_requests(ctx, pod, first.request, peers))
 
@@ -302,7 +302,8 @@ def _roomiest(
         return ()
     best, everyone = None, beside(wanted, Tie())
     by_node = [
-        (role.count, node_capacity.pods_at_most(room, role.request, machine.scoring.demand)) for role in everyone.roles
+        (role.count, node_capacity.pods_at_most(available, role.request, machine.scoring.demand))
+        for role in everyone.roles
     ]
 
     def at_most(tie: Tie) -> int:
@@ -318,6 +319,6 @@ def _roomiest(
         if most < least:
             break
         best = with_most(tie, least) or best
-    answer = engine.place(room, best, machine.scoring, machine.tiers) if best else None
+    answer = engine.place(available, best, machine.scoring, machine.tiers) if best else None
     rows = answer.nodes[: best.roles[0].count] if best and isinstance(answer, placements.Placement) else ()
     return tuple(sorted({fleet.nodes[row].name for row in rows}))

@@ -16,8 +16,10 @@ from scheduler.lifecycle.actions import (
 )
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import disruption_budgets, plan_members, wanted_capacity
-from scheduler.model import gangs, node_admission, requests
+from scheduler.lifecycle.views.capacity import wanted_capacity
+from scheduler.lifecycle.views.eviction import disruption_budgets
+from scheduler.lifecycle.views.planning import plan_members
+from scheduler.model import gangs, node_constraints, requests
 from scheduler.node_rules import inter_pod_affinity, volume_binding
 from scheduler.objects import pods, volumes
 from scheduler.snapshot import snapshots
@@ -58,7 +60,7 @@ class SubgroupEvictions:
         grace_s = {name: batch_pod_groups.grace_s(rest, self.ctx.objects) for name, rest in stale.items()}
         due = {name: since[name] + max(SUBGROUP_GRACE_S, grace_s[name]) for name in stale}
         self._due[identity.key] = [rest for name, rest in stale.items() if now >= due[name]]
-        yield WakeAt(gang, max(min(due.values()), now + patience.SAY_S))
+        yield WakeAt(gang, max(min(due.values()), now + patience.REPORT_S))
         for name, rest in stale.items():
             if now >= due[name] and self._is_needed(gang, rest):
                 yield actions.request_eviction(gang, effects.Eviction.STALE_SUBGROUP, name, only=rest)
@@ -125,7 +127,7 @@ def hold_in_place_if_restart_is_futile(
         return None
     if yields_soon(ctx, gang, workload) or budgets_against_restart(ctx, gang, workload):
         return Verdict(replace(workload, gang=replace(asked, waits_in_place=True)))
-    anew = _made_anew(workload, asked, ctx.known)
+    anew = _made_anew(workload, asked, ctx.cache)
     if anew is None or ctx.machine.fits_without(inter_pod_affinity.without_affinity(anew), (), (gang.key,)):
         return None
     return Verdict(replace(workload, gang=replace(asked, restart_is_futile=True)))
@@ -138,9 +140,9 @@ def budgets_against_restart(ctx: Context, gang: TrackedGang, workload: ObservedG
     space = workload.identity.namespace
     budgets = {key: budget for key, budget in ctx.stored("budgets").items() if key[0] == space}
     if budgets and ctx.victims:  # the disruption controller may not have counted these evictions yet
-        there = ctx.known.indexed.in_namespace(space)
+        there = ctx.cache.indexed.in_namespace(space)
         budgets = {key: disruption_budgets.corrected(each, there, ctx.victims) for key, each in budgets.items()}
-    return disruption_budgets.forbidding(budgets, plan_members.evicted_with(ctx.known, workload)) if budgets else []
+    return disruption_budgets.forbidding(budgets, plan_members.evicted_with(ctx.cache, workload)) if budgets else []
 
 
 def yields_soon(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool:
@@ -152,21 +154,21 @@ def yields_soon(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool
     everyone = ctx.members(identities.base(gang.workload.identity).key)
     ending = (pod for pod in everyone if pod.node and pod.deleting and not (pod.finished or ctx.overdue.any_of((pod,))))
     return any(
-        inter_pod_affinity.are_apart(old, pod, ctx.known) and not ctx.compiled.closes(old.node, pod.nodes)
+        inter_pod_affinity.are_apart(old, pod, ctx.cache) and not ctx.compiled.closes(old.node, pod.nodes)
         for old in ending
         for pod in new
     )
 
 
-def _made_anew(workload: ObservedGang, asked: gangs.Gang, known: world.World) -> gangs.Gang | None:
+def _made_anew(workload: ObservedGang, asked: gangs.Gang, cache: world.World) -> gangs.Gang | None:
     """Return the gang with the volume and inter-pod constraints that would apply if its running pods were recreated.
 
     Return None if there are none. Running pods are read without these constraints, so the decision machine would move
     them to unusable nodes. A role whose pods differ is split and loses its topology constraint, so the result may fit
     where the real gang does not, but never the reverse.
     """
-    with known.unchanged():
-        ties = {member.rank: _ties(member.pod, known) for member in workload.members if member.pod.node}
+    with cache.unchanged():
+        ties = {member.rank: _ties(member.pod, cache) for member in workload.members if member.pod.node}
     if not any(any(each) for each in ties.values()):
         return None
     roles, ranks = [], itertools.count()
@@ -181,14 +183,14 @@ def _made_anew(workload: ObservedGang, asked: gangs.Gang, known: world.World) ->
     return replace(asked, roles=tuple(roles))
 
 
-def _ties(pod: pods.Pod, known: world.World) -> tuple[volumes.Terms, tuple[node_admission.Requirement, ...]]:
+def _ties(pod: pods.Pod, cache: world.World) -> tuple[volumes.Terms, tuple[node_constraints.Requirement, ...]]:
     """Return the node constraints from the pod's non-ephemeral volumes, and those from inter-pod affinity."""
     lasting = replace(pod, volumes=tuple(volume for volume in pod.volumes if volume.coming is None))
-    return volume_binding.bound(lasting, known), inter_pod_affinity.requirements(pod, known)
+    return volume_binding.bound(lasting, cache), inter_pod_affinity.requirements(pod, cache)
 
 
 def _tied(
-    request: requests.PodRequest, places: volumes.Terms, beside: tuple[node_admission.Requirement, ...]
+    request: requests.PodRequest, places: volumes.Terms, beside: tuple[node_constraints.Requirement, ...]
 ) -> requests.PodRequest:
     return request.with_nodes(lambda nodes: volumes.joined(nodes, [places, (beside,)]))
 

@@ -10,7 +10,7 @@ from scheduler.cluster import subscriptions
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import scheduler_signs
+from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.model import names
 from scheduler.model.causes import Cause
 from scheduler.objects import pods
@@ -33,7 +33,7 @@ def _sign(pod: pods.Pod) -> tuple[str, bool] | None:
         return None
     if pod.node or scheduler_signs.is_refused(pod):
         return pod.scheduler, True
-    is_ready = not pod.gates and (pod.released or not pod.has_devices)
+    is_ready = not pod.gates and (pod.ungated or not pod.has_devices)
     return (pod.scheduler, False) if is_ready and not (pod.gone or pod.deleting or pod.volumes or pod.group) else None
 
 
@@ -46,7 +46,7 @@ def hold_until_scheduler_answers(ctx: Context, gang: TrackedGang, workload: Obse
     scheduler = workload.members[0].pod.scheduler
     if not (ignored := ignored_pods(ctx, scheduler)):
         return None
-    ctx.known.subscribe(workload.members[0].pod, SIGNS)
+    ctx.cache.subscribe(workload.members[0].pod, SIGNS)
     own, holding = {pod.uid for pod in ctx.members(gang.key)}, ctx.holding(gang)
     probe = min(ignored, key=lambda pod: (pod.uid not in own, pod.created, pod.key))
     if probe.uid not in own and ctx.seconds_until(probe.created, patience.BEHIND_S) > 0:
@@ -61,7 +61,7 @@ def ignored_pods(ctx: Context, scheduler: str) -> list[pods.Pod]:
     """Return the ungated pods that wait for `scheduler`, or nothing if that scheduler has shown that it is running."""
     if scheduler in KNOWN or ctx.signs.working_since(scheduler, -math.inf) < math.inf:
         return []
-    return ctx.known.cached(SIGNS, scheduler, lambda: _ignored(ctx, scheduler))
+    return ctx.cache.cached(SIGNS, scheduler, lambda: _ignored(ctx, scheduler))
 
 
 def _ignored(ctx: Context, scheduler: str) -> list[pods.Pod]:

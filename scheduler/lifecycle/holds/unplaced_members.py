@@ -18,7 +18,7 @@ from scheduler.model.causes import Cause
 from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
 from scheduler.placement import engine
-from scheduler.snapshot import admissions, snapshots
+from scheduler.snapshot import node_masks, snapshots
 from scheduler.workloads import holds
 from scheduler.workloads.holds import Verdict
 from scheduler.workloads.observed_gangs import ObservedGang
@@ -32,7 +32,7 @@ AGAIN_S = 30.0
 FEW_NODES = 4
 """If a member fits on at most this many nodes, check for each whether the gang itself needs it. That costs two searches."""
 
-NO_ROOM = re.compile(r"0/\d+ nodes are available: \d+ ")
+NO_CAPACITY = re.compile(r"0/\d+ nodes are available: \d+ ")
 """Matches kube-scheduler's message when its filters have rejected all nodes.
 
 Refusals before filtering, as from gang plugins, do not match, because they may be waiting for this very gang.
@@ -75,7 +75,7 @@ def hold_until_members_fit(ctx: Context, gang: TrackedGang, workload: ObservedGa
         verdict = _beyond_evictions(ctx, workload, unplaced, spare, now)
         if verdict or (may_evict and gang.key not in ctx.machine.held):
             return verdict
-    refused = [pod for pod in unplaced if NO_ROOM.match(pod.unbound) and not may_evict]
+    refused = [pod for pod in unplaced if NO_CAPACITY.match(pod.unbound) and not may_evict]
     if len(refused) > spare:
         why = Cause.of("MemberRefused", pod=refused[0].name, refusal=refused[0].unbound)
         return holds.wait(workload, why, release=True)
@@ -90,9 +90,9 @@ def _living(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
 def _needing_nodes(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> tuple[list[pods.Pod], int]:
     """Return the unbound members without devices (empty if the gang can start anyway), and how many pods are optional."""
     living = _living(ctx, gang)
-    unplaced = [pod for pod in living if _waits_alone(pod, ctx.known)]
+    unplaced = [pod for pod in living if _waits_alone(pod, ctx.cache)]
     spare = max(0, len(living) - _least(workload, living)) if unplaced else 0
-    needed = len(unplaced) > spare and workload.identity not in ctx.known.leaving.values()
+    needed = len(unplaced) > spare and workload.identity not in ctx.cache.leaving.values()
     return unplaced if needed else [], spare
 
 
@@ -113,8 +113,8 @@ def _beyond_evictions(
     """
     asked = workload.gang
     assert asked is not None
-    unplaced = [inter_pod_affinity.with_near_nodes(pod, ctx.known) for pod in unplaced]
-    news = [pod for pod in unplaced if ctx.known.look_for(pod.nodes)]
+    unplaced = [inter_pod_affinity.with_near_nodes(pod, ctx.cache) for pod in unplaced]
+    news = [pod for pod in unplaced if ctx.cache.look_for(pod.nodes)]
     alike = {_wants(pod): pod for pod in unplaced}
     nodeless = {wants for wants, pod in alike.items() if _has_no_node(ctx, asked, pod)}
     hopeless = [pod for pod in unplaced if _wants(pod) in nodeless]
@@ -136,31 +136,33 @@ def _wants(pod: pods.Pod) -> Hashable:
 def _has_no_node(ctx: Context, gang: gangs.Gang, pod: pods.Pod) -> bool:
     """Return whether `pod` fits on no node by constraints, CPU and memory, even after all preemptions that `gang` may do."""
     machine, fleet = ctx.machine, ctx.compiled.topology
-    if len(fleet.nodes) < len(ctx.known.store["nodes"]):
+    if len(fleet.nodes) < len(ctx.cache.store["nodes"]):
         return False
-    admitted = admissions.admitted(fleet, pod.nodes).both.copy()
-    admitted[[fleet.row[name] for name in ctx.known.live.unfit(pod.nodes) if name in fleet.row]] = False
+    admitted = node_masks.admitted(fleet, pod.nodes).both.copy()
+    admitted[[fleet.row[name] for name in ctx.cache.live.unfit(pod.nodes) if name in fleet.row]] = False
 
-    def able(room: snapshots.Snapshot) -> list[int]:
-        fitting = admitted & (room.cpu_free >= pod.cpu_milli) & (room.memory_free >= pod.memory_mib)
+    def able(available: snapshots.Snapshot) -> list[int]:
+        fitting = admitted & (available.cpu_free >= pod.cpu_milli) & (available.memory_free >= pod.memory_mib)
         return [int(row) for row in np.flatnonzero(fitting)[: FEW_NODES + 1]]
 
     rows = able(machine.snapshot)
     if not admitted.any() or len(rows) > FEW_NODES or not fleet.gpus[rows].all():
         return not admitted.any()
-    room = preemptible_gangs.room_without(machine, gang, max(gang.in_pods, pod.priority), machine.foreign.waiting)
-    rows = able(room)
+    available = preemptible_gangs.snapshot_without(
+        machine, gang, max(gang.kube_priority, pod.priority), machine.foreign.waiting
+    )
+    rows = able(available)
     if len(rows) > FEW_NODES or gang.name in machine.held:  # the gang's own reservation is already subtracted
         return not rows
-    return all(_crowds_out(ctx, gang, pod, room, row) for row in rows)
+    return all(_crowds_out(ctx, gang, pod, available, row) for row in rows)
 
 
-def _crowds_out(ctx: Context, gang: gangs.Gang, pod: pods.Pod, room: snapshots.Snapshot, row: int) -> bool:
+def _crowds_out(ctx: Context, gang: gangs.Gang, pod: pods.Pod, available: snapshots.Snapshot, row: int) -> bool:
     """Return whether the gang fits in the snapshot, but no longer does once `pod` takes CPU and memory on node `row`."""
-    machine, left = ctx.machine, room.copy()
+    machine, left = ctx.machine, available.copy()
     left.hold(snapshots.Grant(row, cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib, pods=0))
     fits = functools.partial(engine.fits, gang=gang, score=machine.scoring, tiers=machine.tiers)
-    return not fits(left) and fits(room)
+    return not fits(left) and fits(available)
 
 
 def is_in_the_way(ctx: Context, gang: TrackedGang) -> bool:
@@ -184,11 +186,11 @@ def _may_reclaim(ctx: Context, workload: ObservedGang) -> bool:
     return bool(machine.config.preempt and machine.ledger.quotas and preemptible_gangs.names(machine, workload.gang))
 
 
-def _waits_alone(pod: pods.Pod, known: world.World) -> bool:
+def _waits_alone(pod: pods.Pod, cache: world.World) -> bool:
     """Return whether a pod without devices lacks a node, and can get one before the rest of its gang does."""
     if pod.has_devices or pod.node or set(pod.gates) - {names.GATE}:
         return False
-    return not (pod.group or pod.spread or inter_pod_affinity.follows_waiting(pod, known))
+    return not (pod.group or pod.spread or inter_pod_affinity.follows_waiting(pod, cache))
 
 
 def _least(workload: ObservedGang, living: list[pods.Pod]) -> int:

@@ -12,15 +12,10 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import driverless_pods
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import (
-    pins,
-    refused_nodes,
-    scheduler_signs,
-    unattached_devices,
-    unbound_pods,
-    wanted_capacity,
-)
-from scheduler.lifecycle.views.scheduler_signs import is_refused
+from scheduler.lifecycle.views.binding import refused_nodes, scheduler_signs, unattached_devices, unbound_pods
+from scheduler.lifecycle.views.binding.scheduler_signs import is_refused
+from scheduler.lifecycle.views.capacity import wanted_capacity
+from scheduler.lifecycle.views.planning import pins
 from scheduler.model import gangs, names
 from scheduler.model.causes import Cause
 from scheduler.objects.pods import Pod
@@ -81,7 +76,7 @@ class _Unbound:
         ctx, gang, now, everyone = self.ctx, self.gang, self.now, {pod.uid for pod in self.waiting}
         self.binding.stranded_since = {uid: self.binding.stranded_since.get(uid, now) for uid in self._stranded()}
         overdue = now >= self._deadline()
-        if self._is_mirrored() and gang.lone and pins.is_displaced(self.waiting[0], ctx.known):
+        if self._is_mirrored() and gang.lone and pins.is_displaced(self.waiting[0], ctx.cache):
             yield from self._plan_again()
         elif lost := self._unattachable():
             yield from self._give_up(set(lost), next(iter(lost.values())))
@@ -106,7 +101,7 @@ class _Unbound:
 
     def _is_mirrored(self) -> bool:
         """Return whether the mirror has had time to see what was written."""
-        return self.now >= self.binding.ungated_at + patience.SAY_S
+        return self.now >= self.binding.ungated_at + patience.REPORT_S
 
     def _deadline(self) -> float:
         """Return the deadline for binding the pods, or infinity while there is no evidence that their scheduler is running."""
@@ -131,10 +126,10 @@ class _Unbound:
 
     def _unattachable(self) -> dict[str, Cause]:
         """Return the pods, by UID, whose devices can't be attached, each with the reason."""
-        known, space, lost = self.ctx.known, self.gang.workload.identity.namespace, {}
+        cache, space, lost = self.ctx.cache, self.gang.workload.identity.namespace, {}
         for pod in unbound_pods.planned(self.gang, self.waiting):
-            why = unattached_devices.failed(known, space, pod)
-            lost[pod.uid] = why or (unattached_devices.timed_out(known, space, pod) if self._is_mirrored() else None)
+            why = unattached_devices.failed(cache, space, pod)
+            lost[pod.uid] = why or (unattached_devices.timed_out(cache, space, pod) if self._is_mirrored() else None)
         return {uid: why for uid, why in lost.items() if why}
 
     def _fails_to_bind(self) -> bool:
@@ -146,7 +141,7 @@ class _Unbound:
         pod, asked = self.waiting[0], self.gang.workload.gang
         if not (self.gang.lone and pod.loose and pod.claims and is_refused(pod)) or (asked and asked.movable):
             return False
-        claim = self.ctx.known.claim(pod.namespace, pod.claims[0].claim)
+        claim = self.ctx.cache.claim(pod.namespace, pod.claims[0].claim)
         return claim is not None and claim.rows is not None and not claim.reserved
 
     def _are_deallocated(self) -> bool:
@@ -162,9 +157,9 @@ class _Unbound:
         return unpinned and all(self._has_empty_claim(pod, ours=True) for pod in self.waiting)
 
     def _has_empty_claim(self, pod: Pod, ours: bool) -> bool:
-        known = self.ctx.known
-        own = filter(None, (known.claim(pod.namespace, ref.claim) for ref in pod.claims))
-        return any(claim.rows is None and (claim.uid in known.holders) == ours for claim in own)
+        cache = self.ctx.cache
+        own = filter(None, (cache.claim(pod.namespace, ref.claim) for ref in pod.claims))
+        return any(claim.rows is None and (claim.uid in cache.holders) == ours for claim in own)
 
     def _without_node(self) -> set[str]:
         """Return the UIDs of waiting pods whose planned nodes have become unschedulable or were filled by other pods.
@@ -199,7 +194,7 @@ class _Unbound:
         gang, machine, holding = self.gang, self.ctx.machine, self.ctx.holding(self.gang)
         if not slow or holding is None or not holding.gang.movable or any(pod.deleting for pod in self.waiting):
             return set()
-        yield WakeAt(gang, self.now + patience.SAY_S)
+        yield WakeAt(gang, self.now + patience.REPORT_S)
         if self.now < self.binding.ungated_at + patience.VICTIMS_S or all(map(self._is_free_soon, set(slow.values()))):
             return set()
         grants = enumerate(zip(gang.ranked, holding.placement.grants, strict=False))
@@ -215,9 +210,11 @@ class _Unbound:
 
     def _is_free_soon(self, node: str) -> bool:
         """Return whether the node has terminating pods, and all of them should be gone sooner than a gang could restart."""
-        ending = (pod for pod in self.ctx.known.indexed.on_node(node) if pod.ends and not pod.finished)
+        ending = (pod for pod in self.ctx.cache.indexed.on_node(node) if pod.ends and not pod.finished)
         left = [self.ctx.seconds_until(pod.ends) for pod in ending]
-        return bool(left) and all(-patience.SAY_S < left_s < patience.VICTIMS_S + patience.REMAKE_S for left_s in left)
+        return bool(left) and all(
+            -patience.REPORT_S < left_s < patience.VICTIMS_S + patience.REMAKE_S for left_s in left
+        )
 
     def _stranded(self) -> list[str]:
         """Return the UIDs of pinned pods whose node is unschedulable, or that stay refused on a node that another gang needs."""
@@ -253,27 +250,27 @@ class _Unbound:
     # Reactions.
 
     def _wait(self) -> Step[None]:
-        """Keep waiting: report after `patience.SAY_S` why the pods are not bound, and schedule the next check."""
+        """Keep waiting: report after `patience.REPORT_S` why the pods are not bound, and schedule the next check."""
         ctx, gang, binding, now = self.ctx, self.gang, self.binding, self.now
         topic, late = self._obstacle(), binding.ungated_at + self._bind_s()
         if topic is None and now >= late:
             topic, late = Topic.SCHEDULER_SILENT, now + ctx.patience.bind_s
         if now >= late:
-            late = max(self._deadline(), now + patience.SAY_S)
+            late = max(self._deadline(), now + patience.REPORT_S)
         # Delay the ungating, because a newly created pod may still get a plan and a node pin.
         gated = (yield from self._ungate_group()) if self._is_mirrored() else []
         if gated:
             topic = Topic.GROUP_MEMBER_GATED
         # Poll, because a node that loses a label triggers no reconciliation.
         if any(pod.nodes.selector or pod.nodes.terms for pod in self.waiting):
-            yield WakeAt(gang, now + patience.SAY_S)
+            yield WakeAt(gang, now + patience.REPORT_S)
         if topic:
             binding.unexplained_since = math.inf
-            report_at = binding.ungated_at + patience.SAY_S
+            report_at = binding.ungated_at + patience.REPORT_S
         else:
             # A scheduler that has waited for a volume or a device needs a moment to bind.
             binding.unexplained_since = min(binding.unexplained_since, now)
-            report_at = max(binding.ungated_at, binding.unexplained_since) + patience.SAY_S
+            report_at = max(binding.ungated_at, binding.unexplained_since) + patience.REPORT_S
         if now >= report_at:
             yield Report(gang, topic or Topic.NO_VERDICT, self.waiting, gated)
             yield WakeAt(gang, late)
@@ -297,11 +294,11 @@ class _Unbound:
         """
         if not any(pod.group for pod in self.waiting):
             return []
-        known = self.ctx.known
-        others = (pod for pod in known.indexed.of(known.indexed.waiting) if pod.uid not in known.planned)
-        gated, tainted = pod_quorums.gated(self.waiting, others, self.ctx.objects), not known.live.unowned()
+        cache = self.ctx.cache
+        others = (pod for pod in cache.indexed.of(cache.indexed.waiting) if pod.uid not in cache.planned)
+        gated, tainted = pod_quorums.gated(self.waiting, others, self.ctx.objects), not cache.live.unowned()
         for pod in gated:
-            if pod.gates != (names.GATE,) or not tainted or ownership.left_alone(replace(pod, gates=()), known):
+            if pod.gates != (names.GATE,) or not tainted or ownership.left_alone(replace(pod, gates=()), cache):
                 return [pod.key]
         yield from map(Ungate, gated)
         return []
@@ -382,8 +379,8 @@ class _Unbound:
         """Return the UIDs of pods whose planned nodes are unschedulable or tainted. Planning already avoids such nodes."""
         admitted, excluded = {pod.uid: pod.nodes for pod in waiting}, set()
         for pod in unbound_pods.planned(self.gang, waiting):
-            node, admission = self.ctx.known.live.node(pod.node), admitted[pod.uid]
-            tainted = node is not None and not admission.tolerates(taint.plain for taint in node.taints)
-            if tainted or unbound_pods.exclusion(self.ctx, pod.node, admission):
+            node, constraints = self.ctx.cache.live.node(pod.node), admitted[pod.uid]
+            tainted = node is not None and not constraints.tolerates(taint.plain for taint in node.taints)
+            if tainted or unbound_pods.exclusion(self.ctx, pod.node, constraints):
                 excluded.add(pod.uid)
         return excluded

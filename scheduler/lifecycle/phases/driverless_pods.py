@@ -10,7 +10,8 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import pending_followers
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import held_devices, scheduler_signs
+from scheduler.lifecycle.views import held_devices
+from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs
 
@@ -32,7 +33,7 @@ def report_startup(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:
     bound = [pod for pod in gang.pods if pod.node and not pod.gone]
-    nodes = {pod.node: ctx.known.live.node(pod.node) for pod in bound}
+    nodes = {pod.node: ctx.cache.live.node(pod.node) for pod in bound}
     if absent := sorted(name for name, node in nodes.items() if node is not None and node.absent):
         return Report(gang, Topic.NODES_DELETED, names=absent)
     if left := sorted(name for name, node in nodes.items() if node is None):
@@ -72,15 +73,15 @@ def without_devices(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
     """Return the bound pods whose claim was replaced by an unallocated one. Nothing allocates claims for a bound pod."""
 
     def has_empty_claim(pod: pods.Pod) -> bool:
-        own = (ctx.known.claim(pod.namespace, entry.claim) for entry in pod.claims)
-        return any(claim and claim.rows is None and claim.uid not in ctx.known.holders for claim in own)
+        own = (ctx.cache.claim(pod.namespace, entry.claim) for entry in pod.claims)
+        return any(claim and claim.rows is None and claim.uid not in ctx.cache.holders for claim in own)
 
-    return [pod for pod in gang.pods if pod.unprepared and pod.released and has_empty_claim(pod)]
+    return [pod for pod in gang.pods if pod.unprepared and pod.ungated and has_empty_claim(pod)]
 
 
 def _lacks_driver(ctx: Context, workload: observed_gangs.ObservedGang, member: observed_gangs.Member) -> bool:
     """Return whether the node of a pod has withdrawn its devices, under this leader or before."""
     withdrawn = member.pod.node in ctx.compiled.withdrawn
     return withdrawn or bool(
-        held_devices.hidden(ctx.known, dataclasses.replace(workload, members=(member,)), ctx.compiled)
+        held_devices.hidden(ctx.cache, dataclasses.replace(workload, members=(member,)), ctx.compiled)
     )

@@ -17,7 +17,7 @@ from scheduler.workloads.observed_gangs import ObservedGang
 
 def step_terminating(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Report after a delay that a gang's pods are still terminating, unless its status shows a newer Kueue admission check."""
-    report_at = gang.enter(gang_phases.Terminating).start_incomplete(now) + patience.SAY_S
+    report_at = gang.enter(gang_phases.Terminating).start_incomplete(now) + patience.REPORT_S
     # A standalone pod that terminates on time is not worth reporting.
     is_news = gang.workload.identity.kind != "Pod" or ctx.overdue.any_of(gang.pods)
     if now < report_at:
@@ -38,7 +38,7 @@ def step_vanished(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         keep_place(ctx, gang, now)
     elif gang.plan is not None and _comes_back(ctx, gang, phase.start(now), now):
         yield Postpone(gang, now + patience.LOOK_S)  # poll, because the owner may be deleted meanwhile
-        if now >= phase.start(now) + patience.SAY_S:
+        if now >= phase.start(now) + patience.REPORT_S:
             gang.lacks = True
             yield Report(gang, Topic.VANISHED, seconds=_kept_s(ctx, gang))
         return
@@ -57,7 +57,7 @@ def end(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = False) 
         yield Do(Task.ABANDON_PLAN, gang)
     yield from transitions.drop_plan(ctx, gang)
     yield CountForeignUsage()
-    ctx.room_appeared = True
+    ctx.capacity_appeared = True
     yield Decide(event(gang.key))
     if not keep_record or gang.key not in ctx.declined:
         gang.set_message("")  # cancel any deferred Event
@@ -98,7 +98,7 @@ def keep_place(ctx: Context, gang: TrackedGang, now: float) -> None:
 
 def report_reserved(ctx: Context, gang: TrackedGang, obstacle: Cause, now: float) -> Step[None]:
     """Report, after a delay, the obstacle that keeps a gang's reserved devices from being allocated to its pods."""
-    report_at = ctx.machine.held[gang.key].since + patience.SAY_S
+    report_at = ctx.machine.held[gang.key].since + patience.REPORT_S
     yield Report(gang, Topic.RESERVED, cause=obstacle) if now >= report_at else WakeAt(gang, report_at)
 
 
@@ -118,7 +118,7 @@ def _wait_after_eviction(ctx: Context, gang: TrackedGang, evicted_at: float, sin
 
 def _comes_back(ctx: Context, gang: TrackedGang, since: float, now: float) -> bool:
     """Return whether a gang that has had no pods since `since` is still expected to get replacements shortly."""
-    there = list(filter(None, map(ctx.known.pod_of, gang.ranked)))
+    there = list(filter(None, map(ctx.cache.pod_of, gang.ranked)))
     if there and all(map(outlines.has_succeeded, there)):
         return False
     return now < since + _kept_s(ctx, gang) and not missing_pods.has_lost_quota(ctx, gang.workload, gang.last_pod)
@@ -179,7 +179,7 @@ def _has_typical_run_time(ctx: Context, gang: TrackedGang, now: float) -> bool:
     It is not if the pods continue in another gang, belong to a service (similar ones may run forever), never started,
     were suspended, or failed early. Deleted pods count as finished, because many users end their work that way.
     """
-    there = list(filter(None, map(ctx.known.pod_of, gang.ranked)))
+    there = list(filter(None, map(ctx.cache.pod_of, gang.ranked)))
     if gang.plan is None or any(not (pod.finished or pod.deleting) for pod in there):
         return False
     if any(pod.owner.kind in well_known.SERVICES for pod in gang.pods):

@@ -10,7 +10,9 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import gang_ends, missing_pods, running_gangs
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import queued_groups, used_quotas, volume_holders
+from scheduler.lifecycle.views import queued_groups
+from scheduler.lifecycle.views.capacity import used_quotas
+from scheduler.lifecycle.views.eviction import volume_holders
 from scheduler.model import names
 from scheduler.model.causes import Cause
 from scheduler.objects import pods
@@ -19,7 +21,7 @@ from scheduler.objects import pods
 def step_incomplete(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Adopt the running pods of an incomplete gang, and wait for its missing pods, claims or volumes."""
     if transitions.is_withdrawable(ctx, gang) and any(
-        shared_claims.pending_holder(pod, ctx.known) for pod in gang.pods
+        shared_claims.pending_holder(pod, ctx.cache) for pod in gang.pods
     ):
         # Another gang must first get a shared claim allocated, and this gang could block the capacity for that.
         yield from transitions.withdraw(ctx, gang, now)
@@ -41,15 +43,15 @@ def wait_for_rest(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Report why a gang is incomplete, and free its reserved devices or dequeue it if that lasts too long."""
     since = gang.enter(gang_phases.Incomplete).start_incomplete(now)
     if gang.plan is not None:
-        if not gang.workload.missing and now >= since + patience.SAY_S:
+        if not gang.workload.missing and now >= since + patience.REPORT_S:
             yield from running_gangs.grow_plannable(ctx, gang, now)
         yield from missing_pods.reserve_for_replacements(ctx, gang, since, now)
         if gang.workload.unbindable and gang.plan and gang.planned <= set(gang.uids):
             # Claims may be allocated already, and the binding timeout applies only to ungated pods.
             yield from running_gangs.resume_write(ctx, gang, now)
         return
-    if any(shared_claims.given_up(pod, ctx.known) for pod in gang.pods):
-        yield WakeAt(gang, now + patience.SAY_S)  # its node may become schedulable again, which wakes no gang
+    if any(shared_claims.given_up(pod, ctx.cache) for pod in gang.pods):
+        yield WakeAt(gang, now + patience.REPORT_S)  # its node may become schedulable again, which wakes no gang
     for key in holders_of_volumes(ctx).leaving(gang, now):
         yield Decide(events.EvictionRequested(key, effects.Eviction.PREEMPTED), Cause.of("VolumeNeeded", gang=gang.key))
     if transitions.is_withdrawable(ctx, gang):
@@ -78,7 +80,7 @@ def reject(ctx: Context, gang: TrackedGang, problem: str, now: float) -> Step[No
 def holders_of_volumes(ctx: Context) -> volume_holders.VolumeHolders:
     """Return a helper that finds the gangs which use ReadWriteOncePod volumes."""
     return volume_holders.VolumeHolders(
-        ctx.view, ctx.compiled, ctx.registry, ctx.machine, ctx.known.holders, ctx.priorities
+        ctx.view, ctx.compiled, ctx.registry, ctx.machine, ctx.cache.holders, ctx.priorities
     )
 
 
@@ -117,7 +119,7 @@ def _report_in_time(ctx: Context, gang: TrackedGang, since: float, now: float) -
     soon = gang.lacks or gang.has_old_pods or gang.workload.unbindable or ctx.overdue.any_of(gang.pods)
     report_at = since + (patience.BEHIND_S if soon else ctx.patience.incomplete_s)
     if not gang.workload.missing and all(names.GATE in pod.gates and not pod.deleting for pod in gang.pods):
-        report_at = min(report_at, max(since, _newest_created_at(ctx, gang, now, math.inf)) + patience.SAY_S)
+        report_at = min(report_at, max(since, _newest_created_at(ctx, gang, now, math.inf)) + patience.REPORT_S)
     # A status written by a previous leader may list reservations that no longer exist.
     if now >= report_at or ctx.places.is_inherited(gang.key) or (gang.left and gang.status.recorded):
         yield from _report(ctx, gang, now)
@@ -131,7 +133,7 @@ def _report(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if not gang.reserver and gang_ends.is_stopped(ctx, gang.workload):
         yield missing_pods.end_report(ctx, gang)
     elif used_quotas.shortage(ctx.view, gang.workload).cause:
-        yield WakeAt(gang, now + patience.SAY_S)  # a ResourceQuota changes with each pod, and so wakes no gang
+        yield WakeAt(gang, now + patience.REPORT_S)  # a ResourceQuota changes with each pod, and so wakes no gang
         yield Report(gang, Topic.INCOMPLETE)
     elif queued_groups.is_held(gang.workload) and not ctx.overdue.any_of(gang.pods):
         queued_groups.subscribe(ctx, gang)

@@ -42,21 +42,21 @@ class ClaimInheritance:
         The names of the placeholder gangs that represent these claims in the decision machine.
     _seen : set of (namespace, name)
         The claims examined in this iteration.
-    _told : dict of (namespace, name) to str
+    _reported : dict of (namespace, name) to str
         For each claim, the UID of the pod that already got the Event about the exceeded quota.
     """
 
     ctx: Context
     _counted: set[str] = field(default_factory=set)
     _seen: set[tuple[str, str]] = field(default_factory=set)
-    _told: dict[tuple[str, str], str] = field(default_factory=dict)
+    _reported: dict[tuple[str, str], str] = field(default_factory=dict)
 
     def count(self) -> Step[None]:
         """Charge orphaned shared claims to their heirs' tenants by means of placeholder gangs.
 
         This must run before the original pod's gang frees its quota, or a waiting gang would start on that quota.
         """
-        self._seen |= self.ctx.known.unsettled
+        self._seen |= self.ctx.cache.unsettled
         counted = {gang.name: gang for gang in self._orphans()}
         for name, gang in counted.items():
             if self.ctx.machine.hidden.get(name) != gang:
@@ -67,11 +67,11 @@ class ClaimInheritance:
 
     def heirs(self) -> Iterator[tuple[str, TrackedGang]]:
         """Yield the placeholder name and the inheriting gang for each claim that a running gang inherits."""
-        known = self.ctx.known
+        cache = self.ctx.cache
         for claim in self._unsettled() if self._counted else ():
-            heir = shared_claims.heir(claim, known) if _name(claim) in self._counted else None
-            gang = self.ctx.registry.gangs.get(known.holders.get(heir.uid, "")) if heir else None
-            if gang and self._runs(gang) and gang.key in self.ctx.machine.held and claim.uid not in known.receivers:
+            heir = shared_claims.heir(claim, cache) if _name(claim) in self._counted else None
+            gang = self.ctx.registry.gangs.get(cache.holders.get(heir.uid, "")) if heir else None
+            if gang and self._runs(gang) and gang.key in self.ctx.machine.held and claim.uid not in cache.receivers:
                 yield _name(claim), gang
 
     def pass_on(self, name: str, gang: TrackedGang) -> Step[None]:
@@ -90,31 +90,31 @@ class ClaimInheritance:
 
     def new_excesses(self) -> Iterator[Excess]:
         """Yield, once each, the inherited claims that put a tenant over quota. Call this after reconciling all gangs."""
-        known, quotas = self.ctx.known, self.ctx.machine.ledger.quotas
+        cache, quotas = self.ctx.cache, self.ctx.machine.ledger.quotas
         seen, self._seen = self._seen, set()
-        self._told = {key: uid for key, uid in self._told.items() if key in known.standalone}
-        for key in sorted(key for key in seen if key in known.standalone) if quotas else ():
-            claim = known.standalone[key]
+        self._reported = {key: uid for key, uid in self._reported.items() if key in cache.standalone}
+        for key in sorted(key for key in seen if key in cache.standalone) if quotas else ():
+            claim = cache.standalone[key]
             pod, tenant = self._counted_for(claim)
-            if pod is None or self._told.get(key) == pod.uid:
+            if pod is None or self._reported.get(key) == pod.uid:
                 continue
             quota = quotas.get(tenant) or queue_config.Quota(tenant, 0)
             limited = self.ctx.machine.ledger.tree[tenant].bounded
             if limited and (used := self._used_gpus(tenant)) > quota.nominal + quota.borrow:
-                self._told[key] = pod.uid
+                self._reported[key] = pod.uid
                 yield Excess(claim, pod, quota, used)
 
     def _counted_for(self, claim: claims.Claim) -> tuple[pods.Pod | None, str]:
         """Return the remaining pod and the tenant that a shared claim is charged to, or (None, "")."""
-        known = self.ctx.known
+        cache = self.ctx.cache
         if (orphan := self.ctx.machine.hidden.get(_name(claim))) is not None:
-            return shared_claims.heir(claim, known), orphan.tenant
-        pod, tenant = known.pod_of(known.receivers.get(claim.uid, "")), self._planned_for(claim)
+            return shared_claims.heir(claim, cache), orphan.tenant
+        pod, tenant = cache.pod_of(cache.receivers.get(claim.uid, "")), self._planned_for(claim)
         return (pod, tenant) if pod is not None and tenant is not None and shared_claims.stays(pod) else (None, "")
 
     def _planned_for(self, claim: claims.Claim) -> str | None:
         """Return the tenant of the gang whose plan contains the claim, or None."""
-        key, held = self.ctx.known.holders.get(claim.uid, ""), self.ctx.machine.held
+        key, held = self.ctx.cache.holders.get(claim.uid, ""), self.ctx.machine.held
         return held[key].gang.tenant if key in held else None
 
     def _used_gpus(self, tenant: str) -> float:
@@ -131,32 +131,32 @@ class ClaimInheritance:
         """Return whether all planned pods are bound and not terminating. Adoption would lose the placement of any others."""
         if gang.plan is None or not gang.settled or gang.unwritten:
             return False
-        planned = (self.ctx.known.pod_of(pod.uid) for pod in gang.plan.pods)
+        planned = (self.ctx.cache.pod_of(pod.uid) for pod in gang.plan.pods)
         return all(pod is not None and pod.node and shared_claims.stays(pod) for pod in planned)
 
     def _unsettled(self) -> list[claims.Claim]:
-        known = self.ctx.known
-        return [known.standalone[key] for key in sorted(known.unsettled)]
+        cache = self.ctx.cache
+        return [cache.standalone[key] for key in sorted(cache.unsettled)]
 
     def _may_pass(self, claim: claims.Claim) -> bool:
         """Return whether a claim with Muster's devices has live users, none of which is the pod that it was allocated for."""
-        known = self.ctx.known
-        users = filter(None, map(known.pod, known.gangs.users(claim)))
+        cache = self.ctx.cache
+        users = filter(None, map(cache.pod, cache.gangs.users(claim)))
         staying = {user.uid for user in users if shared_claims.stays(user)}
-        ours = any(known.options.plans(row) for row in claim.rows or ())
-        return ours and bool(staying) and known.receivers.get(claim.uid) not in staying
+        ours = any(cache.options.plans(row) for row in claim.rows or ())
+        return ours and bool(staying) and cache.receivers.get(claim.uid) not in staying
 
     def _orphans(self) -> Iterator[gangs.Gang]:
         """Yield a one-pod placeholder gang for each shared claim that is passing to an heir."""
-        known, held = self.ctx.known, self.ctx.machine.held
+        cache, held = self.ctx.cache, self.ctx.machine.held
         for claim in self._unsettled():
-            pod = shared_claims.heir(claim, known)
+            pod = shared_claims.heir(claim, cache)
             if pod is None:
                 if not self._may_pass(claim):
-                    known.unsettled.discard((claim.namespace, claim.name))
+                    cache.unsettled.discard((claim.namespace, claim.name))
                 continue
-            key = known.holders.get(pod.uid, "")
-            passes = key in held or claim.uid in known.receivers or _name(claim) in self._counted
+            key = cache.holders.get(pod.uid, "")
+            passes = key in held or claim.uid in cache.receivers or _name(claim) in self._counted
             if passes and (role := self._role(claim, pod)) is not None:
                 tenant = held[key].gang.tenant if key in held else self.ctx.view.tenant_of(pod)
                 yield gangs.Gang(_name(claim), (role,), priority=pod.priority, tenant=tenant)
@@ -165,7 +165,7 @@ class ClaimInheritance:
         """Return a one-pod role with the claim's request, or None if it can't be read (adoption could not count it either)."""
         try:
             request = pod_requests.of(
-                pod, {claim.name: claim.spec}, self.ctx.known.device_classes(), self.ctx.known.live
+                pod, {claim.name: claim.spec}, self.ctx.cache.device_classes(), self.ctx.cache.live
             )
         except ValueError:
             return None

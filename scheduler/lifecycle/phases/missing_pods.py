@@ -10,14 +10,10 @@ from scheduler.lifecycle.actions import GiveUp, Requeue, Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import (
-    partial_growths,
-    plan_members,
-    running_parts,
-    scheduler_signs,
-    unbound_pods,
-    used_quotas,
-)
+from scheduler.lifecycle.views import running_parts
+from scheduler.lifecycle.views.binding import scheduler_signs, unbound_pods
+from scheduler.lifecycle.views.capacity import partial_growths, used_quotas
+from scheduler.lifecycle.views.planning import plan_members
 from scheduler.objects import kueue, pods
 from scheduler.workloads import operators, outlines, recognition, replacements, well_known
 from scheduler.workloads.groups import batch_pod_groups
@@ -99,8 +95,8 @@ def _gap(ctx: Context, gang: TrackedGang, since: float, now: float) -> _Gap:
 def _report(ctx: Context, gang: TrackedGang, gap: _Gap, since: float, now: float) -> Step[None]:
     if (gap.reserves or gap.has_new) and gap.reserved_s and not gap.expired:
         yield WakeAt(gang, gap.until)
-    if now < since + patience.SAY_S:
-        yield WakeAt(gang, since + patience.SAY_S)
+    if now < since + patience.REPORT_S:
+        yield WakeAt(gang, since + patience.REPORT_S)
         return
     gang.lacks = True
     if gap.unwanted:
@@ -109,7 +105,7 @@ def _report(ctx: Context, gang: TrackedGang, gap: _Gap, since: float, now: float
         yield Report(gang, Topic.JOB_ENDED)
     else:
         if not gang.status.growth and used_quotas.shortage(ctx.view, gang.workload).cause:
-            yield WakeAt(gang, now + patience.SAY_S)
+            yield WakeAt(gang, now + patience.REPORT_S)
         yield Report(gang, Topic.PODS_MISSING, names=gap.lost, seconds=gap.reserved_s)
 
 
@@ -133,7 +129,7 @@ def _release_succeeded(ctx: Context, gang: TrackedGang, since: float, now: float
         return False
     if not exists and gang.workload.gang is not None:
         return False
-    ended = [pod for pod in map(ctx.known.pod_of, gang.planned) if pod is None or pod.gone]
+    ended = [pod for pod in map(ctx.cache.pod_of, gang.planned) if pod is None or pod.gone]
     if not ended or not all(pod is not None and outlines.has_succeeded(pod) for pod in ended):
         return False
     if exists and now < since + patience.BEHIND_S:
@@ -199,7 +195,7 @@ def reserve_for_group(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]
     replacement pod could find its capacity taken.
     """
     lost = [] if gang.state is tracked_gangs.State.WRITING else lost_pods(gang)
-    if not lost or not any(pod.released and not pod.deleting for pod in gang.pods):
+    if not lost or not any(pod.ungated and not pod.deleting for pod in gang.pods):
         return False
     if count_new(gang) >= len(lost) or not count_lacking(ctx, gang):  # each has its replacement, or none is needed
         return False
@@ -207,11 +203,11 @@ def reserve_for_group(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]
     since = gang.recovery.start_unplaced(now)
     if now >= since + reserved_s:
         return False
-    if now >= since + patience.SAY_S:
+    if now >= since + patience.REPORT_S:
         gang.lacks = True
         ctx.registry.short.add(gang.key)
         yield Report(gang, Topic.GROUP_PODS_LOST, names=lost, seconds=reserved_s)
-    yield WakeAt(gang, since + (patience.SAY_S if now < since + patience.SAY_S else reserved_s))
+    yield WakeAt(gang, since + (patience.REPORT_S if now < since + patience.REPORT_S else reserved_s))
     return True
 
 
@@ -296,7 +292,7 @@ def has_lost_quota(ctx: Context, workload: ObservedGang, last_pod: pods.Pod | No
     stored = ctx.stored(kueue.WORKLOADS)
     managed = any(pod.labels.get(f"{kueue.GROUP}/managed") == "true" for pod in members)
     deleted = any(name and (workload.identity.namespace, name) not in stored for name in groups)
-    if managed and deleted and kueue.WORKLOADS in ctx.known.store.served:
+    if managed and deleted and kueue.WORKLOADS in ctx.cache.store.served:
         return True
     asked = filter(None, (stored.get((workload.identity.namespace, name)) for name in named))
     # A job shows its own suspension. For a plain pod group, only the Workload shows that it is on hold.
@@ -365,7 +361,7 @@ def _give_back(ctx: Context, gang: TrackedGang) -> Step[None]:
 
 def _any_left(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether any planned pod is still running or terminating. If not, nothing ties the gang to its nodes."""
-    planned = plan_members.pods_of(ctx.known, gang.workload.identity.namespace, gang.planned_pods)
+    planned = plan_members.pods_of(ctx.cache, gang.workload.identity.namespace, gang.planned_pods)
     return any(not pod.finished for pod in planned)
 
 

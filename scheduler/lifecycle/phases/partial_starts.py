@@ -13,7 +13,8 @@ from scheduler.lifecycle.actions import GiveUp, Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import plugin_capacity, scheduler_signs, unbound_pods
+from scheduler.lifecycle.views.binding import scheduler_signs, unbound_pods
+from scheduler.lifecycle.views.planning import plugin_capacity
 from scheduler.model import gangs
 from scheduler.objects.pods import Pod
 from scheduler.placement import placements
@@ -62,9 +63,9 @@ def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 def _planned(ctx: Context, gang: TrackedGang) -> Iterator[Pod]:
     """Yield the planned pods that exist, and those that were rejected and then deleted."""
     for each in gang.planned_pods:
-        if (pod := ctx.known.pod_of(each.uid)) is not None:
+        if (pod := ctx.cache.pod_of(each.uid)) is not None:
             yield pod
-        elif each.uid in ctx.known.rejected_gone and each.uid in gang.startup.planned:
+        elif each.uid in ctx.cache.rejected_gone and each.uid in gang.startup.planned:
             yield replace(gang.startup.planned[each.uid], node=each.node, phase="Failed", rejected=True)
 
 
@@ -82,14 +83,14 @@ def _may_be_starting(ctx: Context, gang: TrackedGang, now: float) -> bool:
     """
     planned = gang.startup.planned.values()
     is_young = all(now < bound_at + ctx.patience.bind_s for bound_at in gang.startup.bound_at.values())
-    return is_young and len(planned) < gang.workload.needed and all(pod.released for pod in planned)
+    return is_young and len(planned) < gang.workload.needed and all(pod.ungated for pod in planned)
 
 
 def _outrun(ctx: Context, gang: TrackedGang) -> list[Pod]:
     """Return the pinned pods that kube-scheduler refuses, without preempting, because their plugin devices were taken."""
     waiting = unbound_pods.ungated(gang) if gang.binding is not None else ()
     refused = (pod for pod in waiting if scheduler_signs.is_refused(pod) and not (pod.nominated or pod.loose))
-    return [pod for pod in refused if plugin_capacity.shortage_of(ctx.known, pod)]
+    return [pod for pod in refused if plugin_capacity.shortage_of(ctx.cache, pod)]
 
 
 def _replace_unbound(ctx: Context, gang: TrackedGang, outrun: list[Pod], bound: list[Pod], now: float) -> Step[None]:

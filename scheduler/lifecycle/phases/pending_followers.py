@@ -26,7 +26,7 @@ def report(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
     later = [stage for stage in ctx.registry.stages(identities.base(identity).key) if stage is not gang]
     kept = ctx.machine.reservations.of(Purpose.FOLLOWERS).get(gang.key)
     if kept is not None and now < kept.until:
-        report_at = holding.since + patience.SAY_S
+        report_at = holding.since + patience.REPORT_S
         yield WakeAt(gang, report_at if now < report_at else kept.until)
         if now < report_at or not kept.nodes:
             return False

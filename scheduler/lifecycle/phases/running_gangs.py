@@ -10,7 +10,9 @@ from scheduler.lifecycle.holds import stale_gangs
 from scheduler.lifecycle.phases import bindings, missing_pods
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import last_checkpoints, partial_growths, running_parts
+from scheduler.lifecycle.views import running_parts
+from scheduler.lifecycle.views.capacity import partial_growths
+from scheduler.lifecycle.views.eviction import last_checkpoints
 from scheduler.model import gangs
 from scheduler.workloads import interfaces, replacements
 from scheduler.workloads.groups import batch_pod_groups
@@ -139,7 +141,7 @@ def _may_stay_short(ctx: Context, gang: TrackedGang) -> bool:
     """
     had = set(gang.ranked)
     new = [pod for pod in gang.pods if pod.uid not in had]
-    return bool(new) and all(pod.node and not pod.owner.uid and ctx.known.live.node(pod.node) is None for pod in new)
+    return bool(new) and all(pod.node and not pod.owner.uid and ctx.cache.live.node(pod.node) is None for pod in new)
 
 
 def _regain_minimum(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: float) -> Step[bool]:

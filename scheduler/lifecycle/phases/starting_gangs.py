@@ -8,7 +8,7 @@ from scheduler.lifecycle.holds import unplaced_members
 from scheduler.lifecycle.phases import gang_ends, running_gangs
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import write_checks
+from scheduler.lifecycle.views.planning import write_checks
 
 
 def step_new(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:

@@ -8,7 +8,7 @@ from typing import Any
 
 from scheduler.claims import device_catalog, needs, pod_requests
 from scheduler.cluster import fleet, mirrored_objects, ownership, shared_claims, unpinned_pods, world
-from scheduler.model import annotations, gangs, names, node_admission, requests
+from scheduler.model import annotations, gangs, names, node_constraints, requests
 from scheduler.node_rules import (
     device_ownership,
     dynamic_resources,
@@ -39,11 +39,11 @@ MOST_ODD = 32
 class GangView:
     """Derives gangs and pod requests from the cluster cache."""
 
-    known: world.World
+    cache: world.World
 
     def context(self, compiled: fleet.Compiled) -> framework.Context:
         """Return the context for evaluating node rules."""
-        return framework.Context(self.known, compiled, self.objects)
+        return framework.Context(self.cache, compiled, self.objects)
 
     def see(
         self, identity: observed_gangs.Identity, compiled: fleet.Compiled, without: Container[str] = ()
@@ -52,27 +52,27 @@ class GangView:
 
         Pods that request none of Muster's devices form no gang.
         """
-        with self.known.unchanged():
+        with self.cache.unchanged():
             seen = list(self._see(identity, compiled, without))
         yield from seen
 
     def _see(
         self, identity: observed_gangs.Identity, compiled: fleet.Compiled, without: Container[str]
     ) -> Iterator[observed_gangs.ObservedGang]:
-        every = self.known.gangs.members(identity.key)
-        members = [unpinned_pods.with_own_spread(identity, pod, self.known) for pod in every if pod.uid not in without]
-        if not device_ownership.manages_any(members, self.known):
+        every = self.cache.gangs.members(identity.key)
+        members = [unpinned_pods.with_own_spread(identity, pod, self.cache) for pod in every if pod.uid not in without]
+        if not device_ownership.manages_any(members, self.cache):
             yield from self._ignored(identity, members)
             return
-        if shared_claims.all_served(members, self.known):
+        if shared_claims.all_served(members, self.cache):
             return
         asked, wanted = (functools.partial(ask, compiled=compiled) for ask in (self.submitted, self.wanted))
         hopeless = functools.partial(_is_hopeless, compiled=compiled)
-        cache = self.known.gangs.derived
+        cache = self.cache.gangs.derived
         for workload in derivations.recognize(cache, identity, members, self.objects, asked, wanted, hopeless):
             if workload.gang is None or any(map(_devices, workload.gang.roles)):
                 gang = workload.gang and spelled(workload.gang, compiled.spellings)
-                problem = workload.problem or shared_devices.problem(members, self.known)
+                problem = workload.problem or shared_devices.problem(members, self.cache)
                 known = replace(workload, gang=gang, problem=problem)
                 if not known.problem:
                     known = registry.constrain(known, self.context(compiled))
@@ -81,9 +81,9 @@ class GangView:
     def able(self, identity: observed_gangs.Identity, compiled: fleet.Compiled) -> observed_gangs.ObservedGang | None:
         """Return the gang without its unplannable waiting pods, or None if it has none or is unusable even without them."""
         first = identities.base(identity)
-        waiting = [pod for pod in self.known.gangs.members(first.key) if not (pod.node or pod.gone)]
+        waiting = [pod for pod in self.cache.gangs.members(first.key) if not (pod.node or pod.gone)]
         unable = {pod.uid for pod in waiting if not self._is_plannable(pod, compiled)}
-        rest = sorted((pod for pod in waiting if not (pod.released or pod.uid in unable)), key=_by_name)
+        rest = sorted((pod for pod in waiting if not (pod.ungated or pod.uid in unable)), key=_by_name)
         # Drop pods with segments first, because pods of other roles can't cause an incomplete segment.
         rest = sorted(rest, key=lambda pod: names.SEGMENT_SIZE in pod.annotations)[-MOST_ODD:]
         if not (unable or rest):
@@ -96,8 +96,8 @@ class GangView:
 
     def group_problem(self, pod: pods.Pod, compiled: fleet.Compiled) -> str:
         """Return why some pod in this pod's PodGroup can't be planned, or "" if all can."""
-        identity = self.known.gangs.gang_of((pod.namespace, pod.name)) if pod.group else None
-        members = self.known.gangs.members(identity.key) if identity is not None else []
+        identity = self.cache.gangs.gang_of((pod.namespace, pod.name)) if pod.group else None
+        members = self.cache.gangs.members(identity.key) if identity is not None else []
         asked = functools.partial(self.submitted, compiled=compiled)
         own = (other for other in members if other.group == pod.group and not other.gone)
         return next(filter(None, (roles.problem(other, asked) for other in own)), "")
@@ -114,7 +114,7 @@ class GangView:
         self, identity: observed_gangs.Identity, members: list[pods.Pod]
     ) -> Iterator[observed_gangs.ObservedGang]:
         """Yield an invalid gang if pods that Muster does not place request something that no scheduler would honour."""
-        if problem := next(filter(None, (ownership.barred(pod, self.known) for pod in members if not pod.gone)), ""):
+        if problem := next(filter(None, (ownership.barred(pod, self.cache) for pod in members if not pod.gone)), ""):
             yield _refused(identity, members, f"{identity.where}: {problem}")
             return
         item = operators.of(identity).owner(identity, self.objects)
@@ -125,12 +125,12 @@ class GangView:
             other = next((pod.scheduler for pod in members if pod.scheduler in ownership.OTHER_SCHEDULERS), "")
             why = f"{other} places these pods itself" if other else "no pod asks for a device that Muster plans"
             remedy = "remove it, and use pod affinity or Kueue's topology-aware scheduling"
-            if unmanaged := [pod for pod in members if not ownership.wants_other_devices(pod, self.known)]:
-                if not any(ownership.planned_requests(pod, self.known) for pod in unmanaged):
+            if unmanaged := [pod for pod in members if not ownership.wants_other_devices(pod, self.cache)]:
+                if not any(ownership.planned_requests(pod, self.cache) for pod in unmanaged):
                     return  # their claims are not in the cache yet
                 why = f"Muster does not manage namespace {identity.namespace}, so kube-scheduler places these pods"
                 remedy = f"label the namespace {names.MANAGED}=true and recreate them"
-            elif any(ownership.asks_plugin(pod, self.known) for pod in members):
+            elif any(ownership.asks_plugin(pod, self.cache) for pod in members):
                 why = "these pods were created without Muster's gate, so kube-scheduler places them"
                 remedy = f"recreate them in a namespace with the label {names.MANAGED}=true"
             elif not other and operators.of(identity).has_device_templates(identity, self.objects):
@@ -140,10 +140,10 @@ class GangView:
 
     def without_level(self, identity: observed_gangs.Identity) -> tuple[group_objects.PodGroup, pods.Pod] | None:
         """Return a PodGroup and its first pod if its topology requirement is ignored because Muster places none of its pods."""
-        members = self.known.gangs.members(identity.key)
+        members = self.cache.gangs.members(identity.key)
         living = [pod for pod in members if not pod.gone and pod.scheduler not in ownership.OTHER_SCHEDULERS]
         group = batch_pod_groups.of(living[0], self.objects) if living else None
-        if group is None or group.item is None or device_ownership.manages_any(members, self.known):
+        if group is None or group.item is None or device_ownership.manages_any(members, self.cache):
             return None
         try:
             has_level = group.level or group.neighbours(living)
@@ -161,18 +161,18 @@ class GangView:
 
     def strays(self, identity: observed_gangs.Identity) -> list[pods.Pod]:
         """Return the needlessly gated pods: Muster manages none of their claims, or they share another pod's allocated claim."""
-        members = self.known.gangs.members(identity.key)
+        members = self.cache.gangs.members(identity.key)
         gated = [pod for pod in members if names.GATE in pod.gates and pod.has_devices]
-        served = bool(gated) and shared_claims.all_served(members, self.known)
+        served = bool(gated) and shared_claims.all_served(members, self.cache)
         return [
             pod
             for pod in gated
-            if served or ownership.foreign(pod, self.known) or shared_claims.follows(pod, self.known)
+            if served or ownership.foreign(pod, self.cache) or shared_claims.follows(pod, self.cache)
         ]
 
     def companions(self, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
         """Return the gang's live pods that request no devices."""
-        return [pod for pod in self.known.gangs.members(workload.identity.key) if not (pod.has_devices or pod.gone)]
+        return [pod for pod in self.cache.gangs.members(workload.identity.key) if not (pod.has_devices or pod.gone)]
 
     def unranked(
         self, identity: observed_gangs.Identity, seen: Sequence[observed_gangs.ObservedGang]
@@ -181,22 +181,22 @@ class GangView:
         if not seen or any(stage.gang is None for stage in seen):
             return []
         ranked = {member.pod.uid for stage in seen for member in stage.members}
-        others = (pod for pod in self.known.gangs.members(identity.key) if pod.uid not in ranked)
+        others = (pod for pod in self.cache.gangs.members(identity.key) if pod.uid not in ranked)
         return [
             pod
             for pod in others
             if set(pod.gates) == {names.GATE} and not (pod.gone or pod.deleting)
-            if not ownership.foreign(pod, self.known) and shared_claims.holder(pod, self.known) is None
+            if not ownership.foreign(pod, self.cache) and shared_claims.holder(pod, self.cache) is None
         ]
 
     def left_alone(self, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether the workload is a standalone pod whose devices kube-scheduler allocates."""
-        return workload.lone and ownership.left_alone(workload.members[0].pod, self.known)
+        return workload.lone and ownership.left_alone(workload.members[0].pod, self.cache)
 
     def wanted(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest:
         """Return a pod's resource request and node constraints. Raise `ValueError` with the reason if it can't be planned."""
         filtered = functools.partial(registry.filter_nodes, context=self.context(compiled))
-        return dynamic_resources.request_of(pod, filtered, self.known)
+        return dynamic_resources.request_of(pod, filtered, self.cache)
 
     def may_come(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> bool:
         """Return whether a gang that can't be planned only lacks devices which the cluster may still get."""
@@ -234,9 +234,9 @@ class GangView:
 
     def _empty_classes(self, pod: pods.Pod, where: str) -> list[str]:
         """Return the DeviceClasses of the request at `where` (see `needs.place`) if all exist but match no device."""
-        classes, catalog = self.known.device_classes(), self.known.live.catalog()
+        classes, catalog = self.cache.device_classes(), self.cache.live.catalog()
         with contextlib.suppress(needs.RequestError, device_catalog.SelectorError):
-            specs = pod_requests.asked(pod, self.known.store["claims"], self.known.store["templates"])
+            specs = pod_requests.asked(pod, self.cache.store["claims"], self.cache.store["templates"])
             asked = (
                 each for name, spec in specs.items() for each in spec.requests if needs.place(name, each.name) == where
             )
@@ -254,14 +254,14 @@ class GangView:
         ValueError
             The pod can't be planned. The message gives the reason.
         """
-        catalog = self.known.live.catalog()
+        catalog = self.cache.live.catalog()
         if pod.plugin_devices and not (pod.claims or catalog.plugged):
             return None
         if pod.claims and (
-            ownership.wants_other_devices(pod, self.known) or shared_claims.all_served([pod], self.known)
+            ownership.wants_other_devices(pod, self.cache) or shared_claims.all_served([pod], self.cache)
         ):
             return None
-        return replace(self.wanted(pod, compiled), nodes=node_admission.EVERYWHERE, caps=(), resources=())
+        return replace(self.wanted(pod, compiled), nodes=node_constraints.EVERYWHERE, caps=(), resources=())
 
     def submitted(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest:
         """Return a pod's request for queueing, after checking that its claims exist and that the node rules admit it.
@@ -273,20 +273,20 @@ class GangView:
         RequestError
             The pod requests an extended resource, so there is no claim to allocate.
         """
-        ownership.check_claims(pod, self.known)
-        is_unpinnable = pod.uid and not (pod.node or pod.gone or ownership.is_gated_for_plugin(pod, self.known))
-        if is_unpinnable and not pod.claims and ownership.asks_plugin(pod, self.known):
+        ownership.check_claims(pod, self.cache)
+        is_unpinnable = pod.uid and not (pod.node or pod.gone or ownership.is_gated_for_plugin(pod, self.cache))
+        if is_unpinnable and not pod.claims and ownership.asks_plugin(pod, self.cache):
             raise outlines.NotYet(f"kube-scheduler to bind pod {pod.key}, which was created without Muster's gate")
-        expected = not pod.node or node_name.is_fixed(pod, self.known)
-        if expected and any(self.known.claim(pod.namespace, ref.claim) is None for ref in pod.claims):
-            if awaited := self.known.missing_templates(pod):
-                why = self.known.unmade.get((pod.namespace, awaited[0]))
+        expected = not pod.node or node_name.is_fixed(pod, self.cache)
+        if expected and any(self.cache.claim(pod.namespace, ref.claim) is None for ref in pod.claims):
+            if awaited := self.cache.missing_templates(pod):
+                why = self.cache.unmade.get((pod.namespace, awaited[0]))
                 refused = f", which Muster can't create: {why}" if why else ""
                 raise outlines.NotYet(f"ResourceClaimTemplate {pod.namespace}/{awaited[0]}{refused}")
             self.wanted(pod, compiled)  # a claim that can't be planned is reported before it is waited for
             raise outlines.NotYet(f"claims of pod {pod.key}")
-        registry.pre_enqueue(pod, self.known)
-        if shared_claims.holder(pod, self.known) is not None:
+        registry.pre_enqueue(pod, self.cache)
+        if shared_claims.holder(pod, self.cache) is not None:
             return requests.PodRequest(cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib)
         return registry.admit(pod, self.wanted(pod, compiled), self.context(compiled))
 
@@ -294,19 +294,19 @@ class GangView:
         """Return a workload's tenant from its pods, owner and namespace. This works even if no gang can be derived."""
         identity = workload.identity
         named = next(filter(None, (member.pod.labels.get(names.TENANT) for member in workload.members)), "")
-        above = self.known.store["namespaces"].get(("", identity.namespace)) or {}
+        above = self.cache.store["namespaces"].get(("", identity.namespace)) or {}
         owner = outlines.labels(self.owner(identity)).get(names.TENANT)
         owner = owner or batch_pod_groups.tenant((member.pod for member in workload.members), self.objects)
-        return tenants.of(identity.namespace, above, named, owner, self.known.may_name)
+        return tenants.of(identity.namespace, above, named, owner, self.cache.may_name)
 
     def tenant_of(self, pod: pods.Pod) -> str:
         """Return the tenant of a pod whose gang holds no devices. Its owner, queue or PodGroup may name the tenant."""
-        identity = self.known.gangs.gang_of((pod.namespace, pod.name))
+        identity = self.cache.gangs.gang_of((pod.namespace, pod.name))
         if identity is not None:
             with contextlib.suppress(ValueError):  # its gang is refused for that
                 alone = (observed_gangs.Member(0, "", 0, pod),)
                 return self.tenant(observed_gangs.ObservedGang(identity, pods.Owner(), None, alone))
-        return self.known.tenant(pod.namespace, pod.labels.get(names.TENANT, ""))
+        return self.cache.tenant(pod.namespace, pod.labels.get(names.TENANT, ""))
 
     def owner(self, identity: observed_gangs.Identity) -> Mapping[str, Any]:
         """Return the API object that defines the gang, such as its Job, or an empty mapping."""
@@ -314,16 +314,16 @@ class GangView:
 
     def unmade_claims(self, workload: observed_gangs.ObservedGang) -> Iterator[claims.Spec]:
         """Yield the template spec of each ResourceClaim that has not been created yet for the gang's pods."""
-        templates = self.known.store["templates"]
+        templates = self.cache.store["templates"]
         for pod in (member.pod for member in workload.members):
             for ref in pod.claims:
-                if (pod.namespace, ref.template) in templates and self.known.claim(pod.namespace, ref.claim) is None:
+                if (pod.namespace, ref.template) in templates and self.cache.claim(pod.namespace, ref.claim) is None:
                     yield templates[pod.namespace, ref.template]
 
     @property
     def objects(self) -> outlines.Objects:
         """Return the read-only view of the cache that operator integrations use."""
-        return mirrored_objects.MirroredObjects(self.known)
+        return mirrored_objects.MirroredObjects(self.cache)
 
 
 def _by_name(pod: pods.Pod) -> list[str | int]:

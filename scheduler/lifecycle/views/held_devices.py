@@ -10,15 +10,15 @@ from scheduler.snapshot import snapshots
 from scheduler.workloads import observed_gangs, plans
 
 
-def claims_of(known: world.World, pod: pods.Pod) -> dict[str, claims.Claim]:
+def claims_of(cache: world.World, pod: pods.Pod) -> dict[str, claims.Claim]:
     """Return the pod's existing ResourceClaims by name, except shared claims that are accounted to another pod."""
-    lent = shared_claims.borrowed(pod, known)
-    named = ((ref.claim, known.claim(pod.namespace, ref.claim)) for ref in pod.claims if ref.claim)
+    lent = shared_claims.borrowed(pod, cache)
+    named = ((ref.claim, cache.claim(pod.namespace, ref.claim)) for ref in pod.claims if ref.claim)
     return {name: claim for name, claim in named if claim is not None and name not in lent}
 
 
 def grants(
-    known: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
+    cache: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
 ) -> tuple[snapshots.Grant, ...] | None:
     """Return the grants that the gang's pods already hold, in rank order, or None unless every pod has its devices."""
     if workload.gang is None or len(workload.members) < workload.gang.minimum:
@@ -26,7 +26,7 @@ def grants(
     asked = {rank: role.request for rank, role, _ in workload.gang.ranks()}
     grants = []
     for member in workload.members:
-        grant = grant_of(known, member.pod, asked[member.rank], compiled)
+        grant = grant_of(cache, member.pod, asked[member.rank], compiled)
         if grant is None:
             return None
         grants.append(grant)
@@ -34,21 +34,21 @@ def grants(
 
 
 def grant_of(
-    known: world.World, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
+    cache: world.World, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
 ) -> snapshots.Grant | None:
     """Return the node and devices that a pod already holds, through fully allocated claims or a device plugin, or None."""
-    if shared_claims.holder(pod, known) is not None:
+    if shared_claims.holder(pod, cache) is not None:
         return None  # the shared claim is accounted to the other pod
-    if pod.plugin_devices and (of_plugin := _of_plugin(known, pod, asked, compiled)) is not None:
+    if pod.plugin_devices and (of_plugin := _of_plugin(cache, pod, asked, compiled)) is not None:
         return of_plugin
-    own = claims_of(known, pod)
-    plans = known.live.options.plans
+    own = claims_of(cache, pod)
+    plans = cache.live.options.plans
     rows = (row for claim in own.values() if claim.rows and any(map(plans, claim.rows)) for row in claim.rows)
     pools = foreign_usage.by_pool(row for row in rows if plans(row) or row.driver in vendors.NICS)
-    planned = (known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, known))
+    planned = (cache.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, cache))
     allocated = all(claim is not None and claim.rows is not None for claim in planned)
     node = pod.node or next(iter(pools), "")
-    row, machine = compiled.topology.row.get(node), known.live.machine(node)
+    row, machine = compiled.topology.row.get(node), cache.live.machine(node)
     if not allocated or row is None or machine is None or not pools:
         return None
     held = foreign_usage.devices(machine, pools.get(node, ()))
@@ -60,10 +60,10 @@ def grant_of(
 
 
 def _of_plugin(
-    known: world.World, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
+    cache: world.World, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
 ) -> snapshots.Grant | None:
     """Return the grant for a pod's device plugin resources on the node to which it is bound or pinned, or None."""
-    row, machine = compiled.topology.row.get(pod.place), known.live.machine(pod.place)
+    row, machine = compiled.topology.row.get(pod.place), cache.live.machine(pod.place)
     if pod.gone or row is None or machine is None:
         return None
     use = snapshots.Grant(row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=asked.resources)
@@ -71,11 +71,11 @@ def _of_plugin(
     return held if held.mask or held.accelerators else None
 
 
-def standing(known: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> plans.Plan:
+def standing(cache: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> plans.Plan:
     """Reconstruct a gang's plan from its already allocated claims."""
     planned = []
     for member in workload.members:
-        own = claims_of(known, member.pod).values()
+        own = claims_of(cache, member.pod).values()
         had = tuple(
             plans.PlannedClaim(claim.name, claim.uid, claim.rows)
             for claim in own
@@ -91,28 +91,28 @@ def _has_only_nics(claim: claims.Claim) -> bool:
     return bool(claim.rows) and all(row.driver in vendors.NICS for row in claim.rows or ())
 
 
-def unplugged(known: world.World, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
+def unplugged(cache: world.World, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
     """Return whether a pod's node was removed, or became unschedulable and lost the pod's devices before binding.
 
     The second case does not apply to a pod without a controller, which waits for the node to recover.
     """
     place = pod.place
-    if not place or known.live.node(place) is None:
+    if not place or cache.live.node(place) is None:
         return bool(place) and place not in compiled.topology.row
     replaceable = not pod.node and bool(pod.owner.uid)
-    return replaceable and compiled.closes(place, pod.nodes) and _unpublished(known, pod, compiled)
+    return replaceable and compiled.closes(place, pod.nodes) and _unpublished(cache, pod, compiled)
 
 
-def hidden(known: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> str:
+def hidden(cache: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> str:
     """Return an existing node that no longer publishes the devices of a running or ungated pod of the gang, or ""."""
-    there = (member.pod for member in workload.members if known.live.node(member.pod.place))
-    held = (pod for pod in there if not (pod.finished or unplugged(known, pod, compiled)))
-    return next((pod.place for pod in held if _unpublished(known, pod, compiled)), "")
+    there = (member.pod for member in workload.members if cache.live.node(member.pod.place))
+    held = (pod for pod in there if not (pod.finished or unplugged(cache, pod, compiled)))
+    return next((pod.place for pod in held if _unpublished(cache, pod, compiled)), "")
 
 
-def _unpublished(known: world.World, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
+def _unpublished(cache: world.World, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
     """Return whether a pod has devices that its node does not publish now."""
-    plans = known.live.options.plans
-    held = [row for claim in claims_of(known, pod).values() for row in claim.rows or () if plans(row)]
-    machine = known.live.machine(pod.place) if pod.place in compiled.topology.row else None
+    plans = cache.live.options.plans
+    held = [row for claim in claims_of(cache, pod).values() for row in claim.rows or () if plans(row)]
+    machine = cache.live.machine(pod.place) if pod.place in compiled.topology.row else None
     return bool(held) and (machine is None or foreign_usage.devices(machine, held) is None)

@@ -17,19 +17,19 @@ def workload_key(ctx: Context, gang: TrackedGang) -> tuple[str, str] | None:
     """Return the namespace and name of a pod group's Kueue Workload, or None if it has none or Kueue is not installed."""
     pod = gang.workload.members[0].pod
     name = pod.annotations.get(well_known.KUEUE_GROUP) or pod.labels.get(well_known.KUEUE_GROUP, "")
-    return (pod.namespace, name) if name and kueue.WORKLOADS in ctx.known.store.served else None
+    return (pod.namespace, name) if name and kueue.WORKLOADS in ctx.cache.store.served else None
 
 
 def subscribe(ctx: Context, gang: TrackedGang) -> None:
     """Register a Kueue-gated gang for reconciliation whenever its Workload's reason for waiting changes."""
     if key := workload_key(ctx, gang):
-        if key not in ctx.known.store[kueue.WORKLOADS]:
+        if key not in ctx.cache.store[kueue.WORKLOADS]:
             _forget_ended(ctx)
-        ctx.told_of_workloads.setdefault(key, set()).add(gang.key)
+        ctx.reported_for_workloads.setdefault(key, set()).add(gang.key)
 
 
 def _forget_ended(ctx: Context) -> None:
     """Drop subscriptions whose gangs have all ended. A Workload that is never created causes no event to clean them up."""
-    waiting = ctx.told_of_workloads
+    waiting = ctx.reported_for_workloads
     for key in [key for key, gangs in waiting.items() if ctx.registry.gangs.keys().isdisjoint(gangs)]:
         del waiting[key]

@@ -14,6 +14,6 @@ def kept_s(view: gang_views.GangView, gang: tracked_gangs.TrackedGang) -> float:
     identity = gang.workload.identity
     name = gang.last_pod.annotations.get(well_known.KUEUE_WORKLOAD, "") if gang.last_pod else ""
     if name and identity.kind == identities.ANNOTATED:
-        stored = view.known.store[kueue.WORKLOADS].get((identity.namespace, name))
+        stored = view.cache.store[kueue.WORKLOADS].get((identity.namespace, name))
         return patience.REMAKE_S if stored is not None and stored.reserved else 0.0
     return patience.BEHIND_S if operators.of(identity).may_restart(identity, gang.owners, view.objects) else 0.0

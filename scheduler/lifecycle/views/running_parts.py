@@ -23,7 +23,7 @@ def remaining(
     """Return the gang restricted to the pods that hold devices, with ranks renumbered, or None if no pod runs."""
 
     def holds(member: observed_gangs.Member, asked: requests.PodRequest | None) -> bool:
-        return held_devices.grant_of(view.known, member.pod, asked or requests.PodRequest(), compiled) is not None
+        return held_devices.grant_of(view.cache, member.pod, asked or requests.PodRequest(), compiled) is not None
 
     return _part(view, workload, holds, compiled)
 
@@ -34,7 +34,7 @@ def allocated(
     """Return the gang restricted to pods with allocated claims, even for unpublished devices, or None if no pod runs."""
 
     def holds(member: observed_gangs.Member, _: requests.PodRequest | None) -> bool:
-        return any(claim.rows for claim in held_devices.claims_of(view.known, member.pod).values())
+        return any(claim.rows for claim in held_devices.claims_of(view.cache, member.pod).values())
 
     return _part(view, workload, holds, compiled)
 
@@ -49,7 +49,7 @@ def present(
 
     def there(member: observed_gangs.Member, asked: requests.PodRequest | None) -> bool:
         pod = member.pod
-        claimed = all(view.known.claim(pod.namespace, ref.claim) for ref in pod.claims)
+        claimed = all(view.cache.claim(pod.namespace, ref.claim) for ref in pod.claims)
         if not claimed or pod.deleting or pod.gone or recognition.foreign_gate(pod):
             return False
         return roles.has_devices(asked or view.submitted(pod, compiled))
@@ -68,7 +68,7 @@ def _part(
         part = of(workload, holds, lambda member: view.wanted(member.pod, compiled), view.tenant(workload))
         if part is None or part.gang is None or workload.gang is not None:
             return part
-        members = view.known.gangs.members(identities.base(workload.identity).key)
+        members = view.cache.gangs.members(identities.base(workload.identity).key)
         owner = view.owner(workload.identity)
         return replace(part, gang=model_gangs.with_standing(part.gang, owner, members, view.objects))
     except (outlines.NotYet, ValueError):

@@ -11,18 +11,18 @@ from scheduler.workloads import observed_gangs, well_known
 def given(gang: gangs.Gang, workload: kueue.Workload) -> gangs.Gang:
     """Return a gang with the priority of a Workload; kube-scheduler still sees that of its pods."""
     same = workload.priority == gang.priority
-    return gang if same else replace(gang, priority=workload.priority, pod_priority=gang.in_pods)
+    return gang if same else replace(gang, priority=workload.priority, pod_priority=gang.kube_priority)
 
 
 @dataclass(slots=True, eq=False)
 class WorkloadPriorities:
     """Indexes Kueue Workloads by their owner, in order to apply their priorities to gangs."""
 
-    known: world.World
+    cache: world.World
     _by_owner: dict[str, set[mirror.Key]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        for change in self.known.present(kueue.WORKLOADS):
+        for change in self.cache.present(kueue.WORKLOADS):
             self.take(change)
 
     def take(self, change: mirror.Change) -> None:
@@ -51,7 +51,7 @@ class WorkloadPriorities:
         An unfinished Workload is preferred, because a growing elastic job gets a new one while its pods still name the
         old one.
         """
-        namespace, store = workload.identity.namespace, self.known.store[kueue.WORKLOADS]
+        namespace, store = workload.identity.namespace, self.cache.store[kueue.WORKLOADS]
         named = [
             (namespace, member.pod.annotations.get(well_known.KUEUE_WORKLOAD, "")) for member in workload.members[:1]
         ]

@@ -51,16 +51,18 @@ def find(
     most = node_capacity.pods_that_fit(victim_search.without(snapshot, weaker), pod)
     above = search.tree.ancestor[domain_capacity.bounds(search.tree, gang.constraint, roles[0]).required]
     rows = {*plan.placement.nodes, *_promising(snapshot, pod, weaker, np.flatnonzero(most > now))}
-    rooms = node_headroom.of(snapshot, pod, weaker, rows, most)
+    headrooms = node_headroom.of(snapshot, pod, weaker, rows, most)
     prices = np.array([victim.price for victim in weaker], dtype=np.int64)
     sets = []
-    for domain in sorted({int(above[room.row]) for room in rooms} - {-1}):
-        there = [room for room in rooms if above[room.row] == domain]
+    for domain in sorted({int(above[headroom.row]) for headroom in headrooms} - {-1}):
+        there = [headroom for headroom in headrooms if above[headroom.row] == domain]
         turns = _Steps(there, prices).take(sum(counts) - int(now[above == domain].sum()))
         sets += [[weaker[turn] for turn in turns]] if turns else []
     sets.sort(key=lambda victims: sum(victim.burden for victim in victims))
     budget = victim_search.Budget(trials)
-    return _first(snapshot, sets, budget.counting(lambda room: engine.fits(room, gang, search.score, search.tiers)))
+    return _first(
+        snapshot, sets, budget.counting(lambda headroom: engine.fits(headroom, gang, search.score, search.tiers))
+    )
 
 
 def _first(
@@ -111,54 +113,56 @@ class _Steps:
         For each node and each number of additional pods, the lowest price and the victims that achieve it.
     """
 
-    rooms: Sequence[node_headroom.NodeRoom]
+    headrooms: Sequence[node_headroom.NodeHeadroom]
     prices: Ints
     _gone: set[int] = field(default_factory=set)
     _options: dict[int, list[tuple[int, int, list[int]]]] = field(default_factory=dict)
 
     def take(self, lacking: int) -> list[int]:
         """Return the indices of victims whose eviction lets `lacking` more pods fit, or [] if that is impossible."""
-        pods = {room.row: self._pods(room) for room in self.rooms}
+        pods = {headroom.row: self._pods(headroom) for headroom in self.headrooms}
         while lacking > 0:
             steps = [
                 (Fraction(price, min(gain, lacking)), len(turns), turns)
-                for room in self.rooms
-                for gain, price, turns in self._of(room, pods[room.row])
+                for headroom in self.headrooms
+                for gain, price, turns in self._of(headroom, pods[headroom.row])
             ]
             if not steps:
                 return []
             leaving = set(min(steps)[2])
             self._gone |= leaving
-            for room in (room for room in self.rooms if not leaving.isdisjoint(room.turns.tolist())):
-                del self._options[room.row]
-                before, pods[room.row] = pods[room.row], self._pods(room)
-                lacking -= pods[room.row] - before
+            for headroom in (
+                headroom for headroom in self.headrooms if not leaving.isdisjoint(headroom.turns.tolist())
+            ):
+                del self._options[headroom.row]
+                before, pods[headroom.row] = pods[headroom.row], self._pods(headroom)
+                lacking -= pods[headroom.row] - before
         return sorted(self._gone)
 
-    def _left(self, room: node_headroom.NodeRoom) -> Ints:
+    def _left(self, headroom: node_headroom.NodeHeadroom) -> Ints:
         """Return a 0/1 vector that marks which of the node's gangs are already chosen as victims."""
-        return np.array([turn in self._gone for turn in room.turns.tolist()], dtype=np.int64)
+        return np.array([turn in self._gone for turn in headroom.turns.tolist()], dtype=np.int64)
 
-    def _pods(self, room: node_headroom.NodeRoom) -> int:
-        return int(room.pods(self._left(room)[None])[0])
+    def _pods(self, headroom: node_headroom.NodeHeadroom) -> int:
+        return int(headroom.pods(self._left(headroom)[None])[0])
 
-    def _of(self, room: node_headroom.NodeRoom, pods: int) -> list[tuple[int, int, list[int]]]:
-        if room.row not in self._options:
-            left, prices = self._left(room), self.prices[room.turns]
-            sets = np.concatenate(list(_sets(room, left, prices))) | left
+    def _of(self, headroom: node_headroom.NodeHeadroom, pods: int) -> list[tuple[int, int, list[int]]]:
+        if headroom.row not in self._options:
+            left, prices = self._left(headroom), self.prices[headroom.turns]
+            sets = np.concatenate(list(_sets(headroom, left, prices))) | left
             if len(left) - left.sum() > OF_NODE:
-                sets = _completed(room, sets[room.by_gpus(sets) > pods], prices, pods + 1)
-            gain, price = room.pods(sets) - pods, (sets - left) @ prices
+                sets = _completed(headroom, sets[headroom.by_gpus(sets) > pods], prices, pods + 1)
+            gain, price = headroom.pods(sets) - pods, (sets - left) @ prices
             order = np.lexsort((sets.sum(axis=1), price))
             gains, first = np.unique(gain[order], return_index=True)
-            self._options[room.row] = [
-                (int(gain[best]), int(price[best]), room.turns[sets[best] > left].tolist())
+            self._options[headroom.row] = [
+                (int(gain[best]), int(price[best]), headroom.turns[sets[best] > left].tolist())
                 for best in order[first[gains > 0]]
             ]
-        return self._options[room.row]
+        return self._options[headroom.row]
 
 
-def _sets(room: node_headroom.NodeRoom, left: Ints, prices: Ints) -> Iterator[Ints]:
+def _sets(headroom: node_headroom.NodeHeadroom, left: Ints, prices: Ints) -> Iterator[Ints]:
     """Yield the victim sets to compare on a node, as 0/1 matrices.
 
     With few gangs, these are all subsets. Otherwise they are the subsets on each GPU, and the sets that empty the
@@ -170,16 +174,16 @@ def _sets(room: node_headroom.NodeRoom, left: Ints, prices: Ints) -> Iterator[In
     if len(staying) <= OF_NODE:
         yield node_headroom.every_set(len(staying)) @ alone[staying]
         return
-    on_gpu = ((room.milli > 0) | (room.slices > 0)).T.astype(np.int64) * (1 - left)
+    on_gpu = ((headroom.milli > 0) | (headroom.slices > 0)).T.astype(np.int64) * (1 - left)
     for there in on_gpu:
         some = staying[there[staying] > 0][:OF_GPU]
         yield node_headroom.every_set(len(some)) @ alone[some]
     yield np.maximum.accumulate(on_gpu[np.argsort(on_gpu @ prices, kind="stable")])
 
 
-def _completed(room: node_headroom.NodeRoom, sets: Ints, prices: Ints, pods: int) -> Ints:
+def _completed(headroom: node_headroom.NodeHeadroom, sets: Ints, prices: Ints, pods: int) -> Ints:
     """Extend each victim set with the cheapest further gangs until it frees enough non-GPU resources for `pods` pods."""
-    for amounts, needed in zip(room.amounts.T, room.each * pods - room.free, strict=True):
+    for amounts, needed in zip(headroom.amounts.T, headroom.each * pods - headroom.free, strict=True):
         lacks = needed - sets @ amounts
         while (lacks > 0).any():
             gives = np.minimum(amounts * (1 - sets), np.maximum(lacks, 0)[:, None])

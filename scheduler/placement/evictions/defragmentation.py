@@ -97,16 +97,16 @@ def _resettle(
     search: searches.Search, gone: Sequence[victim_search.Running], gang: gangs.Gang
 ) -> Defragmentation | None:
     """Plan to place `gang` without the gangs in `gone`, and then to place those again. Return None if any does not fit."""
-    room = victim_search.without(search.snapshot, gone)
-    placement = engine.place(room, gang, search.score, search.tiers, search.within)
+    available = victim_search.without(search.snapshot, gone)
+    placement = engine.place(available, gang, search.score, search.tiers, search.within)
     if not isinstance(placement, placements.Placement):
         return None
-    bulk.take_all(room, placement.grants)
+    bulk.take_all(available, placement.grants)
     moves = []
     for moved in sorted(gone, key=lambda moved: (-moved.gang.gpus, moved.gang.name)):
-        elsewhere = engine.place(room, moved.gang, search.score, search.tiers)
+        elsewhere = engine.place(available, moved.gang, search.score, search.tiers)
         if not isinstance(elsewhere, placements.Placement) or len(elsewhere.grants) < len(moved.grants):
             return None
-        bulk.take_all(room, elsewhere.grants)
+        bulk.take_all(available, elsewhere.grants)
         moves.append(Move(moved, elsewhere))
     return Defragmentation(tuple(moves), placement, sum(move.running.price for move in moves))

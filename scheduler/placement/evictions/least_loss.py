@@ -129,8 +129,13 @@ def _roles_could_fit(
             continue
         gains: dict[int, Ints] = {}
         gaining = [row for row in rows if most[row] > now[row] and above[row] >= 0]
-        for room in node_headroom.of(snapshot, pod, movable, gaining, most):
-            table, domain = room.pods(node_headroom.every_set(len(room.turns))) - now[room.row], int(above[room.row])
-            gains[domain] = gains.get(domain, 0) + table[sets[:, room.turns] @ (1 << np.arange(len(room.turns)))]
+        for headroom in node_headroom.of(snapshot, pod, movable, gaining, most):
+            table, domain = (
+                headroom.pods(node_headroom.every_set(len(headroom.turns))) - now[headroom.row],
+                int(above[headroom.row]),
+            )
+            gains[domain] = (
+                gains.get(domain, 0) + table[sets[:, headroom.turns] @ (1 << np.arange(len(headroom.turns)))]
+            )
         able &= np.any([held[domain] + gain >= count for domain, gain in gains.items()], axis=0)
     return able

@@ -15,7 +15,7 @@ Ints = domain_capacity.Ints
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class NodeRoom:
+class NodeHeadroom:
     """One node's free resources and those held by each candidate victim, as far as one pod request needs them.
 
     Attributes
@@ -61,9 +61,9 @@ class NodeRoom:
             return np.minimum(fit.astype(np.int64), self.most)
         usable = device_capacity.usable_gpus(pod, snapshot.topology.width, slice(row, row + 1))
         if pod.kind is requests.RequestKind.MIG:
-            tables = partitions.room_by_gpu(pod.layouts[snapshot.topology.shape[row]], len(cut))
-            room = tables[np.arange(len(cut)), used]
-            places = np.where((used > 0) | (free == snapshots.FULL), room, 0)
+            tables = partitions.capacity_by_gpu(pod.layouts[snapshot.topology.shape[row]], len(cut))
+            headroom = tables[np.arange(len(cut)), used]
+            places = np.where((used > 0) | (free == snapshots.FULL), headroom, 0)
         else:
             places = free // pod.gpu_milli
         return np.asarray(np.minimum((places * usable).sum(axis=1) // pod.gpus, self.most))
@@ -81,8 +81,8 @@ def of(
     movable: Sequence[victim_search.Running],
     rows: Collection[int],
     most: device_capacity.Counts,
-) -> list[NodeRoom]:
-    """Return a `NodeRoom` for each of `rows` that hosts a gang of `movable`.
+) -> list[NodeHeadroom]:
+    """Return a `NodeHeadroom` for each of `rows` that hosts a gang of `movable`.
 
     `most` gives the pods that fit on each node if all those gangs are evicted.
     """
@@ -91,12 +91,12 @@ def of(
         for grant in holder.grants:
             if grant.node in held:
                 held[grant.node].setdefault(turn, []).append(grant)
-    return [_room(snapshot, pod, row, there, int(most[row])) for row, there in held.items() if there]
+    return [_headroom(snapshot, pod, row, there, int(most[row])) for row, there in held.items() if there]
 
 
-def _room(
+def _headroom(
     snapshot: snapshots.Snapshot, pod: demands.Demand, row: int, there: dict[int, list[snapshots.Grant]], most: int
-) -> NodeRoom:
+) -> NodeHeadroom:
     names = [name for name, _ in pod.request.resources]
     each = np.array([1, pod.cpu_milli, pod.memory_mib, pod.nics, *(amount for _, amount in pod.request.resources)])
     free = [snapshot.pods_free[row], snapshot.cpu_free[row], snapshot.memory_free[row]]
@@ -111,6 +111,6 @@ def _room(
             more = (dict(grant.resources).get(name, 0) for name in names)
             amounts[place] += (grant.pods, grant.cpu_milli, grant.memory_mib, grant.nic_mask.bit_count(), *more)
     asked, turns = each > 0, np.array(list(there))
-    return NodeRoom(
+    return NodeHeadroom(
         snapshot, pod, row, turns, milli, slices, amounts[:, asked], np.array(free)[asked], each[asked], most
     )

@@ -114,8 +114,8 @@ def with_quota(
         victims.append(others.pop(0))
     for spared in sorted(victims, key=lambda victim: (-victim.burden, victim.gang.name)):
         rest = [victim for victim in victims if victim is not spared]
-        room = victim_search.without(search.snapshot, rest)
-        if victim_search.quota(rest) >= quota and engine.fits(room, gang, search.score, search.tiers):
+        available = victim_search.without(search.snapshot, rest)
+        if victim_search.quota(rest) >= quota and engine.fits(available, gang, search.score, search.tiers):
             victims = rest
     return _placed(search, gang, victims)
 

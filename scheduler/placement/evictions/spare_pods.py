@@ -54,8 +54,8 @@ def lessen(
 
     def suffice(victims: Mapping[str, victim_search.Running]) -> bool:
         leaving = list(victims.values())
-        room = victim_search.without(search.snapshot, leaving)
-        return victim_search.quota(leaving) >= quota and engine.fits(room, gang, search.score, search.tiers)
+        available = victim_search.without(search.snapshot, leaving)
+        return victim_search.quota(leaving) >= quota and engine.fits(available, gang, search.score, search.tiers)
 
     smaller = {each.whole.gang.name: each for each in elastic}
     victims = {name: each.beyond(0) for name, each in smaller.items()}

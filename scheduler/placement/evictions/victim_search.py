@@ -119,9 +119,9 @@ def pool(movable: Sequence[Running]) -> Pool:
 
 def without(snapshot: snapshots.Snapshot, gone: Sequence[Running]) -> snapshots.Snapshot:
     """Return a copy of the snapshot in which all resources of the gangs in `gone` are free."""
-    room = snapshot.copy()
-    bulk.release_all(room, [grant for holder in gone for grant in holder.grants])
-    return room
+    available = snapshot.copy()
+    bulk.release_all(available, [grant for holder in gone for grant in holder.grants])
+    return available
 
 
 def candidates(

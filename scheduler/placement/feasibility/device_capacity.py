@@ -69,8 +69,8 @@ def partitions_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part:
     used = snapshot.slices_used[part]
     usable = (used > 0) | (snapshot.gpu_free[part] == snapshots.FULL)
     usable &= usable_gpus(pod, snapshot.topology.width, part)
-    room = partitions.room_left(pod, snapshot.topology.shape[part], used)
-    return np.asarray(np.where(usable, room, 0).sum(axis=1, dtype=np.int32))
+    capacity = partitions.capacity_left(pod, snapshot.topology.shape[part], used)
+    return np.asarray(np.where(usable, capacity, 0).sum(axis=1, dtype=np.int32))
 
 
 def usable_gpus(pod: demands.Demand, width: int, part: Part = ALL) -> NDArray[np.bool_]:

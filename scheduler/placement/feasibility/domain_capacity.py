@@ -124,7 +124,7 @@ class Capacity:
         Pods per node; 0 on nodes without a domain at a level that a constraint names.
     before : ndarray of int64, shape (N + 1,)
         Prefix sums of `pods`.
-    room : ndarray of int64, shape (V,)
+    per_domain : ndarray of int64, shape (V,)
         Pods that a domain can take as part of a larger one: whole segments at the segment's level and above it, any
         number below it.
     whole : ndarray of int64, shape (V,)
@@ -134,7 +134,7 @@ class Capacity:
     bounds: Bounds
     pods: Ints
     before: Ints
-    room: Ints
+    per_domain: Ints
     whole: Ints
 
 
@@ -155,7 +155,7 @@ def capacity(fabric_tree: trees.CompiledTree, counts: node_capacity.Counts | Int
     pods = _only_within(fabric_tree, counts.astype(np.int64), limit)
     before = np.zeros(len(pods) + 1, dtype=np.int64)
     np.cumsum(pods, out=before[1:])
-    room = before[fabric_tree.last_node] - before[fabric_tree.first_node]
+    per_domain = before[fabric_tree.last_node] - before[fabric_tree.first_node]
     size = limit.segment_size
     steps = [(level, 0, pods) for level, pods in limit.spreads]
     if size > 1:
@@ -163,15 +163,15 @@ def capacity(fabric_tree: trees.CompiledTree, counts: node_capacity.Counts | Int
     for level, rounds, number in sorted(steps, key=lambda step: (-step[0], step[1])):
         if not rounds:
             below = fabric_tree.level >= level
-            room[below] = np.minimum(room[below], number - number % limit.unit(level))
+            per_domain[below] = np.minimum(per_domain[below], number - number % limit.unit(level))
         else:
             at = fabric_tree.level == level
-            room[at] -= room[at] % number
-        _sum_upwards(fabric_tree, room, level)
-    whole = room
+            per_domain[at] -= per_domain[at] % number
+        _sum_upwards(fabric_tree, per_domain, level)
+    whole = per_domain
     if size > 1:
-        whole = np.where(fabric_tree.level > limit.segment, room - room % size, room)
-    return Capacity(limit, pods, before, room, whole)
+        whole = np.where(fabric_tree.level > limit.segment, per_domain - per_domain % size, per_domain)
+    return Capacity(limit, pods, before, per_domain, whole)
 
 
 def _only_within(fabric_tree: trees.CompiledTree, pods: Ints, limit: Bounds) -> Ints:
@@ -183,12 +183,12 @@ def _only_within(fabric_tree: trees.CompiledTree, pods: Ints, limit: Bounds) -> 
     return pods
 
 
-def _sum_upwards(fabric_tree: trees.CompiledTree, room: Ints, level: int) -> None:
+def _sum_upwards(fabric_tree: trees.CompiledTree, per_domain: Ints, level: int) -> None:
     """Recompute, in place, the capacity of each domain above `level` as the sum of its descendants at that level."""
-    prefix = np.zeros(len(room) + 1, dtype=np.int64)
-    np.cumsum(np.where(fabric_tree.level == level, room, 0), out=prefix[1:])
+    prefix = np.zeros(len(per_domain) + 1, dtype=np.int64)
+    np.cumsum(np.where(fabric_tree.level == level, per_domain, 0), out=prefix[1:])
     above = np.flatnonzero(fabric_tree.level < level)
-    room[above] = prefix[fabric_tree.end[above]] - prefix[above]
+    per_domain[above] = prefix[fabric_tree.end[above]] - prefix[above]
 
 
 def tightest(fabric_tree: trees.CompiledTree, held: Capacity, need: int, within: int = 0) -> NDArray[np.intp]:

@@ -33,18 +33,18 @@ def least(
     domains, number = snapshot.topology.tree.ancestor[held.bounds.required], 0
     free: dict[int, int] = {}
     pods: dict[int, int] = {}
-    room: dict[int, int] = {}
+    capacity: dict[int, int] = {}
     for number, grants in enumerate(leaving, 1):
         for grant in grants:
             node = grant.node
             domain = int(domains[node])
             if node not in free:
                 free[node], pods[node] = int(snapshot.free_mask[node]), int(held.pods[node])
-                room.setdefault(domain, int(held.whole[domain]) % need)
+                capacity.setdefault(domain, int(held.whole[domain]) % need)
             free[node] |= grant.mask
             fit = (free[node] & int(pod.eligible[node])).bit_count() // pod.gpus
-            room[domain] += fit - pods[node]
+            capacity[domain] += fit - pods[node]
             pods[node] = fit
-            if domain >= 0 and room[domain] >= need:
+            if domain >= 0 and capacity[domain] >= need:
                 return number
     return max(1, number)

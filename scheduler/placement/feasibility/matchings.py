@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Sequence
 
-Seat = tuple[int, int]
+Slot = tuple[int, int]
 """The index of a pod and the index of one of its GPU requests."""
 
 
@@ -22,35 +22,35 @@ def match(wishes: Sequence[Sequence[int]], pods: int, places: Sequence[int]) -> 
     >>> match([(0, 1), (0,)], 1, [1, 1]), match([(0, 1, 2)] * 2, 2, [1, 1, 2])
     ([[1, 0]], [[2, 1], [2, 0]])
     """
-    seated: list[dict[int, int]] = [{} for _ in places]
-    if not all(_seat((pod, wish), wishes, places, seated) for pod in range(pods) for wish in range(len(wishes))):
+    assigned: list[dict[int, int]] = [{} for _ in places]
+    if not all(_assign((pod, wish), wishes, places, assigned) for pod in range(pods) for wish in range(len(wishes))):
         return None
-    gpus = {seat: gpu for gpu, there in enumerate(seated) for seat in there.items()}
+    gpus = {slot: gpu for gpu, there in enumerate(assigned) for slot in there.items()}
     return [[gpus[pod, wish] for wish in range(len(wishes))] for pod in range(pods)]
 
 
-def _seat(new: Seat, wishes: Sequence[Sequence[int]], places: Sequence[int], seated: list[dict[int, int]]) -> bool:
+def _assign(new: Slot, wishes: Sequence[Sequence[int]], places: Sequence[int], assigned: list[dict[int, int]]) -> bool:
     """Assign a GPU to the request `new` along a shortest augmenting path, and return whether that succeeded.
 
-    For each GPU, `seated` maps the pods that use it to their request. It is updated in place.
+    For each GPU, `assigned` maps the pods that use it to their request. It is updated in place.
     """
-    yields: dict[Seat, tuple[int, Seat]] = {}
+    yields: dict[Slot, tuple[int, Slot]] = {}
     queue = deque([new])
     while queue:
-        seat = queue.popleft()
-        pod = seat[0]
-        for gpu in wishes[seat[1]]:
-            there = seated[gpu]
+        slot = queue.popleft()
+        pod = slot[0]
+        for gpu in wishes[slot[1]]:
+            there = assigned[gpu]
             if pod not in there and len(there) < places[gpu]:
-                there[pod] = seat[1]
-                while seat != new:
-                    gpu, follower = yields[seat]
-                    del seated[gpu][seat[0]]
-                    seated[gpu][follower[0]] = follower[1]
-                    seat = follower
+                there[pod] = slot[1]
+                while slot != new:
+                    gpu, follower = yields[slot]
+                    del assigned[gpu][slot[0]]
+                    assigned[gpu][follower[0]] = follower[1]
+                    slot = follower
                 return True
             for other in [(pod, there[pod])] if pod in there else there.items():
                 if other not in yields:
-                    yields[other] = gpu, seat
+                    yields[other] = gpu, slot
                     queue.append(other)
     return False

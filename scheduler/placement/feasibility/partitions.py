@@ -17,7 +17,7 @@ STATES = devices.MEDIA_BIT << 1
 
 
 @lru_cache(maxsize=512)
-def room(placements: tuple[int, ...]) -> NDArray[np.int32]:
+def capacity_table(placements: tuple[int, ...]) -> NDArray[np.int32]:
     """Return how many instances still fit on a GPU, for every mask of used slices.
 
     Parameters
@@ -39,20 +39,20 @@ def room(placements: tuple[int, ...]) -> NDArray[np.int32]:
 
 
 @lru_cache(maxsize=512)
-def room_by_gpu(layouts: demands.Layouts, width: int) -> NDArray[np.int32]:
+def capacity_by_gpu(layouts: demands.Layouts, width: int) -> NDArray[np.int32]:
     """Return how many instances still fit, by GPU and used slices, shape (width, 512). GPUs without the profile have 0."""
     tables = np.zeros((width, STATES), dtype=np.int32)
     for among, placements in layouts:
-        tables[[gpu for gpu in range(width) if among >> gpu & 1]] = room(placements)
+        tables[[gpu for gpu in range(width) if among >> gpu & 1]] = capacity_table(placements)
     return tables
 
 
-def room_left(pod: demands.Demand, shape: NDArray[np.integer], used: NDArray[np.integer]) -> NDArray[np.int32]:
+def capacity_left(pod: demands.Demand, shape: NDArray[np.integer], used: NDArray[np.integer]) -> NDArray[np.int32]:
     """Return how many instances still fit on each GPU of some nodes, given their shapes (n,) and used slices (n, G)."""
     if all(len(layouts) < 2 for layouts in pod.layouts):  # In this common case, one table per shape is faster.
-        return np.asarray(np.stack([room(placements) for placements in pod.partitions])[shape[:, None], used])
+        return np.asarray(np.stack([capacity_table(placements) for placements in pod.partitions])[shape[:, None], used])
     width = used.shape[1]
-    tables = np.stack([room_by_gpu(layouts, width) for layouts in pod.layouts])
+    tables = np.stack([capacity_by_gpu(layouts, width) for layouts in pod.layouts])
     return np.asarray(tables[shape[:, None], np.arange(width), used])
 
 
@@ -66,7 +66,7 @@ def worth(model: devices.GpuModel) -> NDArray[np.int32]:
     total = np.zeros(STATES, dtype=np.int32)
     for profile in model.mig:
         placements = tuple(model.slices(profile, start) for start in profile.starts)
-        total += profile.memory_slices * room(placements)
+        total += profile.memory_slices * capacity_table(placements)
     return total
 
 
@@ -94,9 +94,9 @@ def choose(
     -----
     The criteria, in order, are an already partitioned GPU, the least loss of `worth`, the lowest GPU, and the first
     placement. Positions that would block a further instance of the same profile are skipped, so repeated calls place as
-    many instances as `room` counts.
+    many instances as `capacity_table` counts.
     """
-    mine = room(placements)
+    mine = capacity_table(placements)
     keys = [
         (not used[gpu], table[used[gpu]] - table[used[gpu] | mask], gpu, turn)
         for gpu, table in enumerate(worths(shape))
@@ -122,7 +122,7 @@ def first(used: Sequence[int], usable: int, placements: tuple[int, ...]) -> tupl
 
     As in `choose`, a start that would spoil a second instance of the profile is passed over.
     """
-    mine = room(placements)
+    mine = capacity_table(placements)
     for gpu, before in enumerate(used):
         if usable >> gpu & 1:
             for mask in sorted(placements, key=lambda m: m & -m):

@@ -6,10 +6,10 @@ from dataclasses import replace
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model import causes, gangs, node_admission, reasons, requests
+from scheduler.model import causes, gangs, node_constraints, reasons, requests
 from scheduler.model.causes import Cause
 from scheduler.placement.feasibility import domain_capacity, node_capacity, short_resources, unsuited_nodes
-from scheduler.snapshot import admissions, demands, fleet_caches, snapshots, topologies
+from scheduler.snapshot import demands, fleet_caches, node_masks, snapshots, topologies
 
 Ints = NDArray[np.int64]
 
@@ -60,13 +60,13 @@ def refuse(
 def never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a permanent rejection if the gang provably does not fit the empty cluster, otherwise None."""
     anonymous = replace(gang, name="", tenant="", priority=0, expected_s=0.0, decision_id="", template="")
-    if admissions.tainted(fleet) or any(_passes(role.request.nodes) for role in gang.roles):
+    if node_masks.tainted(fleet) or any(_passes(role.request.nodes) for role in gang.roles):
         anonymous = lasting(anonymous)
     block = _never(fleet, anonymous)
     return None if block is None else block.of(gang, permanent=True)
 
 
-def _passes(nodes: node_admission.Admission) -> bool:
+def _passes(nodes: node_constraints.NodeConstraints) -> bool:
     return bool(nodes.closed) or any(requirement.passing for requirement in nodes.selector)
 
 

@@ -60,14 +60,14 @@ def short(
     for pool in pools.values() if len(domains) else ():
         inside = [(role, pod, count) for role, pod, count in roles if not (pod.eligible & ~pool).any()]
         for reason, unit, free, need in _sums(snapshot, pool, [(pod, count) for _, pod, count in inside]):
-            room = tree.sums(np.maximum(free, 0).astype(np.int64) * (pool > 0) * snapshot.up)[domains]
-            if need > room.max():
+            capacity = tree.sums(np.maximum(free, 0).astype(np.int64) * (pool > 0) * snapshot.up)[domains]
+            if need > capacity.max():
                 some = () if len(inside) == len(roles) else tuple(role.name for role, _, _ in inside)
                 cause, nearest = (
                     Cause.of("Pool", roles=some, several=len(gang.roles) > 1),
-                    tree.names[domains[room.argmax()]],
+                    tree.names[domains[capacity.argmax()]],
                 )
-                return reasons.Rejection("", reason, level, nearest, need - int(room.max()), unit, causes=(cause,))
+                return reasons.Rejection("", reason, level, nearest, need - int(capacity.max()), unit, causes=(cause,))
     return None
 
 

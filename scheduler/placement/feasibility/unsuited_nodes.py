@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.model import gangs, node_admission, reasons, requests
+from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.model.causes import Cause, Source
-from scheduler.snapshot import admissions, demands, topologies, trees
+from scheduler.snapshot import demands, node_masks, topologies, trees
 
 NAMED = 3
 """How many nodes or domains a message lists. A cause carries one extra name to indicate that there are more."""
@@ -24,7 +24,7 @@ def refused(fleet: topologies.Topology, pod: demands.Demand, level: str, need: i
         return reasons.Rejection(
             "", reasons.Reason.NO_SUCH_DEVICE, level, missing=need * pod.gpus, resource=_device(pod)
         )
-    admitted, gpus = pod.admitted or admissions.admitted(fleet, pod.request.nodes), bool(pod.gpus)
+    admitted, gpus = pod.admitted or node_masks.admitted(fleet, pod.request.nodes), bool(pod.gpus)
     chosen, nodes = suits & admitted.selected, pod.request.nodes.written
     able = chosen & admitted.tolerated
     total, selected, tolerated = int(suits.sum()), int(chosen.sum()), int(able.sum())
@@ -75,7 +75,7 @@ def balances(tree: trees.CompiledTree, gang: gangs.Gang, pod: demands.Demand) ->
 
 
 def _excluded(
-    fleet: topologies.Topology, pod: demands.Demand, able: admissions.Mask
+    fleet: topologies.Topology, pod: demands.Demand, able: node_masks.Mask
 ) -> tuple[tuple[str, ...], tuple[Cause, ...]]:
     """Return the pod's excluded domains that contain nodes of `able`, and a cause for each transient requirement."""
     vertices, first, last = trees.vertices(fleet.tree), fleet.tree.first_node, fleet.tree.last_node
@@ -86,7 +86,7 @@ def _excluded(
     return tuple(names), tuple(_of_requirement(fleet, each, able) for each in passing)
 
 
-def _of_requirement(fleet: topologies.Topology, rule: node_admission.Requirement, able: admissions.Mask) -> Cause:
+def _of_requirement(fleet: topologies.Topology, rule: node_constraints.Requirement, able: node_masks.Mask) -> Cause:
     """Return the cause for a requirement that excludes nodes, listing the first few nodes of `able` that it names."""
     if rule.source is Source.TOPOLOGY_SPREAD and not rule.field:
         return Cause.of("SpreadFull", rule.source, words=rule.passing, names=rule.values[: NAMED + 1], label=rule.key)
@@ -104,15 +104,15 @@ def _of_balance(rule: gangs.Balance) -> Cause:
     return Cause.of("PodsPerDomain", label=rule.level, most=rule.most)
 
 
-def _suits(fleet: topologies.Topology, pod: demands.Demand) -> admissions.Mask:
+def _suits(fleet: topologies.Topology, pod: demands.Demand) -> node_masks.Mask:
     """Return a mask of the nodes with devices that match the pod, ignoring its node constraints."""
-    anywhere = demands.compile_demand(fleet, replace(pod.request, nodes=node_admission.EVERYWHERE))
+    anywhere = demands.compile_demand(fleet, replace(pod.request, nodes=node_constraints.EVERYWHERE))
     return np.asarray(anywhere.eligible > 0)
 
 
 def _taints(
-    fleet: topologies.Topology, pod: demands.Demand, nodes: admissions.Mask
-) -> tuple[tuple[node_admission.Taint, int], ...]:
+    fleet: topologies.Topology, pod: demands.Demand, nodes: node_masks.Mask
+) -> tuple[tuple[node_constraints.Taint, int], ...]:
     """Return the taints of some nodes that a pod does not tolerate, with their counts, the most frequent first."""
     wanted = pod.request.nodes
     barring = (

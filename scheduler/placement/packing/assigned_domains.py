@@ -62,11 +62,11 @@ vertices = trees.vertices
 def short(snapshot: snapshots.Snapshot, pod: demands.Demand, where: Places) -> Ints:
     """Return, for each preassigned node, how many of its assigned pods do not fit."""
     assert where.nodes is not None
-    room = node_capacity.pods_that_fit(snapshot, pod)[where.nodes]
-    return np.asarray(np.maximum(np.array(where.counts, dtype=np.int64) - room, 0))
+    capacity = node_capacity.pods_that_fit(snapshot, pod)[where.nodes]
+    return np.asarray(np.maximum(np.array(where.counts, dtype=np.int64) - capacity, 0))
 
 
-def no_room(
+def no_capacity(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, role: gangs.Role, pod: demands.Demand, vertex: int, need: int
 ) -> reasons.Rejection:
     """Return the rejection for a role whose `need` pods do not fit in its preassigned domain `vertex`."""

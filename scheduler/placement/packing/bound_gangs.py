@@ -47,20 +47,20 @@ def _fill_places(search: searches.Search, gang: gangs.Gang, role: gangs.Role) ->
         lacking = np.flatnonzero(assigned_domains.short(work, pod, places))
         if len(lacking):
             turn = int(lacking[0])
-            return assigned_domains.no_room(work, gang, role, pod, places.vertices[turn], places.counts[turn])
+            return assigned_domains.no_capacity(work, gang, role, pod, places.vertices[turn], places.counts[turn])
         rule = search.score.policy.spec.gangs.devices
         given = device_choice.grants_of_role(work, pod, places.nodes.tolist(), places.counts, rule)
         return _fixed(fabric_tree, given)
     grants: list[snapshots.Grant] = []
-    room = search.on(work.copy())
+    available = search.on(work.copy())
     for vertex, count in zip(places.vertices, places.counts, strict=True):
-        place = room.inside(vertex)
+        place = available.inside(vertex)
         held = role_choice.capacity_within(place, pod, _inner(fabric_tree, role, vertex, count))
         chosen = role_choice.choose(place, pod, held, count)
         if chosen is None:
-            return assigned_domains.no_room(room.snapshot, gang, role, pod, vertex, count)
+            return assigned_domains.no_capacity(available.snapshot, gang, role, pod, vertex, count)
         new = role_choice.with_grants(place, pod, chosen).grants
-        bulk.take_all(room.snapshot, new)
+        bulk.take_all(available.snapshot, new)
         grants += new
     return _fixed(fabric_tree, tuple(grants))
 

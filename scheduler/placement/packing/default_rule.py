@@ -87,17 +87,17 @@ def _candidates(
             yield packs.Pack(vertex, np.array([node]), np.array([need]))
         return
 
-    def packed(room: domain_capacity.Capacity, manners: Sequence[packs.Manner]) -> Iterator[packs.Pack]:
+    def packed(capacity: domain_capacity.Capacity, manners: Sequence[packs.Manner]) -> Iterator[packs.Pack]:
         for vertex in vertices[:BEAM].tolist():
             for manner in manners:
-                yield packs.fill(tree, room, vertex, need, manner, dear)
+                yield packs.fill(tree, capacity, vertex, need, manner, dear)
 
     yield from packed(held, MANNERS)
     level = int(tree.level[vertices[0]])
     coarsest = held.bounds.preferred if level >= held.bounds.preferred else 0
     if any(model_prices.weights(search, pod)):
-        for room in model_prices.alone(search.snapshot.topology, held.pods):
-            own = domain_capacity.capacity(tree, room, held.bounds)
+        for capacity in model_prices.alone(search.snapshot.topology, held.pods):
+            own = domain_capacity.capacity(tree, capacity, held.bounds)
             vertices = _ordered(search, own, need, dear)
             if len(vertices) and tree.level[vertices[0]] >= coarsest:
                 yield from packed(own, WIDE_MANNERS)

@@ -153,13 +153,13 @@ def _pods(fabric_tree: trees.CompiledTree, held: domain_capacity.Capacity, rows:
         level = int(fabric_tree.level[rows].min())
         finer = [(own, size) for own, size in held.bounds.inner if own > level]
         limit = held.bounds.without_spreads().with_segments(finer)
-        return domain_capacity.capacity(fabric_tree, held.pods, limit).room[rows]
+        return domain_capacity.capacity(fabric_tree, held.pods, limit).per_domain[rows]
     return held.before[fabric_tree.last_node[rows]] - held.before[fabric_tree.first_node[rows]]
 
 
 def _units(held: domain_capacity.Capacity, rows: Ints, size: int) -> Ints:
     """Return how many segments of `size` pods fit in each of the domains `rows`."""
-    return (held.whole if size == held.bounds.segment_size > 1 else held.room)[rows] // size
+    return (held.whole if size == held.bounds.segment_size > 1 else held.per_domain)[rows] // size
 
 
 def _children(fabric_tree: trees.CompiledTree, vertices: list[int], level: int) -> list[int]:

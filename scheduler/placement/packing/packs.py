@@ -77,7 +77,7 @@ def fill(
             counts[low - first] = wanted
         else:
             rows, leaves = family.rows[vertex], family.above_nodes[vertex]
-            shares = deal(held.room[rows], wanted, manner if leaves else _above(manner), dear[rows], unit)
+            shares = deal(held.per_domain[rows], wanted, manner if leaves else _above(manner), dear[rows], unit)
             if leaves:
                 counts[low - first : high - first] = shares
             else:
@@ -87,26 +87,28 @@ def fill(
     return Pack(domain, nodes + first, counts[nodes])
 
 
-def deal(room: Ints, need: int, manner: Manner, dear: Ints, unit: int = 1) -> Ints:
+def deal(capacity: Ints, need: int, manner: Manner, dear: Ints, unit: int = 1) -> Ints:
     """Return how many of `need` pods each of several domains gets.
 
     Parameters
     ----------
-    room, dear : ndarray of int64, shape (D,)
+    capacity, dear : ndarray of int64, shape (D,)
     unit : int
         Shares of ``even`` are multiples of it.
     """
     match manner:
         case "fewest" | "even":
-            chosen = fewest(room, need, dear)
-            return _even(room, need, chosen, unit) if manner == "even" else _fill_all_but_first(room, need, chosen)
+            chosen = fewest(capacity, need, dear)
+            return (
+                _even(capacity, need, chosen, unit) if manner == "even" else _fill_all_but_first(capacity, need, chosen)
+            )
         case "fullest":
-            return _in_turn(room, need, np.lexsort((dear,)))
+            return _in_turn(capacity, need, np.lexsort((dear,)))
         case "in-order":
-            return _in_turn(room, need, np.arange(len(room)))
+            return _in_turn(capacity, need, np.arange(len(capacity)))
 
 
-def fewest(room: Ints, need: int, dear: Ints) -> list[int]:
+def fewest(capacity: Ints, need: int, dear: Ints) -> list[int]:
     """Return the indices of the fewest domains that fit `need` pods with little spare capacity, largest first.
 
     Notes
@@ -118,8 +120,8 @@ def fewest(room: Ints, need: int, dear: Ints) -> list[int]:
 
     If one domain suffices, this is best fit.
     """
-    order = np.lexsort((dear, -room))
-    sizes = room[order]
+    order = np.lexsort((dear, -capacity))
+    sizes = capacity[order]
     count = int(np.searchsorted(np.cumsum(sizes), need)) + 1
     chosen: list[int] = order[:count].tolist()
     spare = int(sizes[:count].sum()) - need
@@ -137,34 +139,34 @@ def fewest(room: Ints, need: int, dear: Ints) -> list[int]:
         chosen[turn] = outside.pop(swap)
         if not spare:
             break
-    return sorted(chosen, key=lambda i: (-int(room[i]), int(dear[i]), i))
+    return sorted(chosen, key=lambda i: (-int(capacity[i]), int(dear[i]), i))
 
 
-def _fill_all_but_first(room: Ints, need: int, chosen: Sequence[int]) -> Ints:
+def _fill_all_but_first(capacity: Ints, need: int, chosen: Sequence[int]) -> Ints:
     """Return pod counts that fill all chosen domains but the first, which keeps all spare capacity in one piece."""
-    shares = np.zeros_like(room)
+    shares = np.zeros_like(capacity)
     rest = list(chosen[1:])
-    shares[rest] = room[rest]
+    shares[rest] = capacity[rest]
     shares[chosen[0]] = need - int(shares.sum())
     return shares
 
 
-def _even(room: Ints, need: int, chosen: Sequence[int], unit: int) -> Ints:
+def _even(capacity: Ints, need: int, chosen: Sequence[int], unit: int) -> Ints:
     """Split `need` pods as evenly as capacities allow, in multiples of `unit`. Larger domains get the remainder."""
-    shares = np.zeros_like(room)
+    shares = np.zeros_like(capacity)
     left = need // unit
     for turn, vertex in enumerate(reversed(chosen)):
-        share = min(int(room[vertex]) // unit, left // (len(chosen) - turn))
+        share = min(int(capacity[vertex]) // unit, left // (len(chosen) - turn))
         shares[vertex] = share * unit
         left -= share
     return shares
 
 
-def _in_turn(room: Ints, need: int, order: NDArray[np.intp]) -> Ints:
+def _in_turn(capacity: Ints, need: int, order: NDArray[np.intp]) -> Ints:
     """Return the pod count of each domain when they are filled in `order` until `need` pods are placed."""
-    shares = np.zeros_like(room)
-    total = np.cumsum(room[order])
-    shares[order] = np.clip(need - (total - room[order]), 0, room[order])
+    shares = np.zeros_like(capacity)
+    total = np.cumsum(capacity[order])
+    shares[order] = np.clip(need - (total - capacity[order]), 0, capacity[order])
     return shares
 
 

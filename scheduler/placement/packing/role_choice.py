@@ -71,7 +71,7 @@ def _first_fit(search: searches.Search, held: domain_capacity.Capacity, need: in
     able = np.flatnonzero((held.whole[within:end] >= need) & (fabric_tree.level[within:end] == level))
     if not len(able):
         return None
-    return packs.fill(fabric_tree, held, int(able[0]) + within, need, "in-order", np.zeros_like(held.room))
+    return packs.fill(fabric_tree, held, int(able[0]) + within, need, "in-order", np.zeros_like(held.per_domain))
 
 
 def with_grants(search: searches.Search, pod: demands.Demand, chosen: Chosen) -> Chosen:

@@ -54,7 +54,7 @@ def _duals(places: Places, pods: Ints) -> NDArray[np.float64]:
     present = np.flatnonzero(pods)
     own = tuple(places[i] for i in present)
     duals = np.zeros(len(places))
-    alone = [np.where(present == i, int(partitions.room(places[i])[0]), 0) for i in present]
+    alone = [np.where(present == i, int(partitions.capacity_table(places[i])[0]), 0) for i in present]
     duals[present] = price_tables.covering_duals(pods[present], alone, lambda worth: _best_pattern(own, worth))
     return duals
 
@@ -100,12 +100,12 @@ def steps(shape: shapes.NodeShape, width: int, placements: tuple[int, ...]) -> t
     masks, losses : ndarray of int64, shape (width, 512)
         By GPU and used slices; mask 0 if no instance fits. The same choice as in `partitions.choose`.
     """
-    room = partitions.room(placements)
+    capacity = partitions.capacity_table(placements)
     masks = np.zeros((width, partitions.STATES), dtype=np.int64)
     losses = np.zeros((width, partitions.STATES), dtype=np.int64)
     for gpu, worth in enumerate(partitions.worths(shape)):
         for used in range(partitions.STATES):
-            able = [m for m in placements if not used & m and room[used | m] == room[used] - 1]
+            able = [m for m in placements if not used & m and capacity[used | m] == capacity[used] - 1]
             if able:
                 chosen = min(able, key=lambda m: worth[used] - worth[used | m])
                 masks[gpu, used], losses[gpu, used] = chosen, worth[used] - worth[used | chosen]

@@ -188,16 +188,16 @@ def _best_pattern(sizes: NDArray[np.int64], values: NDArray[np.float64]) -> NDAr
     """Return how many requests of each size make the most valuable filling of one GPU."""
     best = _knapsack(sizes, values)
     pattern = np.zeros(len(sizes), dtype=np.int64)
-    room = WHOLE
-    while room >= sizes[0] and best[room] > 0:
-        fits = sizes[sizes <= room]
-        total = best[room - fits] + values[: len(fits)]
+    capacity = WHOLE
+    while capacity >= sizes[0] and best[capacity] > 0:
+        fits = sizes[sizes <= capacity]
+        total = best[capacity - fits] + values[: len(fits)]
         chosen = int(np.argmax(total))
-        if total[chosen] < best[room] - 1e-12 or not values[chosen]:
-            room -= 1
+        if total[chosen] < best[capacity] - 1e-12 or not values[chosen]:
+            capacity -= 1
             continue
         pattern[chosen] += 1
-        room -= int(sizes[chosen])
+        capacity -= int(sizes[chosen])
     return pattern
 
 

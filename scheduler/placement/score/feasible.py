@@ -48,5 +48,5 @@ def _partitions(s: snapshots.Snapshot, w: demands.Demand, nodes: NDArray[np.int6
     """Count the MIG instances that still fit, in the best order of placing them."""
     used = s.slices_used[nodes]
     able = usable(w, nodes, used.shape[1]) & ((s.gpu_free[nodes] == snapshots.FULL) | (used != 0))
-    room = partitions.room_left(w, s.topology.shape[nodes], used)
-    return np.asarray(np.where(able, room, 0).sum(axis=1, dtype=np.int64))
+    capacity = partitions.capacity_left(w, s.topology.shape[nodes], used)
+    return np.asarray(np.where(able, capacity, 0).sum(axis=1, dtype=np.int64))

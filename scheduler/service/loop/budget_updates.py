@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any
 from scheduler.cluster import mirror
 from scheduler.gang import events
 from scheduler.lifecycle import patience, tracked_gangs
-from scheduler.lifecycle.views import disruption_budgets, plan_members
+from scheduler.lifecycle.views.eviction import disruption_budgets
+from scheduler.lifecycle.views.planning import plan_members
 
 if TYPE_CHECKING:
     from scheduler.service.loop import decisions
@@ -31,7 +32,7 @@ class BudgetUpdates:
     _corrected: dict[str, list[Mapping[str, Any]]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        for change in self.core.known.present(BUDGETS):
+        for change in self.core.cache.present(BUDGETS):
             self.take(change)
 
     def take(self, change: mirror.Change) -> None:
@@ -76,7 +77,7 @@ class BudgetUpdates:
         had = machine.common_budgets.covers.get(gang.key, ())
         if gang.key not in machine.held:
             return
-        members = plan_members.evicted_with(self.core.known, gang.workload)
+        members = plan_members.evicted_with(self.core.cache, gang.workload)
         broken = disruption_budgets.broken(budgets, members)
         if not (broken or budgets or had or gang.key in machine.budgets):
             return
@@ -92,11 +93,11 @@ class BudgetUpdates:
 
     def _correct(self, namespace: str) -> None:
         """Subtract recent evictions from a namespace's budgets, until their status reflects those evictions."""
-        known, leaving = self.core.known, self._leaving[namespace]
-        there = known.indexed.in_namespace(namespace)
+        cache, leaving = self.core.cache, self._leaving[namespace]
+        there = cache.indexed.in_namespace(namespace)
         budgets = list(self._budgets.get(namespace, {}).values())
         corrected = [disruption_budgets.corrected(budget, there, leaving) for budget in budgets]
-        leaving -= {uid for uid in leaving if uid not in known.by_uid}
+        leaving -= {uid for uid in leaving if uid not in cache.by_uid}
         if leaving or corrected != budgets:
             self._corrected[namespace] = corrected
         else:

@@ -25,7 +25,7 @@ BEHIND_S = 0.5
 
 
 @dataclass(slots=True, eq=False)
-class RoomSearch:
+class OfferSearch:
     """Schedules the searches for offers at the head of the queue, and status refreshes for the other waiting gangs.
 
     Attributes
@@ -34,7 +34,7 @@ class RoomSearch:
         The offer from each gang's latest search.
     _behind : list of str
         Gangs beyond the first `LOOKED` whose wait reason still needs a refresh.
-    _told_of : int
+    _announced_fleet : int
         The `_fleet` hash for which that refresh was started.
     """
 
@@ -43,13 +43,13 @@ class RoomSearch:
     _asked: dict[str, tuple[int, float]] = field(default_factory=dict)
     _free_at: float = -math.inf
     _behind: list[str] = field(default_factory=list)
-    _told_of: int = -1
+    _announced_fleet: int = -1
     _next_at: float = -math.inf
 
     def due(self, core: decision_machine.Machine) -> float:
         """Return the time of the next search or status refresh, or infinity."""
         first = max(self._free_at, min((at for _, at in self._waiting(core)), default=math.inf))
-        news = len(core.queue.waiting) > LOOKED and self._told_of != _fleet(core)
+        news = len(core.queue.waiting) > LOOKED and self._announced_fleet != _fleet(core)
         return min(first, self._next_at) if news or self._behind else first
 
     def turn(self, core: decision_machine.Machine, now: float) -> Iterator[tuple[str, capacity_search.Offer | None]]:
@@ -78,8 +78,8 @@ class RoomSearch:
         """Return the next gang beyond the head of the queue whose wait reason needs a refresh, or ""."""
         if now < self._next_at:
             return ""
-        if not self._behind and self._told_of != _fleet(core) and len(core.queue.waiting) > LOOKED:
-            self._told_of = _fleet(core)
+        if not self._behind and self._announced_fleet != _fleet(core) and len(core.queue.waiting) > LOOKED:
+            self._announced_fleet = _fleet(core)
             self._behind = [name for name in core.queue.waiting if name not in self._asked]
         while self._behind:
             name = self._behind.pop()
@@ -94,7 +94,7 @@ class RoomSearch:
 
     def forget(self) -> None:
         """Mark all waiting gangs for a new search or refresh. Their messages can change even if capacity does not."""
-        self._told_of = -1
+        self._announced_fleet = -1
         self._asked = {name: (-1, at) for name, (_, at) in self._asked.items()}
 
     def _waiting(self, core: decision_machine.Machine) -> Iterator[tuple[str, float]]:

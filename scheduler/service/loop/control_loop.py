@@ -26,7 +26,8 @@ from scheduler.lifecycle import (
     unschedulable_nodes,
 )
 from scheduler.lifecycle.phases import pending_followers
-from scheduler.lifecycle.views import gang_views, scheduler_signs
+from scheduler.lifecycle.views import gang_views
+from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.model import reasons
 from scheduler.objects import kueue
 from scheduler.placement import scoring_policies
@@ -102,7 +103,7 @@ class ControlLoop:
     leads : bool
         False for a standby replica, which counts all usage as foreign and plans nothing.
     counted : ForeignUsage, optional
-        The usage counted by the standby loop that owned `known` until now. It is dropped once this loop has begun.
+        The usage counted by the standby loop that owned `cache` until now. It is dropped once this loop has begun.
 
     Attributes
     ----------
@@ -118,7 +119,7 @@ class ControlLoop:
         The configuration documents. They are applied before adoption, and in the iteration after each change.
     """
 
-    known: world.World
+    cache: world.World
     view: gang_views.GangView
     settings: Settings
     make: Callable[[fleet.Compiled], journals.Journal | decision_machine.Machine]
@@ -127,7 +128,7 @@ class ControlLoop:
     clock: Callable[[], float] = time.monotonic
     tracked: dict[str, tracked_gangs.TrackedGang] = field(default_factory=dict)
     foreign: foreign_usage.ForeignUsage = field(default_factory=foreign_usage.ForeignUsage)
-    rooms: capacity_offers.RoomSearch = field(default_factory=capacity_offers.RoomSearch)
+    offer_search: capacity_offers.OfferSearch = field(default_factory=capacity_offers.OfferSearch)
     turns: int = 0
     expected: dict[str, start_times.Expected] = field(default_factory=dict)
     documents: in_force.Documents = field(default_factory=in_force.Documents, kw_only=True)
@@ -144,14 +145,14 @@ class ControlLoop:
     _reservations: reservation_requests.ReservationRequests = field(init=False)
     _asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
     _evictions: list[events.EvictionRequested] = field(default_factory=list, init=False)
-    _told_of: fleet.Compiled | None = None
+    _announced_fleet: fleet.Compiled | None = None
     _holders_changed: bool = field(default=False, init=False)
     _aged_at: float = 0.0
     _turned: asyncio.Event = field(default_factory=asyncio.Event)
 
     def __post_init__(self) -> None:
         record = self.executor.recorder.record if self.leads else verifiers.silent
-        self.verifier = verifiers.Verifier(self.known, record, self.settings.owned)
+        self.verifier = verifiers.Verifier(self.cache, record, self.settings.owned)
 
     @property
     def compiled(self) -> fleet.Compiled:
@@ -187,7 +188,7 @@ class ControlLoop:
             raise
 
     def _beginning(self, runs: tuple[run_times.KnownRuns, ...]) -> Iterator[None]:
-        plain, self.counted = standbys.take_over(self.known, self.counted) if self.counted else [], None
+        plain, self.counted = standbys.take_over(self.cache, self.counted) if self.counted else [], None
         self._assemble()
         if isinstance(self.journal, journals.Journal):
             self.journal.begin()
@@ -242,8 +243,8 @@ class ControlLoop:
         """Run one iteration: send all changes to the decision machine and, on the leader, reconcile the affected gangs."""
         now, began = self.clock(), time.perf_counter()
         self.turns += 1
-        self.known.store.catch_up()
-        self.known.wake.clear()
+        self.cache.store.catch_up()
+        self.cache.wake.clear()
         self._usage.update_bound_pods(now)
         self._gangs.apply_write_results(self.executor.take_done(), now)
         self.documents.update(self, now)
@@ -254,7 +255,7 @@ class ControlLoop:
         if self.leads:
             self.core.run(self._closed.step(now), now)
             if self._gangs.intake.is_under_way:  # new Kueue requests come after the gangs that were already waiting
-                self.known.wake.set()
+                self.cache.wake.set()
             else:
                 self._reservations.take(now)
             while self._evictions:
@@ -268,8 +269,8 @@ class ControlLoop:
         if self.leads:
             self._reservations.answer(now)
             if self.turns == 1 and self.executor.unbegun:  # write the first plans before searching for offers
-                self.rooms.pause(self.clock())
-            self._search_room(now)
+                self.offer_search.pause(self.clock())
+            self._search_capacity(now)
             self._gangs.choose_again(now)
             self._grow_again(now)
             self._show_again(now)
@@ -282,9 +283,9 @@ class ControlLoop:
 
         If the extender refused a pod on stale data, kube-scheduler might not retry for minutes.
         """
-        if self.known.store.hurry():
+        if self.cache.store.hurry():
             self._turned.clear()
-            self.known.wake.set()
+            self.cache.wake.set()
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._turned.wait(), TURN_S)
 
@@ -302,7 +303,7 @@ class ControlLoop:
         Kueue's admission check gets the result.
         """
         self._asked.append((workload, reserver))
-        self.known.wake.set()
+        self.cache.wake.set()
 
     def runs_for(self, key: str, reserver: str) -> None:
         """Link a gang that a previous leader placed to its Kueue Workload, so that the admission check stays up to date."""
@@ -312,32 +313,32 @@ class ControlLoop:
     def cancel(self, reserver: str) -> None:
         """Queue the cancellation of a Kueue Workload's reservation. It has no effect once the pods exist."""
         self._asked.append((None, reserver))
-        self.known.wake.set()
+        self.cache.wake.set()
 
     def reconfigure(self, event: events.Event, now: float) -> None:
         """Apply a configuration event and re-evaluate the waiting gangs. Call this only within a loop iteration."""
         self.core.decide(event, now)
         if self._name_tenants():
-            self.known.gangs.mark_all()  # the tenant that a label or a PodGroup's queue names may have changed
+            self.cache.gangs.mark_all()  # the tenant that a label or a PodGroup's queue names may have changed
         self.core.registry.fleet_changed()  # gangs that were rejected for good are evaluated again
-        self.rooms.forget()
-        self.core.room_appeared = True
+        self.offer_search.forget()
+        self.core.capacity_appeared = True
 
     def _name_tenants(self) -> bool:
         """Copy the tenants and their permitted namespaces to the cache, and return whether they changed."""
-        known, before = self.known, (self.known.with_quota, self.known.tenant_namespaces)
-        known.with_quota = frozenset(self.machine.ledger.quotas)
-        known.tenant_namespaces = {tenant.name: tenant.namespaces for tenant in self.machine.config.tenants}
-        return before != (known.with_quota, known.tenant_namespaces)
+        cache, before = self.cache, (self.cache.with_quota, self.cache.tenant_namespaces)
+        cache.with_quota = frozenset(self.machine.ledger.quotas)
+        cache.tenant_namespaces = {tenant.name: tenant.namespaces for tenant in self.machine.config.tenants}
+        return before != (cache.with_quota, cache.tenant_namespaces)
 
     def request_eviction(self, event: events.EvictionRequested) -> None:
         """Queue an eviction request for the decision machine's next iteration."""
         self._evictions.append(event)
-        self.known.wake.set()
+        self.cache.wake.set()
 
     def declined(self) -> Iterator[tracked_gangs.TrackedGang]:
         """Yield the untracked gangs whose Kueue admission check was declined and whose Workloads still exist."""
-        present = {workload.uid for workload in self.known.store[kueue.WORKLOADS].values()}
+        present = {workload.uid for workload in self.cache.store[kueue.WORKLOADS].values()}
         for key, (reserver, gang) in self.core.declined.items():
             if reserver in present and key not in self.tracked:
                 yield gang
@@ -349,17 +350,17 @@ class ControlLoop:
     def _assemble(self) -> None:
         """Create the decision machine for the current cluster, and wire up the loop's components."""
         settings = self.settings
-        compiled = self.known.compile(settings.policy, settings.target)
-        self.known.fleet_changed = False
+        compiled = self.cache.compile(settings.policy, settings.target)
+        self.cache.fleet_changed = False
         registry = gang_registry.GangRegistry(self._mark, self.tracked)
         journal = self.make(compiled)
-        self.core = decisions.Decisions(self.known, self.view, self.executor, registry, journal, compiled)
+        self.core = decisions.Decisions(self.cache, self.view, self.executor, registry, journal, compiled)
         self.executor.refresh.tracked = self.tracked
         records = self.executor.writer.records
         self.core.places.restore(records.inherited, self.clock() + patience.OWNER_S)
         records.queued_s, records.lasts_s = self.core.places.since_s, self.core.lasts_s
         self._usage = usage_updates.UsageUpdates(
-            self.known, self.core, self.foreign, self.verifier, settings.policy, settings.target
+            self.cache, self.core, self.foreign, self.verifier, settings.policy, settings.target
         )
         self._closed = unschedulable_nodes.UnschedulableNodes(self.core)
         core = self.core
@@ -367,12 +368,12 @@ class ControlLoop:
         core.epoch_s = core.wall_clock() - self.clock()
         core.signs = scheduler_signs.SchedulerSigns(self.clock, settings.bind_s)
         core.patience = patience.Patience(settings.bind_s, PATIENCE_S, RESPAWN_S, self.machine.config.reservation_s)
-        self.known.listeners += (core.budgets.take, core.priorities.take, core.signs.take)
+        self.cache.listeners += (core.budgets.take, core.priorities.take, core.signs.take)
         self._gangs, self._preparation = gang_updates.GangSync(core), standbys.Preparation(core)
         self._reservations = reservation_requests.ReservationRequests(self.core, self._gangs, self._asked)
-        self._podless = podless_groups.PodlessGroups(self.known, self.executor.recorder.record, PATIENCE_S)
+        self._podless = podless_groups.PodlessGroups(self.cache, self.executor.recorder.record, PATIENCE_S)
         if self.leads:
-            self.known.listeners += (self._reservations.changed, self._podless.take, self._note_holders)
+            self.cache.listeners += (self._reservations.changed, self._podless.take, self._note_holders)
 
     def _note_holders(self, change: mirror.Change) -> None:
         """Flag wait messages for a refresh if an allocated claim that they may name changes its users or is being deleted."""
@@ -380,29 +381,29 @@ class ControlLoop:
             return
         before, after = change.before, change.after
         if after.rows and (before.reserved, before.deleting) != (after.reserved, after.deleting):
-            late = any(uid == after.uid for _, uid in self.known.unreleased)
+            late = any(uid == after.uid for _, uid in self.cache.unreleased)
             held = any("/" in user for user in before.reserved)
-            self._holders_changed |= late or held or change.key in self.known.standalone
+            self._holders_changed |= late or held or change.key in self.cache.standalone
 
     def _mark(self, identity: observed_gangs.Identity) -> None:
-        self.known.gangs.dirty.setdefault(identity.key, identity)
+        self.cache.gangs.dirty.setdefault(identity.key, identity)
 
     async def _sleep(self) -> None:
         """Wait for a change in the cluster or for the next timer."""
         # These gangs were requeued late in the last iteration, or postponed by it.
-        if self.leads and (self.known.gangs.dirty or self._gangs.intake.is_under_way):
-            self.known.wake.set()
-        search = self.rooms.due(self.machine) if self.leads else math.inf
+        if self.leads and (self.cache.gangs.dirty or self._gangs.intake.is_under_way):
+            self.cache.wake.set()
+        search = self.offer_search.due(self.machine) if self.leads else math.inf
         due = min(self.machine.next_tick(), search, self.core.registry.next_due(), self._usage.next_due)
         due = min(due, self.core.overdue.next_due, self._podless.next_due, self._ages_at()) if self.leads else due
         due = due if self.leads else min(due, self._preparation.next_due)
         timeout = None if due == math.inf else max(0.0, due - self.clock())
         try:
             async with asyncio.timeout(timeout):
-                await self.known.wake.wait()
+                await self.cache.wake.wait()
         except TimeoutError:
             return
-        await asyncio.sleep(max(REST_S, min(REST_GANG_S * self.known.gangs.progress.under_way, REST_MAX_S)))
+        await asyncio.sleep(max(REST_S, min(REST_GANG_S * self.cache.gangs.progress.under_way, REST_MAX_S)))
 
     def _update_overdue(self, now: float) -> None:
         """Update which pods are stuck terminating, requeue their gangs, and refresh the messages of waiting gangs."""
@@ -412,10 +413,10 @@ class ControlLoop:
             holding = self.core.holding(gang)
             if holding is not None and holding.hangs != self.core.overdue.hangs(gang.workload):
                 self.core.registry.look_again(gang)
-        for identity in filter(None, map(self.known.gangs.gang_of, changed)):
+        for identity in filter(None, map(self.cache.gangs.gang_of, changed)):
             self._mark(identity)
         if changed:
-            self.rooms.forget()
+            self.offer_search.forget()
 
     def _tick(self, now: float) -> None:
         """Send the decision machine a `Tick` or `QueueAged` event if the corresponding timer has expired."""
@@ -429,25 +430,25 @@ class ControlLoop:
         """Return when time alone requires the next scheduling pass. A quiet cluster may have no events for hours."""
         return max(self._aged_at + AGING_S, self.machine.ages_at(self._aged_at))
 
-    def _search_room(self, now: float) -> None:
+    def _search_capacity(self, now: float) -> None:
         """Refresh the status of waiting gangs with their current wait reason, and any preemption or move that would help."""
-        before, compiled = self._told_of, self.core.compiled
+        before, compiled = self._announced_fleet, self.core.compiled
         for key in [key for key in self.executor.kept_until if not self.core.keeps_for_kueue(key)]:
             del self.executor.kept_until[key]
             self._holders_changed = True
         self._holders_changed |= self.core.update_idle()
         if compiled is not before or self._holders_changed:  # these affect messages even if capacity is unchanged
-            self._told_of, self._holders_changed = compiled, False
-            self.rooms.forget()
-            self.core.registry.room_changed(now + patience.RENEW_S)
+            self._announced_fleet, self._holders_changed = compiled, False
+            self.offer_search.forget()
+            self.core.registry.capacity_changed(now + patience.RENEW_S)
         if before is not None and compiled.rejected != before.rejected:  # rejections name the unusable nodes
             self.core.registry.fleet_changed()
-        for key, offer in self.rooms.turn(self.machine, now):
+        for key, offer in self.offer_search.turn(self.machine, now):
             gang, refusal = self.tracked.get(key), self.why(key)
             if gang is None or refusal is None:
                 continue
             if offer is not None:
-                self.executor.say_offered(gang, refusal, offer, self.core.beside(gang, refusal))
+                self.executor.report_offered(gang, refusal, offer, self.core.beside(gang, refusal))
             else:
                 self.executor.renew_waiting(gang, refusal, self.core.beside(gang, refusal))
 
@@ -460,6 +461,6 @@ class ControlLoop:
 
     def _grow_again(self, now: float) -> None:
         """If capacity was freed, make running gangs retry placing their remaining pods."""
-        if self.core.room_appeared:
-            self.core.room_appeared = False
-            self.core.registry.room_appeared(now)
+        if self.core.capacity_appeared:
+            self.core.capacity_appeared = False
+            self.core.registry.capacity_appeared(now)

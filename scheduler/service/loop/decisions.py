@@ -20,7 +20,9 @@ from scheduler.lifecycle import (
     transitions,
 )
 from scheduler.lifecycle.holds import stale_gangs
-from scheduler.lifecycle.views import gang_views, plan_members, scheduler_signs
+from scheduler.lifecycle.views import gang_views
+from scheduler.lifecycle.views.binding import scheduler_signs
+from scheduler.lifecycle.views.planning import plan_members
 from scheduler.messages import (
     cause_finders,
     gang_messages,
@@ -37,13 +39,13 @@ from scheduler.service.loop import budget_updates, executors, interpreter
 from scheduler.snapshot import snapshots
 from scheduler.workloads import plans
 
-GIVES_ROOM = events.Vacated | events.NodeUncordoned | events.TopologyChanged
+ADDS_CAPACITY = events.Vacated | events.NodeUncordoned | events.TopologyChanged
 """Events that may free capacity for the unplaced pods of running gangs."""
 
-LEAVES_ROOM = effects.Evict | effects.Expire | effects.Refill
+FREES_CAPACITY = effects.Evict | effects.Expire | effects.Refill
 """Effects that may free capacity for the unplaced pods of running gangs."""
 
-TAKES_ROOM = events.Occupied | events.NodeCordoned
+TAKES_CAPACITY = events.Occupied | events.NodeCordoned
 """Events that reduce capacity, and so may change why the unplaced pods of running gangs wait."""
 
 
@@ -64,7 +66,7 @@ class Decisions(context.Context):
 
     def __init__(
         self,
-        known: world.World,
+        cache: world.World,
         view: gang_views.GangView,
         executor: executors.Executor,
         registry: gang_registry.GangRegistry,
@@ -74,7 +76,7 @@ class Decisions(context.Context):
         machine = journal.machine if isinstance(journal, journals.Journal) else journal
         waits = patience.Patience(patience.BIND_S, patience.INCOMPLETE_S, patience.RESPAWN_S)
         signs = scheduler_signs.SchedulerSigns(time.monotonic, waits.bind_s)
-        super().__init__(known, view, executor, registry, machine, compiled, timestamps.now, signs, waits)
+        super().__init__(cache, view, executor, registry, machine, compiled, timestamps.now, signs, waits)
         self.executor, self.journal = executor, journal
         self.epoch_s = 0.0
         self.answers: dict[str, reservation_answer.Answer] = {}
@@ -132,12 +134,12 @@ class Decisions(context.Context):
             self.places.leave(event.name)
         follows = [diagnoses.of_effect(self.machine, effect, event) for effect in follows]
         self.executor.observer.decided(event, follows, took_s)
-        self.room_appeared |= isinstance(event, GIVES_ROOM) or self.machine.reservations.has_opened(reserved)
-        self.room_appeared |= any(isinstance(effect, LEAVES_ROOM) for effect in follows)
-        if isinstance(event, TAKES_ROOM) or any(
+        self.capacity_appeared |= isinstance(event, ADDS_CAPACITY) or self.machine.reservations.has_opened(reserved)
+        self.capacity_appeared |= any(isinstance(effect, FREES_CAPACITY) for effect in follows)
+        if isinstance(event, TAKES_CAPACITY) or any(
             isinstance(effect, effects.Start | effects.Refill) for effect in follows
         ):
-            self.registry.room_changed(now + patience.RENEW_S)
+            self.registry.capacity_changed(now + patience.RENEW_S)
         if isinstance(event, events.TopologyChanged):
             self._renumber()
         if follows:
@@ -154,16 +156,16 @@ class Decisions(context.Context):
     def recount(self, namespace: str, planned: Iterable[plans.PlannedPod]) -> None:
         """Mark planned pods and their claims for re-evaluation in the next update of foreign usage."""
         entries = list(planned)
-        for pod in plan_members.pods_of(self.known, namespace, entries):
-            self.known.moved_pods.setdefault(pod.uid, pod)
-        for claim in plan_members.claims_of(self.known, namespace, entries):
-            self.known.moved_claims.setdefault(claim.uid, claim)
+        for pod in plan_members.pods_of(self.cache, namespace, entries):
+            self.cache.moved_pods.setdefault(pod.uid, pod)
+        for claim in plan_members.claims_of(self.cache, namespace, entries):
+            self.cache.moved_claims.setdefault(claim.uid, claim)
 
-    def say_why(self, gang: tracked_gangs.TrackedGang) -> None:
+    def report_why(self, gang: tracked_gangs.TrackedGang) -> None:
         """Diagnose and report why a gang waits, if it does."""
         refusal = diagnoses.why(self.machine, gang.key)
         if refusal is not None:
-            self.executor.say_waiting(gang, refusal, self.beside(gang, refusal))
+            self.executor.report_waiting(gang, refusal, self.beside(gang, refusal))
 
     def beside(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> str:
         """Return a message suffix with the causes, other than `refusal`, that keep the gang waiting."""
@@ -171,7 +173,7 @@ class Decisions(context.Context):
 
     def _circumstances(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> waits.Wait:
         return waits.Wait(
-            known=self.known,
+            cache=self.cache,
             machine=self.machine,
             compiled=self.compiled,
             objects=self.view.objects,
@@ -205,20 +207,20 @@ class Decisions(context.Context):
         gang = self.registry.gangs.get(key)
         return gang is not None and bool(gang.reserver) and gang.plan is None and key in self.machine.held
 
-    def say_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
+    def report_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
         """Report why a gang can never start, in its status and to Kueue's admission check."""
         left_out = "" if rejection.reason is reasons.Reason.QUOTA else gang_messages.unread(self.compiled)
-        rejection = shared_claims.restated(rejection, [each.pod for each in gang.workload.members], self.known)
+        rejection = shared_claims.restated(rejection, [each.pod for each in gang.workload.members], self.cache)
         advice = wording.suffix(cause_finders.find(self._circumstances(gang, rejection), cause_finders.REJECTED))
-        self.executor.say_rejected(gang, rejection, left_out + advice)
+        self.executor.report_rejected(gang, rejection, left_out + advice)
         text = refusal_messages.text(rejection) + advice
         self.answer(gang, reservation_answer.Wait(text))  # it may fit after the cluster changes
 
-    def say_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
+    def report_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
         """Report why a gang must wait, in its status and to Kueue's admission check."""
         beside = self.beside(gang, rejection)
         if not gang.left:
-            self.executor.say_waiting(gang, rejection, beside)
+            self.executor.report_waiting(gang, rejection, beside)
         self.answer(gang, reservation_answer.Wait(refusal_messages.text(rejection) + beside, soon=rejection.ends_soon))
 
     def answer(self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer) -> None:

@@ -62,7 +62,7 @@ class EqualWaiters:
             return None
         specs = []
         for ref in pod.claims:
-            claim = self.ctx.known.claim(pod.namespace, ref.claim) if ref.template else None
+            claim = self.ctx.cache.claim(pod.namespace, ref.claim) if ref.template else None
             if claim is None or claim.rows is not None:
                 return None
             specs.append(claim.spec)

@@ -14,7 +14,8 @@ from scheduler.cluster import shared_claims
 from scheduler.common.apiserver import errors
 from scheduler.gang import effects
 from scheduler.lifecycle import patience, tracked_gangs
-from scheduler.lifecycle.views import occupied_devices, plan_members, scheduler_signs
+from scheduler.lifecycle.views.binding import scheduler_signs
+from scheduler.lifecycle.views.planning import occupied_devices, plan_members
 from scheduler.messages import (
     event_messages,
     gang_messages,
@@ -49,7 +50,7 @@ class WriteResult:
         The error message, or "" for success.
     stands : Plan or None
         The plan that applies after a failure, such as the previous plan of a gang that already had running pods.
-    unreleasable : bool
+    ungate_refused : bool
         See `plan_writer.StartFailed`.
     """
 
@@ -57,7 +58,7 @@ class WriteResult:
     written: plans.Plan
     problem: str = ""
     stands: plans.Plan | None = None
-    unreleasable: bool = False
+    ungate_refused: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -117,8 +118,8 @@ class Executor(gang_reports.GangReports):
 
     def __post_init__(self) -> None:
         gang_reports.GangReports.__post_init__(self)
-        self.known.planned = self.members_node
-        self.known.holders = self.members
+        self.cache.planned = self.members_node
+        self.cache.holders = self.members
 
     async def close(self) -> None:
         """Cancel all pending writes. The next leader completes or rolls back what is unfinished."""
@@ -135,22 +136,22 @@ class Executor(gang_reports.GangReports):
         for pod in plan.pods:
             self.members[pod.uid] = key
             self.members_node[pod.uid] = pod.node
-            self.known.replanned(pod.uid)
-            self.known.unsettle(plan.identity.namespace, (claim.name for claim in pod.claims))
+            self.cache.replanned(pod.uid)
+            self.cache.unsettle(plan.identity.namespace, (claim.name for claim in pod.claims))
             for claim in pod.claims:
                 self.members[claim.uid] = key
-                self.known.receivers[claim.uid] = pod.uid
+                self.cache.receivers[claim.uid] = pod.uid
 
     def forget(self, plan: plans.Plan) -> None:
         """Remove a plan's pods and claims from the index, so that they count as foreign usage."""
         for pod in plan.pods:
             self.members.pop(pod.uid, None)
             self.members_node.pop(pod.uid, None)
-            self.known.replanned(pod.uid)
-            self.known.unsettle(plan.identity.namespace, (claim.name for claim in pod.claims))
+            self.cache.replanned(pod.uid)
+            self.cache.unsettle(plan.identity.namespace, (claim.name for claim in pod.claims))
             for claim in pod.claims:
                 self.members.pop(claim.uid, None)
-                self.known.receivers.pop(claim.uid, None)
+                self.cache.receivers.pop(claim.uid, None)
 
     def write(self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None) -> None:
         """Start a task that writes the plan `new` once no other claim holds its devices."""
@@ -184,7 +185,7 @@ class Executor(gang_reports.GangReports):
         done, self._done = self._done, []
         return done
 
-    def released(self, gang: tracked_gangs.TrackedGang) -> None:
+    def report_ungated(self, gang: tracked_gangs.TrackedGang) -> None:
         """Report that all pods of the gang were ungated. No Event is recorded if the gang has only shrunk."""
         gang.set_message("")
         self.observer.written(gang)
@@ -192,10 +193,10 @@ class Executor(gang_reports.GangReports):
             self.reword(gang.promised, gang_messages.promised(gang))
         at_once = not gang.status.wait_event_pods  # no pod has an earlier Event that this one has to supersede
         if gang.announce():
-            sharing = len(shared_claims.all_followers(gang.workload, self.known))
+            sharing = len(shared_claims.all_followers(gang.workload, self.cache))
             identity = gang.workload.identity
             grouped = operators.of(identity).has_minimum or identity.kind == identities.ANNOTATED
-            late = gang_messages.after_others(self.known.gangs.members(gang.workload.identity.key)) if grouped else ""
+            late = gang_messages.after_others(self.cache.gangs.members(gang.workload.identity.key)) if grouped else ""
             text = gang_messages.where(gang, sharing) + late
             self._record(gang, kubernetes_events.Reason.GANG_PLANNED, text, routine=at_once)
             self._advise(gang)
@@ -203,7 +204,7 @@ class Executor(gang_reports.GangReports):
     def adopted(self, gang: tracked_gangs.TrackedGang) -> None:
         """Update the status of an adopted gang, in the GangPlacement of the previous leader if there is one."""
         gang.gets_record()
-        self.say_bound(gang)
+        self.report_bound(gang)
 
     def abandon(self, gang: tracked_gangs.TrackedGang) -> None:
         """Deallocate the claims of a gang that ends while all its remaining pods are still gated.
@@ -213,17 +214,17 @@ class Executor(gang_reports.GangReports):
         plan = gang.plan
         if plan is None or gang.task in self.unbegun:
             return
-        there = (self.known.pod_of(planned.uid) for planned in plan.pods)
+        there = (self.cache.pod_of(planned.uid) for planned in plan.pods)
         living = [pod for pod in there if pod is not None and not (pod.gone or pod.deleting)]
         if not living or any(names.GATE not in pod.gates for pod in living):
             return
 
         def all_gated() -> bool:
-            left = [pod for planned in plan.pods if (pod := self.known.pod_of(planned.uid)) is not None]
+            left = [pod for planned in plan.pods if (pod := self.cache.pod_of(planned.uid)) is not None]
             return bool(left) and all(names.GATE in pod.gates for pod in left)
 
         async def free() -> None:
-            if not await self.writer.pods.any_released(plan):
+            if not await self.writer.pods.any_ungated(plan):
                 await self.writer.claims.take_back(plan.identity.namespace, plan.pods)
             elif all_gated():  # a pod could not be read, or the mirror is behind
                 raise TimeoutError("it is not known whether a pod was ungated")
@@ -234,9 +235,9 @@ class Executor(gang_reports.GangReports):
                 await gang_reports.insist(f"abandon {gang.key}", free, all_gated)
             finally:
                 self.abandoned.difference_update(pod.uid for pod in living)
-                for identity in filter(None, (self.known.gangs.gang_of((pod.namespace, pod.name)) for pod in living)):
-                    self.known.gangs.mark(identity.key)
-                self.known.wake.set()
+                for identity in filter(None, (self.cache.gangs.gang_of((pod.namespace, pod.name)) for pod in living)):
+                    self.cache.gangs.mark(identity.key)
+                self.cache.wake.set()
 
         self.abandoned.update(pod.uid for pod in living)
         self._later(f"abandon {gang.key}", take_back())
@@ -274,13 +275,13 @@ class Executor(gang_reports.GangReports):
         if gang.plan is None and (deadline := self.deadline(gang.reserver)) is not None:
             self.kept_until[gang.key] = math.ceil(deadline)
 
-    def say_failed(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
+    def report_failed(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """Report that the gang's plan could not be written, and was rolled back or left pods gated."""
         self.observer.failed(gang, problem)
         if gang.state is tracked_gangs.State.WRITING:
-            self.say_not_released(gang, problem)
+            self.report_not_ungated(gang, problem)
             return
-        self._say(gang, kubernetes_events.Reason.GANG_ROLLED_BACK, status_reasons.ROLLED_BACK, problem)
+        self._report(gang, kubernetes_events.Reason.GANG_ROLLED_BACK, status_reasons.ROLLED_BACK, problem)
 
     # Pods.
 
@@ -290,7 +291,7 @@ class Executor(gang_reports.GangReports):
         An admission policy may deny all updates of the pod. No status covers such a pod, so it gets an Event.
         """
 
-        async def release() -> None:
+        async def ungate() -> None:
             try:
                 await self.writer.pods.let_go(pod, avoided)
             except plan_writer.FAILED as error:
@@ -299,20 +300,20 @@ class Executor(gang_reports.GangReports):
                 self._still_gated.add(pod.uid)
                 await asyncio.sleep(patience.BEHIND_S)
                 self._still_gated.discard(pod.uid)
-                identity = self.known.gangs.gang_of((pod.namespace, pod.name))
+                identity = self.cache.gangs.gang_of((pod.namespace, pod.name))
                 if identity is not None:
-                    self.known.gangs.mark(identity.key)
-                    self.known.wake.set()
+                    self.cache.gangs.mark(identity.key)
+                    self.cache.wake.set()
                 raise
 
         if pod.uid not in self._still_gated:
-            self._later(f"release {pod.key}", release())
+            self._later(f"release {pod.key}", ungate())
 
     def unplan(self, pod: pods.Pod) -> None:
         """Remove the old placement from a pod whose claim was deallocated, so that its own node constraints apply again."""
 
         def holds() -> bool:
-            return self.known.pod((pod.namespace, pod.name)) is pod
+            return self.cache.pod((pod.namespace, pod.name)) is pod
 
         self._until_written(f"unplan {pod.key}", lambda: self.writer.pods.unplan(pod), holds)
 
@@ -327,7 +328,7 @@ class Executor(gang_reports.GangReports):
 
         async def update() -> None:
             try:
-                await gang_reports.insist(f"annotate {pod.key}", write, lambda: self.known.pod_of(pod.uid) is not None)
+                await gang_reports.insist(f"annotate {pod.key}", write, lambda: self.cache.pod_of(pod.uid) is not None)
             finally:
                 del self._terms[pod.uid]
 
@@ -335,20 +336,20 @@ class Executor(gang_reports.GangReports):
             self._later(f"annotate {pod.key}", update())
         self._terms[pod.uid] = terms
 
-    def say_without_level(self, group: group_objects.PodGroup, pod: pods.Pod) -> None:
+    def report_without_level(self, group: group_objects.PodGroup, pod: pods.Pod) -> None:
         """Record an Event, on an untracked PodGroup and one of its pods, that its topology requirement is ignored."""
         text = event_messages.without_level(group, pod)
         own = group.reference
         for subject in (kubernetes_events.Subject.owner(group.namespace, own), kubernetes_events.Subject.pod(pod)):
             self.recorder.record(subject, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
 
-    def say_not_planned(self, pod: pods.Pod, text: str) -> None:
+    def report_not_planned(self, pod: pods.Pod, text: str) -> None:
         """Record an Event, on a pod and its controller, that Muster does not schedule these pods as a gang."""
         owners = [kubernetes_events.Subject.owner(pod.namespace, pod.owner)] if pod.owner.uid else []
         for subject in (*owners, kubernetes_events.Subject.pod(pod)):
             self.recorder.record(subject, kubernetes_events.Reason.GANG_NOT_PLANNED, text)
 
-    def say_unranked(self, pod: pods.Pod, identity: observed_gangs.Identity, problem: str = "") -> None:
+    def report_unranked(self, pod: pods.Pod, identity: observed_gangs.Identity, problem: str = "") -> None:
         """Record an Event on a pod that has no rank in its gang and so is never planned. The gang is unaffected.
 
         `problem` explains why its PodGroup can't be planned, or why its LeaderWorkerSet has a pod too many.
@@ -381,7 +382,7 @@ class Executor(gang_reports.GangReports):
         """Write a gated pod's PodScheduled condition, retrying while its gates and its condition are unchanged."""
 
         def holds() -> bool:
-            now = self.known.pod((pod.namespace, pod.name))
+            now = self.cache.pod((pod.namespace, pod.name))
             return now is not None and (now.uid, now.gates, now.unbound) == (pod.uid, pod.gates, pod.unbound)
 
         self._until_written(f"show {pod.key}", lambda: self.writer.pods.set_scheduled(pod, reason, text), holds)
@@ -404,7 +405,7 @@ class Executor(gang_reports.GangReports):
                 self.staying.add(gang.key)
             return stays
 
-        members = plan_members.evicted_with(self.known, gang.workload)
+        members = plan_members.evicted_with(self.cache, gang.workload)
         text = gang_messages.evicted(gang, reason, lost_gpu_s, spared)
         self._record(gang, kubernetes_events.Reason.GANG_EVICTED, text)
         moved = reason is effects.Eviction.MOVED
@@ -413,7 +414,7 @@ class Executor(gang_reports.GangReports):
     def evict_on_time(self, gang: tracked_gangs.TrackedGang, effect: effects.Evict, stopped: bool) -> None:
         """Start evicting a gang for a time limit or a calendar reservation. `stopped` means that it will not restart."""
         self._record(gang, kubernetes_events.Reason.GANG_EVICTED, event_messages.evicted_on_time(gang, effect, stopped))
-        members = plan_members.evicted_with(self.known, gang.workload)
+        members = plan_members.evicted_with(self.cache, gang.workload)
         self._later(f"evict {gang.key}", self.evictor.evict(members, effect.reason.value))
 
     def go_on_evicting(self, workload: observed_gangs.ObservedGang) -> None:
@@ -422,7 +423,7 @@ class Executor(gang_reports.GangReports):
         A move for defragmentation respects disruption budgets as long as no pod has been evicted.
         """
         alive = [member.pod for member in workload.members if not (member.pod.finished or member.pod.deleting)]
-        beside = plan_members.unplanned(self.known, workload)
+        beside = plan_members.unplanned(self.cache, workload)
         alive += [pod for pod in beside if pod.evicted and not pod.deleting]
         left = [pod for pod in alive if pod.evicted or names.GATE not in pod.gates]
         if left and workload.identity.key not in self.staying:
@@ -434,7 +435,7 @@ class Executor(gang_reports.GangReports):
 
     def replace(self, gang: tracked_gangs.TrackedGang, lost: Sequence[pods.Pod]) -> None:
         """Evict only the `lost` pods of a gang, whose nodes were removed or can't start new pods."""
-        left = all(self.known.live.node(pod.place) is None for pod in lost)
+        left = all(self.cache.live.node(pod.place) is None for pod in lost)
         text = event_messages.replaced(gang, lost, left)
         self._record(gang, kubernetes_events.Reason.PODS_REPLACED, text)
         reason = effects.Eviction.NODE_REMOVED.value
@@ -480,7 +481,7 @@ class Executor(gang_reports.GangReports):
         """Report and evict pods that kube-scheduler does not bind. `alone` means that the rest of the gang keeps running."""
         text = f"{problem}; {gang_messages.given_up(gang, members)}"
         why = evictors.UNBOUND if alone else evictors.WHOLE
-        self._say(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND, text)
+        self._report(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND, text)
         reason = effects.Eviction.NOT_BOUND.value
         self._keep(asyncio.create_task(self.evictor.evict(members, reason, why), name=f"give up {gang.key}"))
 
@@ -490,12 +491,12 @@ class Executor(gang_reports.GangReports):
         They name the immutable fields that its Jobs need to survive an eviction and that its claims need to get a GPU
         share, and ResourceQuotas that fail to count its devices.
         """
-        for text in share_advice.whole_gpus(self.known, gang.workload):
+        for text in share_advice.whole_gpus(self.cache, gang.workload):
             self._record(gang, kubernetes_events.Reason.WHOLE_GPU_ASKED, text)
-        for job, text in job_advice.lacking(self.known, gang.pods):
+        for job, text in job_advice.lacking(self.cache, gang.pods):
             subject = kubernetes_events.Subject.owner(gang.workload.identity.namespace, job)
             self.recorder.record(subject, kubernetes_events.Reason.EVICTIONS_COUNT, text)
-        for quota, text in resource_quotas.passed_by(self.known, gang.workload):
+        for quota, text in resource_quotas.passed_by(self.cache, gang.workload):
             space, metadata = gang.workload.identity.namespace, quota["metadata"]
             subject = kubernetes_events.Subject("v1", "ResourceQuota", space, metadata["name"], metadata["uid"])
             self.recorder.record(subject, kubernetes_events.Reason.QUOTA_NOT_APPLIED, text)
@@ -507,59 +508,59 @@ class Executor(gang_reports.GangReports):
         self._keep(task)
 
     async def _write(self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None) -> None:
-        problem, unreleasable = "", False
+        problem, ungate_refused = "", False
         stands: plans.Plan | None = None
         try:
             with self.observer.stage(gang.key, "write"):
                 with self.observer.stage(gang.key, "free"):
                     await self._free(gang, new, before)
-                    await devices_free.claim_plugin_devices(self.known, new)
+                    await devices_free.claim_plugin_devices(self.cache, new)
                 self.unbegun.pop(asyncio.current_task(), None)
                 await self._start(gang, new, before)
         except plan_writer.StartFailed as error:
-            problem, unreleasable = str(error), error.unreleasable
+            problem, ungate_refused = str(error), error.ungate_refused
             stands = error.stands
         except devices_free.Taken as error:
             problem, stands = str(error), before
         except (TimeoutError, OSError, aiohttp.ClientError, errors.ApiError) as error:
             problem = fenced_client.in_words(error)
             stands = before
-        self._done.append(WriteResult(gang.key, new, problem, stands, unreleasable=unreleasable))
-        self.known.wake.set()
+        self._done.append(WriteResult(gang.key, new, problem, stands, ungate_refused=ungate_refused))
+        self.cache.wake.set()
 
     async def _free(self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None) -> None:
         """Wait until no other pod holds the plan's devices, and report the blocking pods if that takes long."""
         ran = {pod.uid for pod in before.pods} if before else set()
-        grows, said = any(pod.uid in ran for pod in new.pods), ""
+        grows, reported = any(pod.uid in ran for pod in new.pods), ""
         try:
-            soon_s = patience.LOOK_S if devices_free.is_held_long(self.known, new) else patience.SAY_S
+            soon_s = patience.LOOK_S if devices_free.is_held_long(self.cache, new) else patience.REPORT_S
             # Replace the outdated wait reason in the gang's status early.
             if gang.status.message and gang.status.recorded and soon_s > patience.LOOK_S:
                 soon_s -= patience.LOOK_S
                 try:
-                    return await devices_free.wait(self.known, new, patience.LOOK_S)
+                    return await devices_free.wait(self.cache, new, patience.LOOK_S)
                 except TimeoutError as early:
-                    await self.say_occupied(gang, str(early), grows, quiet=True)
+                    await self.report_occupied(gang, str(early), grows, quiet=True)
                     gang.set_message("")  # so that the same message gets an Event if the wait continues
-            await devices_free.wait(self.known, new, soon_s)
+            await devices_free.wait(self.cache, new, soon_s)
         except TimeoutError as problem:
-            await self.say_occupied(gang, str(problem), grows)
+            await self.report_occupied(gang, str(problem), grows)
 
-            async def say_overdue(holders: list[pods.Pod]) -> None:
-                nonlocal said
-                if (text := self.evictor.refusal(holders) or self.overdue(holders)) and text != said:
-                    said = text
-                    await self.say_occupied(gang, text, grows)
+            async def report_overdue(holders: list[pods.Pod]) -> None:
+                nonlocal reported
+                if (text := self.evictor.refusal(holders) or self.overdue(holders)) and text != reported:
+                    reported = text
+                    await self.report_occupied(gang, text, grows)
                     self.retold.add(gang.key)
-                    self.known.wake.set()
+                    self.cache.wake.set()
 
             # other devices don't help if the victims' constraints block it
-            if occupied_devices.holders(self.known, new):
+            if occupied_devices.holders(self.cache, new):
                 self.late.add(gang.key)
             self.retold.add(gang.key)
-            self.known.wake.set()
+            self.cache.wake.set()
             try:
-                await devices_free.wait(self.known, new, late=say_overdue)
+                await devices_free.wait(self.cache, new, late=report_overdue)
             except TimeoutError as last:
                 raise plan_writer.StartFailed(str(last), before) from None
             finally:
@@ -570,21 +571,21 @@ class Executor(gang_reports.GangReports):
         if gang.gets_record(grows=before is not None):
             await self.writer.start(gang.workload, new, before)
             return
-        claimed = list(plan_members.claims_of(self.known, new.identity.namespace, new.pods))
+        claimed = list(plan_members.claims_of(self.cache, new.identity.namespace, new.pods))
         if len(claimed) != sum(len(pod.claims) for pod in new.pods):
             raise plan_writer.StartFailed("its claim is gone")
         await self.writer.start_lone(new, claimed[0] if claimed else None)
 
     async def _go_on(self, key: str, stands: plans.Plan, pending: list[plans.PlannedPod]) -> None:
-        problem, unreleasable = "", False
+        problem, ungate_refused = "", False
         rest: plans.Plan | None = stands
         try:
             with self.observer.stage(key, "write"):
                 await self.writer.resume(stands, pending)
         except plan_writer.StartFailed as error:
-            problem, unreleasable = str(error), error.unreleasable
+            problem, ungate_refused = str(error), error.ungate_refused
             rest = error.stands
         except plan_writer.FAILED as error:
             problem = fenced_client.in_words(error)
-        self._done.append(WriteResult(key, stands, problem, rest, unreleasable=unreleasable))
-        self.known.wake.set()
+        self._done.append(WriteResult(key, stands, problem, rest, ungate_refused=ungate_refused))
+        self.cache.wake.set()

@@ -48,7 +48,7 @@ class GangSync:
     def adopt_running(self, now: float) -> None:
         """Adopt at startup the gangs that already have devices, before any other gang is placed."""
         core = self.core
-        for identity in list(core.known.gangs.dirty.values()):
+        for identity in list(core.cache.gangs.dirty.values()):
             for workload in map(core.priorities.apply, self._waiters.see(identity)):
                 if not workload.evicted and any(not member.pod.gone for member in workload.members):
                     gang = self.track(workload)
@@ -65,7 +65,7 @@ class GangSync:
                 continue
             if result.problem:
                 core.run(
-                    outcomes.write_failed(core, gang, result.problem, result.stands, result.unreleasable, now), now
+                    outcomes.write_failed(core, gang, result.problem, result.stands, result.ungate_refused, now), now
                 )
             else:
                 core.run(outcomes.write_succeeded(core, gang, now), now)
@@ -76,7 +76,7 @@ class GangSync:
         core.registry.wake(now)
         incomplete_gangs.holders_of_volumes(core).forget(now)
         core.run(self._inherited.count(), now)
-        changed, core.known.gangs.dirty = core.known.gangs.dirty, {}
+        changed, core.cache.gangs.dirty = core.cache.gangs.dirty, {}
         self._follow_starts(changed, now)
         held, equals = core.machine.held, self._waiters.underived
         # Running gangs come first, because they may have waited for the free capacity since before this leader. The
@@ -107,7 +107,7 @@ class GangSync:
 
         The gang's old pods may be gone, and Kueue may have evicted other gangs for it.
         """
-        dirty, own = self.core.known.gangs.dirty, identities.base(workload.identity).key
+        dirty, own = self.core.cache.gangs.dirty, identities.base(workload.identity).key
         self.core.run(self._inherited.count(), now)
         for key in [key for key in dirty if key == own or key in self.core.machine.held]:
             self._reconcile(dirty.pop(key), now)
@@ -126,14 +126,14 @@ class GangSync:
 
     def _reconcile(self, identity: observed_gangs.Identity, now: float) -> None:
         core = self.core
-        core.run(reconcile.release_strays(core, identity), now)
-        core.known.gangs.unsubscribe_started(identity.key)
+        core.run(reconcile.ungate_strays(core, identity), now)
+        core.cache.gangs.unsubscribe_started(identity.key)
         seen = list(core.view.see(identity, core.compiled))
         core.run(reconcile.stages(core, identity, seen, now), now)
         core.run(self._subgroups.step(identity, now), now)
         core.run(reconcile.update_terms(core, seen), now)
         self._report_unranked(identity, seen, now)
-        core.executor.say_missing_volumes(identity.key)
+        core.executor.report_missing_volumes(identity.key)
         for gang in core.registry.stages(identity.key):
             core.executor.refresh.schedule(gang)
         if not seen and identity.kind != "Pod":
@@ -157,7 +157,7 @@ class GangSync:
 
         Deriving their gangs again would dominate the iteration.
         """
-        starting, self.core.known.gangs.starting = self.core.known.gangs.starting, {}
+        starting, self.core.cache.gangs.starting = self.core.cache.gangs.starting, {}
         for key, started in starting.items():
             for gang in self.core.registry.stages(key) if key not in changed else ():
                 gang.workload = gang.workload.with_progress(started)
@@ -175,17 +175,17 @@ class GangSync:
             self._without_level.discard(identity.key)
         elif identity.key not in self._without_level:
             self._without_level.add(identity.key)
-            self.core.executor.say_without_level(*affected)
+            self.core.executor.report_without_level(*affected)
 
     def _report_not_planned(self, identity: observed_gangs.Identity) -> None:
         """Report once that kube-scheduler starts a gang pod by pod, because Muster manages none of its devices."""
-        known = self.core.known
-        found = unplanned_devices.find(known, known.gangs.members(identity.key))
+        cache = self.core.cache
+        found = unplanned_devices.find(cache, cache.gangs.members(identity.key))
         if found is None:
             self._not_planned.discard(identity.key)
         elif identity.key not in self._not_planned:
             self._not_planned.add(identity.key)
-            self.core.executor.say_not_planned(*found)
+            self.core.executor.report_not_planned(*found)
 
     def _report_unranked(
         self, identity: observed_gangs.Identity, seen: list[observed_gangs.ObservedGang], now: float
@@ -193,10 +193,10 @@ class GangSync:
         """Report pods that have no rank in their gang, after a delay in which a scaling owner can delete or rank them."""
         core, before = self.core, self._unranked.pop(identity.key, {})
         for pod in core.view.unranked(identity, seen):
-            report_at = before.get(pod.uid, now + patience.SAY_S)
+            report_at = before.get(pod.uid, now + patience.REPORT_S)
             if now >= report_at:
                 problem = core.view.group_problem(pod, core.compiled)
-                core.executor.say_unranked(
+                core.executor.report_unranked(
                     pod, identity, problem or operators.of(identity).obstacle(identity, core.view.objects)
                 )
                 report_at = math.inf

@@ -21,24 +21,24 @@ if TYPE_CHECKING:
     from scheduler.service.loop.decisions import Decisions
 
 CHANNELS: dict[Topic, Callable[[Executor, TrackedGang, str], None]] = {
-    Topic.HELD_BY_KUEUE: Executor.say_held,
-    Topic.RESERVED: Executor.say_reserved,
-    Topic.WRITE_FAILED: Executor.say_failed,
-    Topic.DISPLACED: Executor.say_failed,
-    Topic.DEVICES_UNPUBLISHED: Executor.say_hidden,
-    Topic.NO_VERDICT: Executor.say_not_bound_yet,
-    Topic.REFUSED: Executor.say_not_bound_yet,
-    Topic.BELOW_QUORUM: Executor.say_not_bound_yet,
-    Topic.GROUP_MEMBER_GATED: Executor.say_not_bound_yet,
-    Topic.DEVICES_UNATTACHED: Executor.say_not_bound_yet,
-    Topic.VOLUMES_UNPROVISIONED: Executor.say_not_bound_yet,
-    Topic.SCHEDULER_SILENT: Executor.say_not_bound_yet,
-    Topic.COMPANIONS_REFUSED: Executor.say_not_bound_yet,
-    Topic.IMMOVABLE: Executor.say_unbound,
-    Topic.IMMOVABLE_ON_LOST_NODE: Executor.say_unbound,
-    Topic.ALL_STALLED: Executor.say_not_started,
-    Topic.FOLLOWERS_RESERVED: Executor.say_followed,
-    Topic.TERMINATING: Executor.say_ending,
+    Topic.HELD_BY_KUEUE: Executor.report_held,
+    Topic.RESERVED: Executor.report_reserved,
+    Topic.WRITE_FAILED: Executor.report_failed,
+    Topic.DISPLACED: Executor.report_failed,
+    Topic.DEVICES_UNPUBLISHED: Executor.report_hidden,
+    Topic.NO_VERDICT: Executor.report_not_bound_yet,
+    Topic.REFUSED: Executor.report_not_bound_yet,
+    Topic.BELOW_QUORUM: Executor.report_not_bound_yet,
+    Topic.GROUP_MEMBER_GATED: Executor.report_not_bound_yet,
+    Topic.DEVICES_UNATTACHED: Executor.report_not_bound_yet,
+    Topic.VOLUMES_UNPROVISIONED: Executor.report_not_bound_yet,
+    Topic.SCHEDULER_SILENT: Executor.report_not_bound_yet,
+    Topic.COMPANIONS_REFUSED: Executor.report_not_bound_yet,
+    Topic.IMMOVABLE: Executor.report_unbound,
+    Topic.IMMOVABLE_ON_LOST_NODE: Executor.report_unbound,
+    Topic.ALL_STALLED: Executor.report_not_started,
+    Topic.FOLLOWERS_RESERVED: Executor.report_followed,
+    Topic.TERMINATING: Executor.report_ending,
 }
 """The method that writes the status and Event for each topic. The default is a warning that the gang is incomplete."""
 
@@ -62,7 +62,7 @@ def perform(core: Decisions, action: actions.Action, now: float) -> None:
         case Report():
             _report(core, action)
         case actions.Requeue(gang, when_bound):
-            if not (when_bound and core.known.gangs.defer_until_bound(gang.key)):
+            if not (when_bound and core.cache.gangs.defer_until_bound(gang.key)):
                 registry.look_again(gang)
         case actions.Postpone(gang, until):
             registry.postpone(gang, until)
@@ -135,29 +135,29 @@ def _report(core: Decisions, report: Report) -> None:
     executor, gang, text = core.executor, report.gang, report_messages.describe(core, report)
     match report.topic:
         case Topic.BOUND:
-            executor.say_bound(gang)
+            executor.report_bound(gang)
         case Topic.UNGATED:
-            executor.released(gang)
+            executor.report_ungated(gang)
         case Topic.ADOPTED:
             executor.adopted(gang)
         case Topic.FORMING:
-            executor.say_incomplete(gang)
+            executor.report_incomplete(gang)
         case Topic.UNREAD_ANNOTATIONS:
-            executor.say_unread(gang)
+            executor.report_unread(gang)
         case Topic.INVALID_CHECKPOINT:
-            executor.say_no_time(gang, names.CHECKPOINT, text)
+            executor.report_no_time(gang, names.CHECKPOINT, text)
         case Topic.WAITING | Topic.REJECTED:
             assert report.rejection is not None
-            (core.say_waiting if report.topic is Topic.WAITING else core.say_rejected)(gang, report.rejection)
+            (core.report_waiting if report.topic is Topic.WAITING else core.report_rejected)(gang, report.rejection)
         case Topic.STILL_WAITING:
-            core.say_why(gang)
+            core.report_why(gang)
         case Topic.INVALID:
             unsuited = isinstance(error := gang.workload.error, needs.RequestError) and error.unsuited
-            executor.say_problem(gang, text + (gang_messages.unread(core.compiled) if unsuited else ""))
+            executor.report_problem(gang, text + (gang_messages.unread(core.compiled) if unsuited else ""))
             if gang.reserver:
                 core.answer(gang, reservation_answer.Reject(text))
         case Topic.CLASS_UNPUBLISHED:
-            executor.say_unpublished(gang, text)
+            executor.report_unpublished(gang, text)
             if gang.reserver:
                 core.answer(gang, reservation_answer.Wait(gang.status.message))
         case Topic.RESERVED_FOR_KUEUE:
@@ -167,10 +167,10 @@ def _report(core: Decisions, report: Report) -> None:
         case Topic.EVICTED:
             executor.reword(gang.promised, reservation_answer.EVICTED)
         case Topic.DEVICE_CONFLICT:
-            core.known.wake.set()
-            executor.say_conflict(gang, text)
+            core.cache.wake.set()
+            executor.report_conflict(gang, text)
         case topic:
-            CHANNELS.get(topic, Executor.say_short)(executor, gang, text)
+            CHANNELS.get(topic, Executor.report_short)(executor, gang, text)
 
 
 def _evict_gang(core: Decisions, gang: TrackedGang, effect: effects.Evict) -> None:

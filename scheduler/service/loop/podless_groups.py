@@ -24,7 +24,7 @@ class PodlessGroups:
         The time of the next check, or infinity.
     """
 
-    known: world.World
+    cache: world.World
     record: evictors.Record
     patience_s: float
     next_due: float = math.inf
@@ -35,7 +35,7 @@ class PodlessGroups:
         # Any other group from before this leader may have had its pods, and outlived them.
         for store, kind in KINDS.items():
             self._new.update(
-                (store, key) for key, item in self.known.store[store].items() if kind(*key, item).awaits_verdict()
+                (store, key) for key, item in self.cache.store[store].items() if kind(*key, item).awaits_verdict()
             )
 
     def take(self, change: mirror.Change) -> None:
@@ -58,14 +58,14 @@ class PodlessGroups:
         self._new.clear()
         for store, key in sorted(key for key, due in self._due.items() if due <= now):
             del self._due[store, key]
-            item = self.known.store[store].get(key)
-            if item is not None and not item["judged"] and not self.known.gangs.naming(*key):
-                if self.known.managed(key[0]):  # in other namespaces the group's own scheduler is responsible
-                    self._say(KINDS[store](*key, item))
+            item = self.cache.store[store].get(key)
+            if item is not None and not item["judged"] and not self.cache.gangs.naming(*key):
+                if self.cache.managed(key[0]):  # in other namespaces the group's own scheduler is responsible
+                    self._report(KINDS[store](*key, item))
                 self._due[store, key] = now + kubernetes_events.WINDOW_S
         self.next_due = min(self._due.values(), default=math.inf)
 
-    def _say(self, group: group_objects.PodGroup) -> None:
+    def _report(self, group: group_objects.PodGroup) -> None:
         """Record the warning on the PodGroup and on its controller, which is the object that users look at."""
         assert group.item is not None
         own = group.reference

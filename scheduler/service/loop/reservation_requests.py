@@ -23,7 +23,7 @@ class ReservationRequests:
 
     Attributes
     ----------
-    _untold : dict of gang key to float
+    _unreported : dict of gang key to float
         When to report that devices are reserved for a gang.
     _obstacles : dict of gang key to str
         The last reported reason why the pods do not use the reserved devices yet.
@@ -42,14 +42,14 @@ class ReservationRequests:
     core: decisions.Decisions
     updates: gang_updates.GangSync
     asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
-    _untold: dict[str, float] = field(default_factory=dict)
+    _unreported: dict[str, float] = field(default_factory=dict)
     _unasked: dict[str, float] = field(default_factory=dict)
     _ended: set[str] = field(default_factory=set)
     _obstacles: dict[str, str] = field(default_factory=dict)
     _unrecorded: dict[str, float] = field(default_factory=dict)
     _offered: dict[str, tuple[str, ...]] = field(default_factory=dict)
     _growing: dict[str, str] = field(default_factory=dict, kw_only=True)
-    _rooms: capacity_offers.ImmediateSearch = field(default_factory=capacity_offers.ImmediateSearch)
+    _offer_search: capacity_offers.ImmediateSearch = field(default_factory=capacity_offers.ImmediateSearch)
 
     def changed(self, change: mirror.Change) -> None:
         """Handle a change of a Kueue Workload: record whether it has ended, and schedule updates of outdated statuses."""
@@ -57,26 +57,26 @@ class ReservationRequests:
             return
         before, after = (each and kueue_messages.state(each) for each in (change.before, change.after))
         if before != after:
-            for key in self.core.told_of_workloads.pop(change.key, ()):
+            for key in self.core.reported_for_workloads.pop(change.key, ()):
                 if key in self.core.registry.gangs:
                     self.core.registry.look_again(self.core.registry.gangs[key])
-                    self.core.known.wake.set()
+                    self.core.cache.wake.set()
         if change.before is None:
             return
         if change.after is None or change.after.uid != change.before.uid or _has_ended(change.after):
             self._ended.add(change.before.uid)
-            self.core.known.wake.set()
+            self.core.cache.wake.set()
         elif _asks_otherwise(change.before, change.after):
             self._outdate(change.after.uid)
         elif self._obstacles and (change.after.true, change.after.checks) != (change.before.true, change.before.checks):
-            self.core.known.wake.set()
+            self.core.cache.wake.set()
 
     def _outdate(self, reserver: str) -> None:
         """Make the next iteration report that the last refusal of the Workload `reserver` is outdated."""
         for key, (uid, _) in self.core.declined.items():
             if uid == reserver and key in self._unasked:
                 self._unasked[key] = 0.0
-        self.core.known.wake.set()
+        self.core.cache.wake.set()
 
     def take(self, now: float) -> None:
         """Process the queued reservation requests and cancellations in order."""
@@ -126,11 +126,11 @@ class ReservationRequests:
                     self.core.declined[key] = gang.reserver, gang
                     self._unasked[key] = now + ASKS_AGAIN_S
                 self.core.run(kueue_reservations.release(self.core, gang, now, keep_record=True), now)
-        self._say_unasked(now)
+        self._report_unasked(now)
         self._forget_ended()
-        self._say_kept(now)
+        self._report_reserved(now)
         if self.core.answers:  # the freed capacity has caused further refusals
-            self.core.known.wake.set()
+            self.core.cache.wake.set()
 
     def _with_offer(
         self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer, now: float
@@ -138,13 +138,13 @@ class ReservationRequests:
         """Add to a refusal, and to the gang's status, a preemption or move that would let it start. Kueue sees no devices."""
         if not isinstance(answer, reservation_answer.Wait) or answer.soon:
             return answer
-        offer = self._rooms.offer(self.core.machine, gang.key, now)
+        offer = self._offer_search.offer(self.core.machine, gang.key, now)
         refusal = diagnoses.why(self.core.machine, gang.key) if offer is not None else None
         if offer is None or refusal is None:
             return answer
         beside = self.core.beside(gang, refusal)
         gist = offer.way, offer.placement.where, *sorted(entry.gang.name for entry in offer.gone)
-        self.core.executor.say_offered(gang, refusal, offer, beside, quiet=self._offered.get(gang.reserver) == gist)
+        self.core.executor.report_offered(gang, refusal, offer, beside, quiet=self._offered.get(gang.reserver) == gist)
         self._offered[gang.reserver] = gist
         return replace(answer, message=f"{refusal_messages.text(refusal)}; {gang_messages.offered(offer)}{beside}")
 
@@ -161,7 +161,7 @@ class ReservationRequests:
                 else:
                     self.core.executor.finished(gang)
 
-    def _say_unasked(self, now: float) -> None:
+    def _report_unasked(self, now: float) -> None:
         """Report on declined gangs that Kueue has not retried, so their last wait reason may be outdated."""
         for key, due in list(self._unasked.items()):
             reserver, gang = self.core.declined.get(key, ("", None))
@@ -175,55 +175,57 @@ class ReservationRequests:
             if self._is_deserted(gang, reserver):
                 self._ended.add(reserver)
             elif tracked is None or self.core.is_answered(tracked):
-                self.core.executor.say_unasked(gang)
+                self.core.executor.report_unasked(gang)
 
     def _is_deserted(self, gang: tracked_gangs.TrackedGang, reserver: str) -> bool:
         """Return whether only the Workload of a plain pod group remains. It has no live pods, and Kueue creates none."""
-        members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+        members = self.core.cache.gangs.members(identities.base(gang.workload.identity).key)
         if any(not (pod.deleting or pod.finished) for pod in members):
             return False
-        workloads = self.core.known.store[kueue.WORKLOADS].values()
+        workloads = self.core.cache.store[kueue.WORKLOADS].values()
         return any(each.uid == reserver and kueue.LACKS_PODS in each.true for each in workloads)
 
-    def _say_kept(self, now: float) -> None:
+    def _report_reserved(self, now: float) -> None:
         """Report reservations whose pods Kueue has not started yet. Another admission check may take minutes."""
         workloads: dict[str, kueue.Workload] = {}
-        for key, due in list(self._untold.items()):
+        for key, due in list(self._unreported.items()):
             gang = self.core.registry.gangs.get(key)
             if gang is None or not gang.reserver or gang.plan is not None:
-                del self._untold[key]
+                del self._unreported[key]
                 self._obstacles.pop(key, None)
                 self._unrecorded.pop(key, None)
             elif now < due:
                 self.core.registry.look_at(gang, due)
             elif gang.placement is not None:
-                workloads = workloads or {each.uid: each for each in self.core.known.store[kueue.WORKLOADS].values()}
+                workloads = workloads or {each.uid: each for each in self.core.cache.store[kueue.WORKLOADS].values()}
                 if self._ends_for_unmarked(gang, workloads.get(gang.reserver), now):
                     continue
-                members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+                members = self.core.cache.gangs.members(identities.base(gang.workload.identity).key)
                 suspended = operators.of(gang.workload.identity).is_suspended(
                     gang.workload.identity, self.core.view.objects
                 )
-                self._say_obstacle(gang, kueue_messages.held_by(members, workloads.get(gang.reserver), suspended), now)
+                self._report_obstacle(
+                    gang, kueue_messages.held_by(members, workloads.get(gang.reserver), suspended), now
+                )
 
     def _ends_for_unmarked(self, gang: tracked_gangs.TrackedGang, workload: kueue.Workload | None, now: float) -> bool:
         """Cancel a reservation whose pods were created without gang annotations, and return whether that happened."""
         if workload is None or not workload.admitted:
             return False
-        if why := unannotated_pods.text(self.core.known, gang.workload.identity, workload):
+        if why := unannotated_pods.text(self.core.cache, gang.workload.identity, workload):
             self.core.executor.came(gang.reserver)
             self.core.executor.reword(gang.reserver, why)
             self.core.run(kueue_reservations.release(self.core, gang, now), now)
-            self.core.known.wake.set()
+            self.core.cache.wake.set()
         return bool(why)
 
-    def _say_obstacle(self, gang: tracked_gangs.TrackedGang, obstacle: str, now: float) -> None:
+    def _report_obstacle(self, gang: tracked_gangs.TrackedGang, obstacle: str, now: float) -> None:
         """Report why the pods do not use their reserved devices: at once in the status, and in an Event if it persists."""
         if obstacle != self._obstacles.get(gang.key):
             if gang.key in self._obstacles:
-                self._unrecorded[gang.key] = now + patience.SAY_S
+                self._unrecorded[gang.key] = now + patience.REPORT_S
             self._obstacles[gang.key] = obstacle
-            self.core.executor.say_reserved(gang, obstacle, quiet=True)
+            self.core.executor.report_reserved(gang, obstacle, quiet=True)
         due = self._unrecorded.get(gang.key, math.inf)
         if now < due:
             self.core.registry.look_at(gang, due)
@@ -236,13 +238,13 @@ class ReservationRequests:
         self.updates.catch_up(workload, now)
         gang, moves = self.core.run(kueue_reservations.prepare(self.core, workload, reserver, now), now)
         waited = self.core.declined.pop(gang.key, None) is not None  # its status still shows the refusal
-        self._untold[gang.key] = now if waited or moves else now + patience.SAY_S
+        self._unreported[gang.key] = now if waited or moves else now + patience.REPORT_S
         self._obstacles.pop(gang.key, None)
-        self._unrecorded[gang.key] = now + patience.SAY_S
+        self._unrecorded[gang.key] = now + patience.REPORT_S
         more = kueue_reservations.count_growth(self.core, gang, workload)
         if more:
             refusal = kueue_reservations.refusal_to_grow(self.core, gang, workload)
-            self.core.executor.say_growth(gang, more, refusal)
+            self.core.executor.report_growth(gang, more, refusal)
             if refusal is not None:
                 self._growing[gang.key] = reserver
                 self.core.executor.answer(reserver, reservation_answer.Wait(gang.status.growth, soon=refusal.ends_soon))
@@ -266,11 +268,11 @@ class ReservationRequests:
 
         The pods end the reservation within this iteration, so the check would otherwise get no answer.
         """
-        members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+        members = self.core.cache.gangs.members(identities.base(gang.workload.identity).key)
         let_in = any(set(pod.gates) == {names.GATE} and not (pod.gone or pod.deleting) for pod in members)
         if gang.key not in self.core.answers or not let_in:
             return
-        workloads = self.core.known.store[kueue.WORKLOADS].values()
+        workloads = self.core.cache.store[kueue.WORKLOADS].values()
         if any(each.uid == gang.reserver and not each.admitted for each in workloads):
             self.core.executor.answer(gang.reserver, self.core.answers[gang.key])
 

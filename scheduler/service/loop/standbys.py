@@ -31,11 +31,11 @@ class Preparation:
     @property
     def next_due(self) -> float:
         """Return when gangs are derived next; infinite for never."""
-        return self._free_at if self.core.known.gangs.dirty else math.inf
+        return self._free_at if self.core.cache.gangs.dirty else math.inf
 
     def step(self, now: float) -> None:
         """Derive some of the gangs that have changed, if it is time."""
-        core, gangs = self.core, self.core.known.gangs
+        core, gangs = self.core, self.core.cache.gangs
         gangs.starting.clear()
         if now < self.next_due:
             return
@@ -45,17 +45,17 @@ class Preparation:
         self._free_at = now if gangs.dirty else now + PAUSE_S
 
 
-def take_over(known: world.World, counted: foreign_usage.ForeignUsage) -> list[list[events.Occupied]]:
+def take_over(cache: world.World, counted: foreign_usage.ForeignUsage) -> list[list[events.Occupied]]:
     """Prepare a standby's cache for a new loop, and return the usage events of its plain pods, grouped by equal requests.
 
     A plain pod is running, belongs to no gang, has no devices or volumes, and is unchanged since the standby counted
     it. Its usage depends only on the pod itself. All other pods are counted again.
     """
-    of_gangs = (pod.uid for gang in known.gangs.heeded() for pod in known.gangs.members(gang.key))
-    special = {*of_gangs, *known.moved_pods}
+    of_gangs = (pod.uid for gang in cache.gangs.heeded() for pod in cache.gangs.members(gang.key))
+    special = {*of_gangs, *cache.moved_pods}
     plain: dict[tuple[int, int | None], list[events.Occupied]] = {}
     others: dict[str, pods.Pod] = {}
-    for pod in known.store["pods"].values():
+    for pod in cache.store["pods"].values():
         holder = f"pod/{pod.uid}"
         held = counted.reported.get(holder)
         is_plain = pod.node and not (pod.uid in special or pod.volumes or pod.disks or pod.deleting or pod.evicted)
@@ -63,7 +63,7 @@ def take_over(known: world.World, counted: foreign_usage.ForeignUsage) -> list[l
             plain.setdefault((id(held.use), held.yields), []).append(held)  # equal amounts mostly are one object
         else:
             others[pod.uid] = pod
-    known.rewind(others)
+    cache.rewind(others)
     return list(plain.values())
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from scheduler.cluster import foreign_devices, foreign_usage, pending_daemons, shared_claims, world
 from scheduler.gang import events
-from scheduler.model import claims, node_admission, nodes, requests
+from scheduler.model import claims, node_constraints, nodes, requests
 from scheduler.node_rules import node_name, node_volume_limits, registry
 from scheduler.objects import pods
 from scheduler.placement import scoring_policies
@@ -30,14 +30,14 @@ CROWD = 1000
 class UsageUpdates:
     """Compares the fleet and its usage with what was last reported to the machine."""
 
-    known: world.World
+    cache: world.World
     core: decisions.Decisions
     foreign: foreign_usage.ForeignUsage
     verifier: verifiers.Verifier
     policy: scoring_policies.ScoringPolicy
     target: targets.TargetWorkload | None = None
     next_due: float = math.inf
-    _closed: dict[str, tuple[node_admission.Taint, ...]] = field(default_factory=dict)
+    _closed: dict[str, tuple[node_constraints.Taint, ...]] = field(default_factory=dict)
     _returned: dict[str, float] = field(default_factory=dict)
     _nodes: pending_daemons.Nodes = field(default_factory=dict)
     # already reported, and independent of the topology
@@ -56,7 +56,7 @@ class UsageUpdates:
         self.update_closed_nodes(now)
         held = {
             (row.pool, row.device)
-            for on_node in self.known.on_pool.values()
+            for on_node in self.cache.on_pool.values()
             for claim in on_node.values()
             for row in claim.rows or ()
         }
@@ -64,11 +64,11 @@ class UsageUpdates:
 
     def update_fleet(self, now: float) -> None:
         """Recompile the topology if nodes or devices have changed, and send the changes to the decision machine."""
-        if not self.known.fleet_changed:
+        if not self.cache.fleet_changed:
             return
-        self.known.fleet_changed = False
+        self.cache.fleet_changed = False
         before = self.core.compiled
-        compiled = self.core.compiled = self.known.compile(self.policy, self.target)
+        compiled = self.core.compiled = self.cache.compile(self.policy, self.target)
         if compiled.scoring is not before.scoring:
             changed = topologies.changed_nodes(before.topology, compiled.topology)
             for event in self.foreign.uncounted(self._returned_in_use(before.topology, compiled.topology, changed)):
@@ -101,11 +101,11 @@ class UsageUpdates:
 
     def _note_nodes(self) -> None:
         """Save all nodes' labels and taints. The topology has only those that pods refer to, so new pods can change it too."""
-        self._nodes = {name: self.known.live.node(name) for name in self.core.compiled.topology.row}
+        self._nodes = {name: self.cache.live.node(name) for name in self.core.compiled.topology.row}
 
     def _expect_daemons(self, opened: Collection[str], before: pending_daemons.Nodes, now: float) -> None:
         """Reserve capacity for expected DaemonSet pods on newly schedulable nodes, before waiting gangs are placed there."""
-        for node, like in pending_daemons.expected(opened, self.known, before):
+        for node, like in pending_daemons.expected(opened, self.cache, before):
             for event in self.foreign.expect(node, like, now + pending_daemons.WAIT_S):
                 self.core.decide(event, now)
 
@@ -113,7 +113,7 @@ class UsageUpdates:
         """Return when the returned nodes become schedulable: at once, unless other nodes are not Ready and may return too."""
         if not self._returned:
             return math.inf
-        nodes = (self.known.live.node(name) for name in self.core.compiled.closed)
+        nodes = (self.cache.live.node(name) for name in self.core.compiled.closed)
         if all(node is None or node.ready for node in nodes):
             return now
         return min(min(self._returned.values()) + SETTLE_MOST_S, max(self._returned.values()) + SETTLE_S)
@@ -128,11 +128,11 @@ class UsageUpdates:
 
         Deferred changes can span seconds, so one pod may already use the capacity that another has freed.
         """
-        self._report_bound(list(self.known.moved_pods), now)
+        self._report_bound(list(self.cache.moved_pods), now)
 
     def count_crowd(self, now: float) -> Iterator[None]:
         """Run `update_bound_pods` in batches if there are many pods, yielding in between. The cluster may change meanwhile."""
-        uids = list(self.known.moved_pods)
+        uids = list(self.cache.moved_pods)
         if len(uids) <= CROWD:
             return
         for first in range(0, len(uids), CROWD):
@@ -143,7 +143,7 @@ class UsageUpdates:
     def _report_bound(self, uids: Iterable[str], now: float) -> None:
         follows: list[events.Event] = []
         for uid in uids:
-            pod = self.known.moved_pods[uid]
+            pod = self.cache.moved_pods[uid]
             # A DaemonSet pod may appear in the iteration in which its node becomes schedulable, and then has no
             # placeholder.
             if not (pod.node or pod.owner.kind == "DaemonSet") or pod.claims or pod.finished or self._is_ours(uid, pod):
@@ -157,39 +157,39 @@ class UsageUpdates:
     def _is_ours(self, uid: str, pod: pods.Pod) -> bool:
         """Return whether a pod is not foreign usage, because it is deleted or accounted to a gang."""
         planned = self.core.executor.members
-        if uid in planned or uid not in self.known.by_uid:
+        if uid in planned or uid not in self.cache.by_uid:
             return True
         return bool(pod.claims) and (
-            node_name.is_fixed(pod, self.known) or shared_claims.is_counted(pod, planned, self.known)
+            node_name.is_fixed(pod, self.cache) or shared_claims.is_counted(pod, planned, self.cache)
         )
 
     def _changes(self, pod: pods.Pod, ours: bool, now: float) -> Iterator[events.Event]:
         """Yield the events that update the pod's foreign usage in the decision machine."""
-        identity = self.known.gangs.gang_of((pod.namespace, pod.name))
+        identity = self.cache.gangs.gang_of((pod.namespace, pod.name))
         gang = identity.key if identity is not None and identity.kind != "Pod" else ""
-        yield from self.foreign.pod(registry.with_resources(pod, self.known), ours, self.known.live, gang)
+        yield from self.foreign.pod(registry.with_resources(pod, self.cache), ours, self.cache.live, gang)
         if pod.uid in self.core.victims:  # before the next event has a gang look for victims
             yield from self.foreign.ends((pod.uid,), self._leaves, now)
 
     def update_foreign_usage(self, now: float) -> None:
         """Send the decision machine the changed usage of pods and claims that belong to no plan."""
-        moved, self.known.moved_pods = self.known.moved_pods, {}
-        claims, self.known.moved_claims = self.known.moved_claims, {}
+        moved, self.cache.moved_pods = self.cache.moved_pods, {}
+        claims, self.cache.moved_claims = self.cache.moved_claims, {}
         planned = self.core.executor.members
-        self.core.victims = {uid for uid in self.core.victims if uid in self.known.by_uid}
+        self.core.victims = {uid for uid in self.core.victims if uid in self.cache.by_uid}
         self._update_ending(moved, now)  # before a gang requests the capacity that these pods free
-        mounted, self.known.mounted.moved = self.known.mounted.moved, set()
+        mounted, self.cache.mounted.moved = self.cache.mounted.moved, set()
         self._update_volumes(mounted, now)  # before a pod gives back what is still attached
         self._report_moved(moved, now)
         for uid, claim in claims.items():
-            there = self.known.claim(claim.namespace, claim.name)
+            there = self.cache.claim(claim.namespace, claim.name)
             ours = uid in planned or there is None or there.uid != uid
-            for event in self.foreign.claim(claim, ours, self.known.live):
+            for event in self.foreign.claim(claim, ours, self.cache.live):
                 self.core.decide(event, now)
             self._update_ending(self.core.victims.intersection(self.foreign.users.get(uid, ())), now)
         self._update_volumes(mounted | {pod.node for pod in moved.values() if pod.mounts}, now)
-        if self.known.foreign_changed or any(map(self._has_foreign_devices, moved.values())):
-            self.known.foreign_changed = False
+        if self.cache.foreign_changed or any(map(self._has_foreign_devices, moved.values())):
+            self.cache.foreign_changed = False
             self._update_foreign_devices(now)
         users = (user for uid in claims for user in self.foreign.users.get(uid, ()))
         self._update_ending((*moved, *users), now)
@@ -206,7 +206,7 @@ class UsageUpdates:
         ended = []
         settled, self._settled = self._settled, {}
         for uid, pod in moved.items():
-            if not pod.claims and (pod.finished or uid not in self.known.by_uid):
+            if not pod.claims and (pod.finished or uid not in self.cache.by_uid):
                 ended.append(uid)
             elif (ours := self._is_ours(uid, pod)) or settled.get(uid) is not pod:
                 for event in self._changes(pod, ours, now):
@@ -218,27 +218,27 @@ class UsageUpdates:
         """Report the volumes that some nodes have attached beyond those that the machine counts with their pods."""
         for node in sorted(changed):
             used, unused = Counter[str](), []
-            for driver, there in node_volume_limits.attached(node, self.known).items():
+            for driver, there in node_volume_limits.attached(node, self.cache).items():
                 used[requests.volumes(driver)] = sum(map(bool, there.values()))
                 unused += [("/".join(key), requests.volumes(driver)) for key, users in there.items() if not users]
-            for key in self.known.mounted.pods.get(node, ()) if used else ():
-                used -= Counter(dict(self._counted(self.known.store["pods"][key].uid)))
+            for key in self.cache.mounted.pods.get(node, ()) if used else ():
+                used -= Counter(dict(self._counted(self.cache.store["pods"][key].uid)))
             for event in self.foreign.volumes(node, +used, sorted(unused), now):
                 self.core.decide(event, now)
 
     def _update_foreign_devices(self, now: float) -> None:
         """Report the unavailable devices of other drivers. Terminating usage goes first, so that it never appears free."""
-        ending = foreign_devices.ending(self.known, self._counted)
-        missing = foreign_devices.missing(self.known, self._counted)
+        ending = foreign_devices.ending(self.cache, self._counted)
+        missing = foreign_devices.missing(self.cache, self._counted)
         for event in (*self.foreign.leaving_devices(ending, now), *self.foreign.foreign_devices(missing)):
             self.core.decide(event, now)
 
     def _has_foreign_devices(self, pod: pods.Pod) -> bool:
-        return any((pod.namespace, ref.claim) in self.known.foreign_claims for ref in pod.claims)
+        return any((pod.namespace, ref.claim) in self.cache.foreign_claims for ref in pod.claims)
 
     def _counted(self, uid: str) -> tuple[tuple[str, int], ...]:
         """Return the resources that the machine counts with a pod."""
-        gang = self.core.registry.gangs.get(self.known.holders.get(uid, ""))
+        gang = self.core.registry.gangs.get(self.cache.holders.get(uid, ""))
         if gang is not None and gang.placement is not None:
             rank, grants = gang.ranked.index(uid) if uid in gang.ranked else math.inf, gang.placement.grants
             return grants[int(rank)].resources if rank < len(grants) else ()
@@ -260,10 +260,10 @@ class UsageUpdates:
             else:
                 late.append(holder)
         for uid in (uid for holder in late for uid in self.foreign.users_of(holder)):
-            if (successor := self.known.leaving.pop(uid, None)) is not None:  # its constraints apply to that gang again
-                self.known.gangs.mark(successor.key)
+            if (successor := self.cache.leaving.pop(uid, None)) is not None:  # its constraints apply to that gang again
+                self.cache.gangs.mark(successor.key)
         follows = list(self.foreign.not_ending(late))
-        self.known.unreleased = self.foreign.unreleased()
+        self.cache.unreleased = self.foreign.unreleased()
         for event in follows:
             self.core.decide(event, now)
 
@@ -272,17 +272,17 @@ class UsageUpdates:
 
         This is False for claim consumers that are not pods.
         """
-        pod = self.known.pod_of(uid)
+        pod = self.cache.pod_of(uid)
         if pod is None:
             return "/" not in uid
         return bool(pod.deleting or pod.evicted or pod.finished) or uid in self.core.victims
 
     def _left_s(self, uid: str, known_s: float) -> float:
         """Return how many more seconds to wait for the devices of a pod that has counted as terminating for `known_s`."""
-        pod = self.known.pod_of(uid)
+        pod = self.cache.pod_of(uid)
         if pod is None or pod.finished or (uid in self.core.victims and not (pod.deleting or pod.evicted)):
             return devices_free.WAIT_S - known_s
-        return devices_free.awaited_s(self.known, pod) if self._leaves(uid) else 0.0
+        return devices_free.awaited_s(self.cache, pod) if self._leaves(uid) else 0.0
 
     def update_conflicts(self, now: float) -> None:
         """Exclude doubly allocated devices from placement, and readmit those whose conflict is resolved."""
@@ -293,7 +293,7 @@ class UsageUpdates:
         return [(node, name) for node, name, _ in self.core.compiled.tainted]
 
     def _taint(self, tainted: Iterable[tuple[str, str]], now: float) -> None:
-        for event in list(self.foreign.taints(tainted, self.known.live)):
+        for event in list(self.foreign.taints(tainted, self.cache.live)):
             self.core.decide(event, now)
 
     def _returned_in_use(
@@ -304,12 +304,12 @@ class UsageUpdates:
         After a reboot, such devices are in existing claims. After a driver is installed, device plugin pods may use
         them.
         """
-        planned, returned, live = self.core.executor.members, [], self.known.live
+        planned, returned, live = self.core.executor.members, [], self.cache.live
         changed = {name for name in changed if name in after.row}
-        there = (pod for name in changed for pod in self.known.indexed.on_node(name) if pod.extended)
+        there = (pod for name in changed for pod in self.cache.indexed.on_node(name) if pod.extended)
         plugged = {pod.node for pod in there if not pod.finished and foreign_usage.is_plugged(pod, live)}
-        for name in sorted(plugged | (self.known.on_pool.keys() & changed)):
-            others = [claim for claim in self.known.on_pool.get(name, {}).values() if claim.uid not in planned]
+        for name in sorted(plugged | (self.cache.on_pool.keys() & changed)):
+            others = [claim for claim in self.cache.on_pool.get(name, {}).values() if claim.uid not in planned]
             rows = [row for claim in others for row in claim.rows or () if row.pool == name]
             used = {row.device for row in rows}
             machine, index = after.nodes[after.row[name]], before.row.get(name)
@@ -322,10 +322,10 @@ class UsageUpdates:
     def _recount(self, nodes: Collection[str]) -> None:
         """Mark the claims and device plugin pods on `nodes` for recounting, because the nodes' devices may have changed."""
         for node in sorted(nodes):
-            for claim in self.known.on_pool.get(node, {}).values():
-                self.known.moved_claims.setdefault(claim.uid, claim)
-        there = (pod for node in nodes for pod in self.known.indexed.on_node(node))
-        self.known.recount((pod.namespace, pod.name) for pod in there if pod.extended)
+            for claim in self.cache.on_pool.get(node, {}).values():
+                self.cache.moved_claims.setdefault(claim.uid, claim)
+        there = (pod for node in nodes for pod in self.cache.indexed.on_node(node))
+        self.cache.recount((pod.namespace, pod.name) for pod in there if pod.extended)
 
 
 def _opened(before: topologies.Topology, after: topologies.Topology, changed: Iterable[str]) -> set[str]:

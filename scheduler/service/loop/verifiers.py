@@ -51,7 +51,7 @@ class Verifier:
         Devices of Muster's driver without the taint.
     """
 
-    known: world.World
+    cache: world.World
     record: RecordEvent = silent
     owned: bool = True
     standing: dict[str, tuple[double_allocation.Conflict, ...]] = field(default_factory=dict)
@@ -60,22 +60,22 @@ class Verifier:
 
     def devices(self, foreign: foreign_usage.ForeignUsage) -> Iterator[events.Event]:
         """Check the changed pools for double allocations, and yield the events that exclude or readmit those devices."""
-        pools, self.known.moved_pools = self.known.moved_pools, set()
+        pools, self.cache.moved_pools = self.cache.moved_pools, set()
         if not pools:
             return
         changed = [pool for pool in sorted(pools) if self._pool(pool)]
         if not changed:
             return
         twice = (conflict for pool in sorted(self.standing) for conflict in self.standing[pool])
-        yield from foreign.conflicts(_closed(twice, self.known))
+        yield from foreign.conflicts(_closed(twice, self.cache))
 
     def taints(self) -> None:
         """If published devices have changed, report the devices of Muster's driver that lack the ownership taint."""
-        if not self.owned or not self.known.devices_changed:
+        if not self.owned or not self.cache.devices_changed:
             return
-        self.known.devices_changed = False
+        self.cache.devices_changed = False
         # Another driver's devices lack the taint unless an administrator has asked for it.
-        live = self.known.live
+        live = self.cache.live
         missing = sorted(live.unowned().items())
         before, self.unowned = self.unowned, {node: own for node, own in missing if live.publishes(node, DRIVER)}
         fresh = [node for node in self.unowned if node not in before]
@@ -94,14 +94,14 @@ class Verifier:
 
     def recount(self, nodes: Iterable[str] | None = None) -> None:
         """Make the next call of `devices` recheck the claims on `nodes` (all by default), whose devices may have changed."""
-        self.known.moved_pools.update(self.known.on_pool if nodes is None else self.known.on_pool.keys() & nodes)
+        self.cache.moved_pools.update(self.cache.on_pool if nodes is None else self.cache.on_pool.keys() & nodes)
 
     def _pool(self, pool: str) -> bool:
         """Compare the claims of one pool with each other, report new conflicts, and return whether anything changed."""
         before = self.standing.pop(pool, ())
-        held = self.known.on_pool.get(pool, {})
+        held = self.cache.on_pool.get(pool, {})
         current = tuple(
-            double_allocation.conflicts((_within(conflict, pool) for conflict in held.values()), self.known.live)
+            double_allocation.conflicts((_within(conflict, pool) for conflict in held.values()), self.cache.live)
         )
         if current:
             self.standing[pool] = current
@@ -125,8 +125,8 @@ class Verifier:
 
     def _users(self, claim: claims.Claim) -> Iterator[kubernetes_events.Subject]:
         """Yield the pods of a claim: its owner, or those that it is reserved for."""
-        for key in self.known.gangs.users(claim):
-            pod = self.known.pod(key)
+        for key in self.cache.gangs.users(claim):
+            pod = self.cache.pod(key)
             if pod is not None and not pod.gone:
                 yield kubernetes_events.Subject.pod(pod)
 
@@ -137,7 +137,7 @@ def _within(claim: claims.Claim, pool: str) -> claims.Claim:
 
 
 def _closed(
-    conflicts: Iterable[double_allocation.Conflict], known: world.World
+    conflicts: Iterable[double_allocation.Conflict], cache: world.World
 ) -> dict[tuple[str, str], snapshots.Grant]:
     """Return, by node and device name, a grant that blocks the remaining capacity of each conflicting device.
 
@@ -146,7 +146,7 @@ def _closed(
     closed = {}
     for conflict in conflicts:
         node, _, name = conflict.device.partition("/")[2].rpartition("/")
-        machine = known.live.machine(node)
+        machine = cache.live.machine(node)
         own = machine.devices().get(name) if machine else None
         match own:
             case devices.Gpu(mig_enabled=True, index=index):

@@ -133,7 +133,7 @@ def _free_domains(snapshot: snapshots.Snapshot, kinds: Models) -> Iterator[metri
     tree = snapshot.topology.tree
     bits = np.arange(snapshot.topology.width, dtype=np.uint32)
     free = (snapshot.free_mask[:, None] >> bits & 1).astype(np.bool_)
-    room = _by_domain(snapshot.topology, kinds.of, free, len(kinds.names))
+    capacity = _by_domain(snapshot.topology, kinds.of, free, len(kinds.names))
     domains, most, idle = (
         metrics_core.GaugeMetricFamily(f"muster_{name}", text, labels=["level", "model"])
         for name, text in (
@@ -151,8 +151,8 @@ def _free_domains(snapshot: snapshots.Snapshot, kinds: Models) -> Iterator[metri
         for m, model in enumerate(kinds.names):
             has = at[kinds.gpus[m, at] > 0]
             domains.add_metric([name, model], len(has))
-            most.add_metric([name, model], int(room[m, has].max(initial=0)))
-            idle.add_metric([name, model], int((room[m, has] == kinds.gpus[m, has]).sum()))
+            most.add_metric([name, model], int(capacity[m, has].max(initial=0)))
+            idle.add_metric([name, model], int((capacity[m, has] == kinds.gpus[m, has]).sum()))
     yield from (domains, most, idle)
 
 

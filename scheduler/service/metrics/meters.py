@@ -33,10 +33,10 @@ def new(loop: Callable[[], control_loop.ControlLoop | None], leading: Callable[[
     prometheus_client.disable_created_metrics()  # type: ignore[no-untyped-call]  # they would double the series
     own = prometheus_client.CollectorRegistry()
     prometheus_client.ProcessCollector(registry=own)
-    meters = Meters(own, requests.Requests(own), watches.Watches(own, lambda: known(loop())), work.EventCounters(own))
+    meters = Meters(own, requests.Requests(own), watches.Watches(own, lambda: cache(loop())), work.EventCounters(own))
     cluster.Cluster(loop, leading).register(own)
     return meters
 
 
-def known(loop: control_loop.ControlLoop | None) -> world.World | None:
-    return loop.known if loop is not None else None
+def cache(loop: control_loop.ControlLoop | None) -> world.World | None:
+    return loop.cache if loop is not None else None

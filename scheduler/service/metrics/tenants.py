@@ -51,7 +51,7 @@ def _waiting(entries: Iterable[queues.Waiting], called: Mapping[str, str], now: 
     counts: Counter[tuple[str, str]] = Counter()
     oldest: dict[str, float] = {}
     for entry in entries:
-        tenant, reason = called[entry.gang.tenant], entry.said or reasons.Reason.QUEUED
+        tenant, reason = called[entry.gang.tenant], entry.reported_reason or reasons.Reason.QUEUED
         counts[reason.value, tenant] += 1
         oldest[tenant] = max(oldest.get(tenant, 0.0), now - entry.since)
     rows = ((*labels, count) for labels, count in sorted(counts.items()))

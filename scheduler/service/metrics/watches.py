@@ -18,12 +18,12 @@ class Watches(registry.Collector):
 
     Parameters
     ----------
-    known : callable
+    cache : callable
         Returns the current cluster cache, or None before the first sync.
     """
 
-    def __init__(self, own: prometheus_client.CollectorRegistry, known: Callable[[], world.World | None]) -> None:
-        self._known = known
+    def __init__(self, own: prometheus_client.CollectorRegistry, cache: Callable[[], world.World | None]) -> None:
+        self._cache = cache
         self._lists = prometheus_client.Counter(
             "muster_mirror_lists",
             "Full lists read from the API server: one at start, one of each small kind at a takeover, and "
@@ -65,9 +65,9 @@ class Watches(registry.Collector):
         self._broken.clear()
 
     def collect(self) -> Iterator[metrics_core.Metric]:
-        known, now = self._known(), time.monotonic()
-        objects = {kind.name: len(known.store[kind.name]) for kind in known.store.kinds} if known else {}
-        unreadable = Counter(kind for kind, _ in known.store.unreadable) if known else Counter()
+        cache, now = self._cache(), time.monotonic()
+        objects = {kind.name: len(cache.store[kind.name]) for kind in cache.store.kinds} if cache else {}
+        unreadable = Counter(kind for kind, _ in cache.store.unreadable) if cache else Counter()
         ages = ((kind, now - self._broken.get(kind, now)) for kind in objects)
         yield gauge(
             "muster_mirror_age_seconds",

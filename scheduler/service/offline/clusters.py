@@ -4,10 +4,10 @@ from dataclasses import dataclass
 
 from scheduler import policies
 from scheduler.cluster import fleet, world
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 from scheduler.service.offline import jobs, listings, usage
 
-ANY_TAINT = node_admission.Admission(tolerations=(node_admission.Toleration(operator="Exists"),))
+ANY_TAINT = node_constraints.NodeConstraints(tolerations=(node_constraints.Toleration(operator="Exists"),))
 """Tolerates all taints. Registering it keeps tainted nodes usable for tolerating pods, even if no such pod exists yet."""
 
 
@@ -15,7 +15,7 @@ ANY_TAINT = node_admission.Admission(tolerations=(node_admission.Toleration(oper
 class Cluster:
     """A cluster's nodes, jobs and usage at one moment. Copy `Usage.machine` before sending it events."""
 
-    known: world.World
+    cache: world.World
     compiled: fleet.Compiled
     jobs: tuple[jobs.Job, ...]
     usage: usage.Usage
@@ -23,18 +23,18 @@ class Cluster:
 
 def read(listing: listings.Listing) -> Cluster:
     """Build a `Cluster` from a complete listing, with the default scoring policy."""
-    known, policy = listing.known, policies.load(policies.DEFAULT)
-    known.look_for(ANY_TAINT)
-    with_devices = [pod for pod in known.store["pods"].values() if jobs.asks_for_devices(pod)]
+    cache, policy = listing.cache, policies.load(policies.DEFAULT)
+    cache.look_for(ANY_TAINT)
+    with_devices = [pod for pod in cache.store["pods"].values() if jobs.asks_for_devices(pod)]
     for nodes in {pod.nodes for pod in with_devices}:
-        known.look_for(nodes)
+        cache.look_for(nodes)
     # Infer the ExtendedResourceToleration plugin from the pods. One pod without the toleration disproves it.
-    known.adds_tolerations = all(
+    cache.adds_tolerations = all(
         pod.nodes.tolerates([(resource, "", "NoSchedule")]) for pod in with_devices for resource, _ in pod.extended
     )
     while True:  # only node labels in use are compiled, and reading a job may add more
-        compiled = known.compile(policy)
-        known.fleet_changed = False
-        every = tuple(jobs.JobReader(known, compiled).all())
-        if not known.fleet_changed:
-            return Cluster(known, compiled, every, usage.Usage(known, compiled))
+        compiled = cache.compile(policy)
+        cache.fleet_changed = False
+        every = tuple(jobs.JobReader(cache, compiled).all())
+        if not cache.fleet_changed:
+            return Cluster(cache, compiled, every, usage.Usage(cache, compiled))

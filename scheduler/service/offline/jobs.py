@@ -10,7 +10,7 @@ from scheduler.cluster import fleet, mirrored_objects, shared_claims, world
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.kueue import workload_gang
 from scheduler.lifecycle.views import gang_views, workload_priorities
-from scheduler.model import names, node_admission, plugin_resources, requests
+from scheduler.model import names, node_constraints, plugin_resources, requests
 from scheduler.node_rules import registry
 from scheduler.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.web.pod_rules import former_places
@@ -66,11 +66,11 @@ class _ResubmittedView(gang_views.GangView):
     """Reads pods without waiting for what Muster's webhook and the claim controller would create for them."""
 
     def submitted(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest:
-        if (listed := self.known.pod_of(pod.uid)) is not None and not listed.node:
-            registry.pre_enqueue(pod, self.known)
+        if (listed := self.cache.pod_of(pod.uid)) is not None and not listed.node:
+            registry.pre_enqueue(pod, self.cache)
             if queue := batch_pod_groups.closed_queue([pod], self.objects):
                 raise outlines.NotYet(queue)
-        if shared_claims.holder(pod, self.known) is not None:
+        if shared_claims.holder(pod, self.cache) is not None:
             return requests.PodRequest(cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib)
         return registry.admit(pod, self.wanted(pod, compiled), self.context(compiled))
 
@@ -80,31 +80,31 @@ def asks_for_devices(pod: pods.Pod) -> bool:
     return bool(pod.claims or (pod.extended and plugin_resources.accelerators(pod.extended)))
 
 
-def has_volumes(known: world.World) -> bool:
+def has_volumes(cache: world.World) -> bool:
     """Return whether volumes were listed. If not, pods are read as if they had none."""
-    return {"volumeclaims", "volumes"} <= known.store.served.keys()
+    return {"volumeclaims", "volumes"} <= cache.store.served.keys()
 
 
 class JobReader:
     """Derives the jobs of a listing. Check `World.fleet_changed` afterwards, because a job may need more node labels."""
 
-    def __init__(self, known: world.World, compiled: fleet.Compiled) -> None:
-        self._known, self._compiled = known, compiled
-        self._supposed = copy.copy(known)
-        self._supposed.gangs = known.gangs.for_question()
+    def __init__(self, cache: world.World, compiled: fleet.Compiled) -> None:
+        self._cache, self._compiled = cache, compiled
+        self._supposed = copy.copy(cache)
+        self._supposed.gangs = cache.gangs.for_question()
         self._view = _ResubmittedView(self._supposed)
-        self._priorities = workload_priorities.WorkloadPriorities(known)
-        self._has_volumes = has_volumes(known)
-        flavors = known.store[kueue.FLAVORS].values()
-        self._any_flavor = node_admission.Admission(
+        self._priorities = workload_priorities.WorkloadPriorities(cache)
+        self._has_volumes = has_volumes(cache)
+        flavors = cache.store[kueue.FLAVORS].values()
+        self._any_flavor = node_constraints.NodeConstraints(
             tolerations=tuple(each for flavor in flavors for each in flavor.nodes.tolerations)
         )
 
     def all(self) -> Iterator[Job]:
         """Yield all jobs with devices, except the many that run completely on one node and so can't be placed better."""
         with_pods = set()
-        for identity in self._known.gangs.identities():
-            members = self._known.gangs.members(identity.key)
+        for identity in self._cache.gangs.identities():
+            members = self._cache.gangs.members(identity.key)
             living = [pod for pod in members if not pod.gone and asks_for_devices(pod)]
             if living:
                 with_pods.add(identity.key)
@@ -112,7 +112,7 @@ class JobReader:
                 if not on_one_node or self._lacks_pods(identity, members):
                     yield from self._of_pods(identity, members)
         yield from (job for job in self._in_kueue() if identities.base(job.seen.identity).key not in with_pods)
-        self._known.fleet_changed |= self._supposed.fleet_changed
+        self._cache.fleet_changed |= self._supposed.fleet_changed
 
     def _lacks_pods(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> bool:
         """Return whether a gang has fewer pods than its owner specifies. This is also True if the size is unknown."""
@@ -142,7 +142,7 @@ class JobReader:
     def _recreated(self, pod: pods.Pod) -> pods.Pod:
         """Return a pod as Muster's webhook would leave it at its creation, and once Kueue has admitted it."""
         admitted = KUEUE_GATES if well_known.KUEUE_ADMISSION_GATE in pod.gates else ()
-        templates = self._known.store["templates"]
+        templates = self._cache.store["templates"]
         claims = (
             replace(ref, claim="") if pod.node and (pod.namespace, ref.template) in templates else ref
             for ref in pod.claims
@@ -151,7 +151,7 @@ class JobReader:
             pod,
             node="",
             nominated="",
-            pinned="" if pod.released else pod.pinned,
+            pinned="" if pod.ungated else pod.pinned,
             phase="Pending",
             scheduler=DEFAULT_SCHEDULER,
             gates=(names.GATE, *(gate for gate in pod.gates if gate not in (names.GATE, *admitted))),
@@ -163,7 +163,7 @@ class JobReader:
 
     def _in_kueue(self) -> Iterator[Job]:
         """Yield the jobs that Kueue keeps suspended: from their owners' templates, or else from their Workloads."""
-        store, read = self._known.store, set[str]()
+        store, read = self._cache.store, set[str]()
         workloads: list[kueue.Workload] = [each for _, each in sorted(store[kueue.WORKLOADS].items())]
         queued = {each.owner.uid for each in workloads if _is_queued(each)}
         stopped = {each.owner.uid for each in workloads} - queued
@@ -195,7 +195,7 @@ class JobReader:
         """Yield the gangs of suspended owners that are no part of another job."""
         known, objects = operators.registry().workloads, self._view.objects
         for operator in known.values():
-            for (namespace, name), item in sorted(self._known.store[operator.watches[0].store].items()):
+            for (namespace, name), item in sorted(self._cache.store[operator.watches[0].store].items()):
                 if pods.controller(item["metadata"]).kind in known or "deletionTimestamp" in item["metadata"]:
                     continue
                 if operator.is_suspended(operator.identity(namespace, name), objects):
@@ -203,7 +203,7 @@ class JobReader:
 
     def _of_templates(self, identity: observed_gangs.Identity, item: JsonObject) -> observed_gangs.ObservedGang | None:
         """Derive from the pod templates of an owner without pods its first stage that requests devices, or None."""
-        admitted = pod_defaults.applied(item, self._known.pod_defaults(identity.namespace))
+        admitted = pod_defaults.applied(item, self._cache.pod_defaults(identity.namespace))
         objects = mirrored_objects.MirroredObjects(
             self._supposed, lambda kind, namespace, name, stored: admitted if stored is item else stored
         )

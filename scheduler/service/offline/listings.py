@@ -69,17 +69,17 @@ class Listing:
 
     Attributes
     ----------
-    known : World
+    cache : World
         Its mirror never runs, so it needs no API client.
     """
 
     def __init__(self, options: fleet.Options = fleet.Options()) -> None:
-        self.known = world.World(cast(client.Client, None), options)
+        self.cache = world.World(cast(client.Client, None), options)
         self._resources = {(each.group, each.plural): each for each in resources()}
         self._background: pods.Pod | None = None
         every = self._resources["", "pods"]
         self._resources["", "pods"] = replace(every, kinds=(replace(every.kinds[0], read=self._read_pod),))
-        self.known.store.listener = self._changed
+        self.cache.store.listener = self._changed
 
     def resource_of(self, api_version: str, kind: str) -> Resource | None:
         """Return the resource of an object, whatever its version; None for one that is not read."""
@@ -92,11 +92,11 @@ class Listing:
         """
         complete = [self._completed(resource, item) for item in items]
         for kind in self._resources[resource.group, resource.plural].kinds:
-            self.known.store.load(kind, resource.path(version), complete)
+            self.cache.store.load(kind, resource.path(version), complete)
 
     def has(self, store: str) -> bool:
         """Return whether the objects of a store were listed."""
-        return store in self.known.store.served
+        return store in self.cache.store.served
 
     def _read_pod(self, item: JsonDict) -> pods.Pod:
         self._background = background_pods.read(item)
@@ -107,11 +107,11 @@ class Listing:
         if (
             change.after is not None
             and change.after is self._background
-            and self.known.gangs.gang_of(change.key) is None
+            and self.cache.gangs.gang_of(change.key) is None
         ):
-            self.known.indexed.change(change)
+            self.cache.indexed.change(change)
         else:
-            self.known.changed(change)
+            self.cache.changed(change)
 
     def _completed(self, resource: Resource, item: JsonDict) -> JsonDict:
         """Return an object as it would be in a cluster in which Muster manages every namespace."""
@@ -126,7 +126,7 @@ class Listing:
             return {"metadata": {**metadata, "labels": labels}}
         if resource.store == "pods" and (gang := model_servers.gang(item)):
             metadata["annotations"] = {**(metadata.get("annotations") or {}), **gang}
-        if namespace and ("", namespace) not in self.known.store["namespaces"]:
+        if namespace and ("", namespace) not in self.cache.store["namespaces"]:
             self.add(self._resources["", "namespaces"], "v1", [{"metadata": {"name": namespace}}])
         return item
 

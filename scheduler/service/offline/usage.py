@@ -13,8 +13,8 @@ from scheduler.snapshot import snapshots
 class Usage:
     """A decision machine loaded with a listed cluster's usage, and the holder names under which that usage is recorded."""
 
-    def __init__(self, known: world.World, compiled: fleet.Compiled) -> None:
-        self._known, self._foreign = known, foreign_usage.ForeignUsage()
+    def __init__(self, cache: world.World, compiled: fleet.Compiled) -> None:
+        self._cache, self._foreign = cache, foreign_usage.ForeignUsage()
         self.machine = decision_machine.Machine(compiled.scoring)
         for event in self._events(compiled):
             self.machine.handle(event, 0.0)
@@ -22,11 +22,11 @@ class Usage:
     def holders(self, members: Sequence[pods.Pod]) -> list[str]:
         """Return the decision machine's holder names for the usage of `members`, except claims shared with other pods."""
         uids, foreign = {pod.uid for pod in members}, self._foreign
-        named = (self._known.claim(pod.namespace, ref.claim) for pod in members for ref in pod.claims)
+        named = (self._cache.claim(pod.namespace, ref.claim) for pod in members for ref in pod.claims)
         claims = {claim.uid for claim in named if claim is not None}
         for pod in (pod for pod in members if pod.claimed):  # kube-scheduler's claim for its extended resources
             claims |= {
-                claim.uid for claim in self._known.on_pool.get(pod.node, {}).values() if pod.uid in claim.reserved
+                claim.uid for claim in self._cache.on_pool.get(pod.node, {}).values() if pod.uid in claim.reserved
             }
         own = (uid for uid in claims if foreign.users.get(uid, frozenset()) <= uids)
         held = {f"claim/{uid}/{pool}" for uid in own for pool in foreign.pools.get(uid, ())}
@@ -37,18 +37,18 @@ class Usage:
         return [holder for holder in self._foreign.reported if holder.startswith("taint/")]
 
     def _events(self, compiled: fleet.Compiled) -> Iterator[events.Event]:
-        known, foreign = self._known, self._foreign
-        for claim in known.store["claims"].values():
-            yield from foreign.claim(claim, False, known.live)
+        cache, foreign = self._cache, self._foreign
+        for claim in cache.store["claims"].values():
+            yield from foreign.claim(claim, False, cache.live)
         plain: dict[str, list[pods.Pod]] = {}
-        for pod in (pod for pod in known.store["pods"].values() if pod.node and not pod.finished):
+        for pod in (pod for pod in cache.store["pods"].values() if pod.node and not pod.finished):
             if pod.claims or pod.extended or pod.mounts:
-                yield from foreign.pod(registry.with_resources(pod, known), False, known.live)
+                yield from foreign.pod(registry.with_resources(pod, cache), False, cache.live)
             else:
                 plain.setdefault(pod.node, []).append(pod)
         yield from (events.Occupied(f"pods/{node}", node, _together(there)) for node, there in plain.items())
-        yield from foreign.foreign_devices(foreign_devices.missing(known, self._counted))
-        yield from foreign.taints([(node, device) for node, device, _ in compiled.tainted], known.live)
+        yield from foreign.foreign_devices(foreign_devices.missing(cache, self._counted))
+        yield from foreign.taints([(node, device) for node, device, _ in compiled.tainted], cache.live)
         for node in sorted(compiled.closed):
             yield events.NodeCordoned(node, compiled.entrances.get(node, ()))
 

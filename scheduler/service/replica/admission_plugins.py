@@ -39,7 +39,7 @@ async def is_enabled(api: client.Client, plugin: str) -> bool:
     return False
 
 
-async def update(api: client.Client, known: world.World) -> None:
+async def update(api: client.Client, cache: world.World) -> None:
     """Record in the cache whether the API server adds tolerations for extended resources. On errors, keep the old value."""
     try:
         enabled = await is_enabled(api, PLUGIN)
@@ -48,15 +48,15 @@ async def update(api: client.Client, known: world.World) -> None:
             remedy = "grant get on the nonResourceURL /metrics, as deploy/scheduler/extended-resources.yaml does"
             log.warning(f"can't tell whether the API server runs {PLUGIN}", problem=str(error), remedy=remedy)
         return
-    if enabled != known.adds_tolerations:
+    if enabled != cache.adds_tolerations:
         log.info("admission plugin of the API server", plugin=PLUGIN, enabled=enabled)
-        known.adds_tolerations = enabled
-        known.gangs.mark_all()
-        known.wake.set()
+        cache.adds_tolerations = enabled
+        cache.gangs.mark_all()
+        cache.wake.set()
 
 
-async def follow(api: client.Client, known: world.World) -> None:
+async def follow(api: client.Client, cache: world.World) -> None:
     """Repeat `update` every `REFRESH_S` until cancelled, because the control plane may be reconfigured."""
     while True:
         await asyncio.sleep(REFRESH_S)
-        await update(api, known)
+        await update(api, cache)

@@ -23,21 +23,21 @@ GRANT = "an administrator has to apply deploy/scheduler/extended-resources.yaml"
 log = structlog.get_logger()
 
 
-async def supply(api: client.Client, known: world.World) -> None:
+async def supply(api: client.Client, cache: world.World) -> None:
     """Create claim templates as needed until cancelled. They are never deleted, because recreated pods need them again."""
     async with asyncio.TaskGroup() as group:
-        group.create_task(_supply_named(api, known))
-        group.create_task(_supply_usual(api, known))
+        group.create_task(_supply_named(api, cache))
+        group.create_task(_supply_usual(api, cache))
 
 
-async def _supply_usual(api: client.Client, known: world.World) -> None:
+async def _supply_usual(api: client.Client, cache: world.World) -> None:
     """Create the common templates in each managed namespace, so that pods get no warning about a missing template.
 
     Each is tried only once, because `_supply_named` creates it anyway when a pod needs it.
     """
     usual = {
         extended_claims.template_name(count, device_class)
-        for resource, device_class in known.options.claimed.items()
+        for resource, device_class in cache.options.claimed.items()
         for count in (USUAL[:1] if "/mig-" in resource else USUAL)
     }
     namespaces: asyncio.Queue[str] = asyncio.Queue()
@@ -46,42 +46,42 @@ async def _supply_usual(api: client.Client, known: world.World) -> None:
         if change.kind == "namespaces" and change.after != change.before:
             namespaces.put_nowait(change.key[1])
 
-    known.listeners.append(changed)
-    for _, namespace in known.store["namespaces"]:
+    cache.listeners.append(changed)
+    for _, namespace in cache.store["namespaces"]:
         namespaces.put_nowait(namespace)
     while True:
         namespace = await namespaces.get()
         for name in sorted(usual):
-            if known.managed(namespace) and (namespace, name) not in known.store["templates"]:
-                await _made(api, known, namespace, name)
+            if cache.managed(namespace) and (namespace, name) not in cache.store["templates"]:
+                await _made(api, cache, namespace, name)
 
 
-async def _supply_named(api: client.Client, known: world.World) -> None:
+async def _supply_named(api: client.Client, cache: world.World) -> None:
     """Create the missing claim templates that pods refer to, with retries, until cancelled."""
     named: asyncio.Queue[tuple[str, str]] = asyncio.Queue()
 
     def look(pod: pods.Pod) -> None:
-        for template in known.missing_templates(pod):
+        for template in cache.missing_templates(pod):
             named.put_nowait((pod.namespace, template))
 
     def changed(change: mirror.Change) -> None:
         if change.kind == "pods" and change.before is None:
             look(change.after)
         elif change.kind == "templates" and change.after is None:
-            for pod in known.store["pods"].values():  # pods may still need the deleted template
+            for pod in cache.store["pods"].values():  # pods may still need the deleted template
                 look(pod)
 
-    known.listeners.append(changed)
-    for pod in [pod for pod in known.store["pods"].values() if pod.claims]:
+    cache.listeners.append(changed)
+    for pod in [pod for pod in cache.store["pods"].values() if pod.claims]:
         look(pod)
     while True:
         key = await named.get()
-        if key not in known.store["templates"] and not await _made(api, known, *key):
+        if key not in cache.store["templates"] and not await _made(api, cache, *key):
             named.put_nowait(key)
             await asyncio.sleep(RETRY_S)
 
 
-async def _made(api: client.Client, known: world.World, namespace: str, name: str) -> bool:
+async def _made(api: client.Client, cache: world.World, namespace: str, name: str) -> bool:
     """Create a claim template. Return True if it now exists or its namespace is gone, and False if the request failed."""
     path = paths.of(paths.RESOURCE, "resourceclaimtemplates", namespace)
     try:
@@ -91,7 +91,7 @@ async def _made(api: client.Client, known: world.World, namespace: str, name: st
     except errors.FAILED as error:
         log.warning("claim template not made", template=f"{namespace}/{name}", problem=str(error))
         if isinstance(error, errors.ApiError) and not error.passing:
-            known.refuse_template((namespace, name), f"{error}; {GRANT}" if NO_RIGHT in error.message else str(error))
+            cache.refuse_template((namespace, name), f"{error}; {GRANT}" if NO_RIGHT in error.message else str(error))
         return False
     log.info("claim template made", template=f"{namespace}/{name}")
     return True

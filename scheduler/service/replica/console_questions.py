@@ -86,7 +86,7 @@ class Console:
                 "findRoom",
                 "Which gangs would have to end for a waiting gang to start now. Nothing is changed.",
                 console_types.Room,
-                self._room,
+                self._find_capacity,
                 (NAMESPACE, KIND, NAME),
             ),
         )
@@ -124,8 +124,8 @@ class Console:
     async def _node(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         return node_devices.node(self.explainer(asked), asked.words["name"], (await self.memory.latest()).used_mib)
 
-    async def _room(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+    async def _find_capacity(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         words = asked.words
         return await self.run(
-            gang_capacity.room(self.explainer(asked), words["namespace"], words["kind"], words["name"])
+            gang_capacity.find_capacity(self.explainer(asked), words["namespace"], words["kind"], words["name"])
         )

@@ -62,7 +62,7 @@ class ExtenderAnswers:
         if uid in self._requests:
             return self._requests[uid]
         loop = self.loop()
-        known = loop.known.pod((pod.metadata.namespace, pod.metadata.name)) if loop else None
+        known = loop.cache.pod((pod.metadata.namespace, pod.metadata.name)) if loop else None
         if loop is None or known is None or known.uid != uid:
             return extended_requests.from_containers(pod, "nvidia.com/gpu")
         if known.gates and pod.spec is not None and not pod.spec.scheduling_gates:
@@ -80,7 +80,7 @@ class ExtenderAnswers:
         self._requests[uid] = request
         return request
 
-    def changed(self, known: world.World, change: mirror.Change) -> None:
+    def changed(self, cache: world.World, change: mirror.Change) -> None:
         """Invalidate the cached pod requests that a change in the mirror may affect."""
         last = change.after if change.after is not None else change.before
         match change.kind:
@@ -89,7 +89,7 @@ class ExtenderAnswers:
             case "pods":
                 self._requests.pop(last.uid, None)
             case "claims" if self._requests:
-                for pod in (known.pod(key) for key in known.gangs.users(last)):
+                for pod in (cache.pod(key) for key in cache.gangs.users(last)):
                     self._requests.pop(pod.uid if pod is not None else "", None)
 
 
@@ -105,11 +105,11 @@ class PlannedNodes(Mapping[str, str]):
 
     def _pinned(self, uid: str) -> str:
         """Return the node that a leader chose for a pod of which this replica has no plan."""
-        known = self.loop.known
-        pod = known.pod(known.by_uid[uid])
-        claims = [known.claim(pod.namespace, ref.claim) for ref in pod.claims] if pod else []
+        cache = self.loop.cache
+        pod = cache.pod(cache.by_uid[uid])
+        claims = [cache.claim(pod.namespace, ref.claim) for ref in pod.claims] if pod else []
         has_devices = any(claim and claim.rows is not None for claim in claims) or (
-            pod and pod.released and pod.plugin_devices
+            pod and pod.ungated and pod.plugin_devices
         )
         if pod is None or not pod.pinned or not has_devices:
             raise KeyError(uid)

@@ -41,7 +41,7 @@ class Forecasts(observers.Listener):
 
     Attributes
     ----------
-    _said : dict of gang to Expected or None
+    _reported : dict of gang to Expected or None
         The forecast in each gang's status, or None if a previous leader wrote it.
     _recorded : dict of gang to (Expected or None, float)
         The forecast in each gang's last Event (None once withdrawn), and the time of that Event.
@@ -57,7 +57,7 @@ class Forecasts(observers.Listener):
     worker: forecast_workers.Worker = field(default_factory=forecast_workers.Worker)
     past: past_gangs.PastGangs = field(init=False)
     earlier: past_forecasts.PastForecasts = field(default_factory=past_forecasts.PastForecasts)
-    _said: dict[str, start_times.Expected | None] = field(default_factory=dict)
+    _reported: dict[str, start_times.Expected | None] = field(default_factory=dict)
     _recorded: dict[str, tuple[start_times.Expected | None, float]] = field(default_factory=dict)
 
     _news: int = field(default=0, init=False)
@@ -83,7 +83,7 @@ class Forecasts(observers.Listener):
 
     async def run(self) -> None:
         """Forecast until cancelled."""
-        self._said = dict.fromkeys(self.loop.executor.writer.records.forecast)
+        self._reported = dict.fromkeys(self.loop.executor.writer.records.forecast)
         observer = self.loop.executor.observer
         observer.listeners += (self,)  # only now, so that the inherited queue does not count as arrivals
         try:
@@ -138,7 +138,9 @@ class Forecasts(observers.Listener):
             return
         waiting = {name: start for name, start in answer.items() if self._still_waits(name, numbers.get(name))}
         founded = forecast_grounds.founded(machine, waiting, self.past.ending)
-        self.loop.expected = self.earlier.say({name: waiting[name] for name in waiting if name in founded}, asked_at)
+        self.loop.expected = self.earlier.calibrate(
+            {name: waiting[name] for name in waiting if name in founded}, asked_at
+        )
         self._write_news()
 
     def _still_waits(self, name: str, number: int | None) -> bool:
@@ -171,7 +173,7 @@ class Forecasts(observers.Listener):
         """Map each terminating holder of foreign usage to the seconds until it is gone, omitting overdue ones."""
         foreign, leaving = self.loop.foreign, {}
         for holder in foreign.ending:
-            users = filter(None, map(self.loop.known.pod_of, foreign.users_of(holder)))
+            users = filter(None, map(self.loop.cache.pod_of, foreign.users_of(holder)))
             if left_s := _gone_in_s(pod for pod in users if not pod.finished):
                 leaving[holder] = left_s
         return leaving
@@ -181,25 +183,25 @@ class Forecasts(observers.Listener):
         gang, (recorded, recorded_at) = self.loop.tracked.get(name), self._recorded.get(name, (None, -math.inf))
         if gang is not None and name not in self.loop.machine.held:
             self._recorded[name] = None, recorded_at
-            self.loop.executor.say_unexpected(gang, quiet=recorded is None)
+            self.loop.executor.report_unexpected(gang, quiet=recorded is None)
 
     def _write_news(self) -> None:
         """Publish significantly changed forecasts in statuses and Events, and withdraw those that no longer apply."""
         now, expected = self.loop.clock(), self.loop.expected
-        for name in self._said.keys() - expected.keys():
-            del self._said[name]
+        for name in self._reported.keys() - expected.keys():
+            del self._reported[name]
             self._withdraw(name)
         self._recorded = {
             name: recorded for name, recorded in self._recorded.items() if name in self.loop.machine.queue.waiting
         }
         for name, start in expected.items():
             gang, (recorded, recorded_at) = self.loop.tracked.get(name), self._recorded.get(name, (None, -math.inf))
-            tells = now >= recorded_at + QUIET_S and _is_news(start, recorded, now)
-            if gang is not None and (tells or _is_news(start, self._said.get(name), now)):
-                self._said[name] = start
-                if tells:
+            is_reported = now >= recorded_at + QUIET_S and _is_news(start, recorded, now)
+            if gang is not None and (is_reported or _is_news(start, self._reported.get(name), now)):
+                self._reported[name] = start
+                if is_reported:
                     self._recorded[name] = start, now
-                self.loop.executor.say_expected(gang, start, now, quiet=not tells)
+                self.loop.executor.report_expected(gang, start, now, quiet=not is_reported)
 
 
 def _gone_in_s(members: Iterable[pods.Pod]) -> float:
@@ -208,6 +210,6 @@ def _gone_in_s(members: Iterable[pods.Pod]) -> float:
     return left_s if 0 < left_s < math.inf else 0.0
 
 
-def _is_news(start: start_times.Expected, said: start_times.Expected | None, now: float) -> bool:
+def _is_news(start: start_times.Expected, reported: start_times.Expected | None, now: float) -> bool:
     """Return whether to publish a forecast: there is no earlier one, its median has passed, or `start` is outside its range."""
-    return said is None or said.median < now or not said.earliest <= start.median <= said.latest
+    return reported is None or reported.median < now or not reported.earliest <= start.median <= reported.latest

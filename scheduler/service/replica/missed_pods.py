@@ -50,7 +50,7 @@ class MissedPods:
         For each controller, the number of recent evictions and the time of the last.
     """
 
-    known: world.World
+    cache: world.World
     request: Callable[[events.EvictionRequested], None]
     _ungated: dict[mirror.Key, pods.Pod] = field(default_factory=dict)
     _evictions: dict[str, tuple[int, float]] = field(default_factory=dict)
@@ -58,15 +58,15 @@ class MissedPods:
 
     async def run(self) -> None:
         """Evict pods that missed the webhook whenever it is reachable again, until cancelled."""
-        self.known.listeners.append(self._changed)
-        for key, pod in self.known.store["pods"].items():
+        self.cache.listeners.append(self._changed)
+        for key, pod in self.cache.store["pods"].items():
             if pod.extended:
                 self._changed(mirror.Change("pods", key, None, pod))
         while True:
             await self._some.wait()
             await asyncio.sleep(LOOK_S)
             for namespace in sorted({missed[0].namespace for missed in self._replaceable()}):
-                if await webhook_answers(self.known.api, namespace):
+                if await webhook_answers(self.cache.api, namespace):
                     self._replace(namespace)
             if not self._ungated:
                 self._some.clear()
@@ -82,14 +82,14 @@ class MissedPods:
 
     def _replaceable(self) -> list[list[pods.Pod]]:
         """Return the pods that may be evicted now, by controller."""
-        known, now = self.known, asyncio.get_running_loop().time()
+        cache, now = self.cache, asyncio.get_running_loop().time()
         by_controller: dict[str, list[pods.Pod]] = defaultdict(list)
-        with known.unchanged():
+        with cache.unchanged():
             for pod in self._ungated.values():
                 count, last = self._evictions.get(pod.owner.uid, (0, now))
-                if known.managed(pod.namespace) and now >= last + PAUSES.pause_s(count) and _needs_webhook(pod, known):
+                if cache.managed(pod.namespace) and now >= last + PAUSES.pause_s(count) and _needs_webhook(pod, cache):
                     by_controller[pod.owner.uid].append(pod)
-        return [missed for missed in by_controller.values() if replacements.are_allowed(missed, known.gangs.objects)]
+        return [missed for missed in by_controller.values() if replacements.are_allowed(missed, cache.gangs.objects)]
 
     def _replace(self, namespace: str) -> None:
         now = asyncio.get_running_loop().time()
@@ -99,30 +99,30 @@ class MissedPods:
             controller = missed[0].owner.uid
             self._evictions[controller] = self._evictions.get(controller, (0, now))[0] + 1, now
             for pod in missed:
-                gang = self.known.gang_of(pod)
+                gang = self.cache.gang_of(pod)
                 by_gang[gang.key if gang else pod.key].append(pod.uid)
         for name, uids in sorted(by_gang.items()):
             self.request(events.EvictionRequested(name, effects.Eviction.WEBHOOK_MISSED, pods=tuple(sorted(uids))))
 
 
-def _needs_webhook(pod: pods.Pod, known: world.World) -> bool:
+def _needs_webhook(pod: pods.Pod, cache: world.World) -> bool:
     """Return whether a pod lacks its claims, or waits for a device plugin's GPUs outside Muster's queue."""
-    if known.once(("missed", pod.namespace, pod.extended), lambda: ownership.missed(pod, known)):
+    if cache.once(("missed", pod.namespace, pod.extended), lambda: ownership.missed(pod, cache)):
         return True
     refused = pod.unbound and not pod.nominated
-    if not refused or not ownership.asks_plugin(pod, known) or ownership.is_gated_for_plugin(pod, known):
+    if not refused or not ownership.asks_plugin(pod, cache) or ownership.is_gated_for_plugin(pod, cache):
         return False
-    gang = known.gang_of(pod)
-    return gang is None or not known.once(
-        ("started by others", gang.key), lambda: _started_by_others(known.gangs.members(gang.key), known)
+    gang = cache.gang_of(pod)
+    return gang is None or not cache.once(
+        ("started by others", gang.key), lambda: _started_by_others(cache.gangs.members(gang.key), cache)
     )
 
 
-def _started_by_others(members: Sequence[pods.Pod], known: world.World) -> bool:
+def _started_by_others(members: Sequence[pods.Pod], cache: world.World) -> bool:
     """Return whether kube-scheduler has begun to bind a gang of which Muster has gated no pod.
 
     One gated replacement would make Muster manage the running pods. Pods without devices count too, because a
     LeaderWorkerSet or JobSet restarts them when another pod is evicted.
     """
     living = [pod for pod in members if not pod.gone]
-    return any(pod.node for pod in living) and not any(ownership.is_gated_for_plugin(pod, known) for pod in living)
+    return any(pod.node for pod in living) and not any(ownership.is_gated_for_plugin(pod, cache) for pod in living)

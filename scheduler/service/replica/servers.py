@@ -36,7 +36,7 @@ class Served:
 
     Attributes
     ----------
-    decisions, known : callable
+    decisions, cache : callable
         Return the extender's backend and the webhook's cluster cache, or None before the first sync.
     explanations : iterable of Route
     catch_up : callable or None
@@ -46,7 +46,7 @@ class Served:
     """
 
     decisions: Callable[[], extenders.Decisions | None]
-    known: Callable[[], world.World | None]
+    cache: Callable[[], world.World | None]
     explanations: "Iterable[routing.Route]"
     catch_up: Callable[[], Awaitable[None]] | None = None
     loop: Callable[[], control_loop.ControlLoop | None] = lambda: None
@@ -63,11 +63,11 @@ class Served:
         ------
         NotSynced
         """
-        known = self.known()
-        if known is None:
+        cache = self.cache()
+        if cache is None:
             raise problems.NotSynced("this replica is not synced with the API server yet")
-        yield from dict.fromkeys(identity.namespace for identity in known.gangs.heeded())
-        yield from (name for _, name in known.store["namespaces"])
+        yield from dict.fromkeys(identity.namespace for identity in cache.gangs.heeded())
+        yield from (name for _, name in cache.store["namespaces"])
 
 
 def new(
@@ -84,7 +84,7 @@ def new(
     """
     metrics = server.Metrics.new(registry)
     traced = () if tracing is None else (tracing.spans.traceparent, tracing.spans.admitted)
-    lookup = webhook_lookup.WebhookLookup(served.known, config.claimed_resources)
+    lookup = webhook_lookup.WebhookLookup(served.cache, config.claimed_resources)
     hooks = replace(webhook.Webhook.new(lookup, metrics.registry, *traced), documents=served.documents).routes()
     explained = tuple(served.explanations)
     face = server.Routes(served.decisions, config.extender_weight, metrics, also=explained, catch_up=served.catch_up)

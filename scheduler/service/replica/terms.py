@@ -75,7 +75,7 @@ class Term:
     leads: Callable[[], bool]
     observer: observers.Observer
     log_ended: Callable[[], None]
-    known: world.World = field(init=False)
+    cache: world.World = field(init=False)
     over: asyncio.Event = field(default_factory=asyncio.Event)
     latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
     mounted: files.Files | None = field(default=None, kw_only=True)
@@ -83,42 +83,42 @@ class Term:
     documents: in_force.Documents = field(init=False)
 
     def __post_init__(self) -> None:
-        self.known = self.standby.known if self.standby else world.World(self.api, self._options())
-        self.known.listeners = [self.observer.changed]
+        self.cache = self.standby.cache if self.standby else world.World(self.api, self._options())
+        self.cache.listeners = [self.observer.changed]
         self.documents = in_force.Documents(self.mounted or files.Files.of(dict(self.config)))
-        self.documents.watch(self.known)
+        self.documents.watch(self.cache)
 
     @contextlib.asynccontextmanager
     async def synced(self) -> AsyncIterator[control_loop.ControlLoop]:
         """Sync with the cluster, start the control loop and yield it. The loop runs until the context exits."""
         await self.documents.mounted.begin(self.api)
-        self.known.live.set_paths(self.documents.file(fabric.KIND) or node_domains.Paths())
+        self.cache.live.set_paths(self.documents.file(fabric.KIND) or node_domains.Paths())
         writer = plan_writer.PlanWriter(
             self.api,
             self.number,
             self._device_class,
             self.leads,
-            self.known.pod,
+            self.cache.pod,
             self.observer,
-            self.known.live.binding_conditions,
+            self.cache.live.binding_conditions,
             latest=self.latest,
-            uuids=lambda claim: self.known.live.uuids(claim.uid, claim.rows),
-            obstacle=lambda plan: devices_free.taken_meanwhile(self.known, plan),
+            uuids=lambda claim: self.cache.live.uuids(claim.uid, claim.rows),
+            obstacle=lambda plan: devices_free.taken_meanwhile(self.cache, plan),
             caught_up=self._caught_up,
         )
         if await counts_largest_sum(self.api):
-            self.known.count_largest_sums()
+            self.cache.count_largest_sums()
         if self.number:
             await self._recover(writer)
-        async with _running(self.known.store.run(), "mirror"):
-            await admission_plugins.update(self.api, self.known)
-            await self.known.store.wait_synced(self.config.sync_s)
+        async with _running(self.cache.store.run(), "mirror"):
+            await admission_plugins.update(self.api, self.cache)
+            await self.cache.store.wait_synced(self.config.sync_s)
             async with self._controlled(writer) as loop:
                 yield loop
 
     async def _caught_up(self) -> mirror.Mirror:
         """Return the mirror once it reflects all writes so far. A standby's mirror catches up, and a new mirror lists."""
-        store = self.known.store
+        store = self.cache.store
         store.invalidate()
         async with _running(store.run(), "mirror"):
             await store.wait_synced(self.config.sync_s)
@@ -145,13 +145,13 @@ class Term:
     @contextlib.asynccontextmanager
     async def _controlled(self, writer: plan_writer.PlanWriter) -> AsyncIterator[control_loop.ControlLoop]:
         recorder = event_recorder.EventRecorder(self.api, self.identity)
-        planner = reservations.Reservations(self.known)
+        planner = reservations.Reservations(self.cache)
         hasty = fenced_client.FencedClient(
             self.api, self.number, writer.leads, patience_s=0.0, fenced=self.observer.fenced
         )
-        check = check_controller.Controller(hasty, self.known.store.served, planner)
+        check = check_controller.Controller(hasty, self.cache.store.served, planner)
         executor = executors.Executor(
-            self.known,
+            self.cache,
             writer,
             recorder,
             evictors.Evictor(writer.fenced, record=recorder.record),
@@ -163,7 +163,7 @@ class Term:
         )
         make = self._journal if self.number else self._machine  # a standby's decisions are not logged
         loop = control_loop.ControlLoop(
-            self.known, gang_views.GangView(self.known), self._settings(), make, executor, leads=self.number > 0
+            self.cache, gang_views.GangView(self.cache), self._settings(), make, executor, leads=self.number > 0
         )
         planner.loop, loop.documents = loop, self.documents
         loop.counted = self.standby.foreign if self.standby else None
@@ -171,12 +171,12 @@ class Term:
         await loop.begin_in_steps(runs)
         if self.number:
             planner.listen(check)
-            inadmissible_workloads.report(self.known, recorder.record)
+            inadmissible_workloads.report(self.cache, recorder.record)
         loop.turn()
         self._log_fleet(loop.compiled)
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(recorder.run(), name="recorder")]
-            tasks.append(group.create_task(admission_plugins.follow(self.api, self.known), name="admission plugins"))
+            tasks.append(group.create_task(admission_plugins.follow(self.api, self.cache), name="admission plugins"))
             if self.number:
                 tasks.append(group.create_task(check.run(), name="kueue"))
                 tasks.append(group.create_task(statuses.keep(hasty, loop, self.documents), name="document statuses"))
@@ -184,8 +184,8 @@ class Term:
                 keeping = run_time_records.keep(hasty, self.config.namespace, loop)
                 tasks.append(group.create_task(keeping, name="run times and past use"))
                 tasks.append(group.create_task(_after_intake(loop, _forecast), name="forecasts"))
-                tasks.append(group.create_task(claim_templates.supply(self.api, self.known), name="claim templates"))
-                missed = missed_pods.MissedPods(self.known, loop.request_eviction)
+                tasks.append(group.create_task(claim_templates.supply(self.api, self.cache), name="claim templates"))
+                missed = missed_pods.MissedPods(self.cache, loop.request_eviction)
                 tasks.append(group.create_task(missed.run(), name="missed pods"))
             elif self.config.audit_folder:
                 tasks.append(group.create_task(_keep_packed(loop), name="packed fleet"))
@@ -261,7 +261,7 @@ class Term:
 
     def _device_class(self, name: str) -> dict[str, Any] | None:
         """Return a minimal DeviceClass object with only its `spec.config`, or None if the class does not exist."""
-        device_class = self.known.store["classes"].get(("", name))
+        device_class = self.cache.store["classes"].get(("", name))
         return None if device_class is None else {"spec": {"config": list(device_class.config)}}
 
 

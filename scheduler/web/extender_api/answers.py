@@ -187,9 +187,9 @@ class Answers:
         suited = np.bitwise_count(wanted.eligible[nodes] & self.snapshot.topology.all_gpus[nodes])
         least = wanted.gpus if wanted.kind is requests.RequestKind.WHOLE else min(wanted.gpus, 1)
         bare = self.snapshot
-        roomy = (bare.cpu_free[nodes] >= wanted.cpu_milli) & (bare.memory_free[nodes] >= wanted.memory_mib)
-        roomy &= bare.pods_free[nodes] >= 1
-        causes = [nodes == node_names.UNKNOWN, ~bare.up[nodes], suited < least, roomy & (wanted.gpus > 0)]
+        with_capacity = (bare.cpu_free[nodes] >= wanted.cpu_milli) & (bare.memory_free[nodes] >= wanted.memory_mib)
+        with_capacity &= bare.pods_free[nodes] >= 1
+        causes = [nodes == node_names.UNKNOWN, ~bare.up[nodes], suited < least, with_capacity & (wanted.gpus > 0)]
         return np.select(causes, [0, 1, 2, 3], 4)
 
     def _kept(self, wanted: demands.Demand) -> Order:

@@ -69,8 +69,8 @@ def given(
             free = s.free_mask[nodes] & w.eligible[nodes]
         case requests.RequestKind.SHARE:
             width = s.gpu_free.shape[1]
-            room = feasible.usable(w, nodes, width) & (s.gpu_free[nodes] >= w.gpu_milli)
-            free = (room << np.arange(width, dtype=np.uint32)).sum(axis=1, dtype=np.uint32)
+            fitting = feasible.usable(w, nodes, width) & (s.gpu_free[nodes] >= w.gpu_milli)
+            free = (fitting << np.arange(width, dtype=np.uint32)).sum(axis=1, dtype=np.uint32)
         case _:
             return np.asarray(w.eligible[nodes])
     keys = s.topology.shape[nodes].astype(np.int64) << 32 | free

@@ -6,7 +6,7 @@ Claims are handled elsewhere, because an extender request does not include them.
 from collections.abc import Iterable
 
 from scheduler.common.http import extender_messages
-from scheduler.model import node_admission, quantities, requests
+from scheduler.model import node_constraints, quantities, requests
 
 MOST = 1 << 60
 """The cap on quantities: more than any node has, yet safe from overflow in 64-bit arrays."""
@@ -28,7 +28,7 @@ def from_containers(pod: extender_messages.Pod, resource: str) -> requests.PodRe
         cpu_milli=_wanted(pod, "cpu"),
         memory_mib=memory_mib,
         gpus=min(gpus // 1000, 1 << 20),
-        nodes=node_admission.EVERYWHERE,  # kube-scheduler has already checked selectors and taints
+        nodes=node_constraints.EVERYWHERE,  # kube-scheduler has already checked selectors and taints
     )
 
 

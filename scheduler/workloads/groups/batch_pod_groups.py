@@ -76,7 +76,7 @@ def terms(members: Sequence[pods.Pod], objects: outlines.Objects) -> dict[str, s
 def outdated(members: Iterable[pods.Pod], objects: outlines.Objects) -> Iterator[tuple[pods.Pod, str]]:
     """Yield (pod, new annotation value) for ungated pods whose saved PodGroup settings no longer match the PodGroup."""
     for pod in members:
-        group = of(pod, objects) if pod.released and not (pod.gone or pod.deleting) else None
+        group = of(pod, objects) if pod.ungated and not (pod.gone or pod.deleting) else None
         if group and group.item and (text := _terms(pod, group)) != pod.annotations.get(names.PLANNED_GROUP, ""):
             yield pod, text
 
@@ -99,7 +99,7 @@ def _lasting(parts: JsonObject, group: group_objects.PodGroup) -> JsonDict:
 
 def _kept_by(pod: pods.Pod, objects: outlines.Objects) -> group_objects.PodGroup | None:
     """Reconstruct a pod's deleted PodGroup from its annotation. Return None if the group exists or nothing valid was saved."""
-    group = of(pod, objects) if names.PLANNED_GROUP in pod.annotations and pod.released else None
+    group = of(pod, objects) if names.PLANNED_GROUP in pod.annotations and pod.ungated else None
     if group is None or group.item is not None:
         return None
     try:

@@ -80,25 +80,25 @@ def needed(members: Sequence[pods.Pod], beside: Sequence[pods.Pod]) -> int | Non
     declares a minimum, and raise `BadInput` if one is malformed.
     """
     living = [pod for pod in members if not pod.gone]
-    said = {pod.uid: number for pod in (*(living or members), *beside) if (number := least(pod)) is not None}
-    if not said:
+    declared = {pod.uid: number for pod in (*(living or members), *beside) if (number := least(pod)) is not None}
+    if not declared:
         return None
-    newest = outlines.latest(pod for pod in living if pod.uid in said)
-    number = said[newest.uid] if newest else max(said.values())
+    newest = outlines.latest(pod for pod in living if pod.uid in declared)
+    number = declared[newest.uid] if newest else max(declared.values())
     return max(1, number - sum(bool(pod.place) for pod in beside))
 
 
 def disagreement(group: str, among: Sequence[pods.Pod]) -> str:
     """Return a message if the pods of `group` in `among` declare different minimums, else ""."""
-    said = sorted(
+    declared = sorted(
         (int(written[1]), pod.name, written[0])
         for pod in among
         if not pod.gone and written_name(pod.labels, pod.annotations) == group
         if (written := _minimum(pod.labels, pod.annotations)) and re.fullmatch(r"[0-9]{1,9}", written[1])
     )
-    if not said or said[0][0] == said[-1][0]:
+    if not declared or declared[0][0] == declared[-1][0]:
         return ""
-    (low, first, key), (high, last, _) = said[0], said[-1]
+    (low, first, key), (high, last, _) = declared[0], declared[-1]
     remedy = "write the same number on all pods of the group"
     if not any(counted(pod.labels, pod.annotations) for pod in among if pod.name == first):
         return f"{key} is {low} on pod {first}, which starts alone and does not count; {remedy}"

@@ -64,8 +64,8 @@ def rest(
     identity: observed_gangs.Identity, members: Sequence[pods.Pod], where: str, least: int, done: int
 ) -> outlines.GangOutline:
     """Describe the gang of a group in which `done` pods already count toward the minimum `least`."""
-    seated = tuple(outlines.IndexedPod(_any_index(pod), pod, turn=group_labels.turn(pod)) for pod in members)
-    part = replace(mixed_role(where, seated, max(disruptions.places(members, least), least - done)), grows=True)
+    indexed_pods = tuple(outlines.IndexedPod(_any_index(pod), pod, turn=group_labels.turn(pod)) for pod in members)
+    part = replace(mixed_role(where, indexed_pods, max(disruptions.places(members, least), least - done)), grows=True)
     needed = max(1, least - done, min(least, disruptions.running(members)))
     return outlines.GangOutline(identity, pods.Owner(), where, (part,), min_member=needed)
 
@@ -107,10 +107,12 @@ def as_owner(pod: pods.Pod) -> pods.Owner:
     return pods.Owner("v1", "Pod", pod.name, pod.uid)
 
 
-def mixed_role(where: str, seated: tuple[outlines.IndexedPod, ...], count: int) -> outlines.RoleOutline:
+def mixed_role(where: str, indexed_pods: tuple[outlines.IndexedPod, ...], count: int) -> outlines.RoleOutline:
     """Build one unnamed role for all pods of a group. The ranks of succeeded pods are not reused."""
-    numbers = ranks.numbers_left((seat.pod for seat in seated), count)
-    return outlines.RoleOutline("", where, range(len(numbers)), seated, numbered=False, full=count, numbers=numbers)
+    numbers = ranks.numbers_left((indexed.pod for indexed in indexed_pods), count)
+    return outlines.RoleOutline(
+        "", where, range(len(numbers)), indexed_pods, numbered=False, full=count, numbers=numbers
+    )
 
 
 def agreed_size(members: Sequence[pods.Pod], key: str, where: str) -> int:

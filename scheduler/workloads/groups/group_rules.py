@@ -142,7 +142,7 @@ def with_topology(outline: outlines.GangOutline, objects: outlines.Objects) -> o
 
 def _named(part: outlines.RoleOutline) -> set[str]:
     """Return the PodGroup names of a role's pods, or of its template if it has no pods. "" means no group."""
-    return {seat.pod.group for seat in part.seated if not seat.pod.gone} or {of_template(part.template)}
+    return {indexed.pod.group for indexed in part.indexed_pods if not indexed.pod.gone} or {of_template(part.template)}
 
 
 def of_template(template: JsonObject) -> str:

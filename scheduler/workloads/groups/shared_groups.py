@@ -26,7 +26,7 @@ def share(
         A Volcano or KAI PodGroup that other gangs might share does not exist yet.
     """
     has_templates = operators.of(stages[0].identity).has_templates
-    if not (has_templates or stages[0].identity.kind == identities.ANNOTATED) or any(pod.released for pod in members):
+    if not (has_templates or stages[0].identity.kind == identities.ANNOTATED) or any(pod.ungated for pod in members):
         return None
     living = [pod for pod in members if not pod.gone]
     named: dict[str, list[pods.Pod]] = defaultdict(list)

@@ -104,12 +104,14 @@ def applied(whole: outlines.GangOutline, tasks: Tasks | None, beside: Iterable[p
     if tasks is None or not tasks.minimums:
         return whole
     [part] = whole.parts
-    members = [seat.pod for seat in part.seated]
+    members = [indexed.pod for indexed in part.indexed_pods]
     living = [pod for pod in members if not pod.gone]
     done = [*filter(outlines.has_succeeded, members), *(pod for pod in beside if pod.place)]
     needs = Counter(tasks.minimums) - Counter(map(tasks.of, done))
-    seated = tuple(replace(seat, task=tasks.of(seat.pod), parted=may_part(seat.pod)) for seat in part.seated)
-    part = replace(part, seated=seated, task_minimums={name: needs[name] for name in tasks.minimums})
+    indexed_pods = tuple(
+        replace(indexed, task=tasks.of(indexed.pod), parted=may_part(indexed.pod)) for indexed in part.indexed_pods
+    )
+    part = replace(part, indexed_pods=indexed_pods, task_minimums={name: needs[name] for name in tasks.minimums})
     part = replace(part, optional_tasks=tasks.optional)
     lacks = needs - Counter(map(tasks.of, living))
     words = ", ".join(
@@ -117,7 +119,7 @@ def applied(whole: outlines.GangOutline, tasks: Tasks | None, beside: Iterable[p
         or f"{_some_of(lacks[name], tasks.minimums[name])} of {tasks.nouns.get(name, tasks.noun)} {name}"
         for name in sorted(lacks)
     )
-    if any(pod.released for pod in living):
+    if any(pod.ungated for pod in living):
         return replace(whole, parts=(part,), lacks=words if _only_spare_wait(living, needs, tasks) else "")
     count = len(living) + lacks.total()
     if not (lacks and living) or count < len(part.slots):
@@ -156,7 +158,7 @@ def has_started(pod: pods.Pod) -> bool:
 
     A pod without devices is bound whether or not its subgroup fits.
     """
-    return pod.released or bool(pod.node and pod.has_devices)
+    return pod.ungated or bool(pod.node and pod.has_devices)
 
 
 def _only_spare_wait(living: Sequence[pods.Pod], needs: Counter[str], tasks: Tasks) -> bool:

@@ -59,10 +59,10 @@ class Annotated(interfaces.GangOperator):
         elastic = any(names.MIN_MEMBER in member.annotations for member in members)
         least = 0 if living <= size or elastic else max(1, size)
         in_part = elastic or living > size  # the last ranks are optional
-        seated = tuple(
+        indexed_pods = tuple(
             outlines.IndexedPod(None, pod, turn=(0, in_part and not group_labels.leads(pod), False)) for pod in members
         )
-        part = replace(group_outlines.mixed_role(where, seated, max(living, size)), full=size)
+        part = replace(group_outlines.mixed_role(where, indexed_pods, max(living, size)), full=size)
         owner, item = group_outlines.eldest(members), self.described(identity, objects)
         return (outlines.GangOutline(identity, owner, where, (part,), item, min_member=least),)
 

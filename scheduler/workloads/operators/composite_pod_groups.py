@@ -52,18 +52,18 @@ class CompositePodGroup(interfaces.GroupOperator):
         """
         item = outlines.required(objects, well_known.COMPOSITE_POD_GROUP, identity.namespace, identity.owner)
         where, spec = f"{KIND} {identity.namespace}/{identity.owner}", item.get("spec") or {}
-        seated: dict[str, list[pods.Pod]] = {}
+        by_group: dict[str, list[pods.Pod]] = {}
         for member in members:
-            seated.setdefault(member.group, []).append(member)
-        child = {name: _below(identity, name, objects) for name in seated}
-        _check_counts(identity.namespace, seated, objects)
-        ready = {name for name, several in seated.items() if _is_ready(identity.namespace, name, several, objects)}
-        unready = {child[name] for name in seated if name not in ready}
+            by_group.setdefault(member.group, []).append(member)
+        child = {name: _below(identity, name, objects) for name in by_group}
+        _check_counts(identity.namespace, by_group, objects)
+        ready = {name for name, several in by_group.items() if _is_ready(identity.namespace, name, several, objects)}
+        unready = {child[name] for name in by_group if name not in ready}
         spare = len(set(child.values()) - unready) - _least_groups(identity.namespace, identity.owner, objects)
         held_up = spare < 0 and any(map(_waits, members))
         parts = []
-        for name, several in sorted(seated.items()):
-            optional = spare >= 0 and child[name] == name and not any(pod.released for pod in several if not pod.gone)
+        for name, several in sorted(by_group.items()):
+            optional = spare >= 0 and child[name] == name and not any(pod.ungated for pod in several if not pod.gone)
             part = replace(_part(identity, name, several, objects, held_up), optional=optional)
             parts.append(part if name in ready or not optional else replace(part, slots=(), least=0))
         owner = outlines.owner_of(item, "scheduling.k8s.io/v1beta1", KIND)
@@ -170,13 +170,13 @@ def _part(
     above = (objects.get(KIND, namespace, each) or {} for each in _above(namespace, name, objects))
     if any(map(disruptions.only_whole, (spec, *(each.get("spec") or {} for each in above)))):
         least = max(least, disruptions.running(members))
-    seated = tuple(outlines.IndexedPod(None, member) for member in members)
+    indexed_pods = tuple(outlines.IndexedPod(None, member) for member in members)
     required = outlines.topology(spec, where)
     return outlines.RoleOutline(
         name,
         where,
         range(count),
-        seated,
+        indexed_pods,
         numbered=False,
         full=count + done,
         span=count + done,

@@ -49,7 +49,7 @@ class Coscheduling(interfaces.GroupOperator, interfaces.BatchScheduler):
     ) -> tuple[outlines.GangOutline, ...]:
         item = outlines.required(objects, KIND, identity.namespace, identity.owner)
         group = PodGroup(identity.namespace, identity.owner, item)
-        if not any(member.released for member in members if not member.gone):
+        if not any(member.ungated for member in members if not member.gone):
             batch_pod_groups.check(group)
         least = group_outlines.remaining(
             group.least(), identity.namespace, group_rules.sigs(identity.owner), members, objects

@@ -59,7 +59,7 @@ class RemainingPods:
     """
 
     slots: tuple[int, ...]
-    seated: tuple[outlines.IndexedPod, ...]
+    indexed_pods: tuple[outlines.IndexedPod, ...]
     indexed: bool
     stride: int
     full: int
@@ -150,7 +150,7 @@ class Job(interfaces.WorkloadOperator):
             role="pods",
             where=f"{where}, spec.template",
             slots=left.slots,
-            seated=left.seated,
+            indexed_pods=left.indexed_pods,
             numbered=left.indexed,
             full=left.full,
             numbers=left.slots if left.indexed else ranks.numbers_left(members, len(left.slots)),
@@ -162,7 +162,7 @@ class Job(interfaces.WorkloadOperator):
         gang = (scheduling.get("schedulingPolicy") or {}).get("gang") or {}
         least = outlines.amount(gang.get("minCount"), 0, where, "spec.scheduling.schedulingPolicy.gang.minCount")
         if least and disruptions.only_whole(scheduling):
-            least = max(least, disruptions.running(seat.pod for seat in left.seated))
+            least = max(least, disruptions.running(indexed.pod for indexed in left.indexed_pods))
         return (
             outlines.GangOutline(
                 identity,
@@ -362,7 +362,7 @@ def _places(left: RemainingPods, objects: outlines.Objects) -> int:
 
     Kueue assigns domains only to full slices. The remaining pods stay gated until others finish.
     """
-    living = [seat.pod for seat in left.seated if not (seat.pod.gone or seat.pod.deleting)]
+    living = [indexed.pod for indexed in left.indexed_pods if not (indexed.pod.gone or indexed.pod.deleting)]
     return kueue_domains.count_of_places(living[0], objects) if living and len(left.slots) < left.full else 0
 
 
@@ -380,14 +380,14 @@ def work(spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], wher
         return RemainingPods((), (), indexed, max(parallelism, completions), full)
     slots: Sequence[int]
     if indexed:
-        seated = tuple(
+        indexed_pods = tuple(
             outlines.IndexedPod(outlines.index(member, well_known.COMPLETION_INDEX), member) for member in members
         )
-        slots = _indices(_unfinished(completions, status, seated), parallelism, seated)
+        slots = _indices(_unfinished(completions, status, indexed_pods), parallelism, indexed_pods)
     else:
-        seated = tuple(outlines.IndexedPod(None, member) for member in members)
+        indexed_pods = tuple(outlines.IndexedPod(None, member) for member in members)
         slots = range(_count(spec, status, members, parallelism, completions))
-    return RemainingPods(tuple(slots), seated, indexed, max(parallelism, completions), full)
+    return RemainingPods(tuple(slots), indexed_pods, indexed, max(parallelism, completions), full)
 
 
 def defaulted(spec: JsonObject) -> JsonObject:
@@ -429,14 +429,14 @@ def intervals(text: str) -> Iterator[range]:
         yield range(int(first), int(last or first) + 1)
 
 
-def _unfinished(completions: int, status: JsonObject, seated: Sequence[outlines.IndexedPod]) -> list[range]:
+def _unfinished(completions: int, status: JsonObject, indexed_pods: Sequence[outlines.IndexedPod]) -> list[range]:
     """Return a Job's unfinished completion indexes as ascending ranges, since there may be billions.
 
     A Job that is scaled down forgets the indexes above its completions. If it grows again, they get new pods in
     addition to the succeeded ones.
     """
-    living = {seat.index for seat in seated if not (seat.pod.gone or seat.pod.deleting)}
-    succeeded = {seat.index for seat in seated if outlines.has_succeeded(seat.pod)} - living
+    living = {indexed.index for indexed in indexed_pods if not (indexed.pod.gone or indexed.pod.deleting)}
+    succeeded = {indexed.index for indexed in indexed_pods if outlines.has_succeeded(indexed.pod)} - living
     done = [range(index, index + 1) for index in succeeded if index is not None]
     for field in ("completedIndexes", "failedIndexes"):
         done += intervals(status.get(field) or "")
@@ -447,15 +447,15 @@ def _unfinished(completions: int, status: JsonObject, seated: Sequence[outlines.
     return [interval for interval in (*left, range(first, completions)) if interval]
 
 
-def _indices(left: Sequence[range], limit: int, seated: Sequence[outlines.IndexedPod]) -> list[int]:
+def _indices(left: Sequence[range], limit: int, indexed_pods: Sequence[outlines.IndexedPod]) -> list[int]:
     """Return the indexes that should run now: those with a pod, then the lowest others up to `limit`, as in the Job controller.
 
     Bound pods are included even beyond the limit, because the controller has not yet chosen which to delete.
     """
     starts = [interval.start for interval in left]
-    indices = (seat.index for seat in seated if seat.index is not None and not seat.pod.gone)
+    indices = (indexed.index for indexed in indexed_pods if indexed.index is not None and not indexed.pod.gone)
     there = {index for index in indices if left and index in left[bisect.bisect(starts, index) - 1]}
-    stay = there & {seat.index for seat in seated if _stays(seat.pod)}
+    stay = there & {indexed.index for indexed in indexed_pods if _stays(indexed.pod)}
     others = (index for interval in left for index in interval if index not in there)
     ordered = itertools.chain(stay, sorted(there - stay), others)
     return sorted(itertools.islice(ordered, max(limit, len(stay))))

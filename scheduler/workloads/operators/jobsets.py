@@ -281,8 +281,8 @@ def held_back(stages: Sequence[outlines.GangOutline], objects: outlines.Objects)
 
 def _placed(parts: Sequence[outlines.RoleOutline]) -> bool:
     """Return whether any unfinished pod in these roles was ungated by a plan or is bound with devices."""
-    living = [seat.pod for part in parts for seat in part.seated if not seat.pod.gone]
-    return any(pod.released or (pod.node and pod.has_devices) for pod in living)
+    living = [indexed.pod for part in parts for indexed in part.indexed_pods if not indexed.pod.gone]
+    return any(pod.ungated or (pod.node and pod.has_devices) for pod in living)
 
 
 def _beside(spec: JsonObject, first: outlines.GangOutline) -> set[str]:
@@ -399,12 +399,12 @@ def _part(
         each_job.append(jobs.work({**spec, **scaled}, made.get("status") or {}, mine, where))
     stride = max(max(left.stride, len(left.slots)) for left in (empty, *each_job))
     slots = [number * stride + slot for number, left in enumerate(each_job) for slot in left.slots]
-    seated = [seat for number, left in enumerate(each_job) for seat in _seated(left, number * stride)]
+    indexed_pods = [indexed for number, left in enumerate(each_job) for indexed in _indexed_pods(left, number * stride)]
     part = outlines.RoleOutline(
         role=job["name"],
         where=f"{where}, template.spec.template",
         slots=tuple(slots),
-        seated=tuple(seated),
+        indexed_pods=tuple(indexed_pods),
         full=replicas * empty.full,
         numbers=tuple(slots),
         span=replicas * stride,
@@ -434,18 +434,20 @@ def _of_attempt(made: JsonObject | None, members: Sequence[pods.Pod], metadata: 
     return {} if jobs.failed(made.get("status") or {}) else made
 
 
-def _seated(left: jobs.RemainingPods, first: int) -> Iterator[outlines.IndexedPod]:
+def _indexed_pods(left: jobs.RemainingPods, first: int) -> Iterator[outlines.IndexedPod]:
     """Yield a Job's pods with their indexes offset by `first`.
 
     Pods of a non-indexed Job may take any index in its range.
 
     A pod beyond the completions of a scaled-down Job gets no index, because it would collide with the next Job.
     """
-    for seat in left.seated:
+    for indexed in left.indexed_pods:
         if left.indexed:
-            yield replace(seat, index=None if seat.index is None or seat.index >= left.stride else first + seat.index)
+            yield replace(
+                indexed, index=None if indexed.index is None or indexed.index >= left.stride else first + indexed.index
+            )
         else:
-            yield replace(seat, among=range(first, first + max(left.stride, len(left.slots))))
+            yield replace(indexed, among=range(first, first + max(left.stride, len(left.slots))))
 
 
 def _exclusive(item: JsonObject, job: JsonObject, where: str) -> str:
@@ -466,7 +468,7 @@ def _led(
 ) -> Iterator[outlines.GangOutline]:
     """Split an exclusive-topology stage into one gang of leaders, each in its own domain, and a follower gang per Job."""
     level = next(job.exclusive for job in stage if job.exclusive)
-    priority = max((seat.pod.priority for job in stage for seat in job.part.seated), default=0)
+    priority = max((indexed.pod.priority for job in stage for indexed in job.part.indexed_pods), default=0)
     yield replace(
         whole,
         parts=tuple(_leaders(job) if job.exclusive else job.part for job in stage),
@@ -479,13 +481,15 @@ def _led(
 
 def _leaders(job: _Replicated) -> outlines.RoleOutline:
     slots = tuple(slot for slot in job.part.slots if slot % job.stride == 0)
-    seated = tuple(seat for seat in job.part.seated if seat.index is not None and seat.index % job.stride == 0)
+    indexed_pods = tuple(
+        indexed for indexed in job.part.indexed_pods if indexed.index is not None and indexed.index % job.stride == 0
+    )
     sizes = Counter(slot - slot % job.stride for slot in job.part.slots)
     size = max((sizes[slot] for slot in slots), default=0)
     return replace(
         job.part,
         slots=slots,
-        seated=seated,
+        indexed_pods=indexed_pods,
         full=len(slots),
         numbers=slots,
         spread=gangs.Spread(job.exclusive, 1),
@@ -506,12 +510,18 @@ def _followers(
     before = sum(other.part.span for other in stage[: stage.index(job)] if other.part.claims)
     for number in sorted({slot // stride for slot in part.slots if slot % stride}):
         first = number * stride
-        seated = tuple(seat for seat in part.seated if seat.index is not None and first < seat.index < first + stride)
+        indexed_pods = tuple(
+            indexed
+            for indexed in part.indexed_pods
+            if indexed.index is not None and first < indexed.index < first + stride
+        )
         slots = tuple(slot for slot in part.slots if first < slot < first + stride)
-        near = observed_gangs.AssignedDomain(part.role, job.exclusive, node=ranks.node_of_leader(part.seated, first))
+        near = observed_gangs.AssignedDomain(
+            part.role, job.exclusive, node=ranks.node_of_leader(part.indexed_pods, first)
+        )
         mine = identities.staged(identity, f"{part.role}.{number}")
         numbers = tuple(before + slot for slot in slots)  # they share one rank sequence with the leaders
-        followers = replace(part, slots=slots, seated=seated, full=len(slots), numbers=numbers)
+        followers = replace(part, slots=slots, indexed_pods=indexed_pods, full=len(slots), numbers=numbers)
         yield replace(
             whole,
             identity=mine,

@@ -158,7 +158,7 @@ class PodGroup(group_objects.PodGroup):
         for pod in (pod for pod in members if not (pod.gone or pod.deleting)):
             has[self.task_of(pod)] += bool(pod.place)
             beside[self.task_of(pod)] += not (pod.place or pod.has_devices)  # may be bound at any moment
-            if pod.released:
+            if pod.ungated:
                 placed[self.task_of(pod)].append(pod)
 
         def is_whole(each: Subgroup) -> bool:

@@ -77,7 +77,7 @@ class PodGroup(group_objects.PodGroup):
         policies = map(outlines.annotations(self.item).get, MATCH_POLICIES)
         once = next(filter(None, policies), "") == ONCE_SATISFIED
         # A pod without devices may have run before the group had its minimum.
-        return once and any(pod.released and outlines.has_succeeded(pod) and pod.started >= made for pod in members)
+        return once and any(pod.ungated and outlines.has_succeeded(pod) and pod.started >= made for pod in members)
 
 
 class Koordinator(interfaces.BatchScheduler):

@@ -114,13 +114,15 @@ class TrainingJob(custom_workloads.CustomWorkload):
         return f"{identity.where} has ended" if ended else ""
 
 
-def _part(role: str, where: str, replicas: JsonObject, seated: Sequence[outlines.IndexedPod]) -> outlines.RoleOutline:
+def _part(
+    role: str, where: str, replicas: JsonObject, indexed_pods: Sequence[outlines.IndexedPod]
+) -> outlines.RoleOutline:
     """Build the role of a replica type, omitting the indexes of succeeded pods, which are never recreated."""
     count = outlines.amount(replicas.get("replicas"), 1, where, "replicas")
-    done = {seat.index for seat in seated if outlines.has_succeeded(seat.pod)}
-    done -= {seat.index for seat in seated if not seat.pod.gone}
+    done = {indexed.index for indexed in indexed_pods if outlines.has_succeeded(indexed.pod)}
+    done -= {indexed.index for indexed in indexed_pods if not indexed.pod.gone}
     slots = tuple(index for index in range(count) if index not in done)
     template = replicas.get("template") or {}
     return outlines.RoleOutline(
-        role, where, slots, tuple(seated), full=count, numbers=slots, span=count, template=template
+        role, where, slots, tuple(indexed_pods), full=count, numbers=slots, span=count, template=template
     )

@@ -44,8 +44,8 @@ class KueuePodGroup(interfaces.GangOperator):
             living = sum(not (member.gone or member.deleting) for member in members)
             ending = sum(not member.gone for member in members)
             size = min(size, max(1, (living or ending) + sum(member.phase == "Succeeded" for member in members)))
-        seated = tuple(outlines.IndexedPod(_kueue_index(member), member) for member in members)
-        return (_sized(identity, seated, where, size, well_known.KUEUE_TOTAL),)
+        indexed_pods = tuple(outlines.IndexedPod(_kueue_index(member), member) for member in members)
+        return (_sized(identity, indexed_pods, where, size, well_known.KUEUE_TOTAL),)
 
 
 class PrebuiltWorkload(interfaces.GangOperator):
@@ -67,7 +67,7 @@ class PrebuiltWorkload(interfaces.GangOperator):
 
 
 def _sized(
-    identity: observed_gangs.Identity, seated: tuple[outlines.IndexedPod, ...], where: str, size: int, key: str
+    identity: observed_gangs.Identity, indexed_pods: tuple[outlines.IndexedPod, ...], where: str, size: int, key: str
 ) -> outlines.GangOutline:
     """Describe a gang of `size` pods minus the succeeded pods. Like Kueue, count succeeded pods that are being deleted.
 
@@ -78,8 +78,8 @@ def _sized(
     BadInput
         Too many active pods have passed Kueue's gate.
     """
-    size -= sum(seat.pod.phase == "Succeeded" for seat in seated)
-    living = [seat.pod for seat in seated if not seat.pod.gone and not seat.pod.deleting]
+    size -= sum(indexed.pod.phase == "Succeeded" for indexed in indexed_pods)
+    living = [indexed.pod for indexed in indexed_pods if not indexed.pod.gone and not indexed.pod.deleting]
     if sum(well_known.KUEUE_ADMISSION_GATE not in pod.gates for pod in living) <= size < len(living):
         raise outlines.NotYet(f"Kueue to delete {reasons.counted(len(living) - size, 'pod')} above the size of {where}")
     if len(living) > size:
@@ -91,9 +91,9 @@ def _sized(
         )
     return outlines.GangOutline(
         identity,
-        group_outlines.eldest([seat.pod for seat in seated]),
+        group_outlines.eldest([indexed.pod for indexed in indexed_pods]),
         where,
-        (group_outlines.mixed_role(where, seated, size),),
+        (group_outlines.mixed_role(where, indexed_pods, size),),
     )
 
 

@@ -60,14 +60,16 @@ class BatchGroup(interfaces.GroupOperator):
         members = recreated_owners.without_former(members, only.item if only else None)
         living = [pod for pod in members if not pod.gone]
         needs = _needs(identity, members, objects)
-        if living and not any(pod.released for pod in living):
+        if living and not any(pod.ungated for pod in living):
             for group in groups:
                 batch_pod_groups.check(group)
             if not needs.least:
                 raise (outlines.MissingGroup if needs.is_missing else outlines.NotYet)(needs.awaited)
         edited = any(group.item["metadata"].get("generation") != 1 for group in groups if group.item)
-        said = {(group_labels.name_of(pod), least) for pod in living if (least := group_labels.least(pod)) is not None}
-        edited |= len(said) > len(dict(said))
+        declared = {
+            (group_labels.name_of(pod), least) for pod in living if (least := group_labels.least(pod)) is not None
+        }
+        edited |= len(declared) > len(dict(declared))
         members, least, tasks = group_outlines.settled(members, needs.least, needs.tasks)
         if only and only.was_satisfied(members):
             whole = group_outlines.rest(identity, members, where, least, done=least)
@@ -101,7 +103,7 @@ class BatchGroup(interfaces.GroupOperator):
     def disagreement(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> str:
         """Return a message if the pods declare different minimums. A started gang is exempt, as a rollout may change them."""
         members = [member.pod for member in workload.members]
-        groups = [] if any(pod.released for pod in members) else sorted(set(map(group_labels.name_of, members)))
+        groups = [] if any(pod.ungated for pod in members) else sorted(set(map(group_labels.name_of, members)))
         texts = (
             group_labels.disagreement(name, objects.pods_naming(workload.identity.namespace, name)) for name in groups
         )
@@ -147,8 +149,8 @@ def _with_neighbours(whole: outlines.GangOutline, near: Mapping[str, outlines.Ne
     if not near:
         return whole
     [part] = whole.parts
-    seated = tuple(replace(seat, neighbours=near.get(seat.pod.uid)) for seat in part.seated)
-    return replace(whole, parts=(replace(part, seated=seated),))
+    indexed_pods = tuple(replace(indexed, neighbours=near.get(indexed.pod.uid)) for indexed in part.indexed_pods)
+    return replace(whole, parts=(replace(part, indexed_pods=indexed_pods),))
 
 
 def described(members: Sequence[pods.Pod], objects: outlines.Objects) -> JsonObject:

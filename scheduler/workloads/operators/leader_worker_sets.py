@@ -261,23 +261,28 @@ class _Group:
     template: JsonObject
     where: str
     size: int
-    seated: tuple[outlines.IndexedPod, ...]
+    indexed_pods: tuple[outlines.IndexedPod, ...]
 
 
 def _group(template: JsonObject, where: str, members: Sequence[pods.Pod], revisions: Sequence[JsonObject]) -> _Group:
     """Assemble a replica from its pods. During a rollout, an old replica keeps its old size and templates."""
-    seated = tuple(outlines.IndexedPod(outlines.index(member, WORKER_INDEX), member) for member in members)
+    indexed_pods = tuple(outlines.IndexedPod(outlines.index(member, WORKER_INDEX), member) for member in members)
     leader = max(
-        (seat.pod for seat in seated if seat.index == 0), key=lambda pod: (not pod.deleting, pod.created), default=None
+        (indexed.pod for indexed in indexed_pods if indexed.index == 0),
+        key=lambda pod: (not pod.deleting, pod.created),
+        default=None,
     )
     size = outlines.amount(template.get("size"), 1, where, "spec.leaderWorkerTemplate.size")
     if leader is not None:
         revision = leader.labels.get(REVISION)
-        seated = tuple(seat for seat in seated if seat.pod.labels.get(REVISION) == revision)
-        size = _size(leader, [seat.pod for seat in seated if seat.index], size)
+        indexed_pods = tuple(indexed for indexed in indexed_pods if indexed.pod.labels.get(REVISION) == revision)
+        size = _size(leader, [indexed.pod for indexed in indexed_pods if indexed.index], size)
         template = _as_of(revision, template, revisions)
     return _Group(
-        template, where, size, tuple(replace(seat, pod=_without_leader_affinity(seat.pod, leader)) for seat in seated)
+        template,
+        where,
+        size,
+        tuple(replace(indexed, pod=_without_leader_affinity(indexed.pod, leader)) for indexed in indexed_pods),
     )
 
 
@@ -312,8 +317,8 @@ def _came_late(group: _Group, identity: observed_gangs.Identity) -> bool | None:
     Changing ``startupPolicy`` does not recreate pods, so it only affects future pods. Terminating workers count too,
     because their devices still belong to the gang that they were placed with.
     """
-    workers = (seat.pod for seat in group.seated if seat.index and not seat.pod.gone)
-    placed = {pod.labels.get(names.GANG) for pod in workers if pod.released}
+    workers = (indexed.pod for indexed in group.indexed_pods if indexed.index and not indexed.pod.gone)
+    placed = {pod.labels.get(names.GANG) for pod in workers if pod.ungated}
     if identities.staged(identity, WORKERS).name in placed:
         return True
     return False if identity.name in placed else None
@@ -367,7 +372,7 @@ def _older_than_leader_template(group: _Group) -> bool:
     The evidence is a segment size above 1, which a single pod cannot fill.
     """
     template = outlines.annotations(group.template.get("leaderTemplate") or {})
-    leaders = [seat.pod.annotations for seat in group.seated if seat.index == 0]
+    leaders = [indexed.pod.annotations for indexed in group.indexed_pods if indexed.index == 0]
     keys = names.SEGMENT_SIZE, well_known.KUEUE_SLICE_SIZE
     return any(notes.get(key, "1") != "1" and key not in template for notes in leaders for key in keys)
 
@@ -375,8 +380,8 @@ def _older_than_leader_template(group: _Group) -> bool:
 def _share_topology(whole: outlines.GangOutline, group: _Group) -> bool:
     """Return whether leader and workers have the same, non-empty topology request. An old leader's may differ."""
     template = outlines.annotations(group.template.get("workerTemplate") or {})
-    said = [seat.pod.annotations for seat in group.seated if not seat.pod.gone] or [template]
-    asked = {tuple(notes.get(key) for key in AMONG_PODS) for notes in said}
+    declared = [indexed.pod.annotations for indexed in group.indexed_pods if not indexed.pod.gone] or [template]
+    asked = {tuple(notes.get(key) for key in AMONG_PODS) for notes in declared}
     for_roles = {names.SEGMENT_SIZE, names.SPREAD_LEVEL} & set(outlines.annotations(whole.item))
     return len(asked) == 1 and (any(asked.pop()) or bool(for_roles))
 
@@ -387,7 +392,7 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
     required = whole.required or next(
         filter(None, (outlines.annotations(source).get(names.REQUIRED_LEVEL) for source in sources)), ""
     )
-    beside, node = _beside_leader(group, level), ranks.node_of_leader(group.seated, 0)
+    beside, node = _beside_leader(group, level), ranks.node_of_leader(group.indexed_pods, 0)
     followers = gangs.Followers(required or _leader_affinity_label(group) or CLUSTER, group.size - 1)
     # The leader cannot move later, so its domain must have capacity for its subgroup.
     if beside and (not required or group.template.get("leaderTemplate")):
@@ -410,7 +415,7 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
 def _leader_affinity_label(group: _Group) -> str:
     """Return the topology key of the workers' required pod affinity to their own leader, or ""."""
     template = group.template.get("workerTemplate") or {}
-    for leader in (seat.pod for seat in group.seated if seat.index == 0):
+    for leader in (indexed.pod for indexed in group.indexed_pods if indexed.index == 0):
         own = {key: value for key, value in leader.labels.items() if key in (NAME, GROUP_INDEX, GROUP_KEY)}
         metadata = {"namespace": leader.namespace, "labels": {**outlines.labels(template), **own}}
         for term in pod_spreading.terms(metadata, template.get("spec") or {}):
@@ -506,6 +511,6 @@ def _subgroup_level(item: JsonObject, members: Sequence[pods.Pod]) -> str:
 
 
 def _part(group: _Group, role: str, slots: range, template: JsonObject) -> outlines.RoleOutline:
-    seated = tuple(seat for seat in group.seated if seat.index in slots)
+    indexed_pods = tuple(indexed for indexed in group.indexed_pods if indexed.index in slots)
     where = f"{group.where}, {role} template"
-    return outlines.RoleOutline(role, where, slots, seated, full=len(slots), template=template)
+    return outlines.RoleOutline(role, where, slots, indexed_pods, full=len(slots), template=template)

@@ -64,7 +64,7 @@ class MPIJob(kubeflow.TrainingJob):
         """
         for part in super().parts(item, where, members):
             counts = part.role != LAUNCHER or outlines.has_devices(part.template)
-            if counts or any(not seat.pod.gone for seat in part.seated):
+            if counts or any(not indexed.pod.gone for indexed in part.indexed_pods):
                 yield part
 
     def outline(
@@ -79,7 +79,10 @@ class MPIJob(kubeflow.TrainingJob):
         launcher, workers = by_role.get(LAUNCHER), by_role.get(kubeflow.WORKER)
         if not (launcher and workers and workers.slots and _waits_for_workers(whole.item["spec"])):
             return (whole,)
-        if launcher.seated or objects.get(jobs.KIND, identity.namespace, f"{identity.owner}-{LAUNCHER}") is not None:
+        if (
+            launcher.indexed_pods
+            or objects.get(jobs.KIND, identity.namespace, f"{identity.owner}-{LAUNCHER}") is not None
+        ):
             return (whole,)
         if outlines.asks_alike(launcher.template, workers.template):
             workers = replace(workers, followers=gangs.Followers("", len(launcher.slots)))

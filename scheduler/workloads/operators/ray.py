@@ -54,8 +54,8 @@ def worker_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Task
     if not (all(GROUP in pod.labels for pod in living) and _is_unannotated(living)):
         return None
     # A group that an autoscaler has added since the start is not needed.
-    started = any(pod.released for pod in living)
-    needed = {_ray_group(pod) for pod in living if not started or pod.released or pod.node}
+    started = any(pod.ungated for pod in living)
+    needed = {_ray_group(pod) for pod in living if not started or pod.ungated or pod.node}
     # A preemptible group is not needed either if the head and the protected workers reach the minimum.
     baseline = [pod for pod in living if pod.labels.get(NODE_TYPE) == "head" or group_labels.is_protected(pod)]
     if len(baseline) >= least and any(pod.labels.get(NODE_TYPE) == "worker" for pod in baseline):

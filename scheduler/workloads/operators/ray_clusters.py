@@ -118,9 +118,9 @@ def _unnumbered(
 ) -> outlines.RoleOutline:
     """Build a role for randomly named pods. Pods beyond `count` stay in it until the autoscaler chooses which to delete."""
     count = max(count, sum(map(_stays, members)))
-    seated = tuple(outlines.IndexedPod(outlines.index(pod, REPLICA_INDEX), pod) for pod in members)
+    indexed_pods = tuple(outlines.IndexedPod(outlines.index(pod, REPLICA_INDEX), pod) for pod in members)
     return outlines.RoleOutline(
-        role, where, range(count), seated, numbered=False, full=count, template=group.get("template") or {}
+        role, where, range(count), indexed_pods, numbered=False, full=count, template=group.get("template") or {}
     )
 
 
@@ -135,7 +135,7 @@ def _replicas(group: JsonObject, where: str, members: Sequence[pods.Pod], least:
         by_index[outlines.index(pod, REPLICA_INDEX) or 0].append(
             outlines.IndexedPod(outlines.index(pod, ray.HOST), pod)
         )
-    there = {index for index, seats in by_index.items() if any(_stays(seat.pod) for seat in seats)}
+    there = {index for index, indexed_pods in by_index.items() if any(_stays(indexed.pod) for indexed in indexed_pods)}
     coming = itertools.islice((index for index in itertools.count() if index not in there), max(0, wanted - len(there)))
     parts = (
         outlines.RoleOutline(
@@ -166,4 +166,4 @@ def _stays(pod: pods.Pod) -> bool:
 
 def _runs(part: outlines.RoleOutline) -> bool:
     """Return whether the role has a non-terminating pod that was ungated by a plan or is bound with devices."""
-    return any(_stays(seat.pod) and task_minimums.has_started(seat.pod) for seat in part.seated)
+    return any(_stays(indexed.pod) and task_minimums.has_started(indexed.pod) for indexed in part.indexed_pods)

@@ -23,10 +23,10 @@ class StandalonePod(interfaces.GangOperator):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        seated = tuple(outlines.IndexedPod(0, member) for member in members)
+        indexed_pods = tuple(outlines.IndexedPod(0, member) for member in members)
         where = f"pod {identity.namespace}/{identity.owner}"
         slots = range(0 if members and all(member.finished for member in members) else 1)
-        part = outlines.RoleOutline("pod", where, slots, seated, full=1)
+        part = outlines.RoleOutline("pod", where, slots, indexed_pods, full=1)
         owner = next((group_outlines.as_owner(member) for member in members), pods.Owner())
         # A cleanup pod inherits a larger gang's minimum, so it counts as that gang's last stage.
         whole = outlines.MAX_COMPLETIONS if any(map(identities.is_cleanup, members)) else 0

@@ -114,7 +114,7 @@ def _task_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Tasks
     # YuniKorn treats a pod of an unlisted task group as an ordinary pod, and the listed groups may never get pods.
     if len({*minimums, *named}) < 2 or (named and named.isdisjoint(minimums)):
         return None
-    if sum(minimums.values()) > least and any(pod.released for pod in members if not pod.gone):
+    if sum(minimums.values()) > least and any(pod.ungated for pod in members if not pod.gone):
         minimums = dict.fromkeys(minimums, 0)
     return task_minimums.Tasks("task group", minimums, _task_group, plain=True)
 

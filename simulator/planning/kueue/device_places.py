@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
 from scheduler import policies
-from scheduler.model import fabrics, gangs, levels, node_admission, reasons
+from scheduler.model import fabrics, gangs, levels, node_constraints, reasons
 from scheduler.model.machine_models import gpu_products
 from scheduler.placement import engine, placements, scorings
 from scheduler.snapshot import snapshots, topologies
@@ -162,7 +162,7 @@ class DevicePlaces:
         labels = dict(pair for name in set(flavors.values()) for pair in self._labels_of(name))
         models = {gpu_products.model_name(labels[key]) for key in kubernetes.PRODUCT_LABELS if key in labels}
         wanted = {each.key: each for each in role.request.nodes.selector}
-        wanted |= {key: node_admission.Requirement(key, "In", (value,)) for key, value in labels.items()}
+        wanted |= {key: node_constraints.Requirement(key, "In", (value,)) for key, value in labels.items()}
         selector = tuple(each for key, each in sorted(wanted.items()) if self._is_known(key))
         nodes = replace(role.request.nodes, selector=selector, terms=self._terms(role.request.nodes))
         request = replace(role.request, nodes=nodes, gpu_models=tuple(sorted(models)) or role.request.gpu_models)
@@ -173,7 +173,7 @@ class DevicePlaces:
         segment = gangs.nested((level, size) for level, size in layers if level)
         return replace(role, count=count, request=request, constraint=constraint, segment=segment)
 
-    def _terms(self, nodes: node_admission.Admission) -> tuple[tuple[node_admission.Requirement, ...], ...]:
+    def _terms(self, nodes: node_constraints.NodeConstraints) -> tuple[tuple[node_constraints.Requirement, ...], ...]:
         """Return what a node affinity asks of labels that the fleet's nodes have; () if a term asks for nothing else."""
         terms = tuple(tuple(each for each in term if self._is_known(each.key)) for term in nodes.terms)
         return terms if all(terms) else ()
@@ -188,7 +188,7 @@ class DevicePlaces:
 
 def _bound(role: gangs.Role, places: tuple[gangs.Place, ...]) -> gangs.Role:
     """Return a role whose pods run in given places, whatever they asked for."""
-    nodes = node_admission.Admission((), (), node_admission.ANYTHING)
+    nodes = node_constraints.NodeConstraints((), (), node_constraints.ANYTHING)
     request = replace(role.request, nodes=nodes, gpu_models=())
     count = sum(place.count for place in places)
     return gangs.Role(role.name, count, request, places=places)

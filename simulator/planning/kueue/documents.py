@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from scheduler.common import bad_input, document
-from scheduler.model import node_admission, quantities
+from scheduler.model import node_constraints, quantities
 from simulator.planning.kueue import admission_checks, configurations, objects, pod_sets, workload_documents
 from simulator.planning.kueue.inputs import applied_objects, refused_fields
 from simulator.trace import content
@@ -242,10 +242,10 @@ def _fungibility(rules: Item) -> objects.Fungibility:
     )
 
 
-def _selected(selector: Item) -> Iterator[node_admission.Requirement]:
+def _selected(selector: Item) -> Iterator[node_constraints.Requirement]:
     """Yield what a label selector requires."""
     for key, value in (selector.get("matchLabels") or {}).items():
-        yield node_admission.Requirement(str(key), "In", (str(value),))
+        yield node_constraints.Requirement(str(key), "In", (str(value),))
     yield from pod_sets.expressions(selector)
 
 

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 
-from scheduler.model import node_admission
+from scheduler.model import node_constraints
 from simulator.planning.kueue import objects, quota_trees
 
 
@@ -284,7 +284,7 @@ class Assigner:
             tolerations = (*nodes.tolerations, *flavor.tolerations)
             for taint in flavor.taints:
                 if not any(toleration.tolerates(taint) for toleration in tolerations):
-                    return f"untolerated taint {node_admission.spelled(taint)} in flavor {name}"
+                    return f"untolerated taint {node_constraints.spelled(taint)} in flavor {name}"
             if not _matches(nodes, labels):
                 return f"flavor {name} doesn't match node affinity"
         return ""
@@ -312,7 +312,7 @@ class Assigner:
         return ""
 
 
-def _matches(nodes: node_admission.Admission, labels: Mapping[str, str]) -> bool:
+def _matches(nodes: node_constraints.NodeConstraints, labels: Mapping[str, str]) -> bool:
     """Return whether labels are those that pods ask for; labels that a flavor does not have are no matter of its own."""
     if not all(each.holds(labels[each.key]) for each in nodes.selector if each.key in labels):
         return False

@@ -4,7 +4,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from scheduler.model import gangs, node_admission
+from scheduler.model import gangs, node_constraints
 
 Pair = tuple[str, str]
 """A flavor and a resource."""
@@ -90,7 +90,7 @@ class ClusterQueue:
     fungibility: Fungibility = Fungibility()
     weight: float = 1.0
     closed: str = ""
-    namespaces: tuple[node_admission.Requirement, ...] | None = ()
+    namespaces: tuple[node_constraints.Requirement, ...] | None = ()
     by_usage: bool = False
     late_nodes: bool = False
 
@@ -123,8 +123,8 @@ class Flavor:
 
     name: str
     labels: tuple[tuple[str, str], ...] = ()
-    taints: tuple[node_admission.Taint, ...] = ()
-    tolerations: tuple[node_admission.Toleration, ...] = ()
+    taints: tuple[node_constraints.Taint, ...] = ()
+    tolerations: tuple[node_constraints.Toleration, ...] = ()
     topology: str = ""
     levels: tuple[str, ...] | None = None
 

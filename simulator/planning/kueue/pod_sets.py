@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
-from scheduler.model import gangs, node_admission, quantities
+from scheduler.model import gangs, node_constraints, quantities
 from simulator.planning.kueue import configurations, objects
 from simulator.trace.formats import kubernetes
 
@@ -77,29 +77,29 @@ def _levels(topology: Item) -> tuple[str, ...] | None:
     return tuple(str(name) for name in named if name)
 
 
-def _nodes(spec: Item) -> node_admission.Admission:
+def _nodes(spec: Item) -> node_constraints.NodeConstraints:
     """Return on which nodes a pod may be."""
     affinity = (spec.get("affinity") or {}).get("nodeAffinity") or {}
     required = affinity.get("requiredDuringSchedulingIgnoredDuringExecution") or {}
     selector = tuple(
-        node_admission.Requirement(str(key), "In", (str(value),))
+        node_constraints.Requirement(str(key), "In", (str(value),))
         for key, value in sorted((spec.get("nodeSelector") or {}).items())
     )
     terms = tuple(tuple(expressions(term)) for term in required.get("nodeSelectorTerms") or ())
-    return node_admission.Admission(selector, terms, tolerations(spec.get("tolerations") or ()))
+    return node_constraints.NodeConstraints(selector, terms, tolerations(spec.get("tolerations") or ()))
 
 
-def expressions(term: Item) -> Iterator[node_admission.Requirement]:
+def expressions(term: Item) -> Iterator[node_constraints.Requirement]:
     """Yield the requirements of a label selector or of a term of a node affinity."""
     for each in term.get("matchExpressions") or ():
         values = tuple(sorted(str(value) for value in each.get("values") or ()))
-        yield node_admission.Requirement(str(each["key"]), str(each["operator"]), values)
+        yield node_constraints.Requirement(str(each["key"]), str(each["operator"]), values)
 
 
-def tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
+def tolerations(items: Any) -> tuple[node_constraints.Toleration, ...]:
     """Return the taints that a pod or a flavor tolerates."""
     return tuple(
-        node_admission.Toleration(
+        node_constraints.Toleration(
             str(item.get("key") or ""),
             str(item.get("operator") or "Equal"),
             str(item.get("value") or ""),

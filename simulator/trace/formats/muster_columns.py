@@ -13,7 +13,7 @@ import numpy as np
 import polars as pl
 import pydantic
 
-from scheduler.model import gangs, node_admission, requests
+from scheduler.model import gangs, node_constraints, requests
 from scheduler.model.machine_models import gpu_products
 from simulator import whole_files
 from simulator.trace import jobs, spreadsheets, tables
@@ -50,7 +50,7 @@ MAX_SUBMIT_S = 4e9
 MAX_DURATION_S = 10 * 365 * 86_400.0
 MAX_PRIORITY = 1_000_000_000
 
-ANYWHERE = node_admission.Admission()
+ANYWHERE = node_constraints.NodeConstraints()
 ROLES = pydantic.TypeAdapter(tuple[gangs.Role, ...])
 KNOWN: dict[type, set[str]] = {
     kind: {field.name for field in fields(kind)}

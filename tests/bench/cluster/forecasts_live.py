@@ -17,7 +17,7 @@ import pytest
 
 from scheduler.forecast import start_times
 from scheduler.service.loop import control_loop
-from tests.support import clocks, live, towns
+from tests.support import clocks, live, mock_clusters
 
 NODES = 8
 GPUS = (("four", 4), ("eight", 8))
@@ -107,7 +107,7 @@ async def measured(minutes: float, seed: int) -> Run:
 def command(minutes: float, seed: int) -> None:
     """Say how many starts fell inside the 80 % interval that was first said."""
     with pytest.MonkeyPatch.context() as patched:
-        towns.quiet_scheduler(patched, looks_ahead=True)
+        mock_clusters.quiet_scheduler(patched, looks_ahead=True)
         run = clocks.run(measured(minutes, seed), patched)
     count = len(run.judged)
     if not count:

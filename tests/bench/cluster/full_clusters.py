@@ -64,7 +64,7 @@ class Gauges:
 def _turn_s(loop: control_loop.ControlLoop, kind: str, changes: list[watch.Event]) -> float:
     began = time.process_time()
     for change in changes:
-        loop.known.store._note(KINDS[kind], change)
+        loop.cache.store._note(KINDS[kind], change)
     loop.turn()
     return time.process_time() - began
 
@@ -79,7 +79,7 @@ async def _take(cluster: still.Cluster) -> tuple[float, ...]:
         gauging, began = asyncio.create_task(gauges.run()), time.process_time()
         async with starts.term(scheduler, 0):
             start_s = time.process_time() - began
-            while scheduler.loop is not None and scheduler.loop.known.gangs.dirty:
+            while scheduler.loop is not None and scheduler.loop.cache.gangs.dirty:
                 await asyncio.sleep(0.1)
             await starts.at_rest()
         alone_mib, began = gauges.mib, time.process_time()

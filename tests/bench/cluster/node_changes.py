@@ -74,7 +74,7 @@ def turn_s(loop: control_loop.ControlLoop, changes: list[tuple[str, watch.Event]
     """Return the time of the turn that takes some changes, which have to make another fleet."""
     before, began = loop.compiled.topology, time.process_time()
     for kind, change in changes:
-        loop.known.store._note(full_clusters.KINDS[kind], change)
+        loop.cache.store._note(full_clusters.KINDS[kind], change)
     loop.turn()
     assert loop.compiled.topology is not before and not loop.compiled.rejected
     return time.process_time() - began

@@ -13,8 +13,8 @@ from scheduler.lifecycle.views import gang_views
 from scheduler.model import levels
 from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pod_spreading
-from tests.support import affinities, live, scenarios, towns, volumes
-from tests.support.worlds import known
+from tests.support import affinities, live, mock_clusters, scenarios, volumes
+from tests.support.worlds import cache
 
 [PODS] = [kind for kind in world.KINDS if kind.name == "pods"]
 WORDS = strategies.sampled_from("ab")
@@ -53,7 +53,7 @@ def _counted(monkeypatch: pytest.MonkeyPatch, owner: Any, name: str) -> list[Any
 @settings(max_examples=40, deadline=None)
 @given(strategies.lists(strategies.tuples(strategies.tuples(WORDS, WORDS), strategies.none() | PLACED), max_size=12))
 def test_the_indexes_follow_each_change(steps: list[Any]) -> None:
-    there = known()
+    there = cache()
     for key, placed in steps:
         if placed is None:
             there.store._drop(PODS, key)
@@ -74,7 +74,7 @@ def test_the_indexes_follow_each_change(steps: list[Any]) -> None:
 def test_a_waiting_pod_is_compared_only_with_pods_and_terms_that_may_concern_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    there = known()
+    there = cache()
     for number in range(201):
         labels = {"app": str(number % 200)}
         term = {"topologyKey": levels.HOSTNAME, "labelSelector": {"matchLabels": labels}}
@@ -87,21 +87,23 @@ def test_a_waiting_pod_is_compared_only_with_pods_and_terms_that_may_concern_it(
 def test_a_pod_that_comes_has_no_running_gang_or_claim_read_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        [node] = [node["metadata"]["name"] for node in town.of("nodes")]
-        town.create(towns.CLAIMS, {"metadata": {"name": "own"}, "spec": live.template("", 1)["spec"]["spec"]})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        [node] = [node["metadata"]["name"] for node in cluster.of("nodes")]
+        cluster.create(
+            mock_clusters.CLAIMS, {"metadata": {"name": "own"}, "spec": live.template("", 1)["spec"]["spec"]}
+        )
         pod = live.pod("reader")
         pod["metadata"]["labels"] = {"gang": "reader"}
         pod["spec"]["resourceClaims"] = [{"name": "devices", "resourceClaimName": "own"}]
-        pod["spec"] |= await volumes.volume(town.home, [], [node])
-        town.create("pods", pod)
+        pod["spec"] |= await volumes.volume(cluster.home, [], [node])
+        cluster.create("pods", pod)
         await asyncio.sleep(30)
-        assert scenarios.running(town) == {"reader"}
+        assert scenarios.running(cluster) == {"reader"}
         seen, heirs = _counted(monkeypatch, gang_views.GangView, "see"), _counted(monkeypatch, shared_claims, "heir")
         for name in ("first", "second"):  # the first has the gang found to run
             seen.clear()
             spec = {"nodeName": node, "containers": [{"name": "c", "image": "c"}]}
-            town.create("pods", {"metadata": {"name": name, "labels": {"gang": name}}, "spec": spec})
+            cluster.create("pods", {"metadata": {"name": name, "labels": {"gang": name}}, "spec": spec})
             await asyncio.sleep(2)
         assert not heirs and not any("reader" in identity.key for _, identity, *_ in seen)
 

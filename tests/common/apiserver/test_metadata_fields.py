@@ -49,7 +49,7 @@ def test_broken_bytes_raise_nothing_but_a_value_error(seed):
             metadata_fields.changed(bytes(broken), "8", {}, [])
 
 
-def test_a_refusal_in_protobuf_is_said_in_its_words():
+def test_a_refusal_in_protobuf_is_reported_in_its_words():
     field = protobuf_fields.field
     status = (
         field(1, b"")

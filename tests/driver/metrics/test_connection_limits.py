@@ -101,7 +101,7 @@ async def test_a_slow_but_honest_client_is_served(port: int) -> None:
     writer.close()
 
 
-async def test_who_connects_most_makes_room_for_others(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_who_connects_most_frees_capacity_for_others(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection_limits, "MOST", 4)
     kubelet = await connected(port)
     assert await answered(kubelet)

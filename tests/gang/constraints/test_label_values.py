@@ -108,7 +108,7 @@ def test_only_nodes_are_kept_on_which_the_rule_can_hold(mode: str, pods: int) ->
     assert sorted(POOL[node] for node in kept) == (["a", "b", "c"] if pods == 3 else [])
 
 
-def test_the_room_of_a_value_goes_to_the_role_that_has_no_other_place() -> None:
+def test_the_capacity_of_a_value_goes_to_the_role_that_has_no_other_place() -> None:
     roles = (
         gangs.Role("small", 2, requests.PodRequest(gpus=1)),
         gangs.Role("large", 1, requests.PodRequest(gpus=GPUS)),

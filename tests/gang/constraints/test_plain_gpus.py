@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from scheduler.gang import decision_machine, events, queue_config
-from scheduler.model import gangs, node_admission, requests
+from scheduler.model import gangs, node_constraints, requests
 from scheduler.model.machine_models import catalog
 from scheduler.snapshot import snapshots
 from tests.placement import fleets
@@ -53,8 +53,13 @@ def test_a_gang_takes_gpus_in_mig_mode_rather_than_two_nodes() -> None:
 
 def test_the_wish_of_a_pod_goes_first() -> None:
     core = machine(8, 0)
-    there = node_admission.Requirement(node_admission.NAME, "In", ("n0",), field=True)
-    submit(core, "whole", 1, requests.PodRequest(gpus=1, nodes=node_admission.Admission(preferred=((1, (there,)),))))
+    there = node_constraints.Requirement(node_constraints.NAME, "In", ("n0",), field=True)
+    submit(
+        core,
+        "whole",
+        1,
+        requests.PodRequest(gpus=1, nodes=node_constraints.NodeConstraints(preferred=((1, (there,)),))),
+    )
     assert in_mig_mode(core, "whole")
 
 

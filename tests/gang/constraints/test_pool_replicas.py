@@ -57,7 +57,7 @@ def test_replicas_share_two_racks_evenly_and_a_full_one_keeps_none_waiting() -> 
     assert sorted(nodes) == sorted(NAMES)
 
 
-def test_pods_that_say_how_they_are_spread_are_not_spread_otherwise() -> None:
+def test_pods_that_report_how_they_are_spread_are_not_spread_otherwise() -> None:
     machine = zones()
     assert len({start(machine, replica(f"r{number}", spread=False))[0] for number in range(4)}) == 1
 

@@ -6,7 +6,7 @@ import random
 import pytest
 
 from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.model import gangs, node_admission, reasons, requests
+from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.snapshot import snapshots
 from tests.gang.constraints.mixed_fleets import machine, occupy
 
@@ -58,8 +58,11 @@ def test_a_slower_place_beside_ending_pods_is_taken_where_theirs_are_no_better()
 def test_gpus_that_are_closed_count_as_those_that_are_taken(shut: tuple[int, ...]) -> None:
     speeds, mask = [], sum(1 << gpu for gpu in shut)
     lost = sum([1 << gpu for gpu in range(2, 8) if gpu not in shut][:2])
-    for closed in ((node_admission.gpus_of("r0n0", [f"gpu-{gpu}" for gpu in shut]),), ()):
-        core, pod = machine(r0n0="dgx-1v"), requests.PodRequest(gpus=2, nodes=node_admission.Admission(closed=closed))
+    for closed in ((node_constraints.gpus_of("r0n0", [f"gpu-{gpu}" for gpu in shut]),), ()):
+        core, pod = (
+            machine(r0n0="dgx-1v"),
+            requests.PodRequest(gpus=2, nodes=node_constraints.NodeConstraints(closed=closed)),
+        )
         gang = gangs.Gang("g", (gangs.Role("w", 2, pod),))
         if not closed:
             occupy(core, "r0n0", mask)
@@ -121,8 +124,8 @@ def test_a_successor_passes_several_full_nodes_over() -> None:
 
 def test_a_wish_of_a_successor_breaks_no_spread() -> None:
     core = machine(r0n0="hgx-h100", r0n1="hgx-h100")
-    there = node_admission.Requirement(node_admission.NAME, "In", ("r0n1",), field=True)
-    pod = requests.PodRequest(gpus=1, nodes=node_admission.Admission(preferred=((1, (there,)),)))
+    there = node_constraints.Requirement(node_constraints.NAME, "In", ("r0n1",), field=True)
+    pod = requests.PodRequest(gpus=1, nodes=node_constraints.NodeConstraints(preferred=((1, (there,)),)))
     gang = gangs.Gang("g", (gangs.Role("w", 4, pod),), balances=(gangs.Balance("node", "app", skew=1),))
     adopt(core, gang, (0, 1), (0, 2), (1, 1), (1, 2))
     core.handle(events.GangChanged(gang, (0, -1, 2, 3)), 1)

@@ -5,7 +5,7 @@ import pickle
 import pytest
 
 from scheduler.forecast import futures
-from scheduler.gang import effects, events, queue_config, serving, victims
+from scheduler.gang import effects, events, queue_config, scheduling_pass, victims
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.gang.tenants import specs, summaries
 from scheduler.messages import refusal_messages, tenant_messages
@@ -180,7 +180,7 @@ def test_a_guaranteed_gang_is_limited_only_by_an_object_of_its_own_tenant():
 
 
 def test_a_new_tree_preempts_in_steps(monkeypatch):
-    monkeypatch.setattr(serving, "PREEMPTORS", 2)
+    monkeypatch.setattr(scheduling_pass, "PREEMPTORS", 2)
     teams = Teams.of(preempt=True)
     teams.submit("a", 6)
     teams.submit("b", 5)

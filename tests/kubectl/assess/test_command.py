@@ -131,5 +131,5 @@ async def test_lists_are_paged_with_progress_on_a_terminal(on_terminal, tmp_path
                 await api.create(paths.of("v1", "nodes"), {"metadata": {"name": f"node-{number}"}})
         with inputs.Input(listings.Listing()) as read:
             await api_lists.read(scheduler_client.Location(kubeconfig), read)
-    assert len(read.listing.known.store["nodes"]) == 5 and read.notes == []
+    assert len(read.listing.cache.store["nodes"]) == 5 and read.notes == []
     assert re.findall(r"reading nodes: (\d)", capsys.readouterr().err) == ["2", "4", "5"] * on_terminal

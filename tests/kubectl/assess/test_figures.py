@@ -96,7 +96,7 @@ def test_free_gpus_are_stranded_for_one_reason_each(tmp_path):
 
 
 @every_source
-def test_where_nothing_is_lost_it_says_so(source, tmp_path):
+def test_where_nothing_is_lost_it_reports_it(source, tmp_path):
     dump = dumps.Dump(source).racks(a=2, b=2)
     dump.job("near", 2, 8, ["a1", "a2"])
     dump.job("new", 2, 4)

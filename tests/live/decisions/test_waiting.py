@@ -30,7 +30,7 @@ STOCK, GANGS = 24, 10
 
 @pytest.mark.proof
 @pytest.mark.floor
-async def test_gangs_without_room_read_why_within_a_second_and_start_when_there_is(team: teams.Team) -> None:
+async def test_gangs_without_capacity_read_why_within_a_second_and_start_when_there_is(team: teams.Team) -> None:
     def why(gang: str) -> str:
         nearest = f"the closest fit is {RACK}, which lacks capacity for 1 pod; unschedulable GPU nodes: 3 (is cordoned)"
         return f"NoDomainLargeEnough: no rack can hold gang {team.name}/{gang} now; {nearest}"

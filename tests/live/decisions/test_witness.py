@@ -50,7 +50,7 @@ def test_a_gang_that_gets_nodes_after_all_devices_is_well() -> None:
     assert not faults(*PLANNED, BOUND, pod(10, "b", "n"))
 
 
-def test_a_member_that_waits_for_its_release_is_well() -> None:
+def test_a_member_that_waits_for_its_ungating_is_well() -> None:
     assert not faults(*CREATED, claim(4, "b", "gpu-1"), BOUND)
 
 
@@ -99,7 +99,7 @@ def test_a_gang_of_which_a_pod_was_deleted_is_over() -> None:
     assert not faults(*story)
 
 
-def test_the_pods_of_a_job_are_a_gang_of_the_size_that_is_told() -> None:
+def test_the_pods_of_a_job_are_a_gang_of_the_size_that_is_reported() -> None:
     member = pod(4, "a", "n")
     member.item["metadata"]["annotations"] = {}
     member.item["metadata"]["labels"] = {"batch.kubernetes.io/job-name": "train"}

@@ -119,7 +119,7 @@ async def test_contradictions_are_refused_at_apply(unharmed: teams.Team) -> None
     assert await unharmed.pods() == []
 
 
-async def test_contradictions_that_no_webhook_saw_are_told(unharmed: teams.Team) -> None:
+async def test_contradictions_that_no_webhook_saw_are_reported(unharmed: teams.Team) -> None:
     """In a namespace that is not managed nothing looks at the pods when they come."""
     async with teams.Team.open(unharmed.site, unharmed.api, managed=False) as other:
         for name, (notes, _, _) in CONTRADICTIONS.items():
@@ -131,7 +131,7 @@ async def test_contradictions_that_no_webhook_saw_are_told(unharmed: teams.Team)
             await refused(other, name, "GangInvalid", "Invalid", text, other.site.tainted)
 
 
-async def test_a_contradiction_that_came_while_muster_was_down_is_told_when_it_is_back(team: teams.Team) -> None:
+async def test_a_contradiction_that_came_while_muster_was_down_is_reported_when_it_is_back(team: teams.Team) -> None:
     team.site.stop_muster()
     try:
         await team.create([work.gang("bad", 2, "one")[0], work.gang("bad", 3, "one")[1]])

@@ -49,7 +49,7 @@ async def test_a_jobset_that_kueue_admits_lands_in_one_rack(team: teams.Team) ->
     assert {pod["metadata"]["labels"][names.GANG] for pod in pods} == {"jobset-train"}
 
 
-async def test_a_jobset_without_room_is_told_what_is_missing_and_runs_later(team: teams.Team) -> None:
+async def test_a_jobset_without_capacity_is_told_what_is_missing_and_runs_later(team: teams.Team) -> None:
     async with racks.cordoned(team, "e2e-b00-r00", 1) as [node], racks.cordoned(team, "e2e-b00-r01", 2):
         await submit(team, 4)
         entry, _ = await check(team, "Retry")

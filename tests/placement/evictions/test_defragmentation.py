@@ -48,7 +48,7 @@ def test_nothing_moves_for_a_gang_that_fits() -> None:
     assert isinstance(plan, defragmentation.Defragmentation) and plan.moves == ()
 
 
-def test_no_moves_without_room_elsewhere() -> None:
+def test_no_moves_without_capacity_elsewhere() -> None:
     fleet = fleets.racks(2)
     snapshot, score = snapshots.empty(fleet), fleets.compiled(fleet)
     running = [

@@ -31,12 +31,12 @@ def test_segments_round_their_level_down_and_leave_finer_levels_for_filling() ->
     fleet = fleets.racks(2, 2)
     rack = fleet.tree.levels.index("rack")
     held = capacity(fleet, [3, 2, 1, 2], segment=rack, segment_size=2)
-    assert named(fleet.tree, held.room)["b0/r1"] == 2
-    assert named(fleet.tree, held.room) | {"b0/r1": 2} == named(fleet.tree, held.room)
+    assert named(fleet.tree, held.per_domain)["b0/r1"] == 2
+    assert named(fleet.tree, held.per_domain) | {"b0/r1": 2} == named(fleet.tree, held.per_domain)
     assert named(fleet.tree, held.whole) == {
         "cluster": 6, "b0": 6, "b0/r0": 4, "n00": 2, "n01": 2, "b0/r1": 2, "n10": 0, "n11": 2,
     }  # fmt: skip
-    assert named(fleet.tree, held.room)["n00"] == 3
+    assert named(fleet.tree, held.per_domain)["n00"] == 3
 
 
 def test_spread_caps_its_level_and_in_whole_segments_above_them() -> None:

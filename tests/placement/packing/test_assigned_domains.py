@@ -179,7 +179,7 @@ def test_places_have_to_be_for_all_pods() -> None:
         strategies.tuples(strategies.sampled_from(FLEET.tree.names), strategies.integers(1, 2)), min_size=1, max_size=4
     ),
 )
-def test_a_placement_keeps_to_its_places_and_a_refusal_is_of_one_that_lacks_room(
+def test_a_placement_keeps_to_its_places_and_a_refusal_is_of_one_that_lacks_capacity(
     taken: list[str], places: list[tuple[str, int]]
 ) -> None:
     asked, snapshot = gang(*places), busy(*taken)

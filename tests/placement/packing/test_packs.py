@@ -54,7 +54,7 @@ def test_no_fewer_domains_hold_the_pods(room: list[int], part: float) -> None:
     part=strategies.floats(0.01, 1.0),
     manner=strategies.sampled_from(MANNERS),
 )
-def test_every_manner_deals_all_pods_within_the_room(room: list[int], part: float, manner: packs.Manner) -> None:
+def test_every_manner_deals_all_pods_within_the_capacity(room: list[int], part: float, manner: packs.Manner) -> None:
     need = max(1, int(sum(room) * part))
     assume(sum(room) >= need)
     shares = packs.deal(array(room), need, manner, np.zeros(len(room), dtype=np.int64))

@@ -133,7 +133,7 @@ def fits(snapshot: snapshots.Snapshot, wanted: demands.Demand, row: int) -> bool
 
 
 @given(cut_fleets(), strategies.sampled_from(NAMES), strategies.integers(1, 4))
-def test_a_node_is_feasible_exactly_when_the_device_rule_finds_room(
+def test_a_node_is_feasible_exactly_when_the_device_rule_finds_capacity(
     snapshot: snapshots.Snapshot, name: str, count: int
 ) -> None:
     wanted = demands.compile_demand(snapshot.topology, mig(name, count))

@@ -169,7 +169,7 @@ def test_the_terms_of_a_choice_add_up_to_its_cost(
             assert terms["value"] > 0
 
 
-def test_terms_say_which_weight_a_choice_owes_its_cost_to() -> None:
+def test_terms_report_which_weight_a_choice_owes_its_cost_to() -> None:
     """One share on an untouched machine of two GPUs: written out by hand."""
     fleet = states.fleet([states.machine("a", 2)])
     snapshot = snapshots.empty(fleet)

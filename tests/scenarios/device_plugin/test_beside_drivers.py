@@ -5,29 +5,29 @@ import asyncio
 import pytest
 
 from scheduler.model import names
-from tests.scenarios.device_plugin.plugin_towns import GPU, all_gated, gang
-from tests.support import existing_workloads, scenarios, towns, truths
+from tests.scenarios.device_plugin.plugin_clusters import GPU, all_gated, gang
+from tests.support import existing_workloads, invariants, mock_clusters, scenarios
 from tests.support.scenarios import count_running, nodes, nodes_of
 
 CLAIMED = {"extended_resources": f"{GPU}=gpu.muster.dev"}
 
 
-async def with_plugin(town, node):
-    town.withdraw(node)
-    town.advertise(node, 8)
+async def with_plugin(cluster, node):
+    cluster.withdraw(node)
+    cluster.advertise(node, 8)
     await asyncio.sleep(5)
 
 
 def test_each_gang_gets_the_nodes_of_its_kind(tmp_path, monkeypatch):
-    async def play(town):
-        first, second = nodes(town)
-        await with_plugin(town, first)
+    async def play(cluster):
+        first, second = nodes(cluster)
+        await with_plugin(cluster, first)
         for name in ("runs", "waits"):
-            town.submit(gang(f"plugin-{name}", "job", 2, 3))
-            town.submit(towns.Gang(f"claims-{name}", "job", 3, 2))
+            cluster.submit(gang(f"plugin-{name}", "job", 2, 3))
+            cluster.submit(mock_clusters.Gang(f"claims-{name}", "job", 3, 2))
             await asyncio.sleep(15)
-        assert nodes_of(town, "plugin-runs") == [first] * 2 and nodes_of(town, "claims-runs") == [second] * 3
-        assert all_gated(town, "plugin-waits", 2) and all_gated(town, "claims-waits", 3)
+        assert nodes_of(cluster, "plugin-runs") == [first] * 2 and nodes_of(cluster, "claims-runs") == [second] * 3
+        assert all_gated(cluster, "plugin-waits", 2) and all_gated(cluster, "claims-waits", 3)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
@@ -35,44 +35,44 @@ def test_each_gang_gets_the_nodes_of_its_kind(tmp_path, monkeypatch):
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("before", ["plugin", "claims"])
 def test_a_node_that_changes_hands_gives_out_nothing_while_its_former_pods_run(tmp_path, monkeypatch, before, restarts):
-    async def play(town):
-        (node,) = nodes(town)
-        both = {"plugin": gang("plugin", "job", 2, 2), "claims": towns.Gang("claims", "job", 2, 2)}
+    async def play(cluster):
+        (node,) = nodes(cluster)
+        both = {"plugin": gang("plugin", "job", 2, 2), "claims": mock_clusters.Gang("claims", "job", 2, 2)}
         if before == "plugin":
-            await with_plugin(town, node)
-        town.submit(both.pop(before))
+            await with_plugin(cluster, node)
+        cluster.submit(both.pop(before))
         await asyncio.sleep(5)
-        running = truths.seen(town)
+        running = invariants.seen(cluster)
         if before == "plugin":
-            town.advertise(node, 0, 0)
-            town.bring_back(node)
+            cluster.advertise(node, 0, 0)
+            cluster.bring_back(node)
         else:
-            await with_plugin(town, node)
+            await with_plugin(cluster, node)
         if restarts:
-            await town.restart()
+            await cluster.restart()
         (after,) = both
-        town.submit(both[after])
+        cluster.submit(both[after])
         await asyncio.sleep(60)
-        assert all_gated(town, after, 2) and running.items() <= truths.seen(town).items()
-        town.end(before)
+        assert all_gated(cluster, after, 2) and running.items() <= invariants.seen(cluster).items()
+        cluster.end(before)
         await asyncio.sleep(60)
-        assert count_running(town, after) == 2
+        assert count_running(cluster, after) == 2
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 def test_a_node_that_both_serve_takes_neither_kind(tmp_path, monkeypatch):
-    async def play(town):
-        town.advertise(nodes(town)[0], 8)
+    async def play(cluster):
+        cluster.advertise(nodes(cluster)[0], 8)
         await asyncio.sleep(5)
-        town.submit(gang("plugin", "job", 2, 1))
-        town.submit(towns.Gang("claims", "job", 2, 1))
+        cluster.submit(gang("plugin", "job", 2, 1))
+        cluster.submit(mock_clusters.Gang("claims", "job", 2, 1))
         await asyncio.sleep(60)
-        assert all_gated(town, "plugin", 2) and all_gated(town, "claims", 2)
-        assert "remove the driver or the device plugin from them" in scenarios.message(town, "job-plugin")
-        town.withdraw(nodes(town)[0])
+        assert all_gated(cluster, "plugin", 2) and all_gated(cluster, "claims", 2)
+        assert "remove the driver or the device plugin from them" in scenarios.message(cluster, "job-plugin")
+        cluster.withdraw(nodes(cluster)[0])
         await asyncio.sleep(60)
-        assert count_running(town, "plugin") == 2
+        assert count_running(cluster, "plugin") == 2
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
@@ -92,10 +92,10 @@ def test_a_node_that_both_serve_takes_neither_kind(tmp_path, monkeypatch):
 async def test_what_the_webhook_does(tmp_path, settings, labels, limits, more, outcome):
     async with existing_workloads.running(tmp_path, "", **settings) as home:
         await home.api.patch("/api/v1/namespaces/default", {"metadata": {"labels": {names.MANAGED: "true", **labels}}})
-        await home.until(lambda: asyncio.sleep(0, home.scheduler.loop.known.managed("default")))
+        await home.until(lambda: asyncio.sleep(0, home.scheduler.loop.cache.managed("default")))
         spec = {"containers": [{"name": "main", "resources": {"limits": limits}}], **more}
         await existing_workloads.create(home, existing_workloads.pod("asks", spec))
         made = (await home.pods())["asks"]
-        assert truths.gated(made) is (outcome != "left")
+        assert invariants.gated(made) is (outcome != "left")
         assert ("resourceClaims" in made["spec"]) is (outcome == "claimed")
         assert (made["spec"]["containers"][0]["resources"]["limits"] == limits) is (outcome != "claimed")

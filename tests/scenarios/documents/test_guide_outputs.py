@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from scheduler.model import names
-from tests.support import scenarios, towns
+from tests.support import mock_clusters, scenarios
 
 ROOT = Path(__file__).parents[3]
 DEPLOY = ROOT / "deploy/scheduler"
@@ -52,11 +52,11 @@ def test_the_objects_of_a_guide_are_listed_as_it_shows(tmp_path, monkeypatch, gu
     columns = {"NAME": ".metadata.name"}
     columns |= {each["name"].upper(): each["jsonPath"] for each in version["additionalPrinterColumns"]}
 
-    async def play(town):
+    async def play(cluster):
         for item in example(file):
-            town.create(storage, item)
+            cluster.create(storage, item)
         await asyncio.sleep(7)
-        assert table(town.of(storage), columns) == rows
+        assert table(cluster.of(storage), columns) == rows
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
@@ -67,13 +67,13 @@ def test_the_job_of_the_topology_guide_runs_in_the_rack_that_it_shows(tmp_path, 
     [job] = example("job")
     level = job["spec"]["template"]["metadata"]["annotations"][names.REQUIRED_LEVEL]
 
-    async def play(town):
-        for index, node in enumerate(scenarios.nodes(town)):
+    async def play(cluster):
+        for index, node in enumerate(scenarios.nodes(cluster)):
             labels = {"muster.dev/block": "block-1", "muster.dev/rack": f"rack-{(index + 2) // 4}"}
-            town.patch("nodes", node, {"metadata": {"labels": labels}})
+            cluster.patch("nodes", node, {"metadata": {"labels": labels}})
         await asyncio.sleep(5)
-        town.submit(towns.Gang(job["metadata"]["name"], "job", job["spec"]["parallelism"], 8, level=level))
+        cluster.submit(mock_clusters.Gang(job["metadata"]["name"], "job", job["spec"]["parallelism"], 8, level=level))
         await asyncio.sleep(10)
-        assert table(town.of(towns.RECORDS), columns) == rows
+        assert table(cluster.of(mock_clusters.RECORDS), columns) == rows
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6")

@@ -20,63 +20,63 @@ from tests.support import live, scenarios
 from tests.testbed.embedded import failure, pages
 
 
-def metric(town, kind, name):
-    registry: prometheus_client.CollectorRegistry = town.home.scheduler.meters.registry
+def metric(cluster, kind, name):
+    registry: prometheus_client.CollectorRegistry = cluster.home.scheduler.meters.registry
     return registry.get_sample_value("muster_document_accepted", {"kind": kind, "name": name})
 
 
-async def doctor(town):
-    findings = document_findings.examine(town.home.api, config.Config().namespace)
+async def doctor(cluster):
+    findings = document_findings.examine(cluster.home.api, config.Config().namespace)
     return [(finding.verdict, finding.observation) async for finding in findings]
 
 
-def recorded(town):
-    return town.store.get("configmaps", config.Config().namespace, files.RECORD)["data"]
+def recorded(cluster):
+    return cluster.store.get("configmaps", config.Config().namespace, files.RECORD)["data"]
 
 
 def test_a_policy_is_changed_mistyped_and_deleted_across_restarts(tmp_path, monkeypatch):
-    async def play(town):
-        assert await nodes_of_three(town) == 1
-        await apply(town, "ours", SPREAD | {"appliesTo": {"cluster": True}})
-        assert accepted(town, "ours") == ("True", "The spec is in force.")
-        assert await nodes_of_three(town) == 3
+    async def play(cluster):
+        assert await nodes_of_three(cluster) == 1
+        await apply(cluster, "ours", SPREAD | {"appliesTo": {"cluster": True}})
+        assert accepted(cluster, "ours") == ("True", "The spec is in force.")
+        assert await nodes_of_three(cluster) == 3
 
-        await apply(town, "ours", TYPO | {"appliesTo": {"cluster": True}})
+        await apply(cluster, "ours", TYPO | {"appliesTo": {"cluster": True}})
         for _ in range(2):
-            verdict, message = accepted(town, "ours")
-            assert verdict == "False" and metric(town, "ScoringPolicy", "ours") == 0
+            verdict, message = accepted(cluster, "ours")
+            assert verdict == "False" and metric(cluster, "ScoringPolicy", "ours") == 0
             assert message.startswith("ScoringPolicy ours, field spec.pods") and "bandwith" in message
             assert message.endswith("Generation 1 stays in force.")
-            assert await doctor(town) == [("fail", message)]
-            assert await nodes_of_three(town) == 3
+            assert await doctor(cluster) == [("fail", message)]
+            assert await nodes_of_three(cluster) == 3
             assert replays.replay(tmp_path / "log").difference is None
-            await town.restart()
+            await cluster.restart()
 
-        town.delete(POLICIES, "ours")
-        assert await nodes_of_three(town) == 1
-        assert metric(town, "ScoringPolicy", "ours") is None
+        cluster.delete(POLICIES, "ours")
+        assert await nodes_of_three(cluster) == 1
+        assert metric(cluster, "ScoringPolicy", "ours") is None
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", audit_folder=str(tmp_path / "log"))
 
 
 def test_a_second_policy_for_the_cluster_waits_until_the_first_is_gone(tmp_path, monkeypatch):
-    async def play(town):
-        await apply(town, "old", SPREAD | {"appliesTo": {"cluster": True}})
-        await apply(town, "new", {"appliesTo": {"cluster": True}})
-        await town.restart()
-        assert await nodes_of_three(town) == 3
-        assert "ScoringPolicy old applies to the cluster already" in accepted(town, "new")[1]
-        town.delete(POLICIES, "old")
-        assert await nodes_of_three(town) == 1
-        assert accepted(town, "new")[0] == "True"
+    async def play(cluster):
+        await apply(cluster, "old", SPREAD | {"appliesTo": {"cluster": True}})
+        await apply(cluster, "new", {"appliesTo": {"cluster": True}})
+        await cluster.restart()
+        assert await nodes_of_three(cluster) == 3
+        assert "ScoringPolicy old applies to the cluster already" in accepted(cluster, "new")[1]
+        cluster.delete(POLICIES, "old")
+        assert await nodes_of_three(cluster) == 1
+        assert accepted(cluster, "new")[0] == "True"
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_without_the_crd_the_scheduler_works(tmp_path, monkeypatch):
-    async def play(town):
-        assert await nodes_of_three(town) == 1
-        [(verdict, text)] = await doctor(town)
+    async def play(cluster):
+        assert await nodes_of_three(cluster) == 1
+        [(verdict, text)] = await doctor(cluster)
         assert verdict == "warn" and POLICIES in text
 
     monkeypatch.setattr(live, "DOCUMENT_CRDS", [])
@@ -85,8 +85,8 @@ def test_without_the_crd_the_scheduler_works(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(("code", "in_force"), [(403, "muster"), (503, "ours")])
 def test_a_start_waits_for_the_documents_unless_it_may_not_list_them(tmp_path, monkeypatch, code, in_force):
-    async def play(town):
-        await apply(town, "ours", {"appliesTo": {"cluster": True}})
+    async def play(cluster):
+        await apply(cluster, "ours", {"appliesTo": {"cluster": True}})
         listed, failures = pages.listed, [code] * 2
 
         def failing(store, target, params):
@@ -95,8 +95,8 @@ def test_a_start_waits_for_the_documents_unless_it_may_not_list_them(tmp_path, m
             return listed(store, target, params)
 
         monkeypatch.setattr(pages, "listed", failing)
-        await town.restart()
-        assert scenarios.machine(town).scoring.policy.metadata.name == in_force
+        await cluster.restart()
+        assert scenarios.machine(cluster).scoring.policy.metadata.name == in_force
 
     scenarios.run(tmp_path, monkeypatch, play)
 
@@ -126,42 +126,42 @@ def test_a_file_is_followed_and_its_last_good_version_outlasts_a_restart(tmp_pat
     made, first, second, wrong, present = FILES[option]
     path = tmp_path / "document.yaml"
 
-    async def play(town):
+    async def play(cluster):
         def write(value):
             text = json.dumps({"apiVersion": "muster.dev/v1alpha1", **made(value)})
-            path.write_text(yaml.safe_dump(json.loads(text.replace("gpu-0", scenarios.nodes(town)[0]))))
+            path.write_text(yaml.safe_dump(json.loads(text.replace("gpu-0", scenarios.nodes(cluster)[0]))))
 
         async def becomes(value):
             write(value)
             await asyncio.sleep(3 * files.REREAD_S)
-            return present(scenarios.machine(town))
+            return present(scenarios.machine(cluster))
 
         write(first)
-        town.settings[option] = str(path)
-        await town.restart()
-        assert present(scenarios.machine(town)) == first
+        cluster.settings[option] = str(path)
+        await cluster.restart()
+        assert present(scenarios.machine(cluster)) == first
         assert await becomes(second) == second
         assert await becomes(wrong) == second
-        [(verdict, text)] = await doctor(town)
+        [(verdict, text)] = await doctor(cluster)
         assert verdict == "fail" and text.startswith(f"{path}, line ")
-        await town.restart()
-        assert present(scenarios.machine(town)) == second
-        assert metric(town, made(first)["kind"], str(path)) == 0
+        await cluster.restart()
+        assert present(scenarios.machine(cluster)) == second
+        assert metric(cluster, made(first)["kind"], str(path)) == 0
         assert await becomes(first) == first
-        assert recorded(town) == {option: path.read_text()}
-        assert await doctor(town) == [("ok", "1 document is in force")]
+        assert recorded(cluster) == {option: path.read_text()}
+        assert await doctor(cluster) == [("ok", "1 document is in force")]
 
     scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_a_refused_file_that_is_no_longer_given_is_no_longer_reported(tmp_path, monkeypatch):
-    async def play(town):
+    async def play(cluster):
         path = paths.of("v1", "configmaps", config.Config().namespace, files.RECORD)
-        await town.home.api.patch(path, {"data": {"policy": "{}", f"policy{files.PROBLEM}": "a typo"}})
-        assert await doctor(town) == [("fail", "a typo")]
-        await town.restart()
+        await cluster.home.api.patch(path, {"data": {"policy": "{}", f"policy{files.PROBLEM}": "a typo"}})
+        assert await doctor(cluster) == [("fail", "a typo")]
+        await cluster.restart()
         await asyncio.sleep(2)
-        assert await doctor(town) == []
+        assert await doctor(cluster) == []
 
     scenarios.run(tmp_path, monkeypatch, play)
 
@@ -184,16 +184,16 @@ def review(present, name, spec):
 
 
 def test_the_webhook_refuses_what_the_loop_would(tmp_path, monkeypatch):
-    async def play(town):
-        await apply(town, "theirs", {"appliesTo": {"tenants": ["ml"]}})
-        present = town.home.scheduler.loop, town.home.scheduler.loop.documents
+    async def play(cluster):
+        await apply(cluster, "theirs", {"appliesTo": {"tenants": ["ml"]}})
+        present = cluster.home.scheduler.loop, cluster.home.scheduler.loop.documents
         assert review(present, "theirs", {"appliesTo": {"tenants": ["ml", "web"]}}) == ""
         assert review(present, "empty", None).startswith("empty is only for workloads that name it")
         for number, spec in enumerate((TYPO, {"pod": {}}, {"appliesTo": {"tenants": ["ml"]}})):
             said = review(present, f"p{number}", spec)
-            await apply(town, f"p{number}", spec)
+            await apply(cluster, f"p{number}", spec)
             assert said.startswith(f"ScoringPolicy p{number}, field spec.")
-            assert accepted(town, f"p{number}") == ("False", f"{said}. No version of it is in force.")
+            assert accepted(cluster, f"p{number}") == ("False", f"{said}. No version of it is in force.")
         assert review(None, "p0", TYPO) == review(present, "p0", TYPO)
 
     scenarios.run(tmp_path, monkeypatch, play)

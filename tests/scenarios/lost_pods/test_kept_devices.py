@@ -73,11 +73,11 @@ async def test_a_gang_of_which_no_pod_runs_waits_whole_and_holds_nothing(
 
 
 @pytest.mark.parametrize("end", ["failed", "deleted"])
-async def test_a_gang_whose_owner_has_ended_is_not_said_to_wait(
+async def test_a_gang_whose_owner_has_ended_is_not_reported_to_wait(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
 ) -> None:
     """Pods take their grace period, which is longer than Muster is silent."""
-    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    monkeypatch.setattr(patience, "REPORT_S", 0.2)
     monkeypatch.setattr(patience, "ENDING_S", 0.1)
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await home.start()
@@ -100,7 +100,7 @@ async def test_a_gang_whose_owner_has_ended_is_not_said_to_wait(
         )
 
 
-async def test_a_worker_that_outlives_its_replica_is_said_to_end_once_it_is_deleted(tmp_path: Path) -> None:
+async def test_a_worker_that_outlives_its_replica_is_reported_to_end_once_it_is_deleted(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         await define_sets(home)
         await home.start()
@@ -115,17 +115,17 @@ async def test_a_worker_that_outlives_its_replica_is_said_to_end_once_it_is_dele
         path = paths.of(leader_worker_sets.API, "leaderworkersets", "default", "first")
         await home.api.patch(path, {"spec": {"replicas": 0}}, client.MERGE)
         await home.api.delete(f"{PODS}/first-0", grace_s=0)
-        await asyncio.sleep(patience.SAY_S)
+        await asyncio.sleep(patience.REPORT_S)
         await home.until(status(home, "lws-first-0", "has not deleted pod first-1"))
         await home.api.delete(f"{PODS}/first-1", grace_s=live.LONG_S)
-        await asyncio.sleep(patience.SAY_S / 2)
+        await asyncio.sleep(patience.REPORT_S / 2)
         assert await status(home, "lws-first-0", "the gang is terminating: 1 pod")()
 
 
 async def test_pods_that_run_on_without_their_owner_do_not_wait_for_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    monkeypatch.setattr(patience, "REPORT_S", 0.2)
     monkeypatch.setattr(patience, "ENDING_S", 0.1)
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await define_sets(home)

@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.messages import gang_messages
 from scheduler.model import names
-from tests.support import groups, live, towns
+from tests.support import groups, live, mock_clusters
 from tests.support.groups import Group, job, running
 
 WRONG: dict[str, dict[str, Any]] = {
@@ -17,9 +17,9 @@ WRONG: dict[str, dict[str, Any]] = {
 }
 
 
-def notes(town: towns.Town, name: str) -> list[str]:
+def notes(cluster: mock_clusters.MockCluster, name: str) -> list[str]:
     """Return the Events GangIncomplete of an object."""
-    own = (event for event in town.of("events") if event["involvedObject"]["name"] == name)
+    own = (event for event in cluster.of("events") if event["involvedObject"]["name"] == name)
     return [event["message"] for event in own if event["reason"] == "GangIncomplete"]
 
 
@@ -27,25 +27,25 @@ def notes(town: towns.Town, name: str) -> list[str]:
 def test_an_invalid_gang_gives_the_devices_of_lost_pods_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, wrong: str
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        town.create(towns.TEMPLATES, live.template("odd", 8, "none.example"))
-        group = Group(town, "annotated", (3,))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        cluster.create(mock_clusters.TEMPLATES, live.template("odd", 8, "none.example"))
+        group = Group(cluster, "annotated", (3,))
         lost, *_ = group.make(0, 0, 0)
-        await job(town, "next")
+        await job(cluster, "next")
         group.delete(lost)
         [invalid] = group.make(0, **WRONG[wrong])
         await asyncio.sleep(100)
         assert group.status()["reason"] == "Invalid" and f"devices of {lost} are reserved" in group.status()["message"]
-        assert not running(town, "next")
+        assert not running(cluster, "next")
         await asyncio.sleep(30)
-        assert (running(town), running(town, "next")) == (2, 1)
+        assert (running(cluster), running(cluster, "next")) == (2, 1)
         assert group.status()["reason"] == "Invalid" and "are reserved" not in group.status()["message"]
         assert group.status()["phase"] == "Running"
         group.delete(invalid)
         group.make(0)
-        town.end("next")
+        cluster.end("next")
         await asyncio.sleep(15)
-        assert running(town) == 3
+        assert running(cluster) == 3
 
     groups.run(tmp_path, monkeypatch, play, 3)
 
@@ -54,61 +54,61 @@ def test_an_invalid_gang_gives_the_devices_of_lost_pods_back(
 def test_a_gang_says_at_once_that_its_node_was_deleted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, returns: bool
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        group = Group(town, "annotated", (2,))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        group = Group(cluster, "annotated", (2,))
         first, _ = group.make(0, 0)
         await asyncio.sleep(5)
-        node = town.pods()[0]["spec"]["nodeName"]
-        town.remove(node)
+        node = cluster.pods()[0]["spec"]["nodeName"]
+        cluster.remove(node)
         await asyncio.sleep(2)
-        assert f"lost node {node}" in group.status()["message"] and notes(town, first) == [group.status()["message"]]
+        assert f"lost node {node}" in group.status()["message"] and notes(cluster, first) == [group.status()["message"]]
         if returns:
-            town.bring_back(node)
+            cluster.bring_back(node)
         await asyncio.sleep(2 if returns else 45)
         assert group.status()["message"] == ("" if returns else gang_messages.departed([node]))
-        assert running(town) == 1 + returns
+        assert running(cluster) == 1 + returns
 
     groups.run(tmp_path, monkeypatch, play, 3)
 
 
 def test_a_slow_restart_gets_an_event_a_minute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
-        group = Group(town, "annotated", (6,))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        group = Group(cluster, "annotated", (6,))
         stays, *others = group.make(*[0] * 6)
         for pod in others:
             await asyncio.sleep(6)
             group.delete(pod)
         await asyncio.sleep(6)
         said = group.status()["message"]
-        assert "waits for 5 of 6 pods" in said and len(notes(town, stays)) == 1
+        assert "waits for 5 of 6 pods" in said and len(notes(cluster, stays)) == 1
         await asyncio.sleep(60)
-        assert notes(town, stays)[1:] == [said]
+        assert notes(cluster, stays)[1:] == [said]
 
     groups.run(tmp_path, monkeypatch, play, 6)
 
 
-def test_devices_of_a_node_that_is_gone_are_not_said_to_be_kept(
+def test_devices_of_a_node_that_is_gone_are_not_reported_to_be_kept(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        group = Group(town, "annotated", (2,), owner="StatefulSet")
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        group = Group(cluster, "annotated", (2,), owner="StatefulSet")
         *_, lost = group.make(0, 0)
         await asyncio.sleep(5)
-        [node] = (pod["spec"]["nodeName"] for pod in town.of("pods") if pod["metadata"]["name"] == lost)
-        town.taint(node, towns.CORDONED, True)
-        town.delete("pods", lost, grace_s=0)
+        [node] = (pod["spec"]["nodeName"] for pod in cluster.of("pods") if pod["metadata"]["name"] == lost)
+        cluster.taint(node, mock_clusters.CORDONED, True)
+        cluster.delete("pods", lost, grace_s=0)
         there = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
         disk = {"nodeAffinity": {"required": {"nodeSelectorTerms": [there]}}}
-        town.create("persistentvolumes", {"metadata": {"name": "d"}, "spec": disk})
+        cluster.create("persistentvolumes", {"metadata": {"name": "d"}, "spec": disk})
         bound = {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}, "name": "d"}
-        town.create("persistentvolumeclaims", {"metadata": bound, "spec": {"volumeName": "d"}})
+        cluster.create("persistentvolumeclaims", {"metadata": bound, "spec": {"volumeName": "d"}})
         group.make(
             0, more={"volumes": [{"name": "d", "persistentVolumeClaim": {"claimName": "d"}}]}, above={"name": lost}
         )
         await asyncio.sleep(5)
-        town.delete("nodes", node)
+        cluster.delete("nodes", node)
         await asyncio.sleep(5)
-        town.delete("persistentvolumeclaims", "d")
+        cluster.delete("persistentvolumeclaims", "d")
         await asyncio.sleep(20)
         assert "waits for" in group.status()["message"] and "are reserved" not in group.status()["message"]
 

@@ -130,7 +130,7 @@ async def test_pods_that_outlive_their_job_run_on_without_a_conflict(tmp_path: P
         assert set(await home.pods()) == {"old-0", "old-1", "next-0", "next-1"}
 
 
-async def test_the_evicted_stages_of_a_jobset_start_again_only_with_room_for_both(tmp_path: Path) -> None:
+async def test_the_evicted_stages_of_a_jobset_start_again_only_with_capacity_for_both(tmp_path: Path) -> None:
     async with live.cluster(tmp_path) as home:
         await jobset.define(home.api)
         await home.start(preempt="execute")

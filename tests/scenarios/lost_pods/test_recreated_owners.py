@@ -90,7 +90,7 @@ async def _has_devices(home: live.Cluster, name: str) -> bool:
 async def test_a_gang_that_outlives_its_group_keeps_a_record(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(patience, "SAY_S", 0.5)
+    monkeypatch.setattr(patience, "REPORT_S", 0.5)
     await running(home, "PodGroup")
     await home.api.delete(f"{GROUPS}/train")
 

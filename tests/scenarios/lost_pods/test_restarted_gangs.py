@@ -11,11 +11,11 @@ from scheduler.cluster import world
 from scheduler.model import levels
 from scheduler.workloads.operators import jobsets, leader_worker_sets
 from tests.demo import jobset
-from tests.support import bodies, live, owner_objects, scenarios, towns
+from tests.support import bodies, live, mock_clusters, owner_objects, scenarios
+from tests.support.mock_clusters import Gang
 from tests.support.owner_objects import JOBSETS, create_and_wait
-from tests.support.towns import Gang
 
-Live = Callable[[Callable[[towns.Town], Awaitable[None]]], None]
+Live = Callable[[Callable[[mock_clusters.MockCluster], Awaitable[None]]], None]
 
 
 @pytest.fixture
@@ -24,11 +24,11 @@ def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Live:
 
 
 async def apply_jobset(
-    town: towns.Town, exclusive: bool, level: str = "cluster", claim: str = "eight"
+    cluster: mock_clusters.MockCluster, exclusive: bool, level: str = "cluster", claim: str = "eight"
 ) -> list[dict[str, Any]]:
     """Run a JobSet of a leader and a pod that comes after it, and return their manifests."""
-    await jobset.define(town.home.api)
-    await town.restart()
+    await jobset.define(cluster.home.api)
+    await cluster.restart()
     seats = [("a", 0), ("a", 1)] if exclusive else [("a", 0), ("b", 0)]
     roles = [owner_objects.replicated(name, 2 if exclusive else 1) for name in dict(seats)]
     for role in roles:
@@ -37,50 +37,52 @@ async def apply_jobset(
     metadata = {"name": "train", "annotations": {jobsets.EXCLUSIVE: level} if exclusive else {}}
     spec = {"replicatedJobs": roles, **order}
     kind = {"apiVersion": jobsets.API, "kind": "JobSet"}
-    uid = town.create(JOBSETS, kind | {"metadata": metadata, "spec": spec})["metadata"]["uid"]
+    uid = cluster.create(JOBSETS, kind | {"metadata": metadata, "spec": spec})["metadata"]["uid"]
     members = [owner_objects.jobset_member(*seat) for seat in seats]
     for member in members:
         member["metadata"]["labels"]["gang"] = "train"
         member["spec"] = live.pod("", claim=claim)["spec"]
         member["metadata"]["ownerReferences"] = [kind | {"name": "train", "uid": uid, "controller": True}]
-        await create_and_wait(town, member)
+        await create_and_wait(cluster, member)
     return members
 
 
-async def lose_all(town: towns.Town) -> None:
-    for pod in town.pods("train"):
-        town.delete("pods", pod["metadata"]["name"])
-    await asyncio.sleep(towns.END_S + 1)
+async def lose_all(cluster: mock_clusters.MockCluster) -> None:
+    for pod in cluster.pods("train"):
+        cluster.delete("pods", pod["metadata"]["name"])
+    await asyncio.sleep(mock_clusters.END_S + 1)
 
 
-def bound(town: towns.Town, gang: str) -> int:
-    return sum(bool(pod["spec"].get("nodeName")) for pod in town.pods(gang))
+def bound(cluster: mock_clusters.MockCluster, gang: str) -> int:
+    return sum(bool(pod["spec"].get("nodeName")) for pod in cluster.pods(gang))
 
 
-def statuses(town: towns.Town) -> dict[str, dict[str, Any]]:
-    return {record["metadata"]["name"]: record["status"] for record in town.of(towns.RECORDS)}
+def statuses(cluster: mock_clusters.MockCluster) -> dict[str, dict[str, Any]]:
+    return {record["metadata"]["name"]: record["status"] for record in cluster.of(mock_clusters.RECORDS)}
 
 
 @pytest.mark.parametrize("exclusive", [False, True])
 @pytest.mark.parametrize("then", ["follower", "nothing", "leader lost"])
-def test_a_leader_that_is_made_anew_keeps_the_room_of_its_followers(lived: Live, exclusive: bool, then: str) -> None:
-    async def play(town: towns.Town) -> None:
-        leader, follower = await apply_jobset(town, exclusive)
-        town.submit(Gang("next", "job", 1, 8))
-        await lose_all(town)
-        await create_and_wait(town, leader, wait_s=60)
-        assert (bound(town, "train"), bound(town, "next")) == (1, 0)
-        [later] = (status for name, status in statuses(town).items() if "." in name)
+def test_a_leader_that_is_made_anew_keeps_the_capacity_of_its_followers(
+    lived: Live, exclusive: bool, then: str
+) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        leader, follower = await apply_jobset(cluster, exclusive)
+        cluster.submit(Gang("next", "job", 1, 8))
+        await lose_all(cluster)
+        await create_and_wait(cluster, leader, wait_s=60)
+        assert (bound(cluster, "train"), bound(cluster, "next")) == (1, 0)
+        [later] = (status for name, status in statuses(cluster).items() if "." in name)
         assert later["phase"] == "Waiting" and "reserved for replacements for up to 600 s" in later["message"]
         if then == "follower":
-            await create_and_wait(town, follower)
-            assert bound(town, "train") == 2
-            assert [status["phase"] for name, status in statuses(town).items() if "train" in name] == ["Running"] * 2
+            await create_and_wait(cluster, follower)
+            assert bound(cluster, "train") == 2
+            assert [status["phase"] for name, status in statuses(cluster).items() if "train" in name] == ["Running"] * 2
             return
         if then == "leader lost":
-            await lose_all(town)
+            await lose_all(cluster)
         await asyncio.sleep(550 if then == "nothing" else 30)
-        assert bound(town, "next")
+        assert bound(cluster, "next")
 
     lived(play)
 
@@ -88,29 +90,31 @@ def test_a_leader_that_is_made_anew_keeps_the_room_of_its_followers(lived: Live,
 def test_a_follower_that_selects_another_domain_than_its_leader_has_is_told_so(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        _, follower = await apply_jobset(town, exclusive=True, level=levels.HOSTNAME, claim="gpus-4")
-        [home] = {pod["spec"]["nodeName"] for pod in town.pods("train")}
-        town.delete("pods", follower["metadata"]["name"], grace_s=0)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        _, follower = await apply_jobset(cluster, exclusive=True, level=levels.HOSTNAME, claim="gpus-4")
+        [home] = {pod["spec"]["nodeName"] for pod in cluster.pods("train")}
+        cluster.delete("pods", follower["metadata"]["name"], grace_s=0)
         await asyncio.sleep(5)
-        [other] = {node["metadata"]["name"] for node in town.of("nodes")} - {home}
-        await create_and_wait(town, follower | {"spec": follower["spec"] | {"nodeSelector": {levels.HOSTNAME: other}}})
-        message = statuses(town)["jobset-train.a.0"]["message"]
+        [other] = {node["metadata"]["name"] for node in cluster.of("nodes")} - {home}
+        await create_and_wait(
+            cluster, follower | {"spec": follower["spec"] | {"nodeSelector": {levels.HOSTNAME: other}}}
+        )
+        message = statuses(cluster)["jobset-train.a.0"]["message"]
         assert f"its leader runs in {home}, and its pods select no node there: delete them" in message
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_evicted_followers_without_pods_do_not_wait_beside_their_leader(lived: Live) -> None:
-    async def play(town: towns.Town) -> None:
-        leader, _ = await apply_jobset(town, exclusive=True)
-        town.submit(Gang("urgent", "job", 2, 8, priority=10))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        leader, _ = await apply_jobset(cluster, exclusive=True)
+        cluster.submit(Gang("urgent", "job", 2, 8, priority=10))
         await asyncio.sleep(5)
-        await create_and_wait(town, leader, wait_s=10)
-        assert bound(town, "urgent") == 2 and set(statuses(town)) == {"job-urgent", "jobset-train"}
-        town.end("urgent")
+        await create_and_wait(cluster, leader, wait_s=10)
+        assert bound(cluster, "urgent") == 2 and set(statuses(cluster)) == {"job-urgent", "jobset-train"}
+        cluster.end("urgent")
         await asyncio.sleep(10)
-        assert bound(town, "train") == 1
+        assert bound(cluster, "train") == 1
 
     lived(play)
 
@@ -122,40 +126,40 @@ def test_an_annotated_gang_keeps_its_devices_while_its_controller_makes_all_pods
 ) -> None:
     """So does a Deployment with the strategy Recreate, by another ReplicaSet."""
 
-    async def run(town: towns.Town, attempt: int) -> None:
+    async def run(cluster: mock_clusters.MockCluster, attempt: int) -> None:
         name = "train" if kind == "Job" else f"train-{attempt}"
         version = "batch/v1" if kind == "Job" else "apps/v1"
         owner = {"apiVersion": version, "kind": kind, "name": name, "controller": True}
-        owner["uid"] = town.of("jobs.batch")[0]["metadata"]["uid"]  # else the garbage collector deletes the pods
+        owner["uid"] = cluster.of("jobs.batch")[0]["metadata"]["uid"]  # else the garbage collector deletes the pods
         for number in range(2):
             pod = live.pod(f"train-{attempt}-{number}", "train", 2)
             pod["metadata"] |= {"labels": {"gang": "train"}, "ownerReferences": [owner]}
-            await create_and_wait(town, pod, wait_s=1)
+            await create_and_wait(cluster, pod, wait_s=1)
 
-    async def play(town: towns.Town) -> None:
-        town.create("jobs.batch", {"metadata": {"name": "train"}, "spec": {"parallelism": 2}})
-        await run(town, 0)
-        town.submit(Gang("next", "job", 1, 8))
-        await lose_all(town)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        cluster.create("jobs.batch", {"metadata": {"name": "train"}, "spec": {"parallelism": 2}})
+        await run(cluster, 0)
+        cluster.submit(Gang("next", "job", 1, 8))
+        await lose_all(cluster)
         if comes:
-            await run(town, 1)
+            await run(cluster, 1)
         await asyncio.sleep(25)
-        assert (bound(town, "train"), bound(town, "next")) == ((2, 0) if comes else (0, 1))
+        assert (bound(cluster, "train"), bound(cluster, "next")) == ((2, 0) if comes else (0, 1))
 
     lived(play)
 
 
 def test_a_failed_leader_is_named_while_it_keeps_followers_from_being_made(lived: Live) -> None:
-    async def play(town: towns.Town) -> None:
-        leader, follower = await apply_jobset(town, exclusive=True)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        leader, follower = await apply_jobset(cluster, exclusive=True)
         name = leader["metadata"]["name"]
-        await town.home.api.patch(f"/api/v1/namespaces/default/pods/{name}/status", {"status": {"phase": "Failed"}})
-        town.delete("pods", follower["metadata"]["name"], grace_s=0)
-        await create_and_wait(town, leader | {"metadata": leader["metadata"] | {"name": "second"}}, wait_s=30)
-        assert f"delete the failed leader {name}" in statuses(town)["jobset-train.a.0"]["message"]
-        town.delete("pods", name, grace_s=0)
+        await cluster.home.api.patch(f"/api/v1/namespaces/default/pods/{name}/status", {"status": {"phase": "Failed"}})
+        cluster.delete("pods", follower["metadata"]["name"], grace_s=0)
+        await create_and_wait(cluster, leader | {"metadata": leader["metadata"] | {"name": "second"}}, wait_s=30)
+        assert f"delete the failed leader {name}" in statuses(cluster)["jobset-train.a.0"]["message"]
+        cluster.delete("pods", name, grace_s=0)
         await asyncio.sleep(30)
-        assert "failed leader" not in statuses(town)["jobset-train.a.0"]["message"]
+        assert "failed leader" not in statuses(cluster)["jobset-train.a.0"]["message"]
 
     lived(play)
 
@@ -167,34 +171,34 @@ def test_a_failed_leader_is_named_while_it_keeps_followers_from_being_made(lived
 def test_nothing_is_kept_for_a_jobset_that_has_no_restart_left(lived: Live, policy, restarts, ends) -> None:
     """After a restart the failed Job is of the attempt before."""
 
-    async def play(town: towns.Town) -> None:
-        await jobset.define(town.home.api)
-        await town.restart()
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await jobset.define(cluster.home.api)
+        await cluster.restart()
         role, kind = owner_objects.replicated("a", 2), {"apiVersion": jobsets.API, "kind": "JobSet"}
         role["template"]["spec"]["template"]["spec"] = live.pod("")["spec"]
         status = {"restarts": restarts, "restartsCountTowardsMax": restarts}
         spec = {"replicatedJobs": [role], "failurePolicy": policy}
-        uid = town.create(JOBSETS, kind | {"metadata": {"name": "train"}, "spec": spec})["metadata"]["uid"]
+        uid = cluster.create(JOBSETS, kind | {"metadata": {"name": "train"}, "spec": spec})["metadata"]["uid"]
         owners = [kind | {"name": "train", "uid": uid, "controller": True}]
         metadata = {"name": "train-a-0", "labels": {jobsets.ATTEMPT: "0"}, "ownerReferences": owners}
-        town.create("jobs.batch", {"metadata": metadata, "spec": role["template"]["spec"]})
+        cluster.create("jobs.batch", {"metadata": metadata, "spec": role["template"]["spec"]})
         for index in range(2):
             member = owner_objects.jobset_member("a", index) | {"spec": live.pod("")["spec"]}
             member["metadata"]["labels"] |= {"gang": "train", jobsets.ATTEMPT: "0"}
             member["metadata"]["ownerReferences"] = owners
-            await create_and_wait(town, member)
-        town.submit(Gang("next", "job", 1, 8))
+            await create_and_wait(cluster, member)
+        cluster.submit(Gang("next", "job", 1, 8))
         for sub in ("", "status"):
-            town.patch(JOBSETS, "train", {"status": status}, sub)
-        town.patch(
+            cluster.patch(JOBSETS, "train", {"status": status}, sub)
+        cluster.patch(
             "jobs.batch",
             "train-a-0",
             {"status": {"conditions": [{"type": "FailureTarget", "status": "True"}]}},
             "status",
         )
-        town.delete("pods", town.pods("train")[0]["metadata"]["name"], 0)
+        cluster.delete("pods", cluster.pods("train")[0]["metadata"]["name"], 0)
         await asyncio.sleep(30)
-        assert bound(town, "next") == ends
+        assert bound(cluster, "next") == ends
 
     lived(play)
 

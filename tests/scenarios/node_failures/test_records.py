@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.support import clocks, days, towns, truths
+from tests.support import clocks, episodes, invariants, mock_clusters
 
 DEAD = "sim-b00-r00-n01"
 
@@ -12,38 +12,38 @@ DEAD = "sim-b00-r00-n01"
 @pytest.mark.parametrize("kind", ["job", "owned", "bare", "group"])
 def test_a_deleted_gang_holds_and_names_only_what_its_last_pod_has(kind, tmp_path, monkeypatch):
     async def live_through():
-        async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
-            town.submit(towns.Gang("old", kind, 2, 8))
+        async with episodes.running_cluster(tmp_path, "hgx-h100=2", {}) as cluster:
+            cluster.submit(mock_clusters.Gang("old", kind, 2, 8))
             await asyncio.sleep(30)
-            town.ready(DEAD, False)
-            town.end("old")
-            town.submit(towns.Gang("next", "bare", 1, 8))
+            cluster.ready(DEAD, False)
+            cluster.end("old")
+            cluster.submit(mock_clusters.Gang("next", "bare", 1, 8))
             await asyncio.sleep(400)
-            assert town.pods("next")[0]["spec"]["nodeName"]
-            [(phase, _, message)] = truths.records(town).values()
+            assert cluster.pods("next")[0]["spec"]["nodeName"]
+            [(phase, _, message)] = invariants.records(cluster).values()
             assert phase == "Waiting"
             assert f"still holds its devices, because node {DEAD} is unreachable" in message
             assert "successor" not in message
-            town.delete("pods", town.pods("old")[0]["metadata"]["name"], 0)
+            cluster.delete("pods", cluster.pods("old")[0]["metadata"]["name"], 0)
             await asyncio.sleep(30)
-            assert not truths.records(town)
+            assert not invariants.records(cluster)
 
-    towns.quiet_scheduler(monkeypatch)
+    mock_clusters.quiet_scheduler(monkeypatch)
     clocks.run(live_through(), monkeypatch)
 
 
 @pytest.mark.parametrize("node", [DEAD, "sim-b00-r00-n00"])
 def test_a_pod_that_hangs_is_named_only_to_gangs_that_may_use_its_node(node, tmp_path, monkeypatch):
     async def live_through():
-        async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
-            town.submit(towns.Gang("old", "bare", 2, 8))
+        async with episodes.running_cluster(tmp_path, "hgx-h100=2", {}) as cluster:
+            cluster.submit(mock_clusters.Gang("old", "bare", 2, 8))
             await asyncio.sleep(30)
-            town.ready(DEAD, False)
-            town.submit(towns.Gang("next", "bare", 2, 1, node=node))
+            cluster.ready(DEAD, False)
+            cluster.submit(mock_clusters.Gang("next", "bare", 2, 1, node=node))
             await asyncio.sleep(600)
-            return town.store.get(towns.RECORDS, "default", "gang-next")["status"]["message"]
+            return cluster.store.get(mock_clusters.RECORDS, "default", "gang-next")["status"]["message"]
 
-    towns.quiet_scheduler(monkeypatch)
+    mock_clusters.quiet_scheduler(monkeypatch)
     message = clocks.run(live_through(), monkeypatch)
     assert "lacks" in message
     assert ("should have terminated" in message) == (node == DEAD)
@@ -51,15 +51,15 @@ def test_a_pod_that_hangs_is_named_only_to_gangs_that_may_use_its_node(node, tmp
 
 def test_nothing_is_kept_for_lost_pods_beside_one_that_hangs(tmp_path, monkeypatch):
     async def live_through():
-        async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
-            town.submit(towns.Gang("old", "bare", 2, 8))
+        async with episodes.running_cluster(tmp_path, "hgx-h100=2", {}) as cluster:
+            cluster.submit(mock_clusters.Gang("old", "bare", 2, 8))
             await asyncio.sleep(30)
-            town.ready(DEAD, False)
-            for pod in town.pods("old"):
-                town.delete("pods", pod["metadata"]["name"], 1)
-            town.submit(towns.Gang("next", "bare", 1, 8))
+            cluster.ready(DEAD, False)
+            for pod in cluster.pods("old"):
+                cluster.delete("pods", pod["metadata"]["name"], 1)
+            cluster.submit(mock_clusters.Gang("next", "bare", 1, 8))
             await asyncio.sleep(100)  # the pod is overdue, and the wait for successors is not over
-            return town.pods("next")[0]["spec"].get("nodeName")
+            return cluster.pods("next")[0]["spec"].get("nodeName")
 
-    towns.quiet_scheduler(monkeypatch)
+    mock_clusters.quiet_scheduler(monkeypatch)
     assert clocks.run(live_through(), monkeypatch)

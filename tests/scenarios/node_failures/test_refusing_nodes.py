@@ -4,98 +4,100 @@ import asyncio
 
 import pytest
 
-from tests.support import live, towns
+from tests.support import live, mock_clusters
 from tests.support.scenarios import count_running, delay_deletion, run_preempting
 
 
-def _reject(town, pod):
-    town.patch("pods", pod["metadata"]["name"], {"status": {"phase": "Failed", "reason": "OutOfcpu"}}, "status")
+def _reject(cluster, pod):
+    cluster.patch("pods", pod["metadata"]["name"], {"status": {"phase": "Failed", "reason": "OutOfcpu"}}, "status")
 
 
 @pytest.mark.parametrize("size", [1, 2])
 def test_a_refusal_counts_although_the_pod_is_deleted_at_once(size, tmp_path, monkeypatch):
-    async def play(town):
-        town.submit(towns.Gang("job", "job", size, 8))
+    async def play(cluster):
+        cluster.submit(mock_clusters.Gang("job", "job", size, 8))
         await asyncio.sleep(5)
-        refused = town.pods("job")[0]
-        _reject(town, refused)
-        town.delete("pods", refused["metadata"]["name"], 0)
+        refused = cluster.pods("job")[0]
+        _reject(cluster, refused)
+        cluster.delete("pods", refused["metadata"]["name"], 0)
         await asyncio.sleep(20)
-        assert count_running(town, "job") == size
-        assert refused["spec"]["nodeName"] not in [pod["spec"]["nodeName"] for pod in town.pods("job")]
+        assert count_running(cluster, "job") == size
+        assert refused["spec"]["nodeName"] not in [pod["spec"]["nodeName"] for pod in cluster.pods("job")]
 
     run_preempting(tmp_path, monkeypatch, 3, play)
 
 
 @pytest.mark.parametrize(("rejected", "nodes", "within_s"), [(1, 1, 70), (4, 1, 70), (4, 2, 20)])
 def test_pods_that_a_kubelet_refuses_may_share_a_node_again(rejected, nodes, within_s, tmp_path, monkeypatch):
-    async def play(town):
-        town.submit(towns.Gang("job", "job", 4, 2))
+    async def play(cluster):
+        cluster.submit(mock_clusters.Gang("job", "job", 4, 2))
         await asyncio.sleep(5)
-        for pod in town.pods("job")[:rejected]:
-            _reject(town, pod)
+        for pod in cluster.pods("job")[:rejected]:
+            _reject(cluster, pod)
             await asyncio.sleep(0.5)
         await asyncio.sleep(within_s)
-        assert count_running(town, "job") == 4
+        assert count_running(cluster, "job") == 4
 
     run_preempting(tmp_path, monkeypatch, nodes, play)
 
 
 def test_unbound_pods_that_need_one_node_get_another(tmp_path, monkeypatch):
-    async def play(town):
+    async def play(cluster):
         with monkeypatch.context() as patched:
-            patched.setattr(town.server.controllers, "_bind", lambda _: "")
-            town.settings["bind_s"] = 20.0
-            await town.restart()
-            town.submit(towns.Gang("job", "job", 2, 4, level="node"))
-            await town.home.refuse("job-0")
+            patched.setattr(cluster.server.controllers, "_bind", lambda _: "")
+            cluster.settings["bind_s"] = 20.0
+            await cluster.restart()
+            cluster.submit(mock_clusters.Gang("job", "job", 2, 4, level="node"))
+            await cluster.home.refuse("job-0")
             await asyncio.sleep(25)
-        town.submit(towns.Gang("other", "bare", 1, 1))
+        cluster.submit(mock_clusters.Gang("other", "bare", 1, 1))
         await asyncio.sleep(15)
-        assert (count_running(town, "job"), town.made["job"]) == (2, 4)
+        assert (count_running(cluster, "job"), cluster.made["job"]) == (2, 4)
 
     run_preempting(tmp_path, monkeypatch, 2, play)
 
 
 def test_a_pod_that_no_kubelet_admits_does_not_empty_the_cluster(tmp_path, monkeypatch):
-    async def play(town):
+    async def play(cluster):
         for name in "abcd":
-            town.submit(towns.Gang(name, "bare", 1, 8))
+            cluster.submit(mock_clusters.Gang(name, "bare", 1, 8))
         await asyncio.sleep(3)
-        town.submit(towns.Gang("high", "owned", 1, 8, 100))
+        cluster.submit(mock_clusters.Gang("high", "owned", 1, 8, 100))
         for _ in range(200):
             await asyncio.sleep(2)
-            for pod in town.pods("high"):
+            for pod in cluster.pods("high"):
                 if pod["status"]["phase"] == "Running":
-                    _reject(town, pod)
-        assert sum(count_running(town, name) for name in "abcd") == 2
-        assert any("it preempts no gang until" in str(pod["status"]) for pod in town.pods("high"))
+                    _reject(cluster, pod)
+        assert sum(count_running(cluster, name) for name in "abcd") == 2
+        assert any("it preempts no gang until" in str(pod["status"]) for pod in cluster.pods("high"))
 
     run_preempting(tmp_path, monkeypatch, 4, play)
 
 
-@pytest.mark.parametrize("change", [{"metadata": {"labels": {"pool": "b"}}}, {"spec": {"taints": [towns.SERVICE]}}])
-def test_no_pod_is_released_for_a_node_that_changed_while_its_victim_ended(change, tmp_path, monkeypatch):
+@pytest.mark.parametrize(
+    "change", [{"metadata": {"labels": {"pool": "b"}}}, {"spec": {"taints": [mock_clusters.SERVICE]}}]
+)
+def test_no_pod_is_ungated_for_a_node_that_changed_while_its_victim_ended(change, tmp_path, monkeypatch):
     suiting = {"metadata": {"labels": {"pool": "a"}}, "spec": {"taints": None}}
-    low = {"tolerations": [{"key": towns.SERVICE["key"], "operator": "Exists"}]}
+    low = {"tolerations": [{"key": mock_clusters.SERVICE["key"], "operator": "Exists"}]}
 
-    async def play(town):
-        node = town.of("nodes")[0]["metadata"]["name"]
-        town.patch("nodes", node, suiting)
+    async def play(cluster):
+        node = cluster.of("nodes")[0]["metadata"]["name"]
+        cluster.patch("nodes", node, suiting)
         for name, spec in (("low", low), ("high", {"priority": 100, "nodeSelector": {"pool": "a"}})):
             pod = live.pod(name)
             pod["spec"] |= spec
-            pod["metadata"] |= {"labels": {"gang": name}, "finalizers": [towns.SLOW]}
-            town.create("pods", pod)
+            pod["metadata"] |= {"labels": {"gang": name}, "finalizers": [mock_clusters.SLOW]}
+            cluster.create("pods", pod)
             await asyncio.sleep(3)
-        town.patch("nodes", node, change)
+        cluster.patch("nodes", node, change)
         await asyncio.sleep(3)
-        delay_deletion(town, "low", False)
+        delay_deletion(cluster, "low", False)
         await asyncio.sleep(10)
-        assert town.pods("high")[0]["spec"].get("schedulingGates")
-        town.patch("nodes", node, suiting)
+        assert cluster.pods("high")[0]["spec"].get("schedulingGates")
+        cluster.patch("nodes", node, suiting)
         await asyncio.sleep(10)
-        assert count_running(town, "high") == 1
+        assert count_running(cluster, "high") == 1
 
     run_preempting(tmp_path, monkeypatch, 1, play)
 
@@ -103,14 +105,14 @@ def test_no_pod_is_released_for_a_node_that_changed_while_its_victim_ended(chang
 def test_devices_are_not_kept_on_a_node_that_lost_its_label(tmp_path, monkeypatch):
     """They are kept for the moment in which the gang's driver is given to kube-scheduler."""
 
-    async def play(town):
-        node = town.of("nodes")[0]["metadata"]["name"]
-        monkeypatch.setattr(town, "_open_node", lambda: "")
-        monkeypatch.setattr(town.server.controllers, "_schedule", lambda *_: None)
-        town.submit(towns.Gang("led", "bare", 1, 8, driver=True, node=node))
+    async def play(cluster):
+        node = cluster.of("nodes")[0]["metadata"]["name"]
+        monkeypatch.setattr(cluster, "_open_node", lambda: "")
+        monkeypatch.setattr(cluster.server.controllers, "_schedule", lambda *_: None)
+        cluster.submit(mock_clusters.Gang("led", "bare", 1, 8, driver=True, node=node))
         await asyncio.sleep(0.5)
-        town.patch("nodes", node, {"metadata": {"labels": {"kubernetes.io/hostname": "other"}}})
+        cluster.patch("nodes", node, {"metadata": {"labels": {"kubernetes.io/hostname": "other"}}})
         await asyncio.sleep(10)
-        assert town.pods("led")[0]["spec"].get("schedulingGates")
+        assert cluster.pods("led")[0]["spec"].get("schedulingGates")
 
     run_preempting(tmp_path, monkeypatch, 1, play)

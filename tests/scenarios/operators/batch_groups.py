@@ -7,12 +7,12 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, operators
 from scheduler.workloads.operators import coscheduling, kai, koordinator, volcano
-from tests.support import bodies, custom_resources, live, towns, truths
+from tests.support import bodies, custom_resources, invariants, live, mock_clusters
 
 VOLCANO, KAI, SIGS = volcano.KIND, kai.KIND, coscheduling.KIND
 VERSIONS = {kind: operators.registry().kinds[kind].api_version for kind in (VOLCANO, KAI, koordinator.KIND, SIGS)}
 STORAGE = {kind: f"podgroups.{version.partition('/')[0]}" for kind, version in VERSIONS.items()}
-Play = Callable[[Callable[[towns.Town], Awaitable[None]], int], None]
+Play = Callable[[Callable[[mock_clusters.MockCluster], Awaitable[None]], int], None]
 PARTITION = "volcano.sh/partition-id"
 
 
@@ -42,24 +42,24 @@ def needed(seen: observed_gangs.ObservedGang) -> str:
     return "".join(sorted(member.pod.name[0] for member in seen.members[: seen.gang.minimum]))
 
 
-def make(town: towns.Town, name: str, metadata: JsonDict, gang: str = "g") -> None:
+def make(cluster: mock_clusters.MockCluster, name: str, metadata: JsonDict, gang: str = "g") -> None:
     pod = live.pod(name)
     pod["metadata"] |= metadata | {"labels": {"gang": gang, **metadata.get("labels", {})}}
-    town.create("pods", pod)
+    cluster.create("pods", pod)
 
 
-def started(town: towns.Town, gang: str = "g") -> str:
-    bound = (pod for pod in town.pods(gang) if pod["spec"].get("nodeName") and truths.alive(pod))
+def started(cluster: mock_clusters.MockCluster, gang: str = "g") -> str:
+    bound = (pod for pod in cluster.pods(gang) if pod["spec"].get("nodeName") and invariants.alive(pod))
     return "".join(sorted(pod["metadata"]["name"][0] for pod in bound))
 
 
-def said(town: towns.Town) -> str:
-    return " ".join(event["message"] for event in town.of("events"))
+def said(cluster: mock_clusters.MockCluster) -> str:
+    return " ".join(event["message"] for event in cluster.of("events"))
 
 
-async def serve(town: towns.Town, kind: str) -> None:
-    await custom_resources.install(town.home, operators.registry().kinds[kind].api_version, "PodGroup")
-    await town.restart()
+async def serve(cluster: mock_clusters.MockCluster, kind: str) -> None:
+    await custom_resources.install(cluster.home, operators.registry().kinds[kind].api_version, "PodGroup")
+    await cluster.restart()
 
 
 def tier(name: str) -> JsonDict:

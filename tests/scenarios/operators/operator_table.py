@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from tests.support import custom_resources, live, towns, truths
+from tests.support import custom_resources, invariants, live, mock_clusters
 
 SIZE = 2
 TEMPLATE = {"spec": {"containers": [{"name": "main", "image": "test"}]}}
@@ -137,31 +137,31 @@ OPERATORS = {
 class Workload:
     """Plays an operator in a cluster. Each pod fills a node."""
 
-    def __init__(self, town: towns.Town, operator: Operator) -> None:
-        self.town, self.operator = town, operator
+    def __init__(self, cluster: mock_clusters.MockCluster, operator: Operator) -> None:
+        self.cluster, self.operator = cluster, operator
         self._numbers = itertools.count()
         self._owner: dict[str, Any] = {}
 
     async def install(self) -> None:
         """Install the operator's kinds, and create its objects."""
-        served = {kind.storage for kind in self.town.server.objects.served.values()}
+        served = {kind.storage for kind in self.cluster.server.objects.served.values()}
         if missing := [each for each in self.operator.resources if each.storage not in served]:
             for each in missing:
-                await custom_resources.install(self.town.home, each.api_version, each.kind)
-            await self.town.restart()
+                await custom_resources.install(self.cluster.home, each.api_version, each.kind)
+            await self.cluster.restart()
         references = [self._create(each) for each in self.operator.resources]
         self._owner = references[0] if self.operator.owns_pods else self._create(Resource("v1", "ConfigMap"))
         if self.operator.companion:
             labels, owners = {"gang": "", **self.operator.companion}, [self._owner | {"controller": True}]
             metadata = {"name": "companion", "labels": labels, "ownerReferences": owners}
-            self.town.create("pods", {"metadata": metadata, "spec": {**TEMPLATE["spec"], "nodeName": self._node()}})
+            self.cluster.create("pods", {"metadata": metadata, "spec": {**TEMPLATE["spec"], "nodeName": self._node()}})
 
     def _node(self) -> str:
-        return self.town.of("nodes")[0]["metadata"]["name"]
+        return self.cluster.of("nodes")[0]["metadata"]["name"]
 
     def _create(self, resource: Resource) -> dict[str, Any]:
         item = {"metadata": {"name": resource.name}} | ({"spec": dict(resource.spec)} if resource.spec else {})
-        uid = self.town.create(resource.storage, item)["metadata"]["uid"]
+        uid = self.cluster.create(resource.storage, item)["metadata"]["uid"]
         return {"apiVersion": resource.api_version, "kind": resource.kind, "name": resource.name, "uid": uid}
 
     async def create_pods(self, *indices: int) -> list[str]:
@@ -175,19 +175,19 @@ class Workload:
                 "ownerReferences": [self._owner | {"controller": True}],
             }
             pod["spec"] |= self.operator.spec
-            created.append(self.town.create("pods", pod)["metadata"]["name"])
+            created.append(self.cluster.create("pods", pod)["metadata"]["name"])
         await asyncio.sleep(5)
         return created
 
     def delete(self) -> None:
         """Delete the pods and the object that the user created; its dependents outlive it for a while."""
-        for pod in self.town.pods("g"):
-            self.town.delete("pods", pod["metadata"]["name"])
+        for pod in self.cluster.pods("g"):
+            self.cluster.delete("pods", pod["metadata"]["name"])
         for each in self.operator.resources:
             if each.name == "g":
-                self.town.delete(each.storage, each.name)
+                self.cluster.delete(each.storage, each.name)
 
     def nodes(self) -> list[str]:
         """Return the nodes of the pods that run, sorted."""
-        alive = filter(truths.alive, self.town.pods("g"))
+        alive = filter(invariants.alive, self.cluster.pods("g"))
         return sorted(pod["spec"]["nodeName"] for pod in alive if pod["spec"].get("nodeName"))

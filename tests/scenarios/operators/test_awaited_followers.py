@@ -64,7 +64,7 @@ async def test_each_leader_keeps_a_node_of_its_own(home: live.Cluster, restart: 
     await home.bound("first-0-1", "first-1-1")
 
 
-async def test_a_leader_says_what_is_kept_until_its_worker_comes(home: live.Cluster) -> None:
+async def test_a_leader_reports_what_is_kept_until_its_worker_comes(home: live.Cluster) -> None:
     owner = await with_leaders(home)
     phase, reason, message = await said(home, 15)
     assert (phase, reason) == ("Running", "Reserved")
@@ -78,7 +78,9 @@ async def test_a_leader_says_what_is_kept_until_its_worker_comes(home: live.Clus
     assert await said(home, 15) == ("Running", "Running", "")
 
 
-async def test_a_leader_whose_worker_never_comes_says_so(home: live.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_leader_whose_worker_never_comes_reports_it(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(short_gangs, "LEADER_S", 30.0)
     owner = await with_leaders(home)
     _, reason, message = await said(home, 35)

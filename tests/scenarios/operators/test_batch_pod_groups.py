@@ -45,7 +45,7 @@ from tests.scenarios.operators.batch_groups import (
     subgroup,
     tier,
 )
-from tests.support import bodies, live, scenarios, towns, truths
+from tests.support import bodies, invariants, live, mock_clusters, scenarios
 from tests.support.groups import job, running
 
 KOORDINATOR = koordinator.KIND
@@ -181,52 +181,52 @@ def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
 
 @pytest.mark.parametrize("kind", [VOLCANO, KAI])
 def test_a_pod_group_waits_starts_grows_and_shrinks_by_its_tasks(lived: Play, kind: str) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, kind)
-        await job(town, "first")
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, kind)
+        await job(cluster, "first")
         for index, task in enumerate("aaabb"):
-            make(town, f"{task}-{index}", marked(kind, task))
-        await town.restart()
+            make(cluster, f"{task}-{index}", marked(kind, task))
+        await cluster.restart()
         await asyncio.sleep(40)
-        assert not started(town) and "PodGroup default/g" in said(town)
-        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": TASKS[kind]})
+        assert not started(cluster) and "PodGroup default/g" in said(cluster)
+        cluster.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": TASKS[kind]})
         await asyncio.sleep(10)
-        assert started(town) == "abb"
-        town.delete("jobs.batch", "first")
-        del town.gangs["first"]
-        town.delete("pods", town.pods("first")[0]["metadata"]["name"])
+        assert started(cluster) == "abb"
+        cluster.delete("jobs.batch", "first")
+        del cluster.gangs["first"]
+        cluster.delete("pods", cluster.pods("first")[0]["metadata"]["name"])
         await asyncio.sleep(60)
-        assert started(town) == "aabb"
-        await town.restart()
-        await job(town, "urgent", priority=100)
+        assert started(cluster) == "aabb"
+        await cluster.restart()
+        await job(cluster, "urgent", priority=100)
         await asyncio.sleep(60)
-        assert started(town) == "abb" and running(town, "urgent")
-        town.delete(STORAGE[kind], "g")
-        await job(town, "next")
+        assert started(cluster) == "abb" and running(cluster, "urgent")
+        cluster.delete(STORAGE[kind], "g")
+        await job(cluster, "next")
         await asyncio.sleep(200)
-        assert started(town) == "abb" and not running(town, "next")
+        assert started(cluster) == "abb" and not running(cluster, "next")
 
     lived(play, 4)
 
 
 @pytest.mark.parametrize("kind", [VOLCANO, KAI])
 def test_a_queue_is_the_tenant_once_the_quotas_name_it(lived: Play, kind: str) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         async def allow(**gpus: int) -> None:
-            assert town.home.scheduler and town.home.scheduler.loop
+            assert cluster.home.scheduler and cluster.home.scheduler.loop
             quotas = tuple(queue_config.Quota(*each) for each in gpus.items())
-            replica_calls.set_quotas(town.home.scheduler.loop, quotas)
+            replica_calls.set_quotas(cluster.home.scheduler.loop, quotas)
             await asyncio.sleep(10)
 
-        await serve(town, kind)
+        await serve(cluster, kind)
         await allow(default=4)
-        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2, "queue": "production"}})
+        cluster.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2, "queue": "production"}})
         for name in ("a-0", "a-1"):
-            make(town, name, marked(kind))
+            make(cluster, name, marked(kind))
         await asyncio.sleep(10)
-        assert not started(town) and unread_keys.QUEUE_REMEDY in said(town)
+        assert not started(cluster) and unread_keys.QUEUE_REMEDY in said(cluster)
         await allow(default=4, production=16)
-        assert started(town) == "aa"
+        assert started(cluster) == "aa"
 
     lived(play, 2)
 
@@ -251,72 +251,72 @@ def test_labels_come_before_a_queue(on_pods: JsonDict, on_group: JsonDict, on_na
 
 @pytest.mark.parametrize("tasks", ["aaaabb", "aabb"])
 def test_the_place_of_a_lost_pod_is_kept_for_its_task(lived: Play, tasks: str) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, VOLCANO)
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": TASKS[VOLCANO]})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, VOLCANO)
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": TASKS[VOLCANO]})
         for index, task in enumerate(tasks):
-            make(town, f"{task}-{index}", marked(VOLCANO, task))
-        await job(town, "next")
-        assert started(town) == "aabb"
-        town.delete("pods", f"b-{len(tasks) - 1}")
+            make(cluster, f"{task}-{index}", marked(VOLCANO, task))
+        await job(cluster, "next")
+        assert started(cluster) == "aabb"
+        cluster.delete("pods", f"b-{len(tasks) - 1}")
         await asyncio.sleep(30)
-        assert started(town) == "aab" and not running(town, "next")
-        make(town, "b-new", marked(VOLCANO, "b"))
+        assert started(cluster) == "aab" and not running(cluster, "next")
+        make(cluster, "b-new", marked(VOLCANO, "b"))
         await asyncio.sleep(10)
-        assert started(town) == "aabb"
+        assert started(cluster) == "aabb"
 
     lived(play, 4)
 
 
 def test_pods_start_alone_until_the_kind_is_served_and_then_run_on(lived: Play) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         for name in ("a-0", "b-0"):
-            make(town, name, marked(VOLCANO, name[0]))
+            make(cluster, name, marked(VOLCANO, name[0]))
         await asyncio.sleep(10)
-        assert started(town) == "ab" and "does not form a gang" in said(town)
-        await serve(town, VOLCANO)
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
-        await job(town, "next")
+        assert started(cluster) == "ab" and "does not form a gang" in said(cluster)
+        await serve(cluster, VOLCANO)
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
+        await job(cluster, "next")
         await asyncio.sleep(200)
-        assert started(town) == "ab" and not running(town, "next")
-        assert {name for name, record in truths.records(town).items() if "Running" in record} == {"group-g"}
+        assert started(cluster) == "ab" and not running(cluster, "next")
+        assert {name for name, record in invariants.records(cluster).items() if "Running" in record} == {"group-g"}
 
     lived(play, 2)
 
 
 @pytest.mark.parametrize("kind", ["", *LABELS])
 def test_two_sets_of_linked_groups_do_not_keep_each_other_waiting(lived: Play, kind: str) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         if kind == KOORDINATOR:
-            await serve(town, kind)
+            await serve(cluster, kind)
         for name, both in (("a", "ab"), ("c", "cd"), ("b", "ab"), ("d", "cd")):
             if kind:
                 metadata = {"name": name, "annotations": links(*both)}
-                town.create(STORAGE[kind], {"metadata": metadata, "spec": {"minMember": 2}})
+                cluster.create(STORAGE[kind], {"metadata": metadata, "spec": {"minMember": 2}})
             for index in range(2):
                 marking = {"labels": {LABELS[kind]: name}} if kind else linked(name, 2, *both)
-                make(town, f"{name}-{index}", marking)
+                make(cluster, f"{name}-{index}", marking)
             await asyncio.sleep(40)
-            assert started(town) == ("" if name in "ac" else "aabb")
-        assert "the pods of group b" in said(town)
-        for pod in town.pods("g"):
+            assert started(cluster) == ("" if name in "ac" else "aabb")
+        assert "the pods of group b" in said(cluster)
+        for pod in cluster.pods("g"):
             if pod["metadata"]["name"][0] in "ab":
-                town.delete("pods", pod["metadata"]["name"])
+                cluster.delete("pods", pod["metadata"]["name"])
         await asyncio.sleep(60)
-        assert started(town) == "ccdd"
+        assert started(cluster) == "ccdd"
 
     lived(play, 4)
 
 
 def test_a_group_that_is_linked_one_way_starts_after_the_other(lived: Play) -> None:
-    async def play(town: towns.Town) -> None:
-        make(town, "a-0", linked("a", 1, "a", "b"))
-        make(town, "b-0", linked("b", 2))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        make(cluster, "a-0", linked("a", 1, "a", "b"))
+        make(cluster, "b-0", linked("b", 2))
         await asyncio.sleep(40)
-        assert not started(town) and "the start of group b, which is another gang" in said(town)
-        make(town, "b-1", linked("b", 2))
+        assert not started(cluster) and "the start of group b, which is another gang" in said(cluster)
+        make(cluster, "b-1", linked("b", 2))
         await asyncio.sleep(10)
-        assert started(town) == "abb"
+        assert started(cluster) == "abb"
 
     lived(play, 3)
 
@@ -340,7 +340,7 @@ def test_queue_and_priority_hold_whatever_the_pods_are_planned_as(owner: str) ->
     cluster.items[well_known.PRIORITY_CLASS, "", "high"] = {"value": 9, "preemptionPolicy": "Never"}
     seen = cluster.gang(*members)
     assert seen.identity.name.startswith(owner) and seen.gang
-    assert (seen.gang.tenant, seen.gang.priority, seen.gang.in_pods, seen.gang.preempts) == ("q", 9, 0, False)
+    assert (seen.gang.tenant, seen.gang.priority, seen.gang.kube_priority, seen.gang.preempts) == ("q", 9, 0, False)
     assert not any(unread_keys.of(seen, cluster.objects))
 
 
@@ -366,7 +366,7 @@ def test_queue_and_priority_hold_whatever_the_pods_are_planned_as(owner: str) ->
         (KAI, {}, {}, {"preemptibility": "non-preemptible"}, False),
     ],
 )
-def test_a_gang_stays_if_it_says_so_in_the_words_of_its_scheduler(
+def test_a_gang_stays_if_it_reports_it_in_the_words_of_its_scheduler(
     kind: str, on_pod: JsonDict, on_group: JsonDict, spec: JsonDict, leaves: bool
 ) -> None:
     cluster = bodies.Cluster(group(kind, spec, **on_group))
@@ -390,7 +390,7 @@ def test_a_gang_stays_if_it_says_so_in_the_words_of_its_scheduler(
         ({}, {"volcano.sh/network-topology-highest-tier": "1", names.REQUIRED_LEVEL: "rack"}, "ml", ""),
     ],
 )
-def test_the_queue_that_a_pod_names_is_its_tenant_or_is_said_to_have_no_effect(
+def test_the_queue_that_a_pod_names_is_its_tenant_or_is_reported_to_have_no_effect(
     labels: JsonDict, notes: JsonDict, tenant: str, unread: str
 ) -> None:
     cluster = bodies.Cluster()
@@ -402,7 +402,7 @@ def test_the_queue_that_a_pod_names_is_its_tenant_or_is_said_to_have_no_effect(
 
 
 @pytest.mark.parametrize("owner", ["job", "job of a named gang", "jobset", "lws"])
-def test_the_marks_of_an_owner_hold_for_its_pods_or_are_said_to_have_no_effect(owner: str) -> None:
+def test_the_marks_of_an_owner_hold_for_its_pods_or_are_reported_to_have_no_effect(owner: str) -> None:
     named = {names.GANG_NAME: "g", names.GANG_SIZE: "2"} if "named" in owner else {}
     item, members = {
         "jobset": (bodies.jobset({"w": bodies.role(1, 2)}), bodies.jobset_pods("w", [0], 2)),
@@ -456,25 +456,25 @@ def test_a_class_that_is_missing_or_of_the_system_gives_no_priority(name: str) -
     assert unread_keys.PRIORITY_REMEDY in "".join(unread_keys.of(seen, cluster.objects))
 
 
-def high_class(town: towns.Town) -> None:
-    town.create("priorityclasses.scheduling.k8s.io", {"metadata": {"name": "high"}, "value": 100})
+def high_class(cluster: mock_clusters.MockCluster) -> None:
+    cluster.create("priorityclasses.scheduling.k8s.io", {"metadata": {"name": "high"}, "value": 100})
 
 
 @pytest.mark.parametrize("kind", [VOLCANO, KAI])
 def test_the_priority_of_a_pod_group_evicts_and_protects_once_its_class_exists(lived: Play, kind: str) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, kind)
-        await job(town, "low", priority=50)
-        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"priorityClassName": "high"}})
-        make(town, "a-0", marked(kind))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, kind)
+        await job(cluster, "low", priority=50)
+        cluster.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"priorityClassName": "high"}})
+        make(cluster, "a-0", marked(kind))
         await asyncio.sleep(10)
-        assert not started(town)
-        high_class(town)
+        assert not started(cluster)
+        high_class(cluster)
         await asyncio.sleep(60)
-        assert started(town) == "a"
-        await town.restart()
+        assert started(cluster) == "a"
+        await cluster.restart()
         await asyncio.sleep(60)
-        assert started(town) == "a" and not running(town, "low")
+        assert started(cluster) == "a" and not running(cluster, "low")
 
     lived(play, 1)
 
@@ -482,42 +482,42 @@ def test_the_priority_of_a_pod_group_evicts_and_protects_once_its_class_exists(l
 def test_a_new_leader_starts_the_more_important_pod_group_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, VOLCANO)
-        await town.home.stop()
-        await job(town, "low", priority=50)
-        high_class(town)
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"priorityClassName": "high"}})
-        make(town, "a-0", marked(VOLCANO))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, VOLCANO)
+        await cluster.home.stop()
+        await job(cluster, "low", priority=50)
+        high_class(cluster)
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"priorityClassName": "high"}})
+        make(cluster, "a-0", marked(VOLCANO))
         await asyncio.sleep(5)
-        await town.home.start()
+        await cluster.home.start()
         await asyncio.sleep(10)
-        assert started(town) == "a"
+        assert started(cluster) == "a"
 
     scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize(("kind", "evicted"), [(VOLCANO, 2), (KAI, 4)])
 def test_a_group_of_volcano_evicts_only_for_its_minimum(lived: Play, kind: str, evicted: int) -> None:
-    def member(town: towns.Town, name: str) -> None:
+    def member(cluster: mock_clusters.MockCluster, name: str) -> None:
         pod = live.pod(name)
         pod["metadata"] |= marked(kind) | {"labels": {"gang": "g"}}
-        town.create("pods", pod | {"spec": pod["spec"] | {"priority": 100}})
+        cluster.create("pods", pod | {"spec": pod["spec"] | {"priority": 100}})
 
-    async def play(town: towns.Town) -> None:
-        await serve(town, kind)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, kind)
         lows = [f"low-{number}" for number in range(4)]
         for name in lows:
-            await job(town, name)
-        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
+            await job(cluster, name)
+        cluster.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
         for number in range(4):
-            member(town, f"a-{number}")
+            member(cluster, f"a-{number}")
         await asyncio.sleep(120)
-        assert running(town) == evicted == 4 - sum(running(town, name) for name in lows)
+        assert running(cluster) == evicted == 4 - sum(running(cluster, name) for name in lows)
         for name in lows:
-            town.end(name)
+            cluster.end(name)
         await asyncio.sleep(60)
-        assert running(town) == 4
+        assert running(cluster) == 4
 
     lived(play, 4)
 
@@ -542,63 +542,63 @@ def test_a_job_starts_with_the_minimum_that_a_user_wrote_into_its_pod_group(
 
 
 def test_a_gang_whose_pod_group_is_made_anew_names_the_phase_that_its_operator_awaits(lived: Play) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, VOLCANO)
-        uid = town.create("configmaps", {"metadata": {"name": "job"}})["metadata"]["uid"]
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, VOLCANO)
+        uid = cluster.create("configmaps", {"metadata": {"name": "job"}})["metadata"]["uid"]
         owner = {"apiVersion": "batch.volcano.sh/v1alpha1", "kind": "Job", "name": "job", "uid": uid}
         own = {"metadata": {"name": "g", "ownerReferences": [owner]}, "spec": {"minMember": 2}}
-        town.create(STORAGE[VOLCANO], own)
+        cluster.create(STORAGE[VOLCANO], own)
         for name in ("a-0", "a-1"):
-            make(town, name, marked(VOLCANO))
+            make(cluster, name, marked(VOLCANO))
         await asyncio.sleep(10)
-        town.delete("pods", "a-1", 0)
+        cluster.delete("pods", "a-1", 0)
         for seconds in (30, 300):
             await asyncio.sleep(seconds)
-            [placement] = town.of("gangplacements.muster.dev")
+            [placement] = cluster.of("gangplacements.muster.dev")
             assert "before its phase is Inqueue" in placement["status"]["message"]
-        town.patch(STORAGE[VOLCANO], "g", {"status": {"phase": "Inqueue"}})
+        cluster.patch(STORAGE[VOLCANO], "g", {"status": {"phase": "Inqueue"}})
         await asyncio.sleep(30)
-        assert "Inqueue" not in town.of("gangplacements.muster.dev")[0]["status"]["message"]
+        assert "Inqueue" not in cluster.of("gangplacements.muster.dev")[0]["status"]["message"]
 
     lived(play, 2)
 
 
 def test_a_pod_group_that_gets_no_pods_without_volcano_is_told_so(lived: Play) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         def told() -> list[str]:
-            events = (event for event in town.of("events") if "Inqueue" in event["message"])
+            events = (event for event in cluster.of("events") if "Inqueue" in event["message"])
             return sorted(event["involvedObject"]["name"] for event in events)
 
-        await serve(town, VOLCANO)
-        town.patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: "true"}}})
-        uid = town.create("configmaps", {"metadata": {"name": "job"}})["metadata"]["uid"]
+        await serve(cluster, VOLCANO)
+        cluster.patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: "true"}}})
+        uid = cluster.create("configmaps", {"metadata": {"name": "job"}})["metadata"]["uid"]
         owner = {"apiVersion": "kubeflow.org/v1", "kind": "PyTorchJob", "name": "job", "uid": uid, "controller": True}
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "hangs", "ownerReferences": [owner]}, "spec": {}})
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "hangs", "ownerReferences": [owner]}, "spec": {}})
         for name in ("g", "held", "inqueue"):
-            town.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": {}})
-        town.patch(
+            cluster.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": {}})
+        cluster.patch(
             STORAGE[VOLCANO], "held", {"status": {"phase": "Pending", "conditions": [{"type": "Unschedulable"}]}}
         )
-        town.patch(STORAGE[VOLCANO], "inqueue", {"status": {"phase": "Inqueue"}})
+        cluster.patch(STORAGE[VOLCANO], "inqueue", {"status": {"phase": "Inqueue"}})
         await asyncio.sleep(20)
-        make(town, "a-0", marked(VOLCANO))
+        make(cluster, "a-0", marked(VOLCANO))
         assert not told()
         await asyncio.sleep(20)
         assert told() == ["hangs", "job"]
-        assert any("schedulerName: default-scheduler" in event["message"] for event in town.of("events"))
-        await town.restart()
+        assert any("schedulerName: default-scheduler" in event["message"] for event in cluster.of("events"))
+        await cluster.restart()
         await asyncio.sleep(40)
         assert told() == ["hangs", "hangs", "job", "job"]
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "ended"}, "spec": {}})
-        make(town, "b-0", {"annotations": {volcano.GROUPS[0]: "ended"}, "labels": {}})
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "ended"}, "spec": {}})
+        make(cluster, "b-0", {"annotations": {volcano.GROUPS[0]: "ended"}, "labels": {}})
         await asyncio.sleep(10)
-        town.delete("pods", "b-0", 0)
+        cluster.delete("pods", "b-0", 0)
         await asyncio.sleep(60)
-        await town.restart()
+        await cluster.restart()
         await asyncio.sleep(40)
         assert "ended" not in told()
-        town.patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: None}}})
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "unmanaged"}, "spec": {}})
+        cluster.patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: None}}})
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "unmanaged"}, "spec": {}})
         await asyncio.sleep(60)
         assert "unmanaged" not in told()
 
@@ -613,34 +613,34 @@ def test_what_is_non_preemptible_in_the_words_of_kai_borrows_nothing(
     quotas = tmp_path / "tenants.yaml"
     quotas.write_text(json.dumps({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": {"tenants": tenants}}))
 
-    async def submit(town: towns.Town, name: str, size: int, **spec: str) -> None:
-        town.create(STORAGE[KAI], {"metadata": {"name": name}, "spec": {"minMember": size, "queue": "a", **spec}})
+    async def submit(cluster: mock_clusters.MockCluster, name: str, size: int, **spec: str) -> None:
+        cluster.create(STORAGE[KAI], {"metadata": {"name": name}, "spec": {"minMember": size, "queue": "a", **spec}})
         for index in range(size):
             pod = live.pod(f"{name}-{index}")
             pod["metadata"] |= {"annotations": {kai.GROUP: name}, "labels": {"gang": name}}
             pod["spec"]["priority"] = 9 if "preemptibility" in spec else 0
-            town.create("pods", pod)
+            cluster.create("pods", pod)
         await asyncio.sleep(30)
 
-    async def play(town: towns.Town) -> None:
-        town.settings["quotas"] = str(quotas)
-        await serve(town, KAI)
-        await submit(town, "huge", 3, preemptibility="non-preemptible")
-        assert not started(town, "huge") and "borrow nothing" in said(town)
-        await submit(town, "first", 1, preemptibility="non-preemptible")
-        await submit(town, "low", 1)
-        await submit(town, "second", 2, preemptibility="non-preemptible")
-        await town.restart()
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        cluster.settings["quotas"] = str(quotas)
+        await serve(cluster, KAI)
+        await submit(cluster, "huge", 3, preemptibility="non-preemptible")
+        assert not started(cluster, "huge") and "borrow nothing" in said(cluster)
+        await submit(cluster, "first", 1, preemptibility="non-preemptible")
+        await submit(cluster, "low", 1)
+        await submit(cluster, "second", 2, preemptibility="non-preemptible")
+        await cluster.restart()
         await asyncio.sleep(200)
-        await submit(town, "more", 2)
-        assert [started(town, name) for name in ("first", "low", "second", "more")] == ["f", "l", "", "mm"]
+        await submit(cluster, "more", 2)
+        assert [started(cluster, name) for name in ("first", "low", "second", "more")] == ["f", "l", "", "mm"]
         for name in ("first-0", "more-0", "more-1"):
-            town.delete("pods", name)
+            cluster.delete("pods", name)
         await asyncio.sleep(60)
-        assert [started(town, name) for name in ("huge", "low", "second")] == ["", "l", "ss"]
-        make(town, "second-2", {"annotations": {kai.GROUP: "second"}}, "second")
+        assert [started(cluster, name) for name in ("huge", "low", "second")] == ["", "l", "ss"]
+        make(cluster, "second-2", {"annotations": {kai.GROUP: "second"}}, "second")
         await asyncio.sleep(60)
-        assert [started(town, name) for name in ("low", "second")] == ["l", "ss"]
+        assert [started(cluster, name) for name in ("low", "second")] == ["l", "ss"]
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute", queue=queue, patience_s=60.0)
 
@@ -707,41 +707,41 @@ def test_the_level_of_a_subgroup_gives_way_to_one_that_is_written_for_muster(kin
 
 @pytest.mark.parametrize("kind", [VOLCANO, KAI])
 def test_each_subgroup_starts_and_stays_in_a_domain(lived: Play, kind: str) -> None:
-    def places(town: towns.Town) -> list[set[str]]:
-        own = [[pod for pod in town.pods("g") if pod["metadata"]["name"][0] == name] for name in "01"]
+    def places(cluster: mock_clusters.MockCluster) -> list[set[str]]:
+        own = [[pod for pod in cluster.pods("g") if pod["metadata"]["name"][0] == name] for name in "01"]
         return [{pod["spec"].get("nodeName", "") for pod in each} for each in own]
 
-    def create(town: towns.Town, name: str, claim: str, metadata: JsonDict, gang: str = "g") -> None:
+    def create(cluster: mock_clusters.MockCluster, name: str, claim: str, metadata: JsonDict, gang: str = "g") -> None:
         pod = live.pod(name, claim=claim)
         pod["metadata"] |= metadata | {"labels": {"gang": gang, **metadata.get("labels", {})}}
-        town.create("pods", pod)
+        cluster.create("pods", pod)
 
-    async def play(town: towns.Town) -> None:
-        await serve(town, kind)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, kind)
         for index in range(2):
             apart = {"annotations": {names.GANG_NAME: "x", names.GANG_SIZE: "2", names.SPREAD_LEVEL: "node"}}
             apart["annotations"][names.SPREAD_MAX] = "1"
-            create(town, f"x-{index}", "four", apart, "x")
+            create(cluster, f"x-{index}", "four", apart, "x")
         await asyncio.sleep(20)
-        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": with_levels(kind, "node")})
+        cluster.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": with_levels(kind, "node")})
         for name in ("0-a", "0-b", "1-a", "1-b"):
-            create(town, name, "four", of_subgroup(kind, name[0]))
+            create(cluster, name, "four", of_subgroup(kind, name[0]))
         await asyncio.sleep(40)
-        assert (started(town, "x"), started(town)) == ("xx", ""), "16 GPUs are free, but only one whole node"
-        town.delete("pods", "x-0")
-        town.delete("pods", "x-1")
+        assert (started(cluster, "x"), started(cluster)) == ("xx", ""), "16 GPUs are free, but only one whole node"
+        cluster.delete("pods", "x-0")
+        cluster.delete("pods", "x-1")
         await asyncio.sleep(60)
-        before = places(town)
-        assert started(town) == "0011" and [len(each) for each in before] == [1, 1]
-        await town.restart()
-        town.delete("pods", "0-b")
+        before = places(cluster)
+        assert started(cluster) == "0011" and [len(each) for each in before] == [1, 1]
+        await cluster.restart()
+        cluster.delete("pods", "0-b")
         await asyncio.sleep(30)
-        create(town, "0-c", "four", of_subgroup(kind, "0"))
+        create(cluster, "0-c", "four", of_subgroup(kind, "0"))
         await asyncio.sleep(30)
-        assert places(town) == before
-        create(town, "1-c", "four", of_subgroup(kind, "1"))
+        assert places(cluster) == before
+        create(cluster, "1-c", "four", of_subgroup(kind, "1"))
         await asyncio.sleep(60)
-        assert started(town) == "0011", "the node of its subgroup is full"
+        assert started(cluster) == "0011", "the node of its subgroup is full"
 
     lived(play, 3)
 
@@ -788,24 +788,24 @@ def test_the_topology_says_which_of_two_own_labels_is_the_narrower(order: list[s
 
 
 def test_the_children_of_a_subgroup_start_and_stay_in_its_domain(lived: Play) -> None:
-    def create(town: towns.Town, name: str) -> None:
+    def create(cluster: mock_clusters.MockCluster, name: str) -> None:
         pod = live.pod(name, claim="four")
         pod["metadata"] |= marked(KAI, name[0])
         pod["metadata"]["labels"]["gang"] = "g"
-        town.create("pods", pod)
+        cluster.create("pods", pod)
 
-    async def play(town: towns.Town) -> None:
-        await serve(town, KAI)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, KAI)
         listed = [subgroup("p", level="node"), subgroup("b", "p"), subgroup("c", "p"), subgroup("a")]
-        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": {"subGroups": listed}})
+        cluster.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": {"subGroups": listed}})
         for name in ("a-0", "b-0", "c-0"):
-            create(town, name)
+            create(cluster, name)
         await asyncio.sleep(30)
-        await town.restart()
-        create(town, "c-1")
+        await cluster.restart()
+        create(cluster, "c-1")
         await asyncio.sleep(60)
-        nodes = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in town.pods("g")}
-        assert started(town) == "abc" and nodes["b-0"] == nodes["c-0"] != nodes["a-0"]
+        nodes = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in cluster.pods("g")}
+        assert started(cluster) == "abc" and nodes["b-0"] == nodes["c-0"] != nodes["a-0"]
 
     lived(play, 3)
 
@@ -822,7 +822,7 @@ def test_the_children_of_a_subgroup_start_and_stay_in_its_domain(lived: Play) ->
         ({yunikorn.QUEUE: "root.default"}, {}, "ml", ""),
     ],
 )
-def test_the_queue_of_yunikorn_is_the_tenant_or_is_said_to_have_no_effect(
+def test_the_queue_of_yunikorn_is_the_tenant_or_is_reported_to_have_no_effect(
     labels: JsonDict, notes: JsonDict, tenant: str, unread: str
 ) -> None:
     cluster = bodies.Cluster()
@@ -842,7 +842,7 @@ def test_the_queue_of_yunikorn_is_the_tenant_or_is_said_to_have_no_effect(
         (True, "other", "ml", True),
     ],
 )
-def test_the_quota_of_koordinator_is_the_tenant_or_is_said_to_have_no_effect(
+def test_the_quota_of_koordinator_is_the_tenant_or_is_reported_to_have_no_effect(
     in_group: bool, quota: str, tenant: str, unread: bool
 ) -> None:
     cluster = bodies.Cluster(group(KOORDINATOR, {"minMember": 1}))
@@ -863,22 +863,22 @@ def test_what_is_non_preemptible_in_the_words_of_koordinator_stays_and_borrows_n
 @pytest.mark.parametrize("listed", [True, False])
 @pytest.mark.parametrize(("task", "priority"), [("master", 0), ("mpimaster", 0), ("more-important", 5)])
 def test_a_group_that_shrinks_keeps_its_master(lived: Play, task: str, priority: int, listed: bool) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, VOLCANO)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, VOLCANO)
         tasks = {"minTaskMember": {task: 1, "executor": 2}} if listed else {}
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2, **tasks}})
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2, **tasks}})
         master = live.pod(f"{task}-0")
         master["metadata"] |= marked(VOLCANO, task) | {"labels": {"gang": "g"}}
         master["spec"]["priority"] = priority
-        town.create("pods", master)
+        cluster.create("pods", master)
         for index in range(2):
-            make(town, f"executor-{index}", marked(VOLCANO, "executor"))
+            make(cluster, f"executor-{index}", marked(VOLCANO, "executor"))
         await asyncio.sleep(30)
-        assert started(town) == "eem"
-        await town.restart()
-        await job(town, "urgent", priority=100)
+        assert started(cluster) == "eem"
+        await cluster.restart()
+        await job(cluster, "urgent", priority=100)
         await asyncio.sleep(60)
-        assert started(town) == "em" and running(town, "urgent")
+        assert started(cluster) == "em" and running(cluster, "urgent")
 
     lived(play, 3)
 
@@ -913,21 +913,21 @@ def test_only_a_whole_word_makes_a_task_lead(task: str, leads: bool) -> None:
 
 @pytest.mark.parametrize(("needs", "each"), [({}, 1), ({"minSubGroup": 1}, 2)])
 def test_below_a_parent_with_a_level_only_the_minimums_are_needed(lived: Play, needs: JsonDict, each: int) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, KAI)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, KAI)
         children = [subgroup(name, "p") | {"minMember": each} for name in "ab"]
         spec = {"subGroups": [subgroup("p", level="node") | needs, *children]}
-        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": spec})
+        cluster.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": spec})
         for name in ("a-0", "a-1", "b-0", "b-1"):
             pod = live.pod(name, claim="four")
             pod["metadata"] |= marked(KAI, name[0])
             pod["metadata"]["labels"]["gang"] = "g"
-            town.create("pods", pod)
+            cluster.create("pods", pod)
         await asyncio.sleep(30)
-        await town.restart()
+        await cluster.restart()
         await asyncio.sleep(60)
-        assert started(town) == ("aa" if needs else "ab")
-        assert len({pod["spec"].get("nodeName") for pod in town.pods("g")} - {None}) == 1
+        assert started(cluster) == ("aa" if needs else "ab")
+        assert len({pod["spec"].get("nodeName") for pod in cluster.pods("g")} - {None}) == 1
 
     lived(play, 2)
 
@@ -955,34 +955,36 @@ def test_a_master_takes_no_rank_that_is_written_on_another_pod() -> None:
 def test_a_pod_group_that_was_satisfied_once_starts_its_last_pods_one_by_one(
     lived: Play, policy: str, ended: str, older: bool, starts: str
 ) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         member = {"labels": {LABELS[KOORDINATOR]: "g"}}
         keys = "gang.scheduling.koordinator.sh/match-policy", "pod-group.scheduling.sigs.k8s.io/match-policy"
         notes = {key: value for key, value in zip(keys, policy.split(","), strict=False) if value}
         item = {"metadata": {"name": "g", "annotations": notes}, "spec": {"minMember": 3}}
-        await serve(town, KOORDINATOR)
-        town.create(STORAGE[KOORDINATOR], copy.deepcopy(item))
+        await serve(cluster, KOORDINATOR)
+        cluster.create(STORAGE[KOORDINATOR], copy.deepcopy(item))
         for name in "abc":
-            make(town, name, member)
+            make(cluster, name, member)
         await asyncio.sleep(10)
-        assert started(town) == "abc"
+        assert started(cluster) == "abc"
         state = {"terminated": {"exitCode": 0, "finishedAt": timestamps.timestamp()}}
         for name in "abc":
             done = {"phase": "Succeeded", "containerStatuses": [{"name": "main", "state": state}]}
-            town.patch("pods", name, {"status": done}, "status") if name in ended else town.delete("pods", name, 0)
+            cluster.patch("pods", name, {"status": done}, "status") if name in ended else cluster.delete(
+                "pods", name, 0
+            )
         await asyncio.sleep(10)
         if older:
-            town.delete(STORAGE[KOORDINATOR], "g")
-            town.create(STORAGE[KOORDINATOR], item)
-        make(town, "d", member)
+            cluster.delete(STORAGE[KOORDINATOR], "g")
+            cluster.create(STORAGE[KOORDINATOR], item)
+        make(cluster, "d", member)
         await asyncio.sleep(20)
-        assert started(town) == starts
+        assert started(cluster) == starts
         await asyncio.sleep(60)
-        assert not starts or "the gang runs with" not in said(town)
-        await town.restart()
-        make(town, "e", member)
+        assert not starts or "the gang runs with" not in said(cluster)
+        await cluster.restart()
+        make(cluster, "e", member)
         await asyncio.sleep(20)
-        assert not starts or started(town) == "de"
+        assert not starts or started(cluster) == "de"
 
     lived(play, 3)
 
@@ -1001,22 +1003,24 @@ IN_A_RACK = {"topologyConstraint": {"topology": "t", "requiredTopologyLevel": "r
         (KAI, {}, "default-scheduler", False),
     ],
 )
-def test_pods_without_devices_are_told_once_that_their_level_does_not_hold(
+def test_pods_without_devices_are_notified_once_that_their_level_does_not_hold(
     lived: Play, kind: str, spec: JsonDict, scheduler: str, is_told: bool
 ) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         def told() -> list[str]:
-            events = (event for event in town.of("events") if "applies only to pods whose devices" in event["message"])
+            events = (
+                event for event in cluster.of("events") if "applies only to pods whose devices" in event["message"]
+            )
             return sorted(event["involvedObject"]["name"] for event in events)
 
-        await serve(town, kind)
-        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2, **spec}})
+        await serve(cluster, kind)
+        cluster.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2, **spec}})
         for name in "abc":
             assert told() == (["a", "g"] if is_told and name == "c" else [])
             pod = live.pod(name, gated=False)
             pod["metadata"] |= marked(kind, "a")
             pod["spec"] |= {"resourceClaims": [], "schedulerName": scheduler}
-            town.create("pods", pod)
+            cluster.create("pods", pod)
             await asyncio.sleep(20)
         assert told() == (["a", "g"] if is_told else [])
 

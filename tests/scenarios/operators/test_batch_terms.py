@@ -11,17 +11,19 @@ from scheduler.model import names
 from scheduler.service import extender_preemption
 from scheduler.workloads.operators import kai, volcano
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, marked, said, serve, started
-from tests.support import live, scenarios, towns, truths
+from tests.support import invariants, live, mock_clusters, scenarios
 from tests.support.groups import job
 
 
-def create(town: towns.Town, name: str, priority: int = 0, size: int = 1, **metadata: dict[str, str]) -> None:
+def create(
+    cluster: mock_clusters.MockCluster, name: str, priority: int = 0, size: int = 1, **metadata: dict[str, str]
+) -> None:
     """Create a pod of the gang that is called as its first letter."""
     pod = live.pod(name, name[0], size)
     pod["spec"]["priority"] = priority
     pod["metadata"]["labels"] = {"gang": name[0]} | metadata.get("labels", {})
     pod["metadata"]["annotations"] |= metadata.get("annotations", {})
-    town.create("pods", pod)
+    cluster.create("pods", pod)
 
 
 @pytest.mark.parametrize(
@@ -30,25 +32,29 @@ def create(town: towns.Town, name: str, priority: int = 0, size: int = 1, **meta
 def test_a_gang_stays_until_its_cooldown_ends(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, written: str, meanwhile: str
 ) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         for name in ("z-0", "z-1"):
-            create(town, name, size=2, **{written: {volcano.COOLDOWN: "5m"}})
+            create(cluster, name, size=2, **{written: {volcano.COOLDOWN: "5m"}})
         await asyncio.sleep(10)
         for name in ("a-0", "a-1"):
-            create(town, name, priority=100, size=2)
+            create(cluster, name, priority=100, size=2)
         await asyncio.sleep(20)
         if meanwhile == "restart":
-            await town.restart()
+            await cluster.restart()
         elif meanwhile == "loss":
-            town.delete("pods", "z-1")
+            cluster.delete("pods", "z-1")
         await asyncio.sleep(250)
-        assert started(town, "z") and not started(town, "a")
-        assert "is not read" not in said(town)
-        assert "are not preempted during their cooldown: default/gang-z until" in truths.records(town)["gang-a"][2]
-        assert town.home.scheduler is not None and town.home.scheduler.loop is not None
-        assert town.pods("z")[0]["metadata"]["uid"] not in extender_preemption.HoldersByPod(town.home.scheduler.loop)
+        assert started(cluster, "z") and not started(cluster, "a")
+        assert "is not read" not in said(cluster)
+        assert (
+            "are not preempted during their cooldown: default/gang-z until" in invariants.records(cluster)["gang-a"][2]
+        )
+        assert cluster.home.scheduler is not None and cluster.home.scheduler.loop is not None
+        assert cluster.pods("z")[0]["metadata"]["uid"] not in extender_preemption.HoldersByPod(
+            cluster.home.scheduler.loop
+        )
         await asyncio.sleep(90)
-        assert started(town, "a") == "aa"
+        assert started(cluster, "a") == "aa"
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
@@ -56,12 +62,12 @@ def test_a_gang_stays_until_its_cooldown_ends(
 def test_a_cooldown_that_is_no_time_protects_nobody_and_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        create(town, "z-0", annotations={volcano.COOLDOWN: "600"})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        create(cluster, "z-0", annotations={volcano.COOLDOWN: "600"})
         await asyncio.sleep(10)
-        create(town, "a-0", priority=100)
+        create(cluster, "a-0", priority=100)
         await asyncio.sleep(60)
-        assert started(town, "a") and f"{volcano.COOLDOWN} is not read" in said(town)
+        assert started(cluster, "a") and f"{volcano.COOLDOWN} is not read" in said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
@@ -71,15 +77,15 @@ def test_a_cooldown_that_is_no_time_protects_nobody_and_is_named(
 def test_terms_without_effect_are_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key: str, on_group: bool
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, VOLCANO)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, VOLCANO)
         metadata = {"name": "g", "annotations": {key: "1"} if on_group else {}}
-        town.create(STORAGE[VOLCANO], {"metadata": metadata, "spec": {"minMember": 1}})
+        cluster.create(STORAGE[VOLCANO], {"metadata": metadata, "spec": {"minMember": 1}})
         pod = live.pod("a-0")
         pod["metadata"]["annotations"] |= marked(VOLCANO)["annotations"] | ({} if on_group else {key: "1"})
-        town.create("pods", pod)
+        cluster.create("pods", pod)
         await asyncio.sleep(20)
-        assert f"{key} is not read" in said(town)
+        assert f"{key} is not read" in said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play)
 
@@ -91,16 +97,16 @@ def test_terms_without_effect_are_named(
 def test_a_job_starts_with_its_minimum_for_kai(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, least: str, own: dict[str, Any], runs: int, named: bool
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await job(town, "other", 2)
-        town.submit(towns.Gang("g", "job", 4, 8))
-        town.patch("jobs.batch", "g", {"metadata": {"annotations": {kai.MIN_MEMBER: least} | own}})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await job(cluster, "other", 2)
+        cluster.submit(mock_clusters.Gang("g", "job", 4, 8))
+        cluster.patch("jobs.batch", "g", {"metadata": {"annotations": {kai.MIN_MEMBER: least} | own}})
         await asyncio.sleep(30)
-        assert len(started(town)) == runs
-        assert (f"{kai.MIN_MEMBER} is not read" in said(town)) == named
-        town.delete("jobs.batch", "other")
+        assert len(started(cluster)) == runs
+        assert (f"{kai.MIN_MEMBER} is not read" in said(cluster)) == named
+        cluster.delete("jobs.batch", "other")
         await asyncio.sleep(60)
-        assert len(started(town)) == 4
+        assert len(started(cluster)) == 4
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
@@ -117,15 +123,15 @@ def test_the_owner_of_a_quota_learns_which_borrower_stays(
     quotas = tmp_path / "own.yaml"
     quotas.write_text(yaml.safe_dump({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": {"tenants": tenants}}))
 
-    async def play(town: towns.Town) -> None:
-        town.settings["quotas"] = str(quotas)
-        await town.restart()
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        cluster.settings["quotas"] = str(quotas)
+        await cluster.restart()
         for gang in ("first", "second"):
-            town.submit(towns.Gang(gang, "job", 1, 8, priority=9, tenant="a"))
+            cluster.submit(mock_clusters.Gang(gang, "job", 1, 8, priority=9, tenant="a"))
             await asyncio.sleep(10)
-        town.submit(towns.Gang("owner", "job", size, 8, tenant="b"))
+        cluster.submit(mock_clusters.Gang("owner", "job", size, 8, tenant="b"))
         await asyncio.sleep(30)
-        phase, _, text = truths.records(town)["job-owner"]
+        phase, _, text = invariants.records(cluster)["job-owner"]
         assert phase == "Waiting"
         assert (
             "borrow quota are not preempted (they have a higher priority, or are not preemptible): default/job-second"

@@ -11,7 +11,7 @@ from scheduler.gang import queue_config
 from scheduler.workloads import well_known
 from scheduler.workloads.groups import batch_pod_groups
 from tests.scenarios.operators.batch_groups import KAI, STORAGE, VOLCANO, make, marked, serve, started
-from tests.support import bodies, scenarios, towns
+from tests.support import bodies, mock_clusters, scenarios
 from tests.support.groups import job, running
 
 TERMS = "muster.dev/planned-group"
@@ -21,28 +21,28 @@ TERMS = "muster.dev/planned-group"
 def test_the_pods_and_their_successors_count_for_the_queue(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         async def used() -> dict[str, int]:
-            assert town.home.scheduler and town.home.scheduler.loop
-            loop = town.home.scheduler.loop
+            assert cluster.home.scheduler and cluster.home.scheduler.loop
+            loop = cluster.home.scheduler.loop
             replica_calls.set_quotas(loop, (queue_config.Quota("q", 16), queue_config.Quota("default", 16)))
             await asyncio.sleep(20)
             return {tenant: milli // 1000 for tenant, milli in loop.machine.ledger.used.items() if milli}
 
-        await serve(town, kind)
-        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2, "queue": "q"}})
+        await serve(cluster, kind)
+        cluster.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2, "queue": "q"}})
         for name in "ab":
-            make(town, name, marked(kind))
+            make(cluster, name, marked(kind))
         assert await used() == {"q": 16}
-        town.delete(STORAGE[kind], "g")
+        cluster.delete(STORAGE[kind], "g")
         assert await used() == {"q": 16}
         for lost, successor in ("ac", "bd"):
-            town.delete("pods", lost)
-            make(town, successor, marked(kind))
+            cluster.delete("pods", lost)
+            make(cluster, successor, marked(kind))
             await asyncio.sleep(40)
-        await town.restart()
-        assert await used() == {"q": 16} and started(town) == "cd"
-        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
+        await cluster.restart()
+        assert await used() == {"q": 16} and started(cluster) == "cd"
+        cluster.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
         assert await used() == {"default": 16}
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
@@ -61,19 +61,19 @@ def test_the_pods_and_their_successors_count_for_the_queue(
 def test_what_kept_the_pods_from_eviction_still_does(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, spec: JsonDict, metadata: JsonDict, stays: bool
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, kind)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, kind)
         high = {"metadata": {"name": "high"}, "value": 100}
-        await town.home.api.create("/apis/scheduling.k8s.io/v1/priorityclasses", high)
-        town.create(STORAGE[kind], {"metadata": {"name": "g", **metadata}, "spec": spec})
-        make(town, "a", marked(kind))
+        await cluster.home.api.create("/apis/scheduling.k8s.io/v1/priorityclasses", high)
+        cluster.create(STORAGE[kind], {"metadata": {"name": "g", **metadata}, "spec": spec})
+        make(cluster, "a", marked(kind))
         await asyncio.sleep(10)
-        town.delete(STORAGE[kind], "g")
-        make(town, "b", marked(kind))
-        await job(town, "other", priority=50)
-        await town.restart()
+        cluster.delete(STORAGE[kind], "g")
+        make(cluster, "b", marked(kind))
+        await job(cluster, "other", priority=50)
+        await cluster.restart()
         await asyncio.sleep(60)
-        assert (started(town), running(town, "other")) == (("a", 0) if stays else ("", 1))
+        assert (started(cluster), running(cluster, "other")) == (("a", 0) if stays else ("", 1))
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
 
@@ -94,23 +94,23 @@ def test_a_class_that_a_pod_has_kept_gets_no_other_pod_ahead() -> None:
     assert batch_pod_groups.priority([placed, waiting], objects) is None
 
 
-def test_released_pods_follow_their_group_as_long_as_it_exists(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
+def test_ungated_pods_follow_their_group_as_long_as_it_exists(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         async def kept() -> str:
             await asyncio.sleep(10)
-            return str(town.pods("g")[0]["metadata"]["annotations"].get(TERMS))
+            return str(cluster.pods("g")[0]["metadata"]["annotations"].get(TERMS))
 
-        await serve(town, VOLCANO)
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"queue": "first"}})
-        make(town, "a", marked(VOLCANO))
+        await serve(cluster, VOLCANO)
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"queue": "first"}})
+        make(cluster, "a", marked(VOLCANO))
         assert "first" in await kept()
-        town.patch("pods", "a", {"metadata": {"annotations": {TERMS: None}}})  # as released from a recovered plan
+        cluster.patch("pods", "a", {"metadata": {"annotations": {TERMS: None}}})  # as released from a recovered plan
         assert "first" in await kept()
-        town.patch(STORAGE[VOLCANO], "g", {"spec": {"queue": None}})
+        cluster.patch(STORAGE[VOLCANO], "g", {"spec": {"queue": None}})
         assert await kept() == "{}"
-        town.patch(STORAGE[VOLCANO], "g", {"metadata": {"labels": {"muster.dev/tenant": "second"}}})
+        cluster.patch(STORAGE[VOLCANO], "g", {"metadata": {"labels": {"muster.dev/tenant": "second"}}})
         assert "second" in await kept()
-        town.delete(STORAGE[VOLCANO], "g")
+        cluster.delete(STORAGE[VOLCANO], "g")
         assert "second" in await kept()
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")

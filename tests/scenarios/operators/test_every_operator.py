@@ -7,96 +7,100 @@ from pathlib import Path
 import pytest
 
 from tests.scenarios.operators.operator_table import OPERATORS, SIZE, Workload
-from tests.support import days, towns
+from tests.support import episodes, mock_clusters
 from tests.support.groups import job, running
 
 
 @pytest.fixture
-async def town(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[towns.Town]:
+async def mock_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[mock_clusters.MockCluster]:
     """Three nodes, of which the Job `other` fills one."""
-    towns.quiet_scheduler(monkeypatch)
-    async with days.lived_in(tmp_path, "hgx-h100=3", {"preempt": "execute"}) as town:
-        await job(town, "other", priority=9)
-        yield town
+    mock_clusters.quiet_scheduler(monkeypatch)
+    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {"preempt": "execute"}) as mock_cluster:
+        await job(mock_cluster, "other", priority=9)
+        yield mock_cluster
 
 
 @pytest.fixture(params=OPERATORS)
-async def workload(request: pytest.FixtureRequest, town: towns.Town) -> Workload:
-    workload = Workload(town, OPERATORS[request.param])
+async def workload(request: pytest.FixtureRequest, mock_cluster: mock_clusters.MockCluster) -> Workload:
+    workload = Workload(mock_cluster, OPERATORS[request.param])
     await workload.install()
     return workload
 
 
-def evictions(town: towns.Town) -> list[str]:
-    return [event["message"] for event in town.of("events") if event["reason"] == "GangEvicted"]
+def evictions(mock_cluster: mock_clusters.MockCluster) -> list[str]:
+    return [event["message"] for event in mock_cluster.of("events") if event["reason"] == "GangEvicted"]
 
 
-async def test_a_gang_starts_whole_or_not_at_all(town: towns.Town, workload: Workload) -> None:
+async def test_a_gang_starts_whole_or_not_at_all(mock_cluster: mock_clusters.MockCluster, workload: Workload) -> None:
     await workload.create_pods(0)
     assert workload.nodes() == [], "a pod is missing"
-    await job(town, "first")
+    await job(mock_cluster, "first")
     await workload.create_pods(1)
     assert workload.nodes() == [], "a node is missing"
-    town.end("first")
+    mock_cluster.end("first")
     await asyncio.sleep(10)
     assert len(workload.nodes()) == SIZE
 
 
-async def test_the_replacement_of_a_lost_pod_gets_its_devices(town: towns.Town, workload: Workload) -> None:
+async def test_the_replacement_of_a_lost_pod_gets_its_devices(
+    mock_cluster: mock_clusters.MockCluster, workload: Workload
+) -> None:
     _, lost = await workload.create_pods(0, 1)
     before = workload.nodes()
-    await job(town, "next")
-    town.delete("pods", lost)
+    await job(mock_cluster, "next")
+    mock_cluster.delete("pods", lost)
     await asyncio.sleep(4)
     await workload.create_pods(1)
-    assert (len(before), workload.nodes(), running(town, "next")) == (SIZE, before, 0)
+    assert (len(before), workload.nodes(), running(mock_cluster, "next")) == (SIZE, before, 0)
 
 
 async def test_a_replacement_does_not_wait_for_a_pod_that_hangs(
-    town: towns.Town, workload: Workload, monkeypatch: pytest.MonkeyPatch
+    mock_cluster: mock_clusters.MockCluster, workload: Workload, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, lost = await workload.create_pods(0, 1)
-    town.end("other")
+    mock_cluster.end("other")
     await asyncio.sleep(5)
-    town.patch("pods", lost, {"metadata": {"finalizers": [towns.SLOW]}})
-    monkeypatch.setattr(towns, "END_S", 1e6)
-    town.delete("pods", lost)
+    mock_cluster.patch("pods", lost, {"metadata": {"finalizers": [mock_clusters.SLOW]}})
+    monkeypatch.setattr(mock_clusters, "END_S", 1e6)
+    mock_cluster.delete("pods", lost)
     await workload.create_pods(1)
     await asyncio.sleep(55)
     assert len(workload.nodes()) == SIZE
 
 
-async def test_a_gang_is_evicted_whole(town: towns.Town, workload: Workload) -> None:
+async def test_a_gang_is_evicted_whole(mock_cluster: mock_clusters.MockCluster, workload: Workload) -> None:
     await workload.create_pods(0, 1)
     assert len(workload.nodes()) == SIZE
-    await job(town, "urgent", priority=9)
+    await job(mock_cluster, "urgent", priority=9)
     await asyncio.sleep(5)
-    assert (workload.nodes(), running(town, "urgent"), running(town, "other")) == ([], 1, 1)
-    assert evictions(town)
+    assert (workload.nodes(), running(mock_cluster, "urgent"), running(mock_cluster, "other")) == ([], 1, 1)
+    assert evictions(mock_cluster)
 
 
 async def test_a_deleted_gang_is_not_evicted_while_it_terminates(
-    town: towns.Town, workload: Workload, monkeypatch: pytest.MonkeyPatch
+    mock_cluster: mock_clusters.MockCluster, workload: Workload, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(towns, "END_S", 25.0)
+    monkeypatch.setattr(mock_clusters, "END_S", 25.0)
     await workload.create_pods(0, 1)
     assert len(workload.nodes()) == SIZE
     workload.delete()
-    await job(town, "urgent", SIZE, priority=9)
+    await job(mock_cluster, "urgent", SIZE, priority=9)
     await asyncio.sleep(25)
-    assert (running(town, "urgent"), evictions(town)) == (SIZE, [])
+    assert (running(mock_cluster, "urgent"), evictions(mock_cluster)) == (SIZE, [])
 
 
-async def test_a_gang_waits_and_runs_through_restarts_of_the_scheduler(town: towns.Town, workload: Workload) -> None:
-    await job(town, "first")
+async def test_a_gang_waits_and_runs_through_restarts_of_the_scheduler(
+    mock_cluster: mock_clusters.MockCluster, workload: Workload
+) -> None:
+    await job(mock_cluster, "first")
     await workload.create_pods(0, 1)
-    await town.restart()
+    await mock_cluster.restart()
     await asyncio.sleep(5)
     assert workload.nodes() == []
-    town.end("first")
+    mock_cluster.end("first")
     await asyncio.sleep(10)
     before = workload.nodes()
-    await job(town, "next")
-    await town.restart()
+    await job(mock_cluster, "next")
+    await mock_cluster.restart()
     await asyncio.sleep(30)
-    assert (len(before), workload.nodes(), running(town, "next")) == (SIZE, before, 0)
+    assert (len(before), workload.nodes(), running(mock_cluster, "next")) == (SIZE, before, 0)

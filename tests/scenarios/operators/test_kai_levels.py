@@ -7,7 +7,7 @@ import pytest
 
 from scheduler.workloads.groups import unread_keys
 from tests.scenarios.operators.batch_groups import KAI, STORAGE, group, make, marked, of_tasks, serve, started, subgroup
-from tests.support import bodies, custom_resources, scenarios, towns
+from tests.support import bodies, custom_resources, mock_clusters, scenarios
 
 
 @pytest.mark.parametrize("above", [[("p", "", "block")], [("top",), ("p", "top", "block")]])
@@ -25,19 +25,19 @@ def test_an_alias_means_its_node_label(tmp_path: Path, monkeypatch: pytest.Monke
     def levels(label: str) -> dict[str, object]:
         return {"spec": {"levels": [{"nodeLabel": "muster.dev/block"}, {"nodeLabel": label, "alias": "rack"}]}}
 
-    async def play(town: towns.Town) -> None:
-        await custom_resources.install(town.home, "kai.scheduler/v1alpha1", "Topology", "Cluster", "topologies")
-        await serve(town, KAI)
-        town.create("topologies.kai.scheduler", {"metadata": {"name": "t"}, **levels("kubernetes.io/hostname")})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await custom_resources.install(cluster.home, "kai.scheduler/v1alpha1", "Topology", "Cluster", "topologies")
+        await serve(cluster, KAI)
+        cluster.create("topologies.kai.scheduler", {"metadata": {"name": "t"}, **levels("kubernetes.io/hostname")})
         own = subgroup("a", level="rack") | {"minMember": 2}
         spec = {"minMember": 2, "topologyConstraint": own["topologyConstraint"]} if whole else {"subGroups": [own]}
-        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": spec})
+        cluster.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": spec})
         for name in ("a-0", "a-1"):
-            make(town, name, marked(KAI, "a"))
+            make(cluster, name, marked(KAI, "a"))
         await asyncio.sleep(40)
-        assert not started(town), "each pod fills a node"
-        town.patch("topologies.kai.scheduler", "t", levels("muster.dev/rack"))
+        assert not started(cluster), "each pod fills a node"
+        cluster.patch("topologies.kai.scheduler", "t", levels("muster.dev/rack"))
         await asyncio.sleep(40)
-        assert started(town) == "aa"
+        assert started(cluster) == "aa"
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

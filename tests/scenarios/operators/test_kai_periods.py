@@ -11,7 +11,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.workloads.groups import batch_pod_groups
 from scheduler.workloads.operators import kai, volcano
 from tests.scenarios.operators.batch_groups import KAI, STORAGE, marked, said, serve, started
-from tests.support import affinities, bodies, live, scenarios, towns
+from tests.support import affinities, bodies, live, mock_clusters, scenarios
 from tests.support.groups import job, running
 
 
@@ -20,24 +20,24 @@ from tests.support.groups import job, running
 def test_nobody_is_evicted_before_the_delay_ends(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, written: str, restart: bool
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, KAI)
-        await job(town, "low", priority=0)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, KAI)
+        await job(cluster, "low", priority=0)
         pod = live.pod("a-0")
         pod["spec"]["priority"] = 100
         pod["metadata"]["labels"] = {"gang": "g"}
         if written == "field":
-            town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": {"preemptionDelay": "4m60s"}})
+            cluster.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": {"preemptionDelay": "4m60s"}})
         pod["metadata"]["annotations"] |= marked(KAI)["annotations"] if written == "field" else {kai.DELAY[1]: "5m"}
-        town.create("pods", pod)
+        cluster.create("pods", pod)
         await asyncio.sleep(200)
         if restart:
-            await town.restart()
+            await cluster.restart()
         await asyncio.sleep(60)
-        assert started(town, "low") and not started(town)
-        assert "its preemption delay lasts until" in said(town) and "does not read" not in said(town)
+        assert started(cluster, "low") and not started(cluster)
+        assert "its preemption delay lasts until" in said(cluster) and "does not read" not in said(cluster)
         await asyncio.sleep(120)
-        assert started(town) == "a"
+        assert started(cluster) == "a"
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
 
@@ -46,56 +46,56 @@ def test_nobody_is_evicted_before_the_delay_ends(
 def test_a_gang_that_opts_out_stays_when_it_loses_a_pod(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, period: str, wanted: str
 ) -> None:
-    def create(town: towns.Town, name: str, claim: str) -> None:
+    def create(cluster: mock_clusters.MockCluster, name: str, claim: str) -> None:
         pod = live.pod(name, claim=claim)
         pod["metadata"] |= marked(KAI) | {"labels": {"gang": "g"}}
-        town.create("pods", pod)
+        cluster.create("pods", pod)
 
-    async def play(town: towns.Town) -> None:
-        await serve(town, KAI)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, KAI)
         level = {"topology": "t", "requiredTopologyLevel": "kubernetes.io/hostname"}
         spec = {"minMember": 2, "stalenessGracePeriod": period, "topologyConstraint": level}
-        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": spec})
-        create(town, "a", "four")
-        create(town, "b", "four")
+        cluster.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": spec})
+        create(cluster, "a", "four")
+        create(cluster, "b", "four")
         await asyncio.sleep(30)
-        assert started(town) == "ab"
-        await town.restart()
-        node = town.pods("g")[0]["spec"]["nodeName"]
-        town.taint(node, towns.CORDONED, True)
-        town.delete("pods", "b")
+        assert started(cluster) == "ab"
+        await cluster.restart()
+        node = cluster.pods("g")[0]["spec"]["nodeName"]
+        cluster.taint(node, mock_clusters.CORDONED, True)
+        cluster.delete("pods", "b")
         await asyncio.sleep(10)
-        create(town, "c", "four")
+        create(cluster, "c", "four")
         await asyncio.sleep(60)
-        assert started(town) == wanted
-        assert "does not read" not in said(town)
+        assert started(cluster) == wanted
+        assert "does not read" not in said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def _annotate(monkeypatch: pytest.MonkeyPatch, storage: str, notes: dict[str, str], drawn: bool = False) -> None:
     """Have the Job ``train`` or its pods made with some annotations; `drawn` pods keep to one node by affinity."""
-    create = towns.Town.create
+    create = mock_clusters.MockCluster.create
 
-    def annotated(town: towns.Town, kind: str, item: JsonDict) -> JsonDict:
+    def annotated(cluster: mock_clusters.MockCluster, kind: str, item: JsonDict) -> JsonDict:
         if item["metadata"].get("name", "").startswith("train"):
             if kind == storage:
                 item["metadata"]["annotations"] = item["metadata"].get("annotations", {}) | notes
             if drawn and kind == "pods":
                 item = affinities.on_one_node(item, "train")
-        return create(town, kind, item)
+        return create(cluster, kind, item)
 
-    monkeypatch.setattr(towns.Town, "create", annotated)
+    monkeypatch.setattr(mock_clusters.MockCluster, "create", annotated)
 
 
 def test_the_delay_of_an_owner_holds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
-        await job(town, "low")
-        await job(town, "train", priority=100)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await job(cluster, "low")
+        await job(cluster, "train", priority=100)
         await asyncio.sleep(260)
-        assert running(town, "low") and not running(town, "train")
+        assert running(cluster, "low") and not running(cluster, "train")
         await asyncio.sleep(100)
-        assert running(town, "train")
+        assert running(cluster, "train")
 
     _annotate(monkeypatch, "jobs.batch", {kai.DELAY_KEY: "5m"})
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
@@ -109,19 +109,19 @@ def test_a_gang_moves_only_after_its_grace_period(
 ) -> None:
     """The period is longer than the devices of a lost pod are kept without one, and each loss has its own."""
 
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         def nodes() -> list[str]:
-            return sorted(scenarios.nodes_of(town, "train"))
+            return sorted(scenarios.nodes_of(cluster, "train"))
 
-        town.submit(towns.Gang("train", "job", 2, 4, level="node" if tie == "level" else ""))
+        cluster.submit(mock_clusters.Gang("train", "job", 2, 4, level="node" if tie == "level" else ""))
         await asyncio.sleep(10)
         [home] = set(nodes())
         for mended in (True, False):
-            town.taint(home, towns.CORDONED, True)
-            town.delete("pods", town.pods("train")[-1]["metadata"]["name"])
+            cluster.taint(home, mock_clusters.CORDONED, True)
+            cluster.delete("pods", cluster.pods("train")[-1]["metadata"]["name"])
             await asyncio.sleep(1150)
             assert nodes() == ["", home]
-            town.taint(home, towns.CORDONED, not mended)
+            cluster.taint(home, mock_clusters.CORDONED, not mended)
             await asyncio.sleep(150)
             if mended:
                 assert nodes() == [home, home]

@@ -10,7 +10,7 @@ import scheduler
 from scheduler.workloads import operators, outlines
 from scheduler.workloads.groups import unread_keys
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, group, marked, said, serve, started
-from tests.support import bodies, live, scenarios, towns
+from tests.support import bodies, live, mock_clusters, scenarios
 
 
 def named(**metadata: dict[str, str]) -> list[str]:
@@ -78,17 +78,17 @@ def test_no_key_that_the_source_reads_is_called_unread() -> None:
 def test_the_event_names_a_wish_on_a_pod_group_but_not_the_source_of_its_minimum(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, VOLCANO)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, VOLCANO)
         notes = {"volcano.sh/task-topology-affinity": "ps,worker", "scheduling.volcano.sh/group-min-member": "1"}
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g", "annotations": notes}, "spec": {"minMember": 1}})
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g", "annotations": notes}, "spec": {"minMember": 1}})
         pod = live.pod("a-0")
         pod["metadata"]["annotations"] |= marked(VOLCANO)["annotations"]
         pod["metadata"]["labels"] = {"gang": "a"}
-        town.create("pods", pod)
+        cluster.create("pods", pod)
         await asyncio.sleep(20)
-        assert started(town, "a") and "volcano.sh/task-topology-affinity is not read" in said(town)
-        assert "group-min-member" not in said(town)
+        assert started(cluster, "a") and "volcano.sh/task-topology-affinity is not read" in said(cluster)
+        assert "group-min-member" not in said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play)
 

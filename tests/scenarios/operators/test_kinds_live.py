@@ -88,11 +88,11 @@ async def test_pods_join_a_group_that_runs_beside_those_that_no_node_can_take(ho
 
 
 @pytest.mark.parametrize("lacks", ["future", "absent"])
-async def test_pods_that_join_a_group_when_room_appears_wait_for_none_that_can_not_start(
+async def test_pods_that_join_a_group_when_capacity_appears_wait_for_none_that_can_not_start(
     home: live.Cluster, lacks: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No node has the devices of the other pod, or its claim is never made."""
-    monkeypatch.setattr(patience, "SAY_S", 0.5)
+    monkeypatch.setattr(patience, "REPORT_S", 0.5)
     await install(home, SIGS, "PodGroup")
     group = {"apiVersion": SIGS, "kind": "PodGroup", "metadata": {"name": "ring"}, "spec": {"minMember": 1}}
     await home.api.create(paths.of(SIGS, "podgroups", "default"), group)
@@ -104,7 +104,7 @@ async def test_pods_that_join_a_group_when_room_appears_wait_for_none_that_can_n
     await home.bound("first", "full")
     await home.create(labelled("other", lacks, **label), labelled("second", "eight", **label))
     assert home.scheduler and home.scheduler.loop
-    known = home.scheduler.loop.known.gangs
+    known = home.scheduler.loop.cache.gangs
 
     async def seen() -> bool:
         return len(known.members("default/sigs-podgroup-ring")) == 3 and not known.dirty
@@ -147,7 +147,7 @@ async def test_pod_groups_of_a_group_start_together_also_when_it_is_seen_last(ho
     assert len(set((await home.bound("ring-a-0", "ring-b-0")).values())) == 2
 
 
-async def test_a_pod_that_kube_scheduler_would_not_bind_holds_nothing_and_says_why(
+async def test_a_pod_that_kube_scheduler_would_not_bind_holds_nothing_and_reports_why(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(patience, "BEHIND_S", 0.0)
@@ -187,7 +187,7 @@ async def test_a_pod_that_kube_scheduler_would_not_bind_holds_nothing_and_says_w
     await home.bound("again")
 
 
-async def test_what_is_told_of_a_pod_is_told_on_the_inference_pool_that_it_serves(home: live.Cluster) -> None:
+async def test_what_is_told_of_a_pod_is_reported_on_the_inference_pool_that_it_serves(home: live.Cluster) -> None:
     await install(home, INFERENCE, "InferencePool")
     for name, labels in {"chat": {"app": "chat"}, "other": {"app": "other"}, "every": {}}.items():
         spec = {"selector": {"matchLabels": labels}, "targetPorts": [{"number": 8000}]}
@@ -208,10 +208,10 @@ async def test_what_is_told_of_a_pod_is_told_on_the_inference_pool_that_it_serve
     planned = await events_with_reason(home, "GangPlanned", "InferencePool")
     assert {event["regarding"]["name"] for event in planned} == {"chat"} and len(planned) == 2
     assert home.scheduler and home.scheduler.loop
-    known = home.scheduler.loop.known
-    assert [member.name for member in inference_pools.members(known, "default", "chat")] == ["c-0", "c-1", "c-2"]
-    assert inference_pools.members(known, "default", "every") == []
-    assert inference_pools.members(known, "default", "none") == []
+    cache = home.scheduler.loop.cache
+    assert [member.name for member in inference_pools.members(cache, "default", "chat")] == ["c-0", "c-1", "c-2"]
+    assert inference_pools.members(cache, "default", "every") == []
+    assert inference_pools.members(cache, "default", "none") == []
 
 
 @pytest.mark.parametrize(
@@ -224,7 +224,7 @@ def test_selectors(labels: dict[str, str], wanted: dict[str, str], expected: boo
     assert not inference_pools.selects({"spec": {}}, pod)
 
 
-async def test_a_gang_that_loses_a_claim_while_it_waits_says_so_and_says_why_it_waits_then(
+async def test_a_gang_that_loses_a_claim_while_it_waits_reports_it_and_reports_why_it_waits_then(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(patience, "BEHIND_S", 0.0)
@@ -254,7 +254,7 @@ async def test_a_gang_that_loses_a_claim_while_it_waits_says_so_and_says_why_it_
     await home.bound("late")
 
 
-async def test_a_gang_that_loses_a_pod_while_it_waits_says_so_and_says_why_it_waits_then(
+async def test_a_gang_that_loses_a_pod_while_it_waits_reports_it_and_reports_why_it_waits_then(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(patience, "BEHIND_S", 0.0)
@@ -287,7 +287,7 @@ async def test_gangs_that_use_up_a_quota_with_waiting_pods_are_told_of_each_othe
     await home.start()
     assert home.scheduler and home.scheduler.loop
     quota = {"metadata": {"name": "team"}, "status": {"hard": {"pods": "2"}, "used": {"pods": "2"}}}
-    home.scheduler.loop.known.store["resourcequotas"]["default", "team"] = quota  # the server has no such kind
+    home.scheduler.loop.cache.store["resourcequotas"]["default", "team"] = quota  # the server has no such kind
     await home.create(live.pod("a-0", "a", 2), live.pod("b-0", "b", 2))
 
     async def message(gang: str) -> str:
@@ -300,7 +300,7 @@ async def test_gangs_that_use_up_a_quota_with_waiting_pods_are_told_of_each_othe
 
 
 @pytest.mark.parametrize("kind", ["resourceclaims", "resourceclaimtemplates", "deviceclasses"])
-async def test_nothing_is_said_of_an_object_that_is_seen_a_moment_after_the_pod_that_names_it(
+async def test_nothing_is_reported_of_an_object_that_is_seen_a_moment_after_the_pod_that_names_it(
     home: live.Cluster, kind: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(patience, "BEHIND_S", 3600.0)
@@ -323,7 +323,7 @@ async def test_nothing_is_said_of_an_object_that_is_seen_a_moment_after_the_pod_
     assert not await events_with_reason(home, "GangInvalid", "Pod")
 
 
-async def test_a_pod_whose_claim_does_not_exist_is_told_and_runs_when_it_does(
+async def test_a_pod_whose_claim_does_not_exist_is_notified_and_runs_when_it_does(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(patience, "BEHIND_S", 0.0)
@@ -346,7 +346,7 @@ async def test_a_claim_that_all_pods_of_a_job_name_is_counted_once_before_they_e
     spec["resourceClaims"] = [{"name": "devices", "resourceClaimName": "mine"}]
     own = {"parallelism": 4, "completions": 4, "completionMode": "Indexed", "template": {"spec": spec}}
     job = {"metadata": {"namespace": "default", "name": "train", "uid": "u"}, "spec": own}
-    await until(lambda: loop.known.claim("default", "mine"))
+    await until(lambda: loop.cache.claim("default", "mine"))
     [stage] = recognition.expected(
         jobs.Job().identity("default", "train"),
         bodies.Objects({("Job", "default", "train"): job}),

@@ -13,7 +13,7 @@ from scheduler.workloads import operators
 from scheduler.workloads.groups import unread_keys
 from scheduler.workloads.operators import kai, koordinator, ray, volcano, yunikorn
 from scheduler.workloads.operators.spark import applications
-from tests.support import bodies, live, scenarios, towns, truths
+from tests.support import bodies, invariants, live, mock_clusters, scenarios
 from tests.support.groups import job, running
 
 EARLY, KOORDINATOR, YUNIKORN = (
@@ -75,7 +75,7 @@ def test_each_task_group_starts_with_its_own_minimum() -> None:
         (tasks("a", a=2) | {f"{YUNIKORN}/app-id": ""}, "this pod starts alone"),
     ],
 )
-def test_a_pod_of_a_group_that_is_not_planned_starts_and_is_told(notes: dict[str, str], words: str) -> None:
+def test_a_pod_of_a_group_that_is_not_planned_starts_and_is_notified(notes: dict[str, str], words: str) -> None:
     seen = bodies.Cluster().gang(bodies.pod("a", annotations=notes))
     assert seen.complete and words in "".join(unread_keys.of(seen, bodies.Cluster().objects))
 
@@ -134,57 +134,57 @@ def test_a_replica_that_is_less_than_its_group_needs_others(notes: dict[str, str
     assert seen.complete and (seen.share.others if seen.share else 0) == others
 
 
-def job_in(town: towns.Town, name: str, size: int, labels: dict[str, str]) -> None:
+def job_in(cluster: mock_clusters.MockCluster, name: str, size: int, labels: dict[str, str]) -> None:
     template = {"metadata": {"labels": labels}, "spec": {"containers": []}}
     spec = {"parallelism": size, "completions": size, "template": template}
-    uid = town.create("jobs.batch", {"metadata": {"name": name}, "spec": spec})["metadata"]["uid"]
+    uid = cluster.create("jobs.batch", {"metadata": {"name": name}, "spec": spec})["metadata"]["uid"]
     for index in range(size):
         pod = live.pod(f"{name}-{index}")
         owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": uid, "controller": True}
         pod["metadata"] |= {"labels": {"gang": "g", **labels}, "ownerReferences": [owner]}
-        town.create("pods", pod)
+        cluster.create("pods", pod)
 
 
 def test_two_jobs_of_one_group_start_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
-        await job(town, "first")
-        job_in(town, "learner", 1, early(3))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await job(cluster, "first")
+        job_in(cluster, "learner", 1, early(3))
         await asyncio.sleep(10)
-        job_in(town, "actors", 2, early(3))
+        job_in(cluster, "actors", 2, early(3))
         await asyncio.sleep(10)
-        assert running(town) == 0
-        town.delete("jobs.batch", "first")
-        del town.gangs["first"]
-        town.delete("pods", town.pods("first")[0]["metadata"]["name"])
+        assert running(cluster) == 0
+        cluster.delete("jobs.batch", "first")
+        del cluster.gangs["first"]
+        cluster.delete("pods", cluster.pods("first")[0]["metadata"]["name"])
         await asyncio.sleep(30)
-        assert running(town) == 3
-        await town.restart()
-        await job(town, "next")
-        lost = town.pods("g")[0]["metadata"]
-        town.delete("pods", lost["name"])
+        assert running(cluster) == 3
+        await cluster.restart()
+        await job(cluster, "next")
+        lost = cluster.pods("g")[0]["metadata"]
+        cluster.delete("pods", lost["name"])
         await asyncio.sleep(30)
-        assert not running(town, "next"), "its devices are reserved"
+        assert not running(cluster, "next"), "its devices are reserved"
         again = live.pod("again")
         again["metadata"] |= {"labels": {"gang": "g", **early(3)}, "ownerReferences": lost["ownerReferences"]}
-        town.create("pods", again)
+        cluster.create("pods", again)
         await asyncio.sleep(10)
-        assert running(town) == 3
-        for pod in town.pods("g"):
-            town.delete("pods", pod["metadata"]["name"])
+        assert running(cluster) == 3
+        for pod in cluster.pods("g"):
+            cluster.delete("pods", pod["metadata"]["name"])
         await asyncio.sleep(60)
-        assert running(town, "next")
+        assert running(cluster, "next")
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_a_small_job_starts_beside_one_that_has_the_minimum(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
-        job_in(town, "learner", 1, early(2))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        job_in(cluster, "learner", 1, early(2))
         await asyncio.sleep(10)
-        assert running(town) == 0
-        job_in(town, "actors", 2, early(2))
+        assert running(cluster) == 0
+        job_in(cluster, "actors", 2, early(2))
         await asyncio.sleep(10)
-        assert running(town) == 3
+        assert running(cluster) == 3
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
@@ -193,17 +193,17 @@ def test_a_small_job_starts_beside_one_that_has_the_minimum(tmp_path: Path, monk
 def test_the_head_of_an_incomplete_group_starts_only_if_it_may_be_the_one_that_makes_the_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int
 ) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         def make(name: str) -> None:
             pod = live.pod(name)
             pod["metadata"]["labels"] = {"gang": "g", **early(3)}
             if name == "head":
                 del pod["spec"]["resourceClaims"]
-            town.create("pods", pod)
+            cluster.create("pods", pod)
 
         def is_gated() -> bool:
             return any(
-                pod["spec"].get("schedulingGates") for pod in town.pods("g") if pod["metadata"]["name"] == "head"
+                pod["spec"].get("schedulingGates") for pod in cluster.pods("g") if pod["metadata"]["name"] == "head"
             )
 
         for name in ("head", "w-0")[: 1 + workers]:
@@ -213,37 +213,37 @@ def test_the_head_of_an_incomplete_group_starts_only_if_it_may_be_the_one_that_m
         for name in ("w-0", "w-1")[workers:]:
             make(name)
         await asyncio.sleep(10)
-        assert running(town) == 2 and not is_gated()
+        assert running(cluster) == 2 and not is_gated()
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_jobs_that_an_older_release_started_apart_run_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         with monkeypatch.context() as older:
             older.setattr(operators.registry(), "name_keys", [])
-            job_in(town, "learner", 1, early(3))
-            job_in(town, "actors", 2, early(3))
+            job_in(cluster, "learner", 1, early(3))
+            job_in(cluster, "actors", 2, early(3))
             await asyncio.sleep(10)
-            before = {pod["metadata"]["uid"] for pod in town.pods("g")}
-        await town.restart()
-        await job(town, "next")
+            before = {pod["metadata"]["uid"] for pod in cluster.pods("g")}
+        await cluster.restart()
+        await job(cluster, "next")
         await asyncio.sleep(200)
-        assert running(town) == 3 and {pod["metadata"]["uid"] for pod in town.pods("g")} == before
-        assert not running(town, "next")
-        assert {name for name, record in truths.records(town).items() if "Running" in record} == {"group-g"}
+        assert running(cluster) == 3 and {pod["metadata"]["uid"] for pod in cluster.pods("g")} == before
+        assert not running(cluster, "next")
+        assert {name for name, record in invariants.records(cluster).items() if "Running" in record} == {"group-g"}
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_executors_join_their_driver_as_it_makes_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         for count, role in enumerate(("driver", "executor", "executor"), 1):
             pod, notes = live.pod(f"p-{count}"), tasks(role, driver=1, executor=2) if count == 1 else tasks(role)
             pod["metadata"] |= {"labels": {"gang": "g", applications.ROLE: role}, "annotations": notes}
-            town.create("pods", pod)
+            cluster.create("pods", pod)
             await asyncio.sleep(30)
-            assert running(town) == count
+            assert running(cluster) == count
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
@@ -254,20 +254,20 @@ def test_executors_join_their_driver_as_it_makes_them(tmp_path: Path, monkeypatc
 def test_executors_are_told_of_drivers_that_have_their_cpu_and_wait_too(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, second: str, words: str
 ) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         for index, role in enumerate(("driver", second, "executor")):
             pod, application = live.pod(f"p-{index}", claim="one"), "a" if index != 1 or role == "executor" else "b"
             pod["metadata"]["labels"] = {"gang": "g", applications.ROLE: role, "spark-app-selector": application}
             pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "100"
             if role != "executor":
                 del pod["spec"]["resourceClaims"], pod["spec"]["schedulingGates"]
-                pod["spec"]["nodeName"] = town.of("nodes")[0]["metadata"]["name"]
-            town.create("pods", pod)
+                pod["spec"]["nodeName"] = cluster.of("nodes")[0]["metadata"]["name"]
+            cluster.create("pods", pod)
             if role == "ending":
-                town.patch("pods", f"p-{index}", {"metadata": {"finalizers": [towns.SLOW]}})
-                town.delete("pods", f"p-{index}", 600)
+                cluster.patch("pods", f"p-{index}", {"metadata": {"finalizers": [mock_clusters.SLOW]}})
+                cluster.delete("pods", f"p-{index}", 600)
             await asyncio.sleep(30)
-        [waits] = (event["message"] for event in town.of("events") if event["reason"] == "GangWaiting")
+        [waits] = (event["message"] for event in cluster.of("events") if event["reason"] == "GangWaiting")
         assert "InsufficientCPU" in waits and words in waits and ("may never end" in waits) == bool(words)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
@@ -282,17 +282,17 @@ def test_executors_are_told_of_drivers_that_have_their_cpu_and_wait_too(
         ((1, 2), "is 1 on pod p-0, which starts alone and does not count", 1),
     ],
 )
-def test_pods_of_one_group_with_different_minimums_are_told(
+def test_pods_of_one_group_with_different_minimums_are_notified(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, minimums: tuple[int, ...], words: str, started: int
 ) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         for index, least in enumerate(minimums):
             pod = live.pod(f"p-{index}")
             pod["metadata"]["labels"] = {"gang": "g", **early(least)}
-            town.create("pods", pod)
+            cluster.create("pods", pod)
         await asyncio.sleep(60)
-        messages = [event["message"] for event in town.of("events") if "min-available" in event["message"]]
-        assert running(town) == started and bool(messages) == bool(words) and all(words in text for text in messages)
+        messages = [event["message"] for event in cluster.of("events") if "min-available" in event["message"]]
+        assert running(cluster) == started and bool(messages) == bool(words) and all(words in text for text in messages)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
@@ -300,7 +300,7 @@ def test_pods_of_one_group_with_different_minimums_are_told(
 @pytest.mark.parametrize(
     ("named", "waits"), [("x", "1 of 2 pods"), ("xx", ""), ("ax", "1 of 2 pods of task group a"), ("aax", "")]
 )
-def test_pods_of_a_task_group_that_is_not_listed_are_told_and_start_without_others(named: str, waits: str) -> None:
+def test_pods_of_a_task_group_that_is_not_listed_are_notified_and_start_without_others(named: str, waits: str) -> None:
     claims, cluster = (pods.ClaimRef("devices", "claim"),), bodies.Cluster()
     members = [bodies.pod(f"p{index}", annotations=tasks(own, a=2), claims=claims) for index, own in enumerate(named)]
     seen = cluster.gang(*members)

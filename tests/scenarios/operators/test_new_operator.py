@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.workloads import interfaces, operators, outlines, watched_kinds
 from tests.scenarios.operators.operator_table import SIZE, TEMPLATE, Operator, Resource, Workload
-from tests.support import days, towns
+from tests.support import episodes, mock_clusters
 from tests.support.groups import job, running
 
 
@@ -40,21 +40,21 @@ def registered(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 async def test_its_gang_starts_whole_and_keeps_the_devices_of_a_lost_pod(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    towns.quiet_scheduler(monkeypatch)
+    mock_clusters.quiet_scheduler(monkeypatch)
     toy = Resource("example.com/v1", "ToyJob", {"replicas": SIZE + 1, "template": TEMPLATE})
-    async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
-        workload = Workload(town, Operator([toy], owns_pods=True))
+    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {}) as cluster:
+        workload = Workload(cluster, Operator([toy], owns_pods=True))
         await workload.install()
         _, lost = await workload.create_pods(0, 1)
         assert workload.nodes() == [], "a pod is missing"
 
-        town.patch(toy.storage, "g", {"spec": {"replicas": SIZE}})  # only the owner's watch can wake the gang
+        cluster.patch(toy.storage, "g", {"spec": {"replicas": SIZE}})  # only the owner's watch can wake the gang
         await asyncio.sleep(2)
         assert len(workload.nodes()) == SIZE
-        assert [each["metadata"]["name"] for each in town.of("gangplacements.muster.dev")] == ["toy-g"]
+        assert [each["metadata"]["name"] for each in cluster.of("gangplacements.muster.dev")] == ["toy-g"]
 
-        await job(town, "next")
-        town.delete("pods", lost)
+        await job(cluster, "next")
+        cluster.delete("pods", lost)
         await asyncio.sleep(4)
         await workload.create_pods(1)
-        assert len(workload.nodes()) == SIZE and not running(town, "next")
+        assert len(workload.nodes()) == SIZE and not running(cluster, "next")

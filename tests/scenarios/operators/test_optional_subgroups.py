@@ -20,7 +20,7 @@ from tests.scenarios.operators.batch_groups import (
     serve,
     started,
 )
-from tests.support import bodies, live, scenarios, towns
+from tests.support import bodies, live, mock_clusters, scenarios
 from tests.support.groups import job
 
 ONE_OF_THREE: JsonDict = {"minSubGroup": 1, "subGroups": pairs("abc")}
@@ -80,62 +80,62 @@ def test_a_subgroup_that_is_its_own_parent_makes_no_circle() -> None:
 def test_pods_above_a_minimum_do_not_start_before_their_subgroup(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nodes: int, wanted: str
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, KAI)
-        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, KAI)
+        cluster.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
         for name in ("a-0", "a-1"):
-            make(town, name, marked(KAI, "a"))
+            make(cluster, name, marked(KAI, "a"))
         await asyncio.sleep(20)
         for index in range(4):
-            make(town, f"b-{index}", marked(KAI, "b"))
+            make(cluster, f"b-{index}", marked(KAI, "b"))
         await asyncio.sleep(60)
-        assert started(town) == wanted
+        assert started(cluster) == wanted
 
     scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
 
 
 def test_an_important_gang_takes_no_subgroup_below_its_minimum(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, KAI)
-        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, KAI)
+        cluster.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
         for name in ("a-0", "a-1", "b-0", "b-1"):
-            make(town, name, marked(KAI, name[0]))
+            make(cluster, name, marked(KAI, name[0]))
         await asyncio.sleep(20)
-        assert started(town) == "aabb"
+        assert started(cluster) == "aabb"
         urgent = live.pod("urgent")
         urgent["metadata"]["labels"], urgent["spec"]["priority"] = {"gang": "urgent"}, 9
-        town.create("pods", urgent)
+        cluster.create("pods", urgent)
         await asyncio.sleep(90)
-        assert started(town, "urgent") == "u" and started(town) in ("", "aa", "bb")
+        assert started(cluster, "urgent") == "u" and started(cluster) in ("", "aa", "bb")
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
 def test_subgroups_join_whole_and_leave_without_the_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, KAI)
-        await job(town, "first")
-        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, KAI)
+        await job(cluster, "first")
+        cluster.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
         for name in ("a-0", "a-1", "b-0", "b-1", "c-0"):
-            make(town, name, marked(KAI, name[0]))
+            make(cluster, name, marked(KAI, name[0]))
         await asyncio.sleep(40)
-        assert started(town) == "aa" and "subgroup c or one above it lacks pods" in said(town)
-        uids = {pod["metadata"]["uid"] for pod in town.pods("g")}
-        await town.restart()
+        assert started(cluster) == "aa" and "subgroup c or one above it lacks pods" in said(cluster)
+        uids = {pod["metadata"]["uid"] for pod in cluster.pods("g")}
+        await cluster.restart()
         await asyncio.sleep(40)
-        assert started(town) == "aa"
-        town.delete("jobs.batch", "first")
-        del town.gangs["first"]
-        town.delete("pods", town.pods("first")[0]["metadata"]["name"])
+        assert started(cluster) == "aa"
+        cluster.delete("jobs.batch", "first")
+        del cluster.gangs["first"]
+        cluster.delete("pods", cluster.pods("first")[0]["metadata"]["name"])
         await asyncio.sleep(60)
-        assert started(town) == "aabb"
-        make(town, "c-1", marked(KAI, "c"))
+        assert started(cluster) == "aabb"
+        make(cluster, "c-1", marked(KAI, "c"))
         await asyncio.sleep(40)
-        assert started(town) == "aabb" and uids < {pod["metadata"]["uid"] for pod in town.pods("g")}
-        town.delete("pods", "a-0")
-        town.delete("pods", "a-1")
+        assert started(cluster) == "aabb" and uids < {pod["metadata"]["uid"] for pod in cluster.pods("g")}
+        cluster.delete("pods", "a-0")
+        cluster.delete("pods", "a-1")
         await asyncio.sleep(60)
-        assert started(town) == "bbcc"
+        assert started(cluster) == "bbcc"
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
@@ -145,20 +145,20 @@ def test_a_pod_without_devices_does_not_make_its_subgroup_needed(
 ) -> None:
     """Each subgroup has a router and a server, and there is room for one server."""
 
-    async def play(town: towns.Town) -> None:
-        await serve(town, KAI)
-        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, KAI)
+        cluster.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
         for subgroup in "ab":
             router, metadata = live.pod(f"router-{subgroup}", gated=False), marked(KAI, subgroup)
             del router["spec"]["resourceClaims"]
-            router["spec"]["nodeName"] = town.of("nodes")[0]["metadata"]["name"]
+            router["spec"]["nodeName"] = cluster.of("nodes")[0]["metadata"]["name"]
             router["metadata"] |= metadata | {"labels": {"gang": "routers", **metadata["labels"]}}
-            town.create("pods", router)
+            cluster.create("pods", router)
         await asyncio.sleep(10)
         for subgroup in "ab":
-            make(town, f"{subgroup}-0", marked(KAI, subgroup))
+            make(cluster, f"{subgroup}-0", marked(KAI, subgroup))
         await asyncio.sleep(60)
-        assert started(town) == "a"
+        assert started(cluster) == "a"
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from scheduler.model import names
-from tests.support import custom_resources, days, live, scenarios, towns, truths
+from tests.support import custom_resources, episodes, invariants, live, mock_clusters, scenarios
 from tests.support.groups import job, running
 from tests.support.operator_manifests import annotated, mpi_job, pytorch_job, ray_cluster, worker_group
 
@@ -19,12 +19,12 @@ SCALES = {"enableInTreeAutoscaling": True}
 class Owner:
     """Plays the operator of one object `g`; each pod with GPUs fills a node."""
 
-    def __init__(self, town, item):
-        self.town, self.item, self._numbers = town, item, itertools.count()
+    def __init__(self, mock_cluster, item):
+        self.cluster, self.item, self._numbers = mock_cluster, item, itertools.count()
         self.storage = f"{item['kind'].lower()}s.{item['apiVersion'].partition('/')[0]}"
 
     def create(self):
-        uid = self.town.create(self.storage, self.item)["metadata"]["uid"]
+        uid = self.cluster.create(self.storage, self.item)["metadata"]["uid"]
         self.reference = {key: self.item[key] for key in ("apiVersion", "kind")} | {"name": "g", "uid": uid}
 
     def pod(self, role, name, labels, gpus=True, owner=None):
@@ -33,7 +33,7 @@ class Owner:
         pod["metadata"]["ownerReferences"] = [(owner or self.reference) | {"controller": True}]
         if not gpus:
             del pod["spec"]["resourceClaims"]
-        self.town.create("pods", pod)
+        self.cluster.create("pods", pod)
 
     def replicas(self, role, indices):
         for index in indices:
@@ -42,8 +42,8 @@ class Owner:
 
     def launcher(self, gpus=False):
         spec = {"template": {"spec": {"containers": []}}}
-        own = self.town.store.get("jobs.batch", "default", "g-launcher")
-        own = own or self.town.create("jobs.batch", {"metadata": {"name": "g-launcher"}, "spec": spec})
+        own = self.cluster.store.get("jobs.batch", "default", "g-launcher")
+        own = own or self.cluster.create("jobs.batch", {"metadata": {"name": "g-launcher"}, "spec": spec})
         owner = {"apiVersion": "batch/v1", "kind": "Job", "name": "g-launcher", "uid": own["metadata"]["uid"]}
         labels = {"training.kubeflow.org/job-name": "g", "training.kubeflow.org/job-role": "launcher"}
         self.pod("launcher", f"g-launcher-x{next(self._numbers)}", labels, gpus, owner)
@@ -59,33 +59,33 @@ class Owner:
         groups = self.item["spec"]["workerGroupSpecs"]
         for group in groups:
             group["replicas"] = replicas.get(group["groupName"], group["replicas"])
-        self.town.patch(self.storage, "g", {"spec": {"workerGroupSpecs": groups}})
+        self.cluster.patch(self.storage, "g", {"spec": {"workerGroupSpecs": groups}})
 
     def delete(self, role, count=None):
-        for pod in [pod for pod in self.town.pods("g") if pod["metadata"]["labels"]["role"] == role][:count]:
-            self.town.delete("pods", pod["metadata"]["name"])
+        for pod in [pod for pod in self.cluster.pods("g") if pod["metadata"]["labels"]["role"] == role][:count]:
+            self.cluster.delete("pods", pod["metadata"]["name"])
 
     async def bound(self, after_s=15):
         """Return how many pods of each role run, once the scheduler has had time."""
         await asyncio.sleep(after_s)
-        alive = (pod for pod in self.town.pods("g") if truths.alive(pod) and pod["spec"].get("nodeName"))
+        alive = (pod for pod in self.cluster.pods("g") if invariants.alive(pod) and pod["spec"].get("nodeName"))
         return Counter(pod["metadata"]["labels"]["role"] for pod in alive)
 
     def events(self):
-        return {event["reason"] for event in self.town.of("events")}
+        return {event["reason"] for event in self.cluster.of("events")}
 
 
 @pytest.fixture
 def cluster(tmp_path, monkeypatch):
-    towns.quiet_scheduler(monkeypatch)
+    mock_clusters.quiet_scheduler(monkeypatch)
 
     @asynccontextmanager
     async def with_owner(item, nodes):
         settings = {"preempt": "execute", "extended_resources": "nvidia.com/gpu=gpu.muster.dev"}
-        async with days.lived_in(tmp_path, f"hgx-h100={nodes}", settings) as town:
-            await custom_resources.install(town.home, item["apiVersion"], item["kind"])
-            await town.restart()
-            owner = Owner(town, item)
+        async with episodes.running_cluster(tmp_path, f"hgx-h100={nodes}", settings) as mock_cluster:
+            await custom_resources.install(mock_cluster.home, item["apiVersion"], item["kind"])
+            await mock_cluster.restart()
+            owner = Owner(mock_cluster, item)
             owner.create()
             yield owner
 
@@ -109,13 +109,13 @@ async def test_four_mpi_workers_on_three_nodes(cluster, spec, workers):
 
 async def test_a_launcher_waits_for_its_workers_and_is_evicted_with_them(cluster):
     async with cluster(mpi_job("g", 2), 2) as mpi:
-        await job(mpi.town, "first")
+        await job(mpi.cluster, "first")
         mpi.replicas("worker", range(2))
         mpi.launcher()
         assert await mpi.bound(60) == {}
-        mpi.town.end("first")
+        mpi.cluster.end("first")
         assert await mpi.bound() == {"launcher": 1, "worker": 2}
-        await job(mpi.town, "urgent", priority=9)
+        await job(mpi.cluster, "urgent", priority=9)
         assert await mpi.bound() == {}
 
 
@@ -126,28 +126,28 @@ async def test_a_launcher_with_gpus_has_the_first_rank(cluster):
         mpi.launcher(gpus=True)
         assert await mpi.bound() == {"launcher": 1, "worker": 2}
         ranks = {
-            pod["metadata"]["annotations"][names.PLANNED_RANK]: pod["metadata"]["name"] for pod in mpi.town.pods("g")
+            pod["metadata"]["annotations"][names.PLANNED_RANK]: pod["metadata"]["name"] for pod in mpi.cluster.pods("g")
         }
         assert ranks == {"0": "g-launcher-x0", "1": "g-worker-0", "2": "g-worker-1"}
 
 
 async def test_workers_keep_capacity_for_a_late_launcher_with_gpus(cluster):
     async with cluster(mpi_job("g", 2, 8, **LATE), 3) as mpi:
-        await job(mpi.town, "first")
+        await job(mpi.cluster, "first")
         mpi.replicas("worker", range(2))
         assert await mpi.bound() == {}
-        mpi.town.end("first")
+        mpi.cluster.end("first")
         assert await mpi.bound() == {"worker": 2}
-        await job(mpi.town, "next")
+        await job(mpi.cluster, "next")
         mpi.launcher(gpus=True)
-        assert (await mpi.bound(), running(mpi.town, "next")) == ({"launcher": 1, "worker": 2}, 0)
+        assert (await mpi.bound(), running(mpi.cluster, "next")) == ({"launcher": 1, "worker": 2}, 0)
 
-        await job(mpi.town, "urgent", 2, priority=9)
-        mpi.town.end("next")
+        await job(mpi.cluster, "urgent", 2, priority=9)
+        mpi.cluster.end("next")
         assert await mpi.bound() == {}
         mpi.launcher(gpus=True)
         mpi.replicas("worker", range(2))
-        mpi.town.end("urgent")
+        mpi.cluster.end("urgent")
         assert await mpi.bound(30) == {"launcher": 1, "worker": 2}
 
 
@@ -156,13 +156,13 @@ async def test_nothing_stays_reserved_for_a_launcher_that_has_come(cluster):
         mpi.replicas("worker", range(2))
         assert await mpi.bound() == {"worker": 2}
         mpi.launcher(gpus=True)
-        await job(mpi.town, "next")
-        assert (await mpi.bound(), running(mpi.town, "next")) == ({"launcher": 1, "worker": 2}, 1)
+        await job(mpi.cluster, "next")
+        assert (await mpi.bound(), running(mpi.cluster, "next")) == ({"launcher": 1, "worker": 2}, 1)
 
 
 async def test_a_late_launcher_with_gpus_stays_in_the_required_domain(cluster):
     async with cluster(annotated(mpi_job("g", 2, 8, **LATE), {names.REQUIRED_LEVEL: "rack"}), 3) as mpi:
-        await scenarios.in_racks_of_two(mpi.town)
+        await scenarios.in_racks_of_two(mpi.cluster)
         mpi.replicas("worker", range(2))
         assert await mpi.bound() == {"worker": 2}
         mpi.launcher(gpus=True)
@@ -174,23 +174,23 @@ async def test_workers_that_outlive_their_job_can_be_preempted(cluster):
     async with cluster(mpi_job("g", 2), 2) as mpi:
         mpi.replicas("worker", range(2))
         assert await mpi.bound() == {"worker": 2}
-        mpi.town.patch(mpi.storage, "g", {"status": {"conditions": [{"type": "Succeeded", "status": "True"}]}})
-        await job(mpi.town, "next")
-        await mpi.town.restart()
+        mpi.cluster.patch(mpi.storage, "g", {"status": {"conditions": [{"type": "Succeeded", "status": "True"}]}})
+        await job(mpi.cluster, "next")
+        await mpi.cluster.restart()
         assert await mpi.bound(200) == {"worker": 2}
-        await job(mpi.town, "urgent", 2, priority=9)
-        assert (await mpi.bound(), running(mpi.town, "urgent")) == ({}, 2)
+        await job(mpi.cluster, "urgent", 2, priority=9)
+        assert (await mpi.bound(), running(mpi.cluster, "urgent")) == ({}, 2)
 
 
 async def test_a_suspended_job_keeps_no_devices(cluster):
     async with cluster(pytorch_job("g", 1), 2) as torch:
         torch.replicas("master", [0])
         torch.replicas("worker", [0])
-        await job(torch.town, "next", 2)
-        torch.town.patch(torch.storage, "g", {"spec": {"runPolicy": {"suspend": True}}})
+        await job(torch.cluster, "next", 2)
+        torch.cluster.patch(torch.storage, "g", {"spec": {"runPolicy": {"suspend": True}}})
         torch.delete("master")
         torch.delete("worker")
-        assert (await torch.bound(5), running(torch.town, "next")) == ({}, 2)
+        assert (await torch.bound(5), running(torch.cluster, "next")) == ({}, 2)
 
 
 @pytest.mark.parametrize(("least", "started"), [(3, {"master": 1, "worker": 2}), (4, {})])
@@ -227,39 +227,39 @@ async def test_a_job_that_would_fail_is_not_moved(cluster, policy, movable):
     async with cluster(item, 1) as torch:
         torch.replicas("master", [0])
         assert await torch.bound() == {"master": 1}
-        assert [each.gang.movable for each in scenarios.machine(torch.town).held] == [movable]
+        assert [each.gang.movable for each in scenarios.machine(torch.cluster).held] == [movable]
 
 
 async def test_a_worker_that_has_succeeded_is_not_waited_for(cluster):
     async with cluster(pytorch_job("g", 1), 2) as torch:
         torch.replicas("master", [0])
         torch.replicas("worker", [0])
-        await job(torch.town, "next")
-        torch.town.patch("pods", "g-worker-0", {"status": {"phase": "Succeeded"}}, "status")
-        assert (await torch.bound(), running(torch.town, "next")) == ({"master": 1}, 1)
+        await job(torch.cluster, "next")
+        torch.cluster.patch("pods", "g-worker-0", {"status": {"phase": "Succeeded"}}, "status")
+        assert (await torch.bound(), running(torch.cluster, "next")) == ({"master": 1}, 1)
 
 
 async def test_running_pods_become_a_gang_when_their_kind_is_watched(tmp_path, monkeypatch):
     """So it is after an upgrade, or once Muster has the permission."""
-    towns.quiet_scheduler(monkeypatch)
-    async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
-        torch = Owner(town, pytorch_job("g", 1))
-        torch.reference = town.controller("kubeflow.org/v1", "PyTorchJob", "g")
+    mock_clusters.quiet_scheduler(monkeypatch)
+    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {}) as mock_cluster:
+        torch = Owner(mock_cluster, pytorch_job("g", 1))
+        torch.reference = mock_cluster.controller("kubeflow.org/v1", "PyTorchJob", "g")
         torch.replicas("master", [0])
         assert await torch.bound() == {"master": 1}
         torch.replicas("worker", [0])
         assert await torch.bound() == {"master": 1, "worker": 1}
-        await custom_resources.install(town.home, "kubeflow.org/v1", "PyTorchJob")
+        await custom_resources.install(mock_cluster.home, "kubeflow.org/v1", "PyTorchJob")
         torch.create()
-        for pod in town.pods("g"):
-            town.patch(
+        for pod in mock_cluster.pods("g"):
+            mock_cluster.patch(
                 "pods",
                 pod["metadata"]["name"],
                 {"metadata": {"ownerReferences": [torch.reference | {"controller": True}]}},
             )
-        await town.restart()
+        await mock_cluster.restart()
         assert await torch.bound(200) == {"master": 1, "worker": 1}
-        assert [each.gang.name for each in scenarios.machine(town).held] == ["default/pytorchjob-g"]
+        assert [each.gang.name for each in scenarios.machine(mock_cluster).held] == ["default/pytorchjob-g"]
 
 
 @pytest.mark.parametrize(
@@ -294,10 +294,10 @@ async def test_a_ray_cluster_scales_from_zero_and_back(cluster):
         ray.scale(b=0)
         ray.delete("b")
         assert await ray.bound() == {"headgroup": 1, "a": 3}
-        await job(ray.town, "next", 3)
+        await job(ray.cluster, "next", 3)
         ray.scale(a=0)
         ray.delete("a")
-        assert (await ray.bound(5), running(ray.town, "next")) == ({"headgroup": 1}, 3)
+        assert (await ray.bound(5), running(ray.cluster, "next")) == ({"headgroup": 1}, 3)
         assert not ray.events() & {"GangInvalid", "GangEvicted", "GangIncomplete"}
 
 
@@ -306,14 +306,14 @@ async def test_a_replica_with_several_hosts_joins_whole(cluster, spec):
     async with cluster(ray_cluster("g", worker_group("a", 1, numOfHosts=2), **spec), 4) as ray:
         ray.ray("headgroup")
         ray.ray("a", 2, replica=0)
-        await job(ray.town, "other")
+        await job(ray.cluster, "other")
         ray.scale(a=2)
         ray.ray("a", 2, replica=1)
         assert await ray.bound() == {"headgroup": 1, "a": 2}
-        ray.town.end("other")
+        ray.cluster.end("other")
         assert await ray.bound() == {"headgroup": 1, "a": 4}
 
-        await job(ray.town, "urgent", priority=9)
+        await job(ray.cluster, "urgent", priority=9)
         assert await ray.bound() == Counter(headgroup=1, a=2 if spec else 0), (
             "only a replica above the minimum leaves alone"
         )
@@ -323,8 +323,8 @@ async def test_the_head_of_ray_outlives_the_eviction_of_its_workers(cluster):
     async with cluster(ray_cluster("g", worker_group("a", 2)), 2) as ray:
         ray.ray("headgroup")
         ray.ray("a", 2)
-        await job(ray.town, "urgent", priority=9)
+        await job(ray.cluster, "urgent", priority=9)
         ray.ray("a", 2)
         assert await ray.bound() == {"headgroup": 1}
-        ray.town.end("urgent")
+        ray.cluster.end("urgent")
         assert await ray.bound() == {"headgroup": 1, "a": 2}

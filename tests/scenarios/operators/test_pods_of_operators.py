@@ -9,7 +9,7 @@ from scheduler.model import names
 from scheduler.workloads import identities
 from scheduler.workloads.operators import ray
 from tests.scenarios.operators.batch_groups import make, said, started
-from tests.support import live, scenarios, towns
+from tests.support import live, mock_clusters, scenarios
 
 GANG = {names.GANG_NAME: "g", names.GANG_SIZE: "3"}
 
@@ -19,16 +19,16 @@ GANG = {names.GANG_NAME: "g", names.GANG_SIZE: "3"}
 def test_a_gang_that_starts_in_part_has_its_head(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, roles: bool, least: dict[str, str]
 ) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         for name, kind in (("head", "head"), ("a", "worker"), ("b", "worker")):
             role = {names.ROLE: "head" if kind == "head" else "gpu-group"} if roles else {}
-            make(town, name, {"annotations": GANG | least | role, "labels": {ray.NODE_TYPE: kind}})
+            make(cluster, name, {"annotations": GANG | least | role, "labels": {ray.NODE_TYPE: kind}})
         await asyncio.sleep(30)
-        assert started(town) == "ah", said(town)
-        town.delete("pods", "b")
-        await town.restart()
+        assert started(cluster) == "ah", said(cluster)
+        cluster.delete("pods", "b")
+        await cluster.restart()
         await asyncio.sleep(30)
-        assert started(town) == "ah", said(town)
+        assert started(cluster) == "ah", said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
@@ -37,23 +37,23 @@ def test_a_gang_that_starts_in_part_has_its_head(
 def test_the_cleanup_of_a_ray_cluster_waits_for_no_workers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, more: dict[str, str]
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        make(town, "cleanup", {"annotations": GANG | more, "labels": {ray.NODE_TYPE: "redis-cleanup"}})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        make(cluster, "cleanup", {"annotations": GANG | more, "labels": {ray.NODE_TYPE: "redis-cleanup"}})
         await asyncio.sleep(30)
-        assert started(town) == "c", said(town)
+        assert started(cluster) == "c", said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 def test_a_cleanup_without_devices_loses_its_gate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         pod = live.pod("cleanup", "g", 3)
         pod["metadata"]["labels"] = {"gang": "g", ray.NODE_TYPE: "redis-cleanup"}
         del pod["spec"]["resourceClaims"]
-        town.create("pods", pod)
+        cluster.create("pods", pod)
         await asyncio.sleep(10)
-        [made] = town.pods("g")
-        assert not made["spec"].get("schedulingGates") and names.GANG_SIZE not in said(town)
+        [made] = cluster.pods("g")
+        assert not made["spec"].get("schedulingGates") and names.GANG_SIZE not in said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
@@ -68,21 +68,21 @@ def test_the_workload_of_a_job_of_volcano_waits_for_no_job_of_kubernetes() -> No
 def test_pods_run_on_while_their_head_moves_up_and_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, roles: bool, nodes: int
 ) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         async def add(name: str, kind: str = "worker") -> None:
             role = {names.ROLE: "head" if kind == "head" else "gpu-group"} if roles else {}
-            make(town, name, {"annotations": GANG | role, "labels": {ray.NODE_TYPE: kind}})
+            make(cluster, name, {"annotations": GANG | role, "labels": {ray.NODE_TYPE: kind}})
             await asyncio.sleep(20)
 
         await add("head", "head")
         for name in "abc":
             await add(name)
-        assert started(town) == ("abch" if nodes == 4 else "abh")
-        town.delete("pods", "a")
+        assert started(cluster) == ("abch" if nodes == 4 else "abh")
+        cluster.delete("pods", "a")
         await asyncio.sleep(30)
         await add("d")
-        assert started(town) == ("bcdh" if nodes == 4 else "bch")
-        ranks = {pod["metadata"]["annotations"].get(names.PLANNED_RANK) for pod in town.pods("g")}
+        assert started(cluster) == ("bcdh" if nodes == 4 else "bch")
+        ranks = {pod["metadata"]["annotations"].get(names.PLANNED_RANK) for pod in cluster.pods("g")}
         assert ranks - {None} == set(map(str, range(nodes)))
 
     scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")

@@ -35,10 +35,10 @@ async def pool(home: live.Cluster, name: str, **labels: str) -> None:
     body = {"apiVersion": INFERENCE, "kind": "InferencePool", "metadata": {"name": name}, "spec": spec}
     await home.api.create(paths.of(INFERENCE, "inferencepools", "default"), body)
     assert home.scheduler and home.scheduler.loop
-    known = home.scheduler.loop.known
+    cache = home.scheduler.loop.cache
 
     async def seen() -> bool:
-        return ("default", name) in known.store["inferencepools"]
+        return ("default", name) in cache.store["inferencepools"]
 
     await home.until(seen)
 

@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.workloads.operators import koordinator
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, make, marked, said, serve, started
-from tests.support import custom_resources, scenarios, towns
+from tests.support import custom_resources, mock_clusters, scenarios
 from tests.support.groups import job, running
 
 QUEUES = "queues.scheduling.volcano.sh"
@@ -17,29 +17,29 @@ NETWORKS = "clusternetworktopologies.scheduling.koordinator.sh"
 
 @pytest.mark.parametrize("queue", ["q", ""])
 def test_no_gang_of_a_closed_queue_starts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, queue: str) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         async def become(state: str) -> None:
             path = f"/apis/scheduling.volcano.sh/v1beta1/queues/{queue or 'default'}"
-            await town.home.api.patch(path, {"status": {"state": state}})
+            await cluster.home.api.patch(path, {"status": {"state": state}})
             await asyncio.sleep(30)
 
-        await custom_resources.install(town.home, "scheduling.volcano.sh/v1beta1", "Queue", "Cluster")
-        await serve(town, VOLCANO)
-        town.create(QUEUES, {"metadata": {"name": queue or "default"}})
+        await custom_resources.install(cluster.home, "scheduling.volcano.sh/v1beta1", "Queue", "Cluster")
+        await serve(cluster, VOLCANO)
+        cluster.create(QUEUES, {"metadata": {"name": queue or "default"}})
         for name in ("first", "second"):
-            make(town, name, {}, "others")
+            make(cluster, name, {}, "others")
         await asyncio.sleep(10)
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"queue": queue}})
-        make(town, "a", marked(VOLCANO))
-        await job(town, "later")
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"queue": queue}})
+        make(cluster, "a", marked(VOLCANO))
+        await job(cluster, "later")
         await become("Closing")
         for name in ("first", "second"):
-            town.delete("pods", name)
+            cluster.delete("pods", name)
             await asyncio.sleep(60)
-            assert not started(town) and running(town, "later") and "which is Closing" in said(town)
+            assert not started(cluster) and running(cluster, "later") and "which is Closing" in said(cluster)
         for state in ("Open", "Closing"):
             await become(state)
-            assert started(town) == "a"
+            assert started(cluster) == "a"
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
@@ -63,27 +63,27 @@ def gather(*layers: str, **more: object) -> str:
 def test_a_layer_that_must_be_gathered_is_a_required_level(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, on_pods: bool, starts: bool, unread: bool
 ) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         plural, _, group = NETWORKS.partition(".")
-        await custom_resources.install(town.home, f"{group}/v1alpha1", "ClusterNetworkTopology", "Cluster", plural)
+        await custom_resources.install(cluster.home, f"{group}/v1alpha1", "ClusterNetworkTopology", "Cluster", plural)
         layers = [
             {"topologyLayer": "Host", "labelKey": ["kubernetes.io/hostname"], "parentTopologyLayer": "Rack"},
             {"topologyLayer": "NodeTopologyLayer", "parentTopologyLayer": "Host"},
             {"topologyLayer": "Rack", "labelKey": ["muster.dev/rack"], "parentTopologyLayer": "Other"},
             {"topologyLayer": "Other", "labelKey": ["no-level"]},
         ]
-        town.create(NETWORKS, {"metadata": {"name": "default"}, "spec": {"networkTopologySpec": layers}})
-        await serve(town, koordinator.KIND)
+        cluster.create(NETWORKS, {"metadata": {"name": "default"}, "spec": {"networkTopologySpec": layers}})
+        await serve(cluster, koordinator.KIND)
         prefix = "gang.scheduling.koordinator.sh/"
         notes = {f"{prefix}network-topology-spec": text}
         metadata = {"annotations": notes | {f"{prefix}name": "g", f"{prefix}min-available": "2"}}
         if not on_pods:
             item = {"metadata": {"name": "g", "annotations": notes}, "spec": {"minMember": 2}}
-            town.create(STORAGE[koordinator.KIND], item)
+            cluster.create(STORAGE[koordinator.KIND], item)
             metadata = {"labels": {"pod-group.scheduling.sigs.k8s.io": "g"}}
         for name in "ab":
-            make(town, name, metadata)
+            make(cluster, name, metadata)
         await asyncio.sleep(40)
-        assert (bool(started(town)), "network-topology-spec" in said(town)) == (starts, unread), said(town)
+        assert (bool(started(cluster)), "network-topology-spec" in said(cluster)) == (starts, unread), said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

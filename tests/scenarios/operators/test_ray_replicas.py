@@ -22,7 +22,7 @@ from tests.scenarios.operators.batch_groups import (
     serve,
     started,
 )
-from tests.support import bodies, scenarios, towns
+from tests.support import bodies, mock_clusters, scenarios
 from tests.support.groups import job, running
 
 
@@ -92,18 +92,18 @@ def test_the_submitter_of_a_ray_job_leaves_replicas_whole() -> None:
 
 
 def test_replicas_of_a_task_group_come_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         for name in ("h", "a0", "a1", "b0", "b1"):
-            make(town, name, with_task("YuniKorn", name, {"h": 1, "big": 2}))
+            make(cluster, name, with_task("YuniKorn", name, {"h": 1, "big": 2}))
         await asyncio.sleep(40)
-        assert started(town) == "aah", "one node is free"
-        await town.restart()
+        assert started(cluster) == "aah", "one node is free"
+        await cluster.restart()
         await asyncio.sleep(40)
-        assert started(town) == "aah"
+        assert started(cluster) == "aah"
         for name in ("a0", "a1"):
-            town.delete("pods", name)
+            cluster.delete("pods", name)
         await asyncio.sleep(40)
-        assert started(town) == "bbh"
+        assert started(cluster) == "bbh"
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
@@ -115,25 +115,25 @@ def test_a_cluster_waits_for_the_pods_of_a_replica() -> None:
 @pytest.mark.parametrize("kind", [SIGS, VOLCANO])
 @pytest.mark.parametrize("least", [1, 3], ids=["scales from zero", "one replica at least"])
 def test_replicas_come_and_go_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, least: int) -> None:
-    async def create(town: towns.Town, *names: str) -> None:
+    async def create(cluster: mock_clusters.MockCluster, *names: str) -> None:
         for name in names:
-            make(town, name, of_ray(kind, name))
+            make(cluster, name, of_ray(kind, name))
         await asyncio.sleep(40)
 
-    async def play(town: towns.Town) -> None:
-        if kind == VOLCANO:  # a town has the other kind
-            await serve(town, kind)
-        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": least}})
-        await create(town, "h", "a0", "a1")
-        await create(town, "b0", "b1")
-        assert started(town) == "aah", "one node is free"
-        await town.restart()
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        if kind == VOLCANO:  # a mock cluster has the other kind
+            await serve(cluster, kind)
+        cluster.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": least}})
+        await create(cluster, "h", "a0", "a1")
+        await create(cluster, "b0", "b1")
+        assert started(cluster) == "aah", "one node is free"
+        await cluster.restart()
         await asyncio.sleep(40)
-        assert started(town) == "aah"
+        assert started(cluster) == "aah"
         for name in ("a0", "a1"):  # as KubeRay does when one of them fails
-            town.delete("pods", name)
-        await create(town, "c0", "c1")
-        assert started(town) in ("bbh", "cch")
+            cluster.delete("pods", name)
+        await create(cluster, "c0", "c1")
+        assert started(cluster) in ("bbh", "cch")
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
@@ -142,16 +142,16 @@ def test_replicas_come_and_go_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 def test_a_cluster_gives_up_a_replica_above_its_sum(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, least: int
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        town.create(STORAGE[SIGS], {"metadata": {"name": "g"}, "spec": {"minMember": least}})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        cluster.create(STORAGE[SIGS], {"metadata": {"name": "g"}, "spec": {"minMember": least}})
         for names in (("h", "b0", "b1"), ("a0", "a1")):
             for name in names:
-                make(town, name, of_ray(SIGS, name))
+                make(cluster, name, of_ray(SIGS, name))
             await asyncio.sleep(40)
-        assert started(town) == "aabbh"
-        await job(town, "urgent", priority=100)
+        assert started(cluster) == "aabbh"
+        await job(cluster, "urgent", priority=100)
         await asyncio.sleep(60)
-        assert started(town) in ("aah", "bbh") and running(town, "urgent")
+        assert started(cluster) in ("aah", "bbh") and running(cluster, "urgent")
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=5", preempt="execute")
 
@@ -160,20 +160,20 @@ def test_a_cluster_gives_up_a_replica_above_its_sum(
 def test_half_a_replica_that_an_earlier_release_has_started_leaves_before_a_whole_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, half: str
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        town.create(STORAGE[SIGS], {"metadata": {"name": "g"}, "spec": {"minMember": 3}})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        cluster.create(STORAGE[SIGS], {"metadata": {"name": "g"}, "spec": {"minMember": 3}})
         with monkeypatch.context() as earlier:
             earlier.setattr(ray, "_ray_hosts", lambda _: {})
             for names in (("h", "b0", "b1"), (f"{half}0", f"{half}1")):
                 for name in names:
-                    make(town, name, of_ray(SIGS, name))
+                    make(cluster, name, of_ray(SIGS, name))
                 await asyncio.sleep(40)
-        assert sorted(started(town)) == sorted(f"bbh{half}")
-        await town.restart()
+        assert sorted(started(cluster)) == sorted(f"bbh{half}")
+        await cluster.restart()
         await asyncio.sleep(40)
-        await job(town, "urgent", priority=100)
+        await job(cluster, "urgent", priority=100)
         await asyncio.sleep(60)
-        assert started(town) == "bbh" and running(town, "urgent")
+        assert started(cluster) == "bbh" and running(cluster, "urgent")
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
@@ -182,14 +182,14 @@ def test_half_a_replica_that_an_earlier_release_has_started_leaves_before_a_whol
 def test_the_last_replica_leaves_before_the_head(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pods: str, stay: str
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        town.create(STORAGE[SIGS], {"metadata": {"name": "g"}, "spec": {"minMember": 1}})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        cluster.create(STORAGE[SIGS], {"metadata": {"name": "g"}, "spec": {"minMember": 1}})
         for name in pods.split():
-            make(town, name, of_ray(SIGS, name))
+            make(cluster, name, of_ray(SIGS, name))
         await asyncio.sleep(40)
-        assert started(town) == f"aa{stay}"
-        town.submit(towns.Gang("urgent", "bare", 2, 8, priority=100))
+        assert started(cluster) == f"aa{stay}"
+        cluster.submit(mock_clusters.Gang("urgent", "bare", 2, 8, priority=100))
         await asyncio.sleep(60)
-        assert started(town) == stay and running(town, "urgent")
+        assert started(cluster) == stay and running(cluster, "urgent")
 
     scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={len(pods.split())}", preempt="execute")

@@ -11,59 +11,63 @@ from scheduler.workloads.groups import task_minimums
 from scheduler.workloads.operators import kai
 from scheduler.writer import evictors
 from tests.scenarios.operators.batch_groups import KAI, STORAGE, make, marked, pairs, said, serve, started
-from tests.support import bodies, live, scenarios, towns
+from tests.support import bodies, live, mock_clusters, scenarios
 from tests.support.groups import job, running
 
 
-async def lose_pod(town: towns.Town, spec: JsonDict, notes: JsonDict | None = None, subgroups: str = "ab") -> JsonDict:
+async def lose_pod(
+    cluster: mock_clusters.MockCluster, spec: JsonDict, notes: JsonDict | None = None, subgroups: str = "ab"
+) -> JsonDict:
     """Start subgroups of two, of which all but the first lose a pod with its node; return the metadata for successors."""
-    await serve(town, KAI)
-    uid = town.create("configmaps", {"metadata": {"name": "g"}})["metadata"]["uid"]
+    await serve(cluster, KAI)
+    uid = cluster.create("configmaps", {"metadata": {"name": "g"}})["metadata"]["uid"]
     owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "g", "uid": uid, "controller": True}
-    town.create(
+    cluster.create(
         STORAGE[KAI], {"metadata": {"name": "g"}, "spec": {"minSubGroup": 1, "subGroups": pairs(subgroups)} | spec}
     )
     for name in (f"{subgroup}-{index}" for subgroup in subgroups for index in range(2)):
         metadata = marked(KAI, name[0]) | {"ownerReferences": [owner]}
         metadata["annotations"] |= notes or {}
-        make(town, name, metadata)
+        make(cluster, name, metadata)
     await asyncio.sleep(20)
-    assert started(town) == "".join(sorted(subgroups * 2))
+    assert started(cluster) == "".join(sorted(subgroups * 2))
     for lost in (f"{subgroup}-1" for subgroup in subgroups[1:]):
-        [node] = [pod["spec"]["nodeName"] for pod in town.pods("g") if pod["metadata"]["name"] == lost]
-        await town.home.api.patch(f"/api/v1/nodes/{node}", {"spec": {"unschedulable": True}})
-        town.delete("pods", lost)
+        [node] = [pod["spec"]["nodeName"] for pod in cluster.pods("g") if pod["metadata"]["name"] == lost]
+        await cluster.home.api.patch(f"/api/v1/nodes/{node}", {"spec": {"unschedulable": True}})
+        cluster.delete("pods", lost)
     return metadata
 
 
 @pytest.mark.parametrize("recreated", ["", "gpus-8", "gpus-4"])
 def test_the_rest_leaves_once_a_gang_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, recreated: str) -> None:
-    async def play(town: towns.Town) -> None:
-        metadata = await lose_pod(town, {})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        metadata = await lose_pod(cluster, {})
         if recreated:
             successor = live.pod("b-2", claim=recreated)
             successor["metadata"] |= metadata | {"labels": {"gang": "g", **metadata["labels"]}}
-            town.create("pods", successor)
+            cluster.create("pods", successor)
         await asyncio.sleep(300)
-        assert started(town) == "aab"
-        town.submit(towns.Gang("next", "job", 1, 8, 0))
+        assert started(cluster) == "aab"
+        cluster.submit(mock_clusters.Gang("next", "job", 1, 8, 0))
         for _ in range(600):
             await asyncio.sleep(0.1)
-            if started(town) != "aab":
+            if started(cluster) != "aab":
                 break
         if recreated:  # while the evicted pod still ends
-            make(town, "b-3", metadata)
+            make(cluster, "b-3", metadata)
         await asyncio.sleep(60)
-        assert started(town) == "aa" and running(town, "next") and "subgroup b is below" in said(town)
-        for node in town.of("nodes"):
-            await town.home.api.patch(f"/api/v1/nodes/{node['metadata']['name']}", {"spec": {"unschedulable": False}})
+        assert started(cluster) == "aa" and running(cluster, "next") and "subgroup b is below" in said(cluster)
+        for node in cluster.of("nodes"):
+            await cluster.home.api.patch(
+                f"/api/v1/nodes/{node['metadata']['name']}", {"spec": {"unschedulable": False}}
+            )
         await asyncio.sleep(30)
-        assert started(town) == "aa"
-        town.delete("jobs.batch", "next")
-        del town.gangs["next"]
-        town.delete("pods", town.pods("next")[0]["metadata"]["name"])
+        assert started(cluster) == "aa"
+        cluster.delete("jobs.batch", "next")
+        del cluster.gangs["next"]
+        cluster.delete("pods", cluster.pods("next")[0]["metadata"]["name"])
         await asyncio.sleep(60)
-        assert started(town) == ("aabb" if recreated else "aa")
+        assert started(cluster) == ("aabb" if recreated else "aa")
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
@@ -82,11 +86,11 @@ def test_the_rest_leaves_once_a_gang_waits(tmp_path: Path, monkeypatch: pytest.M
 def test_the_rest_stays_in_its_grace_period_or_if_it_is_needed_or_protected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spec: JsonDict, notes: JsonDict, after_s: int
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await lose_pod(town, spec, notes)
-        await job(town, "next")
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await lose_pod(cluster, spec, notes)
+        await job(cluster, "next")
         await asyncio.sleep(after_s)
-        assert started(town) == "aab"
+        assert started(cluster) == "aab"
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
@@ -95,11 +99,11 @@ def test_the_rest_stays_in_its_grace_period_or_if_it_is_needed_or_protected(
 def test_the_rest_stays_for_a_gang_that_may_evict_nobody_or_needs_more(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, preempt: str, size: int, priority: int
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await lose_pod(town, {})
-        await job(town, "next", size, priority)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await lose_pod(cluster, {})
+        await job(cluster, "next", size, priority)
         await asyncio.sleep(300)
-        assert started(town) == "aab"
+        assert started(cluster) == "aab"
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt=preempt)
 
@@ -107,17 +111,17 @@ def test_the_rest_stays_for_a_gang_that_may_evict_nobody_or_needs_more(
 def test_the_reason_outlasts_that_of_the_eviction_api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     mark, seen = evictors.Evictor._mark, []
 
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         async def look_and_mark(self: evictors.Evictor, pod: pods.Pod, condition: evictors.Condition) -> None:
-            for item in (item for item in town.pods("g") if "deletionTimestamp" in item["metadata"]):
+            for item in (item for item in cluster.pods("g") if "deletionTimestamp" in item["metadata"]):
                 theirs = {"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"}
                 others = [each for each in item["status"]["conditions"] if each["type"] != theirs["type"]]
                 seen.append(pods.read(item | {"status": {"conditions": [theirs, *others]}}))
             await mark(self, pod, condition)
 
         monkeypatch.setattr(evictors.Evictor, "_mark", look_and_mark)
-        await lose_pod(town, {})
-        await job(town, "next")
+        await lose_pod(cluster, {})
+        await job(cluster, "next")
         await asyncio.sleep(200)
         assert [(pod.disrupted, pod.evicted) for pod in seen] == [(task_minimums.STALE, "")]
 
@@ -140,10 +144,10 @@ def test_a_pending_pod_without_devices_saves_its_subgroup_and_makes_none_spare(
 
 
 def test_two_subgroups_leave_for_a_gang_that_needs_both(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
-        await lose_pod(town, {}, subgroups="abc")
-        await job(town, "next", 2)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await lose_pod(cluster, {}, subgroups="abc")
+        await job(cluster, "next", 2)
         await asyncio.sleep(400)
-        assert (started(town), running(town, "next")) == ("aa", 2)
+        assert (started(cluster), running(cluster, "next")) == ("aa", 2)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6", preempt="execute")

@@ -39,7 +39,7 @@ def pod(owner: dict[str, Any], index: int) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("level", [POOL, ""])
-async def test_room_is_kept_for_the_workers(tmp_path: Path, level: str) -> None:
+async def test_capacity_is_kept_for_the_workers(tmp_path: Path, level: str) -> None:
     """Only one pool holds them all; a gang that comes between leader and workers would take their nodes."""
     async with live.cluster(tmp_path, "hgx-h100=6") as home:
         pools = await pooled(home, 1, 3, 2)
@@ -58,7 +58,7 @@ async def test_room_is_kept_for_the_workers(tmp_path: Path, level: str) -> None:
         assert not level or pools[again["first-0-0"]] == "p1"
 
 
-async def test_the_leader_waits_until_its_workers_have_room(tmp_path: Path) -> None:
+async def test_the_leader_waits_until_its_workers_have_capacity(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=3") as home:
         await pooled(home, 3)
         await home.start(level_labels=POOL)
@@ -72,7 +72,7 @@ async def test_the_leader_waits_until_its_workers_have_room(tmp_path: Path) -> N
 
 
 @clocks.virtual
-async def test_an_old_leader_needs_room_for_the_workers_of_its_own_revision(tmp_path: Path) -> None:
+async def test_an_old_leader_needs_capacity_for_the_workers_of_its_own_revision(tmp_path: Path) -> None:
     """Below a partition it gets workers with eight GPUs, although those of the set have one by now."""
     async with live.cluster(tmp_path, "hgx-h100=3") as home:
         await pooled(home, 3)
@@ -98,7 +98,7 @@ async def test_an_old_leader_needs_room_for_the_workers_of_its_own_revision(tmp_
 
 
 @pytest.mark.parametrize(("workers", "claim"), [(2, "absent"), (9, "eight")])
-async def test_workers_that_can_not_be_foreseen_or_never_fit_say_so_themselves(
+async def test_workers_that_can_not_be_foreseen_or_never_fit_report_it_themselves(
     tmp_path: Path, workers: int, claim: str
 ) -> None:
     async with live.cluster(tmp_path, "hgx-h100=3") as home:

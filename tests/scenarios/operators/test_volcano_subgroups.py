@@ -23,7 +23,7 @@ from tests.scenarios.operators.batch_groups import (
     started,
     tier,
 )
-from tests.support import bodies, custom_resources, scenarios, towns
+from tests.support import bodies, custom_resources, mock_clusters, scenarios
 
 
 def sized(size: int, least: int, members: int = 1, **more: JsonDict) -> JsonDict:
@@ -73,31 +73,31 @@ def test_a_group_waits_for_the_pods_of_its_subgroups(spec: JsonDict, subgroups: 
 
 @pytest.mark.parametrize("level", [{}, tier("rack")])
 def test_further_subgroups_join_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: JsonDict) -> None:
-    def create(town: towns.Town, *names: str) -> None:
+    def create(cluster: mock_clusters.MockCluster, *names: str) -> None:
         for name in names:
-            make(town, name, of_subgroup(VOLCANO, name[0]))
+            make(cluster, name, of_subgroup(VOLCANO, name[0]))
 
-    async def play(town: towns.Town) -> None:
-        await serve(town, VOLCANO)
-        town.submit(towns.Gang("other", "bare", 1, 8))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, VOLCANO)
+        cluster.submit(mock_clusters.Gang("other", "bare", 1, 8))
         spec = sized(2, 1, 2)
         spec["subGroupPolicy"][0] |= level
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": spec})
-        create(town, "0-a", "1-a")
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": spec})
+        create(cluster, "0-a", "1-a")
         await asyncio.sleep(40)
-        assert not started(town), "minMember is reached, but no subgroup is whole"
-        create(town, "1-b")
+        assert not started(cluster), "minMember is reached, but no subgroup is whole"
+        create(cluster, "1-b")
         await asyncio.sleep(40)
-        assert started(town) == "11"
-        create(town, "0-b")
+        assert started(cluster) == "11"
+        create(cluster, "0-b")
         await asyncio.sleep(40)
-        await town.restart()
+        await cluster.restart()
         await asyncio.sleep(40)
-        assert started(town) == "11", "one node is free, and subgroup 0 needs two"
-        for pod in town.pods("other"):
-            town.delete("pods", pod["metadata"]["name"])
+        assert started(cluster) == "11", "one node is free, and subgroup 0 needs two"
+        for pod in cluster.pods("other"):
+            cluster.delete("pods", pod["metadata"]["name"])
         await asyncio.sleep(60)
-        assert started(town) == "0011" and "does not read" not in said(town)
+        assert started(cluster) == "0011" and "does not read" not in said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
@@ -126,26 +126,26 @@ def test_the_number_of_a_tier_is_the_level_of_its_name(tiers: list[tuple[int, st
     assert (volcano.TIER_REMEDY in "".join(unread_keys.of(whole, cluster.objects))) == (not level)
 
 
-def hyper_node(town: towns.Town, number: int, name: str) -> None:
+def hyper_node(cluster: mock_clusters.MockCluster, number: int, name: str) -> None:
     item = {"metadata": {"name": f"tier-{number}"}, "spec": {"tier": number, "tierName": name}}
-    town.create("hypernodes.topology.volcano.sh", item)
+    cluster.create("hypernodes.topology.volcano.sh", item)
 
 
 def test_a_gang_keeps_to_the_tier_that_hyper_nodes_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
-        await custom_resources.install(town.home, "topology.volcano.sh/v1alpha1", "HyperNode", "Cluster")
-        await serve(town, VOLCANO)
-        hyper_node(town, 1, "kubernetes.io/hostname")
-        hyper_node(town, 3, "muster.dev/block")
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await custom_resources.install(cluster.home, "topology.volcano.sh/v1alpha1", "HyperNode", "Cluster")
+        await serve(cluster, VOLCANO)
+        hyper_node(cluster, 1, "kubernetes.io/hostname")
+        hyper_node(cluster, 3, "muster.dev/block")
         spec = {"minMember": 2, "networkTopology": {"mode": "hard", "highestTierAllowed": 2}}
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": spec})
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": spec})
         for name in "ab":
-            make(town, name, marked(VOLCANO))
+            make(cluster, name, marked(VOLCANO))
         await asyncio.sleep(40)
-        assert not started(town), "each pod fills a node"
-        hyper_node(town, 2, "muster.dev/rack")
+        assert not started(cluster), "each pod fills a node"
+        hyper_node(cluster, 2, "muster.dev/rack")
         await asyncio.sleep(40)
-        assert started(town) == "ab" and "does not read" not in said(town)
+        assert started(cluster) == "ab" and "does not read" not in said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
@@ -153,14 +153,14 @@ def test_a_gang_keeps_to_the_tier_that_hyper_nodes_name(tmp_path: Path, monkeypa
 TIER_1: JsonDict = {"networkTopology": {"mode": "hard", "highestTierAllowed": 1}}
 
 
-async def submit(town: towns.Town, spec: JsonDict, tier_name: str) -> None:
+async def submit(cluster: mock_clusters.MockCluster, spec: JsonDict, tier_name: str) -> None:
     """Make a group of two pods, which each fill a node, in a cluster with one tier."""
-    await custom_resources.install(town.home, "topology.volcano.sh/v1alpha1", "HyperNode", "Cluster")
-    await serve(town, VOLCANO)
-    hyper_node(town, 1, tier_name)
-    town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2, **spec}})
+    await custom_resources.install(cluster.home, "topology.volcano.sh/v1alpha1", "HyperNode", "Cluster")
+    await serve(cluster, VOLCANO)
+    hyper_node(cluster, 1, tier_name)
+    cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2, **spec}})
     for name in "ab":
-        make(town, name, of_subgroup(VOLCANO, "0"))
+        make(cluster, name, of_subgroup(VOLCANO, "0"))
     await asyncio.sleep(40)
 
 
@@ -168,9 +168,9 @@ async def submit(town: towns.Town, spec: JsonDict, tier_name: str) -> None:
 def test_a_number_whose_tier_is_no_level_refuses_no_gang(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spec: JsonDict
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await submit(town, spec, "volcano.sh/tor")
-        assert started(town) == "ab" and volcano.TIER_REMEDY in said(town)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await submit(cluster, spec, "volcano.sh/tor")
+        assert started(cluster) == "ab" and volcano.TIER_REMEDY in said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
@@ -178,16 +178,16 @@ def test_a_number_whose_tier_is_no_level_refuses_no_gang(
 def test_a_number_holds_once_its_tier_is_a_level(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     label = "network.topology.nvidia.com/accelerator"
 
-    async def play(town: towns.Town) -> None:
-        nodes = [node["metadata"]["name"] for node in town.of("nodes")]
-        make(town, "first", {}, "first")
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        nodes = [node["metadata"]["name"] for node in cluster.of("nodes")]
+        make(cluster, "first", {}, "first")
         await asyncio.sleep(20)
-        await submit(town, TIER_1, label)
+        await submit(cluster, TIER_1, label)
         for node in nodes:
-            town.patch("nodes", node, {"metadata": {"labels": {label: f"of-{node}"}}})
+            cluster.patch("nodes", node, {"metadata": {"labels": {label: f"of-{node}"}}})
         await asyncio.sleep(20)
-        town.delete("pods", "first", 0)
+        cluster.delete("pods", "first", 0)
         await asyncio.sleep(60)
-        assert not started(town) and "no accelerator can hold gang default/group-g" in said(town)
+        assert not started(cluster) and "no accelerator can hold gang default/group-g" in said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

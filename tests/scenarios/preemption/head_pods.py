@@ -4,7 +4,7 @@ from scheduler.model import names
 from tests.support import live
 
 
-def pod(town, name, size, gpus, cpu=1, **spec):
+def pod(cluster, name, size, gpus, cpu=1, **spec):
     """Make a pod of the gang that the first part of its name says; those of x and y are important."""
     gang = name.partition("-")[0]
     item = live.pod(name, gang, size, f"gpus-{gpus}")
@@ -14,10 +14,10 @@ def pod(town, name, size, gpus, cpu=1, **spec):
         del item["spec"]["resourceClaims"]
         item["spec"]["schedulerName"] = "nobody"
     item["spec"] |= {"priority": 10 * (gang in "xy")} | spec
-    town.create("pods", item)
+    cluster.create("pods", item)
 
 
-def head_node(town, **spec):
-    status = town.of("nodes")[0]["status"]
-    town.create("nodes", {"metadata": {"name": "cpu", "labels": {"pool": "heads"}}, "spec": spec, "status": status})
-    town.patch("nodes", "cpu", {"status": status}, "status")
+def head_node(cluster, **spec):
+    status = cluster.of("nodes")[0]["status"]
+    cluster.create("nodes", {"metadata": {"name": "cpu", "labels": {"pool": "heads"}}, "spec": spec, "status": status})
+    cluster.patch("nodes", "cpu", {"status": status}, "status")

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.lifecycle.views import disruption_budgets
+from scheduler.lifecycle.views.eviction import disruption_budgets
 from tests.support import bodies, live
 from tests.support.disruption_budgets import DEFINITION, budget
 
@@ -30,7 +30,7 @@ async def test_a_budget_counts_pods_that_left_before_its_controller_does(tmp_pat
 
         async def known() -> bool:
             assert loop is not None
-            return bool(loop.known.store["budgets"]) and loop.known.store["pods"]["default", "a-1"].ready
+            return bool(loop.cache.store["budgets"]) and loop.cache.store["pods"]["default", "a-1"].ready
 
         await home.until(known)
         important = [live.pod(f"high-{i}") for i in range(3)]

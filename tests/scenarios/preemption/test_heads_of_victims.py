@@ -9,7 +9,7 @@ from tests.support import live, scenarios
 from tests.support.scenarios import message, running_pods
 
 
-def pod(town, name, gang, gpus, cpu, node=""):
+def pod(cluster, name, gang, gpus, cpu, node=""):
     size, tenant = 2 if gang in ("low", "far") else 1, "owner" if gang == "own" else "guest"
     item = live.pod(name, gang, size, f"gpus-{gpus or 1}")
     item["metadata"]["labels"] = {"gang": gang, names.TENANT: tenant}
@@ -20,7 +20,7 @@ def pod(town, name, gang, gpus, cpu, node=""):
         item["spec"]["nodeName"] = node
     elif node:
         item["spec"]["nodeSelector"] = {levels.HOSTNAME: node}
-    town.create("pods", item)
+    cluster.create("pods", item)
 
 
 @pytest.fixture
@@ -30,10 +30,10 @@ def lived(tmp_path, monkeypatch):
     quotas.write_text(f"apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {{tenants: {tenants}}}\n")
 
     def live_with(play, nodes):
-        async def with_quotas(town):
-            town.settings["quotas"] = str(quotas)
-            await town.restart()
-            await play(town, *sorted(node["metadata"]["name"] for node in town.of("nodes")))
+        async def with_quotas(cluster):
+            cluster.settings["quotas"] = str(quotas)
+            await cluster.restart()
+            await play(cluster, *sorted(node["metadata"]["name"] for node in cluster.of("nodes")))
 
         scenarios.run(tmp_path, monkeypatch, with_quotas, f"hgx-h100={nodes}", preempt="execute")
 
@@ -41,26 +41,28 @@ def lived(tmp_path, monkeypatch):
 
 
 def test_a_borrower_leaves_whose_head_has_the_cpu(lived):
-    async def play(town, node):
-        pod(town, "head", "low", 0, 200, node)
-        pod(town, "worker", "low", 8, 1)
+    async def play(cluster, node):
+        pod(cluster, "head", "low", 0, 200, node)
+        pod(cluster, "worker", "low", 8, 1)
         await asyncio.sleep(20)
-        pod(town, "wanted", "own", 8, 100)
+        pod(cluster, "wanted", "own", 8, 100)
         await asyncio.sleep(60)
-        assert running_pods(town) == {"wanted"}
+        assert running_pods(cluster) == {"wanted"}
 
     lived(play, 1)
 
 
-def test_a_borrower_stays_beside_a_pod_that_keeps_the_cpu_and_the_status_says_so(lived):
-    async def play(town, node):
-        pod(town, "other", "", 0, 200, node)
-        pod(town, "worker", "lone", 8, 1)
+def test_a_borrower_stays_beside_a_pod_that_keeps_the_cpu_and_the_status_reports_it(lived):
+    async def play(cluster, node):
+        pod(cluster, "other", "", 0, 200, node)
+        pod(cluster, "worker", "lone", 8, 1)
         await asyncio.sleep(20)
-        pod(town, "wanted", "own", 8, 100)
+        pod(cluster, "wanted", "own", 8, 100)
         await asyncio.sleep(60)
-        assert running_pods(town) == {"other", "worker"}
-        assert "preemption would not help" in message(town, "gang-own") and "lack 76 CPUs" in message(town, "gang-own")
+        assert running_pods(cluster) == {"other", "worker"}
+        assert "preemption would not help" in message(cluster, "gang-own") and "lack 76 CPUs" in message(
+            cluster, "gang-own"
+        )
 
     lived(play, 1)
 
@@ -68,45 +70,45 @@ def test_a_borrower_stays_beside_a_pod_that_keeps_the_cpu_and_the_status_says_so
 def test_a_borrower_leaves_whole_of_which_only_the_head_is_in_the_way(lived):
     """The head is on the first node, and its worker on another one, which the owner does not select."""
 
-    async def play(town, first, second):
-        pod(town, "head", "far", 0, 200, first)
-        pod(town, "worker", "far", 8, 1, second)
-        pod(town, "near", "near", 8, 1, first)
+    async def play(cluster, first, second):
+        pod(cluster, "head", "far", 0, 200, first)
+        pod(cluster, "worker", "far", 8, 1, second)
+        pod(cluster, "near", "near", 8, 1, first)
         await asyncio.sleep(20)
-        pod(town, "wanted", "own", 8, 100, first)
+        pod(cluster, "wanted", "own", 8, 100, first)
         await asyncio.sleep(60)
-        assert running_pods(town) == {"wanted"}
+        assert running_pods(cluster) == {"wanted"}
 
     lived(play, 2)
 
 
-async def contest_a_waiting_gang(town, node, head_cpu, wanted_cpu):
+async def contest_a_waiting_gang(cluster, node, head_cpu, wanted_cpu):
     """Have the owner ask for the GPUs that a borrower with a running head is about to get."""
-    pod(town, "old", "old", 8, 1)
-    pod(town, "head", "low", 0, head_cpu, node)
+    pod(cluster, "old", "old", 8, 1)
+    pod(cluster, "head", "low", 0, head_cpu, node)
     await asyncio.sleep(20)
-    town.patch("pods", "old", {"metadata": {"finalizers": ["example.com/hold"]}})
-    town.delete("pods", "old", 100)
-    pod(town, "worker", "low", 8, 1)
-    pod(town, "lower", "lower", 8, 1)
+    cluster.patch("pods", "old", {"metadata": {"finalizers": ["example.com/hold"]}})
+    cluster.delete("pods", "old", 100)
+    pod(cluster, "worker", "low", 8, 1)
+    pod(cluster, "lower", "lower", 8, 1)
     await asyncio.sleep(1)
-    pod(town, "wanted", "own", 8, wanted_cpu)
+    pod(cluster, "wanted", "own", 8, wanted_cpu)
     await asyncio.sleep(20)
-    town.patch("pods", "old", {"metadata": {"finalizers": None}})
+    cluster.patch("pods", "old", {"metadata": {"finalizers": None}})
     await asyncio.sleep(120)
 
 
 def test_a_head_leaves_too_whose_worker_still_waits_for_its_gpus(lived):
-    async def play(town, node):
-        await contest_a_waiting_gang(town, node, 200, 100)
-        assert running_pods(town) == {"wanted"}
+    async def play(cluster, node):
+        await contest_a_waiting_gang(cluster, node, 200, 100)
+        assert running_pods(cluster) == {"wanted"}
 
     lived(play, 1)
 
 
 def test_a_waiting_gang_stays_whose_head_is_in_nobody_s_way(lived):
-    async def play(town, node):
-        await contest_a_waiting_gang(town, node, 1, 1)
-        assert running_pods(town) == {"head", "wanted"} and len(town.pods("low")) == 2
+    async def play(cluster, node):
+        await contest_a_waiting_gang(cluster, node, 1, 1)
+        assert running_pods(cluster) == {"head", "wanted"} and len(cluster.pods("low")) == 2
 
     lived(play, 1)

@@ -9,7 +9,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from scheduler.workloads.operators import kai, ray, volcano
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, Play, make, marked, said, serve, started
-from tests.support import scenarios, towns
+from tests.support import mock_clusters, scenarios
 from tests.support.groups import job, running
 
 MARK = {volcano.PREEMPTABLE: "false"}
@@ -21,16 +21,18 @@ def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
     return lambda play, nodes: scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
 
 
-async def start(town: towns.Town, protected: str, least: int, mark: JsonDict = MARK, tenant: str = "") -> None:
+async def start(
+    cluster: mock_clusters.MockCluster, protected: str, least: int, mark: JsonDict = MARK, tenant: str = ""
+) -> None:
     """Run the pods a to d, each on a node."""
-    await serve(town, VOLCANO)
+    await serve(cluster, VOLCANO)
     labels = {names.TENANT: tenant} if tenant else {}
-    town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": least}})
+    cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": least}})
     for name in "abcd":
         notes = marked(VOLCANO)["annotations"] | (mark if name in protected else {})
-        make(town, name, {"annotations": notes, "labels": labels})
+        make(cluster, name, {"annotations": notes, "labels": labels})
     await asyncio.sleep(10)
-    assert started(town) == "abcd"
+    assert started(cluster) == "abcd"
 
 
 @pytest.mark.parametrize("restart", [False, True])
@@ -41,15 +43,15 @@ async def start(town: towns.Town, protected: str, least: int, mark: JsonDict = M
 def test_only_unprotected_pods_above_the_minimum_leave(
     lived: Play, protected: str, least: int, size: int, stay: str, restart: bool
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await start(town, protected, least)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await start(cluster, protected, least)
         if restart:
-            await town.restart()
-        await job(town, "urgent", size, priority=100)
+            await cluster.restart()
+        await job(cluster, "urgent", size, priority=100)
         await asyncio.sleep(60)
-        assert started(town) == stay
-        assert running(town, "urgent") == (0 if stay == "abcd" else size)
-        assert (WORDS in said(town)) == (stay == "abcd")
+        assert started(cluster) == stay
+        assert running(cluster, "urgent") == (0 if stay == "abcd" else size)
+        assert (WORDS in said(cluster)) == (stay == "abcd")
 
     lived(play, 4)
 
@@ -65,46 +67,46 @@ def test_only_unprotected_pods_above_the_minimum_leave(
 def test_other_marks_protect_the_whole_gang(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mark: JsonDict, above: JsonDict
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await start(town, "ab", 2, mark)
-        town.patch(STORAGE[VOLCANO], "g", {"metadata": {"annotations": above}})
-        await job(town, "urgent", priority=100)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await start(cluster, "ab", 2, mark)
+        cluster.patch(STORAGE[VOLCANO], "g", {"metadata": {"annotations": above}})
+        await job(cluster, "urgent", priority=100)
         await asyncio.sleep(60)
-        assert started(town) == "abcd" and "(they are not preemptible)" in said(town)
+        assert started(cluster) == "abcd" and "(they are not preemptible)" in said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
 @pytest.mark.parametrize(("workers", "size"), [("xya", 1), ("xyabc", 1), ("xyabc", 3)])
 def test_the_overflow_workers_of_ray_leave_and_its_baseline_stays(lived: Play, workers: str, size: int) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, VOLCANO)
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 3}})
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, VOLCANO)
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 3}})
         for name in f"h{workers}":
             group = "head" if name == "h" else "baseline" if name in "xy" else "overflow"
             labels = {ray.GROUP: group, ray.NODE_TYPE: "head" if name == "h" else "worker"}
             notes = {volcano.GROUPS[0]: "g"} | (MARK if group == "baseline" else {})
-            make(town, name, {"annotations": notes, "labels": labels})
+            make(cluster, name, {"annotations": notes, "labels": labels})
         await asyncio.sleep(10)
-        await job(town, "urgent", size, priority=100)
+        await job(cluster, "urgent", size, priority=100)
         await asyncio.sleep(60)
-        assert running(town, "urgent") == size and len(started(town)) == 1 + len(workers) - size
-        assert set("hxy") <= set(started(town))
+        assert running(cluster, "urgent") == size and len(started(cluster)) == 1 + len(workers) - size
+        assert set("hxy") <= set(started(cluster))
 
     lived(play, 1 + len(workers))
 
 
 def test_protected_pods_above_the_minimum_of_their_task_come_before_those_of_other_tasks(lived: Play) -> None:
-    async def play(town: towns.Town) -> None:
-        await serve(town, VOLCANO)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await serve(cluster, VOLCANO)
         spec = {"minMember": 2, "minTaskMember": {"a": 1, "z": 1}}
-        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": spec})
+        cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": spec})
         for number, task in enumerate("aaazz"):
             notes = marked(VOLCANO, task)["annotations"] | (MARK if task == "z" else {})
-            make(town, f"{task}-{number}", {"annotations": notes})
-        await job(town, "urgent", 2, priority=100)
+            make(cluster, f"{task}-{number}", {"annotations": notes})
+        await job(cluster, "urgent", 2, priority=100)
         await asyncio.sleep(60)
-        assert started(town) == "azz" and running(town, "urgent") == 2
+        assert started(cluster) == "azz" and running(cluster, "urgent") == 2
 
     lived(play, 5)
 
@@ -112,13 +114,13 @@ def test_protected_pods_above_the_minimum_of_their_task_come_before_those_of_oth
 def test_they_leave_for_a_gang_that_waited_while_no_leader_evicted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await start(town, "cd", 2)
-        await job(town, "urgent", priority=100)
-        town.settings["preempt"] = "execute"
-        await town.restart()
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await start(cluster, "cd", 2)
+        await job(cluster, "urgent", priority=100)
+        cluster.settings["preempt"] = "execute"
+        await cluster.restart()
         await asyncio.sleep(60)
-        assert started(town) == "acd" and running(town, "urgent")
+        assert started(cluster) == "acd" and running(cluster, "urgent")
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="never")
 
@@ -127,17 +129,17 @@ def test_they_leave_for_a_gang_that_waited_while_no_leader_evicted(
 def test_they_leave_for_the_pod_that_a_running_gang_lacks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: bool
 ) -> None:
-    async def play(town: towns.Town) -> None:
-        await start(town, "cd", 2)
-        await job(town, "urgent", 2, priority=100)
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await start(cluster, "cd", 2)
+        await job(cluster, "urgent", 2, priority=100)
         if lost:
-            pod = town.pods("urgent")[0]
-            town.taint(pod["spec"]["nodeName"], towns.CORDONED, True)
-            town.delete("pods", pod["metadata"]["name"])
+            pod = cluster.pods("urgent")[0]
+            cluster.taint(pod["spec"]["nodeName"], mock_clusters.CORDONED, True)
+            cluster.delete("pods", pod["metadata"]["name"])
         else:
-            town.resize("urgent", 3)
+            cluster.resize("urgent", 3)
         await asyncio.sleep(100)
-        assert started(town) == "acd" and running(town, "urgent") == (2 if lost else 3)
+        assert started(cluster) == "acd" and running(cluster, "urgent") == (2 if lost else 3)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6", preempt="execute")
 
@@ -150,11 +152,11 @@ def test_they_give_back_quota(
     tenants = "[{name: a, nominal: 8, borrow: 24}, {name: b, nominal: 24}]"
     quotas.write_text(f"{{apiVersion: muster.dev/v1alpha1, kind: Quotas, spec: {{tenants: {tenants}}}}}")
 
-    async def play(town: towns.Town) -> None:
-        town.settings["quotas"] = str(quotas)
-        await start(town, "cd", 2, tenant="a")
-        town.submit(towns.Gang("urgent", "job", size, 8, 100 if tenant == "a" else 0, tenant))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        cluster.settings["quotas"] = str(quotas)
+        await start(cluster, "cd", 2, tenant="a")
+        cluster.submit(mock_clusters.Gang("urgent", "job", size, 8, 100 if tenant == "a" else 0, tenant))
         await asyncio.sleep(60)
-        assert started(town) == stay and running(town, "urgent") == 4 - len(stay)
+        assert started(cluster) == stay and running(cluster, "urgent") == 4 - len(stay)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")

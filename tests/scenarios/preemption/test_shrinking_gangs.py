@@ -10,7 +10,7 @@ from scheduler.common.apiserver import paths
 from scheduler.explain import history
 from scheduler.model import names
 from scheduler.record import gang_records, replays
-from tests.support import live, scenarios, towns
+from tests.support import live, mock_clusters, scenarios
 from tests.support.custom_resources import SIGS, install
 from tests.support.statuses import events_with_reason
 
@@ -75,7 +75,7 @@ async def test_an_elastic_gang_gives_up_its_last_pods_and_grows_again(tmp_path: 
         assert await uids(home, *LOW[:2]) == first
 
 
-async def test_a_pod_that_is_given_up_comes_back_where_there_is_other_room(tmp_path: Path) -> None:
+async def test_a_pod_that_is_given_up_comes_back_where_there_is_other_capacity(tmp_path: Path) -> None:
     """The more important pod needs one certain node. The old pod takes its time, and gets no other devices meanwhile."""
     async with live.cluster(tmp_path, "hgx-h100=5") as home:
         low = await members(home, "Job")
@@ -116,25 +116,25 @@ def test_a_gang_does_not_grow_into_what_it_has_given_up_when_the_leader_changes(
 ) -> None:
     """Its pods end one after the other, and the new leader does not know for whom."""
 
-    def running(town: towns.Town, gang: str) -> set[str]:
-        bound = (pod["metadata"] for pod in town.pods(gang) if pod["spec"].get("nodeName"))
+    def running(cluster: mock_clusters.MockCluster, gang: str) -> set[str]:
+        bound = (pod["metadata"] for pod in cluster.pods(gang) if pod["spec"].get("nodeName"))
         return {pod["name"] for pod in bound if "deletionTimestamp" not in pod}
 
-    async def play(town: towns.Town) -> None:
-        town.submit(towns.Gang("low", "job", 7, 8, least=3))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        cluster.submit(mock_clusters.Gang("low", "job", 7, 8, least=3))
         await asyncio.sleep(40)
-        before = running(town, "low")
+        before = running(cluster, "low")
         for name in before:
-            town.patch("pods", name, {"metadata": {"finalizers": [towns.SLOW]}})
-        town.submit(towns.Gang("high", "bare", 2, 8, priority=100))
+            cluster.patch("pods", name, {"metadata": {"finalizers": [mock_clusters.SLOW]}})
+        cluster.submit(mock_clusters.Gang("high", "bare", 2, 8, priority=100))
         await asyncio.sleep(1)
-        staying = running(town, "low")
+        staying = running(cluster, "low")
         assert (len(before), len(staying)) == (5, 3)
-        await town.restart()
+        await cluster.restart()
         for name in sorted(before - staying):
             await asyncio.sleep(20)
-            town.patch("pods", name, {"metadata": {"finalizers": None}})
+            cluster.patch("pods", name, {"metadata": {"finalizers": None}})
         await asyncio.sleep(20)
-        assert running(town, "low") == staying and len(running(town, "high")) == 2
+        assert running(cluster, "low") == staying and len(running(cluster, "high")) == 2
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=5", preempt="execute")

@@ -5,41 +5,43 @@ import asyncio
 import pytest
 
 from scheduler.lifecycle.phases import missing_pods
-from scheduler.lifecycle.views import unbound_pods
+from scheduler.lifecycle.views.binding import unbound_pods
 from scheduler.writer import gang_reports
-from tests.support import live, scenarios, towns
+from tests.support import live, mock_clusters, scenarios
+from tests.support.mock_clusters import Gang
 from tests.support.scenarios import make_owned_pod, message
-from tests.support.towns import Gang
 from tests.testbed.embedded import controllers
 
 
-def succeed(town, *ranks):
+def succeed(cluster, *ranks):
     for rank in ranks:
-        town.patch("pods", f"e-{rank}", {"status": {"phase": "Succeeded"}}, "status")
+        cluster.patch("pods", f"e-{rank}", {"status": {"phase": "Succeeded"}}, "status")
 
 
-async def three_of_four(town):
-    town.create(towns.GROUPS, {"metadata": {"name": "e"}, "spec": {"schedulingPolicy": {"gang": {"minCount": 3}}}})
+async def three_of_four(cluster):
+    cluster.create(
+        mock_clusters.GROUPS, {"metadata": {"name": "e"}, "spec": {"schedulingPolicy": {"gang": {"minCount": 3}}}}
+    )
     for rank in range(4):
         pod = live.pod(f"e-{rank}", claim="gpus-8")
         pod["metadata"]["labels"] = {"gang": "e"}
         pod["spec"]["schedulingGroup"] = {"podGroupName": "e"}
-        town.create("pods", pod)
+        cluster.create("pods", pod)
         await asyncio.sleep(3)
 
 
-def bound(town, gang):
-    return sum(bool(pod["spec"].get("nodeName")) for pod in town.pods(gang))
+def bound(cluster, gang):
+    return sum(bool(pod["spec"].get("nodeName")) for pod in cluster.pods(gang))
 
 
 def test_the_gpus_of_pods_that_succeeded_are_not_kept_for_one_that_can_not_start(tmp_path, monkeypatch):
-    async def play(town):
-        await three_of_four(town)
-        succeed(town, 0, 1, 2)
-        town.submit(Gang("next", "job", 3, 8))
+    async def play(cluster):
+        await three_of_four(cluster)
+        succeed(cluster, 0, 1, 2)
+        cluster.submit(Gang("next", "job", 3, 8))
         await asyncio.sleep(20)
-        assert bound(town, "next") == 3
-        assert "3 active pods" in message(town, "podgroup-e")
+        assert bound(cluster, "next") == 3
+        assert "3 active pods" in message(cluster, "podgroup-e")
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", groups=True)
 
@@ -47,21 +49,21 @@ def test_the_gpus_of_pods_that_succeeded_are_not_kept_for_one_that_can_not_start
 @pytest.fixture
 def conflicts(monkeypatch):
     """Have kube-scheduler never bind the fourth pod; return the conflicts that are reported."""
-    bind, say, said = controllers.Controllers._bind, gang_reports.GangReports.say_conflict, []
+    bind, say, said = controllers.Controllers._bind, gang_reports.GangReports.report_conflict, []
     monkeypatch.setattr(
         controllers.Controllers, "_bind", lambda self, pod: "" if pod["metadata"]["name"] == "e-3" else bind(self, pod)
     )
-    monkeypatch.setattr(gang_reports.GangReports, "say_conflict", lambda *given: said.append(say(*given)))
+    monkeypatch.setattr(gang_reports.GangReports, "report_conflict", lambda *given: said.append(say(*given)))
     return said
 
 
-async def released_and_alone(town):
-    await three_of_four(town)
-    town.patch(towns.GROUPS, "e", {"spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}})
-    succeed(town, 0)
+async def ungated_and_alone(cluster):
+    await three_of_four(cluster)
+    cluster.patch(mock_clusters.GROUPS, "e", {"spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}})
+    succeed(cluster, 0)
     await asyncio.sleep(3)
-    assert controllers.pinned(town.store.get("pods", "default", "e-3"))
-    succeed(town, 1, 2)
+    assert controllers.pinned(cluster.store.get("pods", "default", "e-3"))
+    succeed(cluster, 1, 2)
 
 
 def test_a_gang_whose_devices_another_has_got_is_tried_again_without_haste(tmp_path, monkeypatch, conflicts):
@@ -69,41 +71,43 @@ def test_a_gang_whose_devices_another_has_got_is_tried_again_without_haste(tmp_p
     monkeypatch.setattr(unbound_pods, "ungated", lambda gang: [])
     monkeypatch.setattr(missing_pods, "_release_succeeded", lambda *given: iter(()))
 
-    async def play(town):
-        await released_and_alone(town)
-        town.submit(Gang("next", "job", 3, 8))
+    async def play(cluster):
+        await ungated_and_alone(cluster)
+        cluster.submit(Gang("next", "job", 3, 8))
         await asyncio.sleep(140)
-        assert 2 < len(conflicts) < 10 and "other claims hold" in message(town, "podgroup-e")
+        assert 2 < len(conflicts) < 10 and "other claims hold" in message(cluster, "podgroup-e")
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", groups=True)
 
 
-def test_a_released_pod_that_is_left_alone_keeps_only_its_own_gpus_and_not_for_ever(tmp_path, monkeypatch, conflicts):
-    async def play(town):
-        await released_and_alone(town)
-        town.submit(Gang("two", "job", 2, 8))
-        town.submit(Gang("one", "job", 1, 8, priority=-1))
+def test_an_ungated_pod_that_is_left_alone_keeps_only_its_own_gpus_and_not_for_ever(tmp_path, monkeypatch, conflicts):
+    async def play(cluster):
+        await ungated_and_alone(cluster)
+        cluster.submit(Gang("two", "job", 2, 8))
+        cluster.submit(Gang("one", "job", 1, 8, priority=-1))
         await asyncio.sleep(30)
-        assert (bound(town, "two"), bound(town, "one")) == (2, 0)
-        assert "2 active pods" in message(town, "podgroup-e") and "gang runs" not in message(town, "podgroup-e")
+        assert (bound(cluster, "two"), bound(cluster, "one")) == (2, 0)
+        assert "2 active pods" in message(cluster, "podgroup-e") and "gang runs" not in message(cluster, "podgroup-e")
         await asyncio.sleep(200)
-        assert town.store.get("pods", "default", "e-3") and not conflicts
+        assert cluster.store.get("pods", "default", "e-3") and not conflicts
         await asyncio.sleep(120)
-        assert bound(town, "one") == 1 and not conflicts
+        assert bound(cluster, "one") == 1 and not conflicts
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", groups=True)
 
 
 @pytest.mark.parametrize("ended", [(0,), (0, 1, 2)])
-def test_a_pod_is_told_when_it_starts_without_its_group(tmp_path, monkeypatch, ended):
-    async def play(town):
+def test_a_pod_is_notified_when_it_starts_without_its_group(tmp_path, monkeypatch, ended):
+    async def play(cluster):
         for rank in range(4):
-            make_owned_pod(town, f"e-{rank}", 3, 8, {})
+            make_owned_pod(cluster, f"e-{rank}", 3, 8, {})
             await asyncio.sleep(3)
-        succeed(town, *ended)
+        succeed(cluster, *ended)
         await asyncio.sleep(20)
-        assert bound(town, "e") == 4
-        assert any("3 pods of its gang have succeeded" in str(each) for each in town.of("events")) == (len(ended) == 3)
+        assert bound(cluster, "e") == 4
+        assert any("3 pods of its gang have succeeded" in str(each) for each in cluster.of("events")) == (
+            len(ended) == 3
+        )
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
@@ -116,20 +120,20 @@ def test_a_successor_has_its_own_time_in_a_gang_that_has_long_lacked_pods(tmp_pa
         lambda self, pod: "busy" if pod["metadata"]["name"] == "e-3" else bind(self, pod),
     )
 
-    async def play(town):
+    async def play(cluster):
         for rank in range(3):
-            make_owned_pod(town, f"e-{rank}", 3, 8, {})
+            make_owned_pod(cluster, f"e-{rank}", 3, 8, {})
         await asyncio.sleep(20)
         for rank in (1, 2):
-            town.delete("pods", f"e-{rank}", 0)
+            cluster.delete("pods", f"e-{rank}", 0)
         await asyncio.sleep(900)
-        make_owned_pod(town, "e-3", 3, 8, {})
+        make_owned_pod(cluster, "e-3", 3, 8, {})
         await asyncio.sleep(6)
-        town.delete("pods", "e-0", 0)
+        cluster.delete("pods", "e-0", 0)
         await asyncio.sleep(280)
-        assert town.pods()
+        assert cluster.pods()
         await asyncio.sleep(30)
-        assert not town.pods()
+        assert not cluster.pods()
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
@@ -138,25 +142,27 @@ def test_a_successor_has_its_own_time_in_a_gang_that_has_long_lacked_pods(tmp_pa
 def test_a_successor_does_not_keep_a_shared_claim_on_a_closed_node(tmp_path, monkeypatch, cordoned):
     """The claim stays reserved for a moment after its last pod has ended."""
 
-    def sharing(town, name):
+    def sharing(cluster, name):
         pod = live.pod(name)
         pod["metadata"]["labels"] = {"gang": name}
         pod["spec"]["resourceClaims"] = [{"name": pod["spec"]["resourceClaims"][0]["name"], "resourceClaimName": "own"}]
-        town.create("pods", pod)
+        cluster.create("pods", pod)
 
-    async def play(town):
-        town.create(towns.CLAIMS, {"metadata": {"name": "own"}, "spec": live.template("own", 1)["spec"]["spec"]})
-        sharing(town, "old")
+    async def play(cluster):
+        cluster.create(
+            mock_clusters.CLAIMS, {"metadata": {"name": "own"}, "spec": live.template("own", 1)["spec"]["spec"]}
+        )
+        sharing(cluster, "old")
         await asyncio.sleep(5)
-        town.taint(town.store.get("pods", "default", "old")["spec"]["nodeName"], towns.CORDONED, cordoned)
-        town.delete("pods", "old", 60)
+        cluster.taint(cluster.store.get("pods", "default", "old")["spec"]["nodeName"], mock_clusters.CORDONED, cordoned)
+        cluster.delete("pods", "old", 60)
         await asyncio.sleep(1)
-        sharing(town, "next")
+        sharing(cluster, "next")
         await asyncio.sleep(10)
-        assert bool(town.store.get("pods", "default", "next")["spec"].get("schedulingGates")) == cordoned
-        town.taint(town.store.get("pods", "default", "old")["spec"]["nodeName"], towns.CORDONED, False)
+        assert bool(cluster.store.get("pods", "default", "next")["spec"].get("schedulingGates")) == cordoned
+        cluster.taint(cluster.store.get("pods", "default", "old")["spec"]["nodeName"], mock_clusters.CORDONED, False)
         await asyncio.sleep(15)
-        assert not town.store.get("pods", "default", "next")["spec"].get("schedulingGates")
+        assert not cluster.store.get("pods", "default", "next")["spec"].get("schedulingGates")
 
-    monkeypatch.setattr(towns, "END_S", 60.0)
+    monkeypatch.setattr(mock_clusters, "END_S", 60.0)
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

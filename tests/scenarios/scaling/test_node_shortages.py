@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.lifecycle import node_shortages
-from scheduler.lifecycle.views import scheduler_signs
+from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.model import names
 from scheduler.writer import pod_writer
 from tests.support import live

@@ -7,11 +7,11 @@ import pytest
 
 from scheduler.gang import events
 from scheduler.lifecycle import tracked_gangs
-from scheduler.lifecycle.views import partial_growths
+from scheduler.lifecycle.views.capacity import partial_growths
 from scheduler.model import gangs, requests
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, plans
-from tests.support import bodies, live, scenarios, towns, truths
+from tests.support import bodies, invariants, live, mock_clusters, scenarios
 from tests.support.small_core import core, gang
 
 
@@ -57,7 +57,7 @@ def seen(kind: str, roles: dict[str, str], least: int = 0) -> observed_gangs.Obs
         "restarted-whole",
     ],
 )
-def test_new_pods_start_as_far_as_there_is_room_unless_they_belong_together(
+def test_new_pods_start_as_far_as_there_is_capacity_unless_they_belong_together(
     kind: str, roles: dict[str, str], least: int, start: str
 ) -> None:
     """Two pods ran, and there is room for one more."""
@@ -78,40 +78,40 @@ def test_segments_join_one_by_one_and_a_lost_pod_comes_back_without_them(
 ) -> None:
     """Three nodes hold three of the four segments."""
 
-    def make(town: towns.Town, name: str, rank: int) -> None:
+    def make(cluster: mock_clusters.MockCluster, name: str, rank: int) -> None:
         notes = {"rank": str(rank), "min_member": "2", "segment_size": "2", "segment_level": "node"}
         pod = live.pod(name, "ring", 8, "gpus-4", **notes)
         pod["metadata"]["labels"] = {"gang": "ring"}
         pod["spec"]["priority"] = 5
-        town.create("pods", pod)
+        cluster.create("pods", pod)
 
-    def placed(town: towns.Town) -> list[str]:
+    def placed(cluster: mock_clusters.MockCluster) -> list[str]:
         """Return the names of the pods on each node."""
-        nodes = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in town.pods("ring")}
+        nodes = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in cluster.pods("ring")}
         return sorted(
             "".join(sorted(name for name in nodes if nodes[name] == node)) for node in {*nodes.values()} - {None}
         )
 
-    async def play(town: towns.Town) -> None:
-        town.submit(towns.Gang("first", "bare", 1, 8, priority=0 if evicts else 9))
-        town.submit(towns.Gang("second", "bare", 1, 8, priority=9))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        cluster.submit(mock_clusters.Gang("first", "bare", 1, 8, priority=0 if evicts else 9))
+        cluster.submit(mock_clusters.Gang("second", "bare", 1, 8, priority=9))
         await asyncio.sleep(5)
         for rank, name in enumerate("abcdefgh"):
-            make(town, name, rank)
+            make(cluster, name, rank)
         await asyncio.sleep(60)
         if not evicts:
-            assert placed(town) == ["ab"]
-            town.end("first")
+            assert placed(cluster) == ["ab"]
+            cluster.end("first")
             await asyncio.sleep(30)
-        assert placed(town) == ["ab", "cd"]
-        assert "only a segment of 2 pods needs one node" in truths.records(town)["gang-ring"][2]
-        town.delete("pods", "c")
+        assert placed(cluster) == ["ab", "cd"]
+        assert "only a segment of 2 pods needs one node" in invariants.records(cluster)["gang-ring"][2]
+        cluster.delete("pods", "c")
         await asyncio.sleep(10)
-        make(town, "x", 2)
+        make(cluster, "x", 2)
         await asyncio.sleep(15)
-        assert placed(town) == ["ab", "dx"]
-        town.end("second")
+        assert placed(cluster) == ["ab", "dx"]
+        cluster.end("second")
         await asyncio.sleep(30)
-        assert placed(town) == ["ab", "dx", "ef"]
+        assert placed(cluster) == ["ab", "dx", "ef"]
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")

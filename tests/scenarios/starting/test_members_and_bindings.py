@@ -12,7 +12,7 @@ import pytest
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.lifecycle import overdue_pods
 from scheduler.lifecycle.holds import unplaced_members
-from scheduler.lifecycle.views import refused_nodes
+from scheduler.lifecycle.views.binding import refused_nodes
 from scheduler.messages import step_messages
 from scheduler.model import names
 from scheduler.service.loop import usage_updates
@@ -84,7 +84,7 @@ async def test_the_status_names_a_driver_that_is_refused_late(
     await home.until(status(home, "gang-train", "", whole=True))
 
 
-async def test_bare_pods_that_are_bound_late_are_not_said_to_be_unbound(home: live.Cluster) -> None:
+async def test_bare_pods_that_are_bound_late_are_not_reported_to_be_unbound(home: live.Cluster) -> None:
     await home.start(bind_s=0.3)
     pod = live.pod("w", "train", 1)
     pod["spec"]["schedulerName"] = "nobody"
@@ -249,8 +249,8 @@ def test_a_node_that_rejects_each_pod_is_tried_less_and_less_often() -> None:
     """Every try leaves a failed pod."""
     workload = SimpleNamespace(identity=SimpleNamespace(kind="Job", key="default/job-w"), members=())
     plan = SimpleNamespace(pods=(SimpleNamespace(uid="w", node="n"),))
-    known: Any = SimpleNamespace(store={"pods": {}}, stalled={}, indexed=SimpleNamespace(on_node=lambda _: []))
-    refused, now, pauses = refused_nodes.RefusedNodes(known), 0.0, []
+    cache: Any = SimpleNamespace(store={"pods": {}}, stalled={}, indexed=SimpleNamespace(on_node=lambda _: []))
+    refused, now, pauses = refused_nodes.RefusedNodes(cache), 0.0, []
     for _ in range(7):
         refused.learn(SimpleNamespace(workload=workload, plan=plan), ["w"], now, refused_nodes.REJECTED_S)  # type: ignore[arg-type]
         pauses.append(refused.opens_at(workload) - now)  # type: ignore[arg-type]
@@ -260,16 +260,16 @@ def test_a_node_that_rejects_each_pod_is_tried_less_and_less_often() -> None:
     assert pauses == [60, 120, 240, 480, 960, 1800, 1800]
 
 
-async def test_pods_that_are_not_bound_say_why(home: live.Cluster) -> None:
+async def test_pods_that_are_not_bound_report_why(home: live.Cluster) -> None:
     await home.start()
     for i in range(2):
         await home.create(await owned(home, f"w-{i}", gang="train", size=2))
 
-    async def released() -> bool:
+    async def ungated() -> bool:
         pods = await home.pods()
         return all(not pod["spec"].get("schedulingGates") for pod in pods.values())
 
-    await home.until(released)
+    await home.until(ungated)
     why = "0/4 nodes are available: 1 node(s) didn't have free ports"
     await home.refuse("w-1", why)
     said = await home.until(status(home, "gang-train", why))
@@ -359,10 +359,10 @@ async def test_no_node_is_closed_to_pods_that_wait_for_others_of_their_group(hom
     pod["spec"]["schedulingGroup"] = {"podGroupName": "g"}
     await home.create(pod)
 
-    async def released() -> bool:
+    async def ungated() -> bool:
         return not (await home.pods())["w-0"]["spec"].get("schedulingGates")
 
-    await home.until(released)
+    await home.until(ungated)
     await home.api.patch(f"{path}/g", {"spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}})
     await home.until(said_once(home, "gang-train", "w-0: they wait for 2 active pods in PodGroup default/g"))
 
@@ -379,7 +379,7 @@ async def test_no_node_is_closed_to_pods_that_wait_for_others_of_their_group(hom
 
 @pytest.mark.parametrize("tainted", [True, False])
 @pytest.mark.parametrize("gang", ["", "other"], ids=["above-the-minimum", "of-another-gang"])
-async def test_no_gate_keeps_the_released_pods_of_its_group_from_their_nodes(
+async def test_no_gate_keeps_the_ungated_pods_of_its_group_from_their_nodes(
     home: live.Cluster, gang: str, tainted: bool
 ) -> None:
     """kube-scheduler looks at no pod of a PodGroup while one of them has a gate."""
@@ -471,7 +471,7 @@ async def test_after_an_outage_nodes_are_used_together(home: live.Cluster, monke
 
 
 @pytest.mark.parametrize("why", ["cordoned", "full"])
-async def test_released_pods_are_placed_elsewhere_when_others_have_their_node(home: live.Cluster, why: str) -> None:
+async def test_ungated_pods_are_placed_elsewhere_when_others_have_their_node(home: live.Cluster, why: str) -> None:
     """kube-scheduler would refuse them as long as `bind_s`."""
     await home.start()
     await home.create(await owned(home, "w-a"))
@@ -511,12 +511,12 @@ async def unled(home: live.Cluster) -> dict[str, str]:
     """Have a gang released and not bound, and the scheduler stopped; return for which nodes its pods were released."""
     await home.start()
     await home.create(*[await owned(home, f"w-{i}", gang="train", size=2) for i in range(2)])
-    await home.until(released(home, "w-0", "w-1"))
+    await home.until(ungated(home, "w-0", "w-1"))
     await home.stop()
     return {name: devices[0].partition("/")[0] for name, devices in (await home.claims()).items()}
 
 
-def released(home: live.Cluster, *names: str) -> Any:
+def ungated(home: live.Cluster, *names: str) -> Any:
     """Return a question for `until`: whether pods are there without gates."""
 
     async def ask() -> bool:
@@ -535,7 +535,7 @@ async def withdraw(home: live.Cluster, node: str) -> None:
 
 @pytest.mark.parametrize("lost", [["w-1"], ["w-0", "w-1"]], ids=["one", "all"])
 @pytest.mark.parametrize("why", ["gone", "closed"])
-async def test_released_pods_whose_nodes_went_while_nobody_led_are_made_anew(
+async def test_ungated_pods_whose_nodes_went_while_nobody_led_are_made_anew(
     home: live.Cluster, why: str, lost: list[str]
 ) -> None:
     nodes = await unled(home)
@@ -548,27 +548,27 @@ async def test_released_pods_whose_nodes_went_while_nobody_led_are_made_anew(
     await home.start()
     await home.only(*({"w-0", "w-1"} - set(lost)))
     await home.create(*[await owned(home, name, gang="train", size=2) for name in lost])
-    await home.until(released(home, "w-0", "w-1"))
+    await home.until(ungated(home, "w-0", "w-1"))
     again = {name: devices[0].partition("/")[0] for name, devices in (await home.claims()).items()}
     assert {name for name in again if again[name] == nodes[name]} == {"w-0", "w-1"} - set(lost)
 
 
-async def test_released_pods_keep_their_places_when_one_was_made_anew_while_nobody_led(home: live.Cluster) -> None:
+async def test_ungated_pods_keep_their_places_when_one_was_made_anew_while_nobody_led(home: live.Cluster) -> None:
     nodes = await unled(home)
     await home.api.delete(paths.of("v1", "pods", "default", "w-1"), grace_s=0)
     await home.create(await owned(home, "w-1", gang="train", size=2))
     await home.start()
-    await home.until(released(home, "w-0", "w-1"))
+    await home.until(ungated(home, "w-0", "w-1"))
     assert (await home.claims())["w-0"][0].partition("/")[0] == nodes["w-0"]
 
 
-async def test_a_released_pod_gets_devices_of_its_node_again_that_were_taken_back_while_nobody_led(
+async def test_an_ungated_pod_gets_devices_of_its_node_again_that_were_taken_back_while_nobody_led(
     home: live.Cluster,
 ) -> None:
     """Its pin can't be changed any more."""
     await home.start()
     await home.create(await owned(home, "w-0"))
-    await home.until(released(home, "w-0"))
+    await home.until(ungated(home, "w-0"))
     await home.stop()
     before = await home.claims()
     claimed = paths.of(paths.RESOURCE, "resourceclaims", "default")
@@ -583,7 +583,7 @@ async def test_a_released_pod_gets_devices_of_its_node_again_that_were_taken_bac
     assert {device.partition("/")[0] for device in await home.until(again)} == {node}
 
 
-async def test_released_pods_wait_for_devices_that_are_not_published_for_a_moment(home: live.Cluster) -> None:
+async def test_ungated_pods_wait_for_devices_that_are_not_published_for_a_moment(home: live.Cluster) -> None:
     nodes = await unled(home)
     path = paths.of(paths.RESOURCE, "resourceslices")
     slices = (await home.api.list(path, fieldSelector=f"spec.nodeName={nodes['w-0']}"))[0]
@@ -683,7 +683,7 @@ async def test_nobody_leaves_for_devices_of_a_pod_that_has_ended(
     await home.create(*low)
     await home.bound(*(f"low-{i}" for i in range(4)))
     postponed: list[Callable[[], None]] = []
-    for name in ("_release", "_collect_one"):
+    for name in ("_ungate", "_collect_one"):
         do = getattr(controllers.Controllers, name)
         monkeypatch.setattr(controllers.Controllers, name, lambda *given, do=do: postponed.append(partial(do, *given)))
     path = paths.of("v1", "pods", "default", "low-0")
@@ -757,7 +757,7 @@ async def test_a_replacement_has_the_completion_index_as_its_rank(home: live.Clu
     assert (await home.pods())["again"]["metadata"]["annotations"][names.PLANNED_RANK] == "1"
 
 
-async def test_a_gang_that_grows_without_room_says_what_the_rest_waits_for(home: live.Cluster) -> None:
+async def test_a_gang_that_grows_without_capacity_reports_what_the_rest_waits_for(home: live.Cluster) -> None:
     await home.start()
     await home.create(*(live.pod(f"w-{i}", "train", 5, min_member="4") for i in range(5)))
     said = await home.until(status(home, "gang-train", "4 pods run, 1 more waits: "))
@@ -765,7 +765,7 @@ async def test_a_gang_that_grows_without_room_says_what_the_rest_waits_for(home:
     assert said["phase"] == "Running"
 
 
-async def test_a_gang_gets_more_pods_one_by_one_as_room_appears(home: live.Cluster) -> None:
+async def test_a_gang_gets_more_pods_one_by_one_as_capacity_appears(home: live.Cluster) -> None:
     others = [live.pod(f"other-{i}") for i in range(3)]
     await home.start()
     await home.create(*others)
@@ -777,19 +777,19 @@ async def test_a_gang_gets_more_pods_one_by_one_as_room_appears(home: live.Clust
         await home.until(status(home, "gang-train", f"{i + 2} pods run, {2 - i} more wait{'s' if i else ''}"))
 
 
-async def test_a_gang_whose_pods_may_not_be_changed_says_why_and_gives_its_devices_back(
+async def test_a_gang_whose_pods_may_not_be_changed_reports_why_and_gives_its_devices_back(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A policy of somebody else refuses the update that takes the gate off."""
     why = "admission webhook denied the request: label team is missing"
-    original = pod_writer.PodWriter._release
+    original = pod_writer.PodWriter._ungate
 
     async def refuse(self: pod_writer.PodWriter, whole: plans.Plan, planned: plans.PlannedPod) -> None:
         if planned.name == "w-1":
             raise errors.ApiError(403, "Forbidden", why)
         await original(self, whole, planned)
 
-    monkeypatch.setattr(pod_writer.PodWriter, "_release", refuse)
+    monkeypatch.setattr(pod_writer.PodWriter, "_ungate", refuse)
     await home.start(bind_s=6.0)
     await home.create(*[await owned(home, f"w-{i}", gang="train", size=2) for i in range(2)])
     said = await home.until(status(home, "gang-train", why))
@@ -803,19 +803,19 @@ async def test_a_gang_whose_pods_may_not_be_changed_says_why_and_gives_its_devic
 
 
 @pytest.mark.parametrize(("before", "size", "failures"), [(1, 3, 0), (1, 2, 0), (2, 4, 0), (1, 3, 2)])
-async def test_pods_that_join_another_gang_before_their_release_give_their_devices_back(
+async def test_pods_that_join_another_gang_before_their_ungating_give_their_devices_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: int, size: int, failures: int
 ) -> None:
     """Volcano's controller writes the name of their group on pods that exist already."""
-    release_all, stalled = pod_writer.PodWriter.release_all, asyncio.Event()
+    ungate_all, stalled = pod_writer.PodWriter.ungate_all, asyncio.Event()
 
     async def stall_once(self: pod_writer.PodWriter, *what: Any) -> None:
         if not stalled.is_set():
             stalled.set()
             await asyncio.sleep(3600)
-        await release_all(self, *what)
+        await ungate_all(self, *what)
 
-    monkeypatch.setattr(pod_writer.PodWriter, "release_all", stall_once)
+    monkeypatch.setattr(pod_writer.PodWriter, "ungate_all", stall_once)
     live.busy(monkeypatch, claim_writer.ClaimWriter, "take_back", failures)
     async with live.cluster(tmp_path) as home:
         await home.start()

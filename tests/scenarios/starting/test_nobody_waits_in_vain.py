@@ -157,7 +157,9 @@ async def test_a_preemptor_holds_no_gpus_whatever_others_took_of_any_of_its_node
     [({}, False), ({"preempts": False}, True), ({"pod_priority": 0}, True)],
     ids=["more important", "preemptionPolicy Never", "more important only for Kueue"],
 )
-def test_only_the_pods_that_kube_scheduler_would_evict_leave_room(standing: dict[str, Any], is_crowded: bool) -> None:
+def test_only_the_pods_that_kube_scheduler_would_evict_leave_capacity(
+    standing: dict[str, Any], is_crowded: bool
+) -> None:
     machine = catalog.build("hgx-h100", "a")
     snapshot, others = snapshots.empty(told(machine).compile(MUSTER).topology), foreign_pods.ForeignPods()
     grant = snapshots.Grant(0, cpu_milli=machine.cpu_milli * 6 // 10)
@@ -192,11 +194,11 @@ async def test_a_preemptor_holds_no_gpus_of_a_node_that_shrank_while_its_victim_
         await home.bound("big")
 
 
-async def test_room_that_appears_elsewhere_is_taken_while_the_old_pods_still_end(
+async def test_capacity_that_appears_elsewhere_is_taken_while_the_old_pods_still_end(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A Job that is suspended and resumed has the pods of both rounds, and those on a dead node stay."""
-    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    monkeypatch.setattr(patience, "REPORT_S", 0.2)
     await home.start()
     await home.create(*[await bindable(home, f"other-{i}", gang="other", size=2) for i in range(2)])
     await home.create(*[await bindable(home, f"old-{i}", gang="train", size=2) for i in range(2)])
@@ -218,7 +220,7 @@ async def test_a_preemptor_takes_what_becomes_free_before_its_victims_have_ended
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tied: bool
 ) -> None:
     """Also where the node would do for the victim's next pod, which does not exist yet."""
-    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    monkeypatch.setattr(patience, "REPORT_S", 0.2)
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         await home.start(preempt="execute")
         await home.create(await bindable(home, "firm", preemptible="false"))
@@ -366,7 +368,7 @@ async def test_a_preemptor_that_has_nothing_yet_is_not_deleted_for_a_more_import
         await home.create(await bindable(home, "weak"))
         await home.bound("weak")
         await slow(home, "weak")
-        monkeypatch.setattr(patience, "SAY_S", 0.2)
+        monkeypatch.setattr(patience, "REPORT_S", 0.2)
         monkeypatch.setattr(control_loop, "REST_S", 0.01 if later else 0.5)
         assert home.scheduler and home.scheduler.loop
         held = home.scheduler.loop.machine.held
@@ -386,7 +388,7 @@ async def test_a_preemptor_that_has_nothing_yet_is_not_deleted_for_a_more_import
 async def test_a_preemptor_waits_as_long_as_its_victim_is_given_to_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(patience, "SAY_S", patient(0.5))  # the victim is seen to be deleted by then
+    monkeypatch.setattr(patience, "REPORT_S", patient(0.5))  # the victim is seen to be deleted by then
     monkeypatch.setattr(devices_free, "WAIT_S", 0.2)
     monkeypatch.setattr(overdue_pods, "VICTIM_S", 0.2)
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
@@ -458,18 +460,18 @@ async def nothing_runs(home: live.Cluster) -> bool:
     return not len(home.scheduler.loop.machine.held)
 
 
-async def test_a_gang_whose_pods_may_not_be_released_keeps_nobody_off_for_good(
+async def test_a_gang_whose_pods_may_not_be_ungated_keeps_nobody_off_for_good(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It comes first by its priority each time, and would have others evicted for nothing."""
-    original = pod_writer.PodWriter._release
+    original = pod_writer.PodWriter._ungate
 
     async def refuse(self: pod_writer.PodWriter, whole: plans.Plan, planned: plans.PlannedPod) -> None:
         if planned.name.startswith("doomed"):
             raise errors.ApiError(403, "Forbidden", "denied by a policy")
         await original(self, whole, planned)
 
-    monkeypatch.setattr(pod_writer.PodWriter, "_release", refuse)
+    monkeypatch.setattr(pod_writer.PodWriter, "_ungate", refuse)
     await home.start(bind_s=2.0, preempt="execute")
 
     doomed = [await bindable(home, f"doomed-{i}", gang="doomed", size=4) for i in range(4)]
@@ -557,14 +559,14 @@ async def test_a_pod_that_its_stateful_set_makes_again_comes_back_into_its_place
         await home.bound("web-0")
         await home.create(live.pod("later"))
         assert home.scheduler and home.scheduler.loop
-        known = home.scheduler.loop.known
+        cache = home.scheduler.loop.cache
         await slow(home, "web-0")
         await home.api.delete(f"{PODS}/web-0", grace_s=0)
         exited = {"status": {"phase": "Succeeded"}}  # with 0, says its kubelet
         await home.api.patch(f"{PODS}/web-0/status", exited)
-        await until(lambda: bool((pod := known.pod(("default", "web-0"))) and pod.finished) and not known.wake.is_set())
+        await until(lambda: bool((pod := cache.pod(("default", "web-0"))) and pod.finished) and not cache.wake.is_set())
         await home.api.patch(f"{PODS}/web-0", {"metadata": {"finalizers": None}}, client.MERGE)
-        await until(lambda: known.pod(("default", "web-0")) is None and not known.wake.is_set())
+        await until(lambda: cache.pod(("default", "web-0")) is None and not cache.wake.is_set())
         await home.create(pod)
         await home.bound("web-0")
         assert not (await home.pods())["later"]["spec"].get("nodeName")
@@ -584,7 +586,7 @@ async def test_a_gang_that_its_owner_restarts_whole_comes_back_into_its_place(ho
         await home.api.delete("/apis/batch/v1/namespaces/default/jobs/first")
     await delete(home, "first-0")
     assert home.scheduler and home.scheduler.loop
-    gone = home.scheduler.loop.known.gangs
+    gone = home.scheduler.loop.cache.gangs
 
     async def vanished() -> bool:
         return not gone.members("default/job-first")
@@ -628,7 +630,7 @@ async def test_a_pod_that_another_controller_holds_back_does_not_join_while_othe
     pods[2]["spec"]["schedulingGates"].append({"name": "kueue.x-k8s.io/elastic-job"})
     await home.create(*pods[1:])
     await home.bound("first-0-3")
-    await asyncio.sleep(2 * patience.SAY_S)
+    await asyncio.sleep(2 * patience.REPORT_S)
     assert set(await home.claims()) == {"first-0-0", "first-0-3"}
 
 

@@ -137,10 +137,10 @@ async def test_pods_that_share_a_claim_run_on_its_devices(home: live.Cluster, to
     if early:
         await share(home)
 
-    async def released() -> bool:
+    async def ungated() -> bool:
         return not any(pod["spec"].get("schedulingGates") for pod in (await home.pods()).values())
 
-    await home.until(released)
+    await home.until(ungated)
     claim = await home.api.get(paths.of(paths.RESOURCE, "resourceclaims", "default", "common"))
     [node] = {row["pool"] for row in claim["status"]["allocation"]["devices"]["results"]}
     pinned = [name for name, pod in (await home.pods()).items() if "affinity" in pod["spec"]]
@@ -169,10 +169,10 @@ async def test_pods_run_on_the_devices_of_their_pod_group(home: live.Cluster, ea
         status = {"status": {"resourceClaimStatuses": [{"name": "devices", "resourceClaimName": "common"}]}}
         await home.api.patch(paths.of("v1", "pods", "default", name, "status"), status, client.MERGE)
 
-    async def released() -> bool:
+    async def ungated() -> bool:
         return not any(pod["spec"].get("schedulingGates") for pod in (await home.pods()).values())
 
-    await home.until(released)
+    await home.until(ungated)
     pinned = [name for name, pod in (await home.pods()).items() if "affinity" in pod["spec"]]
     assert len(pinned) == 1 and await home.bound(*pinned)
 
@@ -338,7 +338,7 @@ async def test_the_extender_has_nothing_to_say_about_claims_of_other_drivers(hom
 
 async def known(home: live.Cluster, name: str) -> Any:
     assert home.scheduler and home.scheduler.loop
-    pod = home.scheduler.loop.known.pod(("default", name))
+    pod = home.scheduler.loop.cache.pod(("default", name))
     return pod if pod is not None and pod.claims[0].claim else None
 
 

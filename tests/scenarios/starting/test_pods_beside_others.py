@@ -96,8 +96,8 @@ async def test_gpus_that_a_driver_publishes_beside_the_pods_of_a_device_plugin_a
     loop = home.scheduler.loop
 
     async def published() -> bool:
-        machine = loop.known.live.machine(first)
-        return machine is not None and len(machine.topology.gpus) == 8 and not loop.known.wake.is_set()
+        machine = loop.cache.live.machine(first)
+        return machine is not None and len(machine.topology.gpus) == 8 and not loop.cache.wake.is_set()
 
     await home.until(published)
     assert "default/pod-new" not in loop.machine.held
@@ -106,7 +106,7 @@ async def test_gpus_that_a_driver_publishes_beside_the_pods_of_a_device_plugin_a
 
 
 @pytest.mark.parametrize("priority", [0, 1])
-async def test_room_that_kube_scheduler_makes_for_a_pod_is_left_to_it_by_gangs_that_are_no_more_important(
+async def test_capacity_that_kube_scheduler_makes_for_a_pod_is_left_to_it_by_gangs_that_are_no_more_important(
     home: live.Cluster, priority: int
 ) -> None:
     first, second = await nodes(home)
@@ -278,14 +278,14 @@ async def counts(home: live.Cluster, pod: str, cpu: int) -> bool:
 async def limit(home: live.Cluster) -> None:
     """Let each node attach one disk."""
     assert home.scheduler and home.scheduler.loop
-    known, every = home.scheduler.loop.known, await nodes(home)
+    cache, every = home.scheduler.loop.cache, await nodes(home)
     for name in every:
         limited = {"name": "ebs.csi.aws.com", "nodeID": name, "allocatable": {"count": 1}}
         item = storage("CSINode", name, spec={"drivers": [limited, {"name": "other", "nodeID": name}]})
         await home.api.create(paths.of("storage.k8s.io/v1", "csinodes"), item)
 
     async def heard() -> bool:
-        return len(known.store["csinodes"]) == len(every)
+        return len(cache.store["csinodes"]) == len(every)
 
     await home.until(heard)
 
@@ -505,7 +505,7 @@ async def test_the_first_pod_of_a_gang_may_need_no_devices(home: live.Cluster) -
     loop = home.scheduler.loop
 
     async def seen() -> bool:
-        return bool(loop.known.gangs.members("default/gang-ray")) and not loop.known.gangs.dirty
+        return bool(loop.cache.gangs.members("default/gang-ray")) and not loop.cache.gangs.dirty
 
     await home.until(seen)
     await home.create(live.pod("worker", "ray", 2, claim="one"))

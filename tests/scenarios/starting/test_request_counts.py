@@ -6,21 +6,23 @@ from pathlib import Path
 
 import pytest
 
-from tests.scenarios.device_plugin import plugin_towns
-from tests.support import clocks, days, scenarios, towns
+from tests.scenarios.device_plugin import plugin_clusters
+from tests.support import clocks, episodes, mock_clusters, scenarios
 
 RECORD, STATUS = "gangplacements", "gangplacements/status"
 COUNTED = (RECORD, "pods", "resourceclaims", "events")
 
 
 def run(folder, monkeypatch, with_claims, nodes, play):
-    """Give a scenario the town, a function that submits a Job, and the count of the scheduler's requests."""
+    """Give a scenario the mock cluster, a function that submits a Job, and the count of the scheduler's requests."""
 
     async def live_through():
-        async with days.lived_in(folder, f"hgx-h100={nodes}" if with_claims else plugin_towns.fleet(nodes), {}) as town:
-            town.own_devices()
+        async with episodes.running_cluster(
+            folder, f"hgx-h100={nodes}" if with_claims else plugin_clusters.fleet(nodes), {}
+        ) as cluster:
+            cluster.own_devices()
             await asyncio.sleep(5)
-            answer, asked = town.server._answer, Counter()
+            answer, asked = cluster.server._answer, Counter()
 
             def count(request, target, body):
                 if target.kind.plural in COUNTED and (target.name or request.method != "GET"):
@@ -28,12 +30,14 @@ def run(folder, monkeypatch, with_claims, nodes, play):
                 return answer(request, target, body)
 
             def submit(name, size):
-                town.submit(towns.Gang(name, "job", size, 2, resource="" if with_claims else towns.GPU))
+                cluster.submit(
+                    mock_clusters.Gang(name, "job", size, 2, resource="" if with_claims else mock_clusters.GPU)
+                )
 
-            town.server._answer = count
-            await play(town, submit, asked)
+            cluster.server._answer = count
+            await play(cluster, submit, asked)
 
-    towns.quiet_scheduler(monkeypatch)
+    mock_clusters.quiet_scheduler(monkeypatch)
     clocks.run(live_through(), monkeypatch)
 
 
@@ -42,10 +46,10 @@ def run(folder, monkeypatch, with_claims, nodes, play):
 def test_a_start_takes_one_request_for_a_pod_two_for_a_claim_and_a_few_for_the_gang(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, with_claims: bool, size: int
 ) -> None:
-    async def play(town, submit, asked):
+    async def play(cluster, submit, asked):
         submit("train", size)
         await asyncio.sleep(20)
-        assert scenarios.count_running(town, "train") == size
+        assert scenarios.count_running(cluster, "train") == size
         assert asked.pop(("POST", "events")) <= 3
         expected = Counter({("POST", RECORD): 1, ("PATCH", "pods"): size, ("PATCH", STATUS): 1})
         if with_claims:
@@ -60,20 +64,20 @@ def test_a_start_takes_one_request_for_a_pod_two_for_a_claim_and_a_few_for_the_g
 def test_the_record_of_a_waiting_gang_is_read_only_if_somebody_else_has_changed_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, disturbance: str
 ) -> None:
-    async def play(town, submit, asked):
+    async def play(cluster, submit, asked):
         for name in ("first", "second"):
             submit(name, 4)
             await asyncio.sleep(5)
         if disturbance == "labelled":
-            town.patch(towns.RECORDS, "job-second", {"metadata": {"labels": {"team": "a"}}})
+            cluster.patch(mock_clusters.RECORDS, "job-second", {"metadata": {"labels": {"team": "a"}}})
         elif disturbance:
-            town.delete(towns.RECORDS, "job-second")
+            cluster.delete(mock_clusters.RECORDS, "job-second")
         asked.clear()
-        town.end("first")
+        cluster.end("first")
         await asyncio.sleep(20)
-        [record] = town.of(towns.RECORDS)
+        [record] = cluster.of(mock_clusters.RECORDS)
         assert (record["metadata"]["name"], record["status"]["phase"]) == ("job-second", "Running")
-        assert len(record["spec"]["plan"]["pods"]) == scenarios.count_running(town, "second") == 4
+        assert len(record["spec"]["plan"]["pods"]) == scenarios.count_running(cluster, "second") == 4
         assert ("team" in record["metadata"].get("labels", {})) == (disturbance == "labelled")
         if not disturbance:
             assert asked["POST", RECORD] == 0 and asked["PUT", RECORD] == 1

@@ -117,7 +117,7 @@ def state(loop):
         "taken": {holder: machine.foreign.taken(holder) for holder in machine.foreign._by_holder},
         "foreign": (machine.foreign.ending.copy(), dict(machine.foreign.members), machine.foreign.least),
         "gangs": {key: (each.state, each.status.message) for key, each in loop.tracked.items()},
-        "mirror": {kind: dict(loop.known.store[kind]) for kind in ("nodes", "pods", "claims", "slices")},
+        "mirror": {kind: dict(loop.cache.store[kind]) for kind in ("nodes", "pods", "claims", "slices")},
     }
 
 
@@ -192,8 +192,8 @@ async def test_a_standby_that_begins_to_lead_has_the_state_of_a_cold_start(home,
         await home.api.patch(f"/api/v1/nodes/{nodes[1]}/status", {"status": {"allocatable": {"cpu": "60"}}})
         await asyncio.sleep(5)
         assert standby.scheduler.loop.packed.topology is not standby.scheduler.loop.compiled.topology
-        known = standby.scheduler.loop.known
-        assert {"default/gang-runs", "default/gang-waits"} <= known.gangs.derived.keys() and not known.gangs.dirty
+        cache = standby.scheduler.loop.cache
+        assert {"default/gang-runs", "default/gang-waits"} <= cache.gangs.derived.keys() and not cache.gangs.dirty
         standby.lagging.add("pods")
         await home.api.delete(f"{PODS}/web-1", grace_s=0)
         await home.api.patch(f"{PODS}/web-2/status", {"status": {"phase": "Succeeded"}})
@@ -204,7 +204,7 @@ async def test_a_standby_that_begins_to_lead_has_the_state_of_a_cold_start(home,
         standby.lagging.clear()
         await until(home, lambda: standby.scheduler.leading)
         await asyncio.sleep(2)
-        assert standby.scheduler.loop.known is known
+        assert standby.scheduler.loop.cache is cache
         warm = state(standby.scheduler.loop)
     await home.start()
     await asyncio.sleep(2)

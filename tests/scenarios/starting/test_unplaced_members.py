@@ -33,7 +33,7 @@ def head(size=2, **spec):
 
 @pytest.mark.parametrize("after_s", [None, 0.5], ids=["refused-first", "refused-last"])
 @clocks.virtual
-async def test_workers_wait_for_a_head_without_room(tmp_path: Path, after_s) -> None:
+async def test_workers_wait_for_a_head_without_capacity(tmp_path: Path, after_s) -> None:
     async with live.cluster(tmp_path) as home:
         await home.start()
         await home.create(head())
@@ -43,7 +43,7 @@ async def test_workers_wait_for_a_head_without_room(tmp_path: Path, after_s) -> 
         if after_s is not None:
             await asyncio.sleep(after_s)
             await home.refuse("head", FULL)
-        await asyncio.sleep(patience.SAY_S)
+        await asyncio.sleep(patience.REPORT_S)
         said = await home.until(status(home, "gang-ray", "waiting for capacity for pod head"))
         assert said["message"].endswith(FULL) and free_gpus(home) == 32
         await bind(home, "head", (await nodes(home))[3])
@@ -51,7 +51,7 @@ async def test_workers_wait_for_a_head_without_room(tmp_path: Path, after_s) -> 
 
 
 @clocks.virtual
-async def test_a_gang_leaves_the_queue_when_its_head_loses_its_room(tmp_path: Path) -> None:
+async def test_a_gang_leaves_the_queue_when_its_head_loses_its_capacity(tmp_path: Path) -> None:
     async with live.cluster(tmp_path) as home:
         await home.start()
         await fill(home)
@@ -60,7 +60,7 @@ async def test_a_gang_leaves_the_queue_when_its_head_loses_its_room(tmp_path: Pa
         await home.refuse("head", FULL)
         await asyncio.sleep(1)
         await home.api.delete("/api/v1/namespaces/default/pods/other-0", grace_s=0)
-        await asyncio.sleep(patience.SAY_S)
+        await asyncio.sleep(patience.REPORT_S)
         assert free_gpus(home) == 8
 
 
@@ -89,7 +89,7 @@ async def test_other_heads_hold_nobody_up(tmp_path: Path, pod, verdict) -> None:
 
 
 @clocks.virtual
-async def test_a_gang_makes_room_for_its_head_too(tmp_path: Path) -> None:
+async def test_a_gang_frees_capacity_for_its_head_too(tmp_path: Path) -> None:
     """kube-scheduler can't evict a gang of several nodes, so the head would wait for less important work."""
     async with live.cluster(tmp_path) as home:
         await home.start(preempt="execute")
@@ -141,7 +141,7 @@ async def fill(home):
 
 @pytest.mark.parametrize("verdict", ["bound", "refused", "none"])
 @clocks.virtual
-async def test_a_head_waits_for_room_for_its_workers_and_then_goes_first(tmp_path: Path, verdict) -> None:
+async def test_a_head_waits_for_capacity_for_its_workers_and_then_goes_first(tmp_path: Path, verdict) -> None:
     async with live.cluster(tmp_path) as home:
         await home.start()
         await fill(home)
@@ -336,12 +336,12 @@ OF_JOBSET = {jobsets.NAME: "train"}
     ],
 )
 def test_the_webhook_gates_members_without_devices(pod, owner, waits) -> None:
-    known = SimpleNamespace(
+    cache = SimpleNamespace(
         store={"classes": {}},
         gangs=gang_index.GangIndex(objects=bodies.Objects({(jobsets.KIND, "default", "train"): owner})),
         live=SimpleNamespace(catalog=lambda: None),
     )
-    lookup = webhook_lookup.WebhookLookup(lambda: known, {"nvidia.com/gpu": "gpu.muster.dev"})
+    lookup = webhook_lookup.WebhookLookup(lambda: cache, {"nvidia.com/gpu": "gpu.muster.dev"})
     verdict = admission.judged(lookup, "default", admission_review.from_whole(pod), lambda: pod)
     gate = {"op": "add", "path": "/spec/schedulingGates", "value": [{"name": names.GATE}]}
     assert verdict.patch == ((gate,) if waits else ())

@@ -200,7 +200,7 @@ async def test_a_waiting_gang_is_ungated_when_its_class_turns_out_to_be_of_parti
         await event(home, "GangNotPlanned")
 
 
-async def test_a_tpu_claim_gets_all_chips_of_a_node_or_says_why_not(tmp_path):
+async def test_a_tpu_claim_gets_all_chips_of_a_node_or_reports_why_not(tmp_path):
     async with cluster(tmp_path, TPU) as home:
         await add_node(home, "eight", {TPU: vendor_slices.tpu("eight", 8)})
         await add_node(home, "four", {TPU: vendor_slices.tpu("four")})

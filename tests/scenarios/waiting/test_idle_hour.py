@@ -16,7 +16,7 @@ from scheduler.model import names
 from scheduler.service.loop import control_loop
 from scheduler.service.replica import forecast_workers, forecasts, lost_records
 from scheduler.snapshot import snapshots
-from tests.support import clocks, days, live, towns, truths
+from tests.support import clocks, episodes, invariants, live, mock_clusters
 
 HOUR_S = 3600
 
@@ -46,7 +46,7 @@ def work(monkeypatch):
         start = machine.now + min(done.wait_s, 5 * HOUR_S)
         return dict.fromkeys(machine.queue.waiting, start_times.Expected(start - 10, start, start + 10))
 
-    towns.quiet_scheduler(monkeypatch, looks_ahead=True)
+    mock_clusters.quiet_scheduler(monkeypatch, looks_ahead=True)
     monkeypatch.setattr(forecast_workers.Worker, "ask", ask)
     monkeypatch.setattr(check_controller, "TICK_S", 60.0)  # there is no Kueue, and each tick takes the test's time
     counted(control_loop.ControlLoop, "turn", lambda _: "turns")
@@ -57,31 +57,31 @@ def work(monkeypatch):
 
 
 @contextlib.asynccontextmanager
-async def full_town(folder, work, fleet="hgx-h100=2", **notes):
-    async with days.lived_in(folder, fleet, {"queue": "skip", "patience_s": 0}) as town:
+async def full_cluster(folder, work, fleet="hgx-h100=2", **notes):
+    async with episodes.running_cluster(folder, fleet, {"queue": "skip", "patience_s": 0}) as cluster:
         for gang in ("runs", "first", "second", "third"):
-            await town.home.create(*(labelled(f"{gang}-{rank}", gang, 2, **notes) for rank in range(2)))
+            await cluster.home.create(*(labelled(f"{gang}-{rank}", gang, 2, **notes) for rank in range(2)))
             await asyncio.sleep(10)
         await asyncio.sleep(lost_records.RELIST_S + 100)
         work.clear()
-        yield town
+        yield cluster
 
 
 def test_an_idle_hour_has_no_turn_no_forecast_no_list_and_no_write(tmp_path, monkeypatch, work):
     async def live_through():
-        async with full_town(tmp_path, work, expected_seconds="36000") as town:
+        async with full_cluster(tmp_path, work, expected_seconds="36000") as cluster:
             await asyncio.sleep(HOUR_S)
-            assert len(town.home.scheduler.loop.expected) == 3
+            assert len(cluster.home.scheduler.loop.expected) == 3
             assert work.keys() == {"GET"} and work["GET"] <= HOUR_S / lost_records.LOOK_S
 
-            town.delete(towns.RECORDS, "gang-second")
+            cluster.delete(mock_clusters.RECORDS, "gang-second")
             await asyncio.sleep(lost_records.LOOK_S + 1)
-            assert len(truths.records(town)) == 4 and work["lists of records"] == 1
+            assert len(invariants.records(cluster)) == 4 and work["lists of records"] == 1
 
             for rank in range(2):
-                town.delete("pods", f"first-{rank}", 0)
+                cluster.delete("pods", f"first-{rank}", 0)
             await asyncio.sleep(2 * forecasts.REST_S)
-            assert len(town.home.scheduler.loop.expected) == 2 and work["forecasts"] in (1, 2)
+            assert len(cluster.home.scheduler.loop.expected) == 2 and work["forecasts"] in (1, 2)
 
     clocks.run(live_through(), monkeypatch)
 
@@ -89,8 +89,8 @@ def test_an_idle_hour_has_no_turn_no_forecast_no_list_and_no_write(tmp_path, mon
 @pytest.mark.parametrize("gpus", [0, 1])
 def test_a_pod_of_others_needs_a_forecast_at_once_only_if_it_has_gpus(gpus, tmp_path, monkeypatch, work):
     async def live_through():
-        async with full_town(tmp_path, work, "hgx-h100=3", expected_seconds="36000") as town:
-            loop = town.home.scheduler.loop
+        async with full_cluster(tmp_path, work, "hgx-h100=3", expected_seconds="36000") as cluster:
+            loop = cluster.home.scheduler.loop
             free = loop.compiled.topology.nodes[int(loop.machine.snapshot.free_mask.argmax())].name
             use = snapshots.Grant(0, gpus, snapshots.FULL * gpus, cpu_milli=100)
             loop.core.decide(events.Occupied("pod/other", free, use), loop.clock())
@@ -106,12 +106,12 @@ def test_a_pod_of_others_needs_a_forecast_at_once_only_if_it_has_gpus(gpus, tmp_
 @pytest.mark.parametrize("key", ["example.com/note", names.EXPECTED_S])
 def test_a_change_to_a_gang_needs_a_forecast_only_if_it_matters(gang, key, tmp_path, monkeypatch, work):
     async def live_through():
-        async with full_town(tmp_path, work, expected_seconds="36000") as town:
+        async with full_cluster(tmp_path, work, expected_seconds="36000") as cluster:
             for rank in range(2):
-                town.patch("pods", f"{gang}-{rank}", {"metadata": {"annotations": {key: "600"}}})
-            loop = town.home.scheduler.loop
-            loop.known.gangs.mark_all()
-            loop.known.wake.set()
+                cluster.patch("pods", f"{gang}-{rank}", {"metadata": {"annotations": {key: "600"}}})
+            loop = cluster.home.scheduler.loop
+            loop.cache.gangs.mark_all()
+            loop.cache.wake.set()
             for seconds in (2 * forecasts.REST_S, HOUR_S):
                 await asyncio.sleep(seconds)
                 assert work["turns"] and work["forecasts"] == (key == names.EXPECTED_S)
@@ -122,7 +122,7 @@ def test_a_change_to_a_gang_needs_a_forecast_only_if_it_matters(gang, key, tmp_p
 def test_forecasts_that_expire_at_once_are_made_again_within_their_share_of_a_core(tmp_path, monkeypatch, work):
     async def live_through():
         work.forecast_s, work.wait_s = 10.0, 20.0
-        async with full_town(tmp_path, work, expected_seconds="36000"):
+        async with full_cluster(tmp_path, work, expected_seconds="36000"):
             await asyncio.sleep(HOUR_S)
             assert work["forecasts"] == pytest.approx(HOUR_S * forecasts.IDLE_SHARE / work.forecast_s, abs=1.5)
 
@@ -131,8 +131,8 @@ def test_forecasts_that_expire_at_once_are_made_again_within_their_share_of_a_co
 
 def test_nothing_is_computed_where_no_run_time_is_known(tmp_path, monkeypatch, work):
     async def live_through():
-        async with full_town(tmp_path, work) as town:
-            await town.home.create(labelled("late"))
+        async with full_cluster(tmp_path, work) as cluster:
+            await cluster.home.create(labelled("late"))
             await asyncio.sleep(2 * forecasts.REST_S)
             assert work["turns"] and not work["forecasts"]
 
@@ -141,18 +141,18 @@ def test_nothing_is_computed_where_no_run_time_is_known(tmp_path, monkeypatch, w
 
 def test_gangs_of_an_unknown_scheduler_sleep_until_its_probe_changes(tmp_path, monkeypatch, work):
     async def live_through():
-        async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
+        async with episodes.running_cluster(tmp_path, "hgx-h100=2", {}) as cluster:
             probe, *held = (labelled(name) for name in ("probe", "a", "b"))
             del probe["spec"]["schedulingGates"], probe["spec"]["resourceClaims"]
             for pod in (probe, *held):
                 pod["spec"]["schedulerName"] = "nobody"
-                await town.home.create(pod)
+                await cluster.home.create(pod)
                 await asyncio.sleep(20)
             work.clear()
             await asyncio.sleep(300)
-            machine = town.home.scheduler.loop.machine
+            machine = cluster.home.scheduler.loop.machine
             assert not (work["turns"] or work["scans of pods"] or len(machine.held))
-            town.delete("pods", "probe", 0)
+            cluster.delete("pods", "probe", 0)
             await asyncio.sleep(2)
             assert len(machine.held)
 

@@ -6,25 +6,25 @@ from typing import Any
 
 import pytest
 
-from tests.support import steps, towns
+from tests.support import mock_clusters, steps
+from tests.support.mock_clusters import Gang
 from tests.support.scenarios import machine, run, running
-from tests.support.towns import Gang
 
 
 def test_runs_that_failed_early_say_nothing_of_later_ones(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         for number, (word, ran_s, learned) in enumerate(
             [("fail", 10, 0), ("succeed", 180, 1), ("fail", 10, 1), ("fail", 900, 2), ("end", 60, 3)]
         ):
             name = f"run-{number}"
-            town.submit(Gang(name, "bare", 1, 8))
+            cluster.submit(Gang(name, "bare", 1, 8))
             await asyncio.sleep(ran_s)
-            assert running(town) == {name}
-            steps.take(town, (word, name))
+            assert running(cluster) == {name}
+            steps.take(cluster, (word, name))
             await asyncio.sleep(10)
-            steps.take(town, ("end", name))
+            steps.take(cluster, ("end", name))
             await asyncio.sleep(30)
-            assert machine(town).runs.learned == learned, (word, ran_s)
+            assert machine(cluster).runs.learned == learned, (word, ran_s)
 
     run(tmp_path, monkeypatch, play)
 
@@ -33,19 +33,19 @@ def test_an_evicted_gang_keeps_its_place_while_its_job_makes_a_pause(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The Job controller makes the next pods up to ten minutes after some have failed."""
-    monkeypatch.setattr(towns, "REMAKE_S", 60.0)
+    monkeypatch.setattr(mock_clusters, "REMAKE_S", 60.0)
 
-    async def play(town: towns.Town) -> None:
-        town.submit(Gang("first", "job", 1, 8))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        cluster.submit(Gang("first", "job", 1, 8))
         await asyncio.sleep(600)
-        town.submit(Gang("second", "job", 1, 8))
+        cluster.submit(Gang("second", "job", 1, 8))
         await asyncio.sleep(60)
-        town.submit(Gang("urgent", "bare", 1, 8, priority=100))
+        cluster.submit(Gang("urgent", "bare", 1, 8, priority=100))
         await asyncio.sleep(300)
-        assert running(town) == {"urgent"}
-        steps.take(town, ("end", "urgent"))
+        assert running(cluster) == {"urgent"}
+        steps.take(cluster, ("end", "urgent"))
         await asyncio.sleep(60)
-        assert running(town) == {"first"}
+        assert running(cluster) == {"first"}
 
     run(tmp_path, monkeypatch, play, queue="quick", preempt="execute")
 
@@ -55,18 +55,18 @@ def test_nothing_is_kept_for_an_evicted_pod_that_nobody_makes_anew(
 ) -> None:
     """There is room for it on the other machine, but no controller brings it there."""
 
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         for number in range(4):
-            town.submit(Gang(f"half-{number}", "bare", 1, 4))
+            cluster.submit(Gang(f"half-{number}", "bare", 1, 4))
         await asyncio.sleep(60)
-        for node in {pod["spec"]["nodeName"]: pod for pod in town.pods()}.values():
-            steps.take(town, ("end", node["metadata"]["labels"]["gang"]))
+        for node in {pod["spec"]["nodeName"]: pod for pod in cluster.pods()}.values():
+            steps.take(cluster, ("end", node["metadata"]["labels"]["gang"]))
         await asyncio.sleep(60)
-        town.submit(Gang("urgent", "bare", 1, 8, priority=100))
+        cluster.submit(Gang("urgent", "bare", 1, 8, priority=100))
         await asyncio.sleep(30)
-        town.submit(Gang("next", "bare", 1, 4))
+        cluster.submit(Gang("next", "bare", 1, 4))
         await asyncio.sleep(10)
-        assert running(town) >= {"urgent", "next"}
+        assert running(cluster) >= {"urgent", "next"}
 
     run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
@@ -75,25 +75,27 @@ def test_a_new_leader_does_not_roll_back_a_job_whose_pods_still_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its devices, its quota and its record stay its own while its controller makes the next pods."""
-    monkeypatch.setattr(towns, "END_S", 40.0)
+    monkeypatch.setattr(mock_clusters, "END_S", 40.0)
 
-    def status(town: towns.Town, name: str) -> dict[str, Any]:
-        return next(dict(item["status"]) for item in town.of(towns.RECORDS) if item["metadata"]["name"] == name)
+    def status(cluster: mock_clusters.MockCluster, name: str) -> dict[str, Any]:
+        return next(
+            dict(item["status"]) for item in cluster.of(mock_clusters.RECORDS) if item["metadata"]["name"] == name
+        )
 
-    async def play(town: towns.Town) -> None:
+    async def play(cluster: mock_clusters.MockCluster) -> None:
         for name in ("first", "second"):
-            town.submit(Gang(name, "job", 2, 8, tenant="a"))
+            cluster.submit(Gang(name, "job", 2, 8, tenant="a"))
             await asyncio.sleep(60)
-        for pod in town.pods("first"):
-            town.delete("pods", pod["metadata"]["name"])
+        for pod in cluster.pods("first"):
+            cluster.delete("pods", pod["metadata"]["name"])
         await asyncio.sleep(3)
-        await town.restart()
+        await cluster.restart()
         await asyncio.sleep(4)
-        assert status(town, "job-first")["reason"] == "Running"
-        assert status(town, "job-second")["reason"] == "TenantQuotaExceeded"
+        assert status(cluster, "job-first")["reason"] == "Running"
+        assert status(cluster, "job-second")["reason"] == "TenantQuotaExceeded"
         await asyncio.sleep(20)
-        assert status(town, "job-first")["reason"] == "DevicesInUse"
+        assert status(cluster, "job-first")["reason"] == "DevicesInUse"
         await asyncio.sleep(60)
-        assert running(town) == {"first"} and status(town, "job-first")["reason"] == "Running"
+        assert running(cluster) == {"first"} and status(cluster, "job-first")["reason"] == "Running"
 
     run(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)

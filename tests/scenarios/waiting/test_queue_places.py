@@ -5,12 +5,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import clocks, days, towns, truths
-from tests.support.towns import Gang
+from tests.support import clocks, episodes, invariants, mock_clusters
+from tests.support.mock_clusters import Gang
 
 
-def _runs(town: towns.Town) -> set[str]:
-    return {pod["metadata"]["labels"]["gang"] for pod in town.pods() if truths.alive(pod) and not truths.gated(pod)}
+def _runs(cluster: mock_clusters.MockCluster) -> set[str]:
+    return {
+        pod["metadata"]["labels"]["gang"]
+        for pod in cluster.pods()
+        if invariants.alive(pod) and not invariants.gated(pod)
+    }
 
 
 @pytest.mark.parametrize("queue", ["fifo", "quick"])
@@ -19,23 +23,23 @@ def _runs(town: towns.Town) -> set[str]:
 async def test_an_evicted_gang_stays_before_a_later_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, queue: str, restart: str
 ) -> None:
-    towns.quiet_scheduler(monkeypatch)
-    async with days.lived_in(tmp_path, "hgx-h100=1", {"preempt": "execute", "queue": queue}) as town:
+    mock_clusters.quiet_scheduler(monkeypatch)
+    async with episodes.running_cluster(tmp_path, "hgx-h100=1", {"preempt": "execute", "queue": queue}) as cluster:
         for name in ("old", "later"):
-            town.submit(Gang(name, "job", 1, 8))
+            cluster.submit(Gang(name, "job", 1, 8))
             await asyncio.sleep(30)
         if restart == "before the eviction":
-            await town.restart()
-        town.submit(Gang("vip", "bare", 1, 8, 1000))
+            await cluster.restart()
+        cluster.submit(Gang("vip", "bare", 1, 8, 1000))
         await asyncio.sleep(5 if restart == "without pods" else 30)
         if restart == "as other work":
-            await town.home.stop()
-            town.end("old")
-            town.submit(Gang("old", "job", 1, 8))
-            await town.home.start(**town.settings)
+            await cluster.home.stop()
+            cluster.end("old")
+            cluster.submit(Gang("old", "job", 1, 8))
+            await cluster.home.start(**cluster.settings)
         elif restart != "before the eviction":
-            await town.restart()
+            await cluster.restart()
         await asyncio.sleep(30)
-        town.end("vip")
+        cluster.end("vip")
         await asyncio.sleep(30)
-        assert _runs(town) == {"later" if restart == "as other work" else "old"}
+        assert _runs(cluster) == {"later" if restart == "as other work" else "old"}

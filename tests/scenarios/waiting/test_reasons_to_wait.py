@@ -14,7 +14,7 @@ from scheduler.gang import effects, events, queue_config
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import overdue_pods, patience
 from scheduler.messages import operator_advice, overdue_messages, refusal_messages, wording
-from scheduler.model import gangs, node_admission, reasons, requests
+from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.objects import pods
 from scheduler.service.loop import capacity_offers
 from scheduler.workloads import well_known
@@ -67,7 +67,7 @@ async def test_the_gpus_of_a_deleted_node_are_not_counted_among_those_that_suit(
         await home.start()
         for name in others:
             await home.api.delete(f"/api/v1/nodes/{name}")
-        await until(lambda: len(home.scheduler.loop.known.live.absent()) == len(others))  # type: ignore[union-attr]
+        await until(lambda: len(home.scheduler.loop.cache.live.absent()) == len(others))  # type: ignore[union-attr]
         await home.create(live.pod("first", claim="third"))
         await home.bound("first")
         await home.create(live.pod("second", claim="third"))
@@ -216,8 +216,10 @@ async def test_more_nodes_that_do_not_suit_are_no_event(home: live.Cluster) -> N
 
 def test_a_gang_for_which_others_leave_at_once_is_told_of_no_domain_that_it_may_not_use() -> None:
     machine, wide = small_core.core(preempt=True), small_core.gang("wide", 2, 4, required="rack")
-    chosen = node_admission.Requirement(node_admission.NAME, "In", tuple(small_core.NAMES[3:5]), field=True)
-    role = replace(wide.roles[0], request=replace(wide.roles[0].request, nodes=node_admission.Admission((chosen,))))
+    chosen = node_constraints.Requirement(node_constraints.NAME, "In", tuple(small_core.NAMES[3:5]), field=True)
+    role = replace(
+        wide.roles[0], request=replace(wide.roles[0].request, nodes=node_constraints.NodeConstraints((chosen,)))
+    )
     machine.handle(events.GangSubmitted(replace(wide, roles=(role,))), 0)
     urgent = events.GangSubmitted(replace(wide, name="urgent", roles=(role,), priority=5))
     waits = diagnoses.of_effect(machine, machine.handle(urgent, 1)[0], urgent)
@@ -237,12 +239,12 @@ def test_an_updated_replica_names_the_older_ones(waits: str, revision: str, node
         }
         return pods.Pod("ml", f"w-{group}", group, "1", labels, {}, node=node, claims=(pods.ClaimRef("gpu"),))
 
-    known, own = world.World(cast("Any", None)), pod(waits, "new", "")
+    cache, own = world.World(cast("Any", None)), pod(waits, "new", "")
     for each in (pod("2", revision, node), own):
-        known.store["pods"]["ml", each.name] = each  # type: ignore[index]
+        cache.store["pods"]["ml", each.name] = each  # type: ignore[index]
     workload = SimpleNamespace(
         identity=leader_worker_sets.replica("ml", "w", waits), members=[SimpleNamespace(pod=own)]
     )
     workload.gang = gangs.Gang("ml/w", (gangs.Role("worker", 1, requests.PodRequest(gpus=1)),))
-    wait = SimpleNamespace(known=known, workload=workload, refusal=reasons.Rejection("ml/w", reasons.Reason.GPUS))
+    wait = SimpleNamespace(cache=cache, workload=workload, refusal=reasons.Rejection("ml/w", reasons.Reason.GPUS))
     assert ("scale the set down" in wording.describe(operator_advice.older_replicas(cast("Any", wait)))) is named

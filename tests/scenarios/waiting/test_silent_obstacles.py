@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.messages import gang_messages
 from scheduler.model import levels, names
-from tests.support import groups, live, towns
+from tests.support import groups, live, mock_clusters
 from tests.support.statuses import notes
 
 
@@ -16,33 +16,33 @@ from tests.support.statuses import notes
 def test_a_gang_names_the_pod_whose_driver_went_before_it_started(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
 ) -> None:
-    kubelet, held = towns.Town._kubelet, {"g-1"}
+    kubelet, held = mock_clusters.MockCluster._kubelet, {"g-1"}
 
-    def hold(town: towns.Town, pod: dict[str, Any]) -> None:
+    def hold(cluster: mock_clusters.MockCluster, pod: dict[str, Any]) -> None:
         if pod["metadata"]["name"] not in held or pod["metadata"].get("deletionTimestamp"):
-            kubelet(town, pod)
+            kubelet(cluster, pod)
 
-    async def play(town: towns.Town) -> None:
-        group = groups.Group(town, "annotated", (2,))
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        group = groups.Group(cluster, "annotated", (2,))
         group.make(0, 0)
         await asyncio.sleep(15)
-        [node] = (pod["spec"]["nodeName"] for pod in town.pods() if pod["metadata"]["name"] in held)
-        town.withdraw(node)
+        [node] = (pod["spec"]["nodeName"] for pod in cluster.pods() if pod["metadata"]["name"] in held)
+        cluster.withdraw(node)
         await asyncio.sleep(5)
         said = group.status()["message"]
         assert said.startswith(f"{gang_messages.NO_DRIVER} {node}") and "not started, g-1:" in said
         if end == "driver returns":
-            town.publish()
+            cluster.publish()
         elif end == "pod starts":
-            town.patch("pods", "g-1", {"status": {"phase": "Running"}}, "status")
+            cluster.patch("pods", "g-1", {"status": {"phase": "Running"}}, "status")
         else:
             group.delete("g-1")
             group.make(0)
         await asyncio.sleep(30)
-        assert (group.status()["reason"], group.status()["message"], groups.running(town)) == ("Running", "", 2)
-        assert (node in {pod["spec"]["nodeName"] for pod in town.pods()}) is (end != "pod is deleted")
+        assert (group.status()["reason"], group.status()["message"], groups.running(cluster)) == ("Running", "", 2)
+        assert (node in {pod["spec"]["nodeName"] for pod in cluster.pods()}) is (end != "pod is deleted")
 
-    monkeypatch.setattr(towns.Town, "_kubelet", hold)
+    monkeypatch.setattr(mock_clusters.MockCluster, "_kubelet", hold)
     groups.run(tmp_path, monkeypatch, play, 3)
 
 

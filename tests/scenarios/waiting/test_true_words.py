@@ -13,80 +13,82 @@ from scheduler.objects import pods
 from scheduler.workloads import operators
 from scheduler.workloads.operators import jobsets, leader_worker_sets, volcano
 from tests.scenarios.waiting.three_nodes import events, lived, submit
-from tests.support import clocks, custom_resources, days, live, towns, truths
-from tests.support.towns import Gang, Town
+from tests.support import clocks, custom_resources, episodes, invariants, live, mock_clusters
+from tests.support.mock_clusters import Gang, MockCluster
 from tests.testbed.embedded import controllers
 
 __all__ = ["lived"]  # fixtures
 
-Play = Callable[[Town], Awaitable[None]]
+Play = Callable[[MockCluster], Awaitable[None]]
 N0, N1, N2 = (f"sim-b00-r00-n0{number}" for number in range(3))
 OWN = {"labelSelector": {"matchLabels": {"gang": "w"}}}
 SPREAD = OWN | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
 
 
-async def waits(town: Town, size: int = 2, gpus: int = 8, cpu: str = "1", level: str = "", **spec: Any) -> str:
+async def waits(
+    cluster: MockCluster, size: int = 2, gpus: int = 8, cpu: str = "1", level: str = "", **spec: Any
+) -> str:
     """Submit gang w, and return what its status says."""
     await asyncio.sleep(5)
     for number in range(size):
         pod = live.pod(f"w-{number}", "w", size, f"gpus-{gpus}", **({"required_level": level} if level else {}))
         pod["metadata"]["labels"] = {"gang": "w"}
         pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = cpu
-        town.create("pods", pod | {"spec": pod["spec"] | spec})
-    return await status(town)
+        cluster.create("pods", pod | {"spec": pod["spec"] | spec})
+    return await status(cluster)
 
 
-async def status(town: Town) -> str:
+async def status(cluster: MockCluster) -> str:
     await asyncio.sleep(20)
-    record = town.store.get(towns.RECORDS, "default", "gang-w")
+    record = cluster.store.get(mock_clusters.RECORDS, "default", "gang-w")
     assert record is not None
     return f"{record['status']['reason']} | {record['status']['message']}"
 
 
 def test_a_gang_lacks_gpus_on_its_own_nodes_and_follows_their_labels(lived):
-    async def play(town: Town) -> None:
-        town.patch("nodes", N0, {"metadata": {"labels": {"pool": "x"}}})
-        await submit(town, Gang("a", "bare", 1, 8, node=N0), Gang("b", "bare", 1, 8, node=N1))
+    async def play(cluster: MockCluster) -> None:
+        cluster.patch("nodes", N0, {"metadata": {"labels": {"pool": "x"}}})
+        await submit(cluster, Gang("a", "bare", 1, 8, node=N0), Gang("b", "bare", 1, 8, node=N1))
         text = "gang default/gang-w lacks 2 GPUs on the nodes that it may use (1 of 3 nodes have pool=x)"
-        assert await waits(town, gpus=1, nodeSelector={"pool": "x"}) == f"InsufficientGPUs | {text}"
-        assert events(town, "GangWaiting") == [f"InsufficientGPUs: {text}"]
-        town.patch("nodes", N1, {"metadata": {"labels": {"pool": "x"}}})
-        assert "2 of 3 nodes" in await status(town)
+        assert await waits(cluster, gpus=1, nodeSelector={"pool": "x"}) == f"InsufficientGPUs | {text}"
+        assert events(cluster, "GangWaiting") == [f"InsufficientGPUs: {text}"]
+        cluster.patch("nodes", N1, {"metadata": {"labels": {"pool": "x"}}})
+        assert "2 of 3 nodes" in await status(cluster)
 
     lived(play, queue="quick")
 
 
 def test_closed_nodes_are_the_reason_only_where_waiting_does_not_help(lived):
-    async def play(town: Town) -> None:
-        await submit(town, Gang("a", "bare", 1, 8, node=N2))
-        town.taint(N0, towns.CORDONED, True)
-        assert (await waits(town)).startswith("InsufficientGPUs")
-        town.taint(N1, towns.CORDONED, True)
-        text = await status(town)
+    async def play(cluster: MockCluster) -> None:
+        await submit(cluster, Gang("a", "bare", 1, 8, node=N2))
+        cluster.taint(N0, mock_clusters.CORDONED, True)
+        assert (await waits(cluster)).startswith("InsufficientGPUs")
+        cluster.taint(N1, mock_clusters.CORDONED, True)
+        text = await status(cluster)
         assert text.startswith("NodesClosed") and text.endswith(f"2 (is cordoned) [{N0}, {N1}]")
-        town.ready(N1, False)
-        town.taint(N1, towns.CORDONED, False)
-        assert f"1 (is not ready) [{N1}]" in await status(town)
+        cluster.ready(N1, False)
+        cluster.taint(N1, mock_clusters.CORDONED, False)
+        assert f"1 (is not ready) [{N1}]" in await status(cluster)
 
     lived(play)
 
 
 def test_tainted_gpus_are_not_called_scattered(lived):
-    async def play(town: Town) -> None:
-        town.taint_device(N0, True)
-        town.taint_device(N1, True)
-        text = await waits(town)
+    async def play(cluster: MockCluster) -> None:
+        cluster.taint_device(N0, True)
+        cluster.taint_device(N1, True)
+        text = await waits(cluster)
         assert text.startswith("NodesClosed") and text.endswith(f"xid=79:NoSchedule) [{N0}, {N1}]")
 
     lived(play)
 
 
 def test_a_gang_beside_free_gpus_waits_for_whoever_is_first_now(lived):
-    async def play(town: Town) -> None:
-        await submit(town, Gang("a", "bare", 2, 8), Gang("b", "bare", 3, 8), Gang("c", "bare", 3, 8))
-        assert (await waits(town, gpus=1)).endswith("waits for its turn (behind gang default/gang-b)")
-        town.end("b")
-        assert (await status(town)).endswith("(behind gang default/gang-c)")
+    async def play(cluster: MockCluster) -> None:
+        await submit(cluster, Gang("a", "bare", 2, 8), Gang("b", "bare", 3, 8), Gang("c", "bare", 3, 8))
+        assert (await waits(cluster, gpus=1)).endswith("waits for its turn (behind gang default/gang-b)")
+        cluster.end("b")
+        assert (await status(cluster)).endswith("(behind gang default/gang-c)")
 
     lived(play, queue="fifo")
 
@@ -99,12 +101,12 @@ def test_a_gang_beside_free_gpus_waits_for_whoever_is_first_now(lived):
     ],
 )
 def test_cpu_is_named_where_gpus_are_free(lived, asked, words):
-    async def play(town: Town) -> None:
+    async def play(cluster: MockCluster) -> None:
         for node in (N0, N1, N2):
             container = {"name": "main", "image": "test", "resources": {"requests": {"cpu": "160"}}}
             spec = {"nodeName": node, "containers": [container]}
-            town.create("pods", {"metadata": {"name": node, "labels": {"gang": "other"}}, "spec": spec})
-        assert words in await waits(town, **asked)
+            cluster.create("pods", {"metadata": {"name": node, "labels": {"gang": "other"}}, "spec": spec})
+        assert words in await waits(cluster, **asked)
 
     lived(play)
 
@@ -127,9 +129,9 @@ APART = {"requiredDuringSchedulingIgnoredDuringExecution": [OWN | {"topologyKey"
     ],
 )
 def test_a_rule_between_pods_is_named(lived, rule, words):
-    async def play(town: Town) -> None:
-        await submit(town, Gang("a", "bare", 1, 8, node=N0))
-        text = await waits(town, 4, 1, **rule)
+    async def play(cluster: MockCluster) -> None:
+        await submit(cluster, Gang("a", "bare", 1, 8, node=N0))
+        text = await waits(cluster, 4, 1, **rule)
         assert words in text and "no node can" not in text
 
     lived(play)
@@ -137,85 +139,85 @@ def test_a_rule_between_pods_is_named(lived, rule, words):
 
 @pytest.mark.parametrize("ready", [True, False])
 def test_a_node_whose_driver_never_ran_is_named_if_it_is_ready(lived, ready):
-    async def play(town: Town) -> None:
-        town.withdraw(N0)
-        town.ready(N0, ready)
-        await town.restart()
-        assert (await waits(town, 3)).endswith(f"check that their driver is running: {N0}") is ready
-        town.ready(N0, not ready)
-        assert ("their driver" in await status(town)) is not ready
+    async def play(cluster: MockCluster) -> None:
+        cluster.withdraw(N0)
+        cluster.ready(N0, ready)
+        await cluster.restart()
+        assert (await waits(cluster, 3)).endswith(f"check that their driver is running: {N0}") is ready
+        cluster.ready(N0, not ready)
+        assert ("their driver" in await status(cluster)) is not ready
 
     lived(play)
 
 
 def test_a_tenant_without_a_quota_is_told_so(lived):
-    async def play(town: Town) -> None:
-        assert "--quotas names no tenant default" in await waits(town)
+    async def play(cluster: MockCluster) -> None:
+        assert "--quotas names no tenant default" in await waits(cluster)
 
     lived(play, quotas=True)
 
 
 def test_an_important_gang_learns_why_nobody_leaves_for_it(lived):
-    async def play(town: Town) -> None:
-        await submit(town, Gang("a", "bare", 3, 8))
-        text = await waits(town, priority=9, preemptionPolicy="Never")
+    async def play(cluster: MockCluster) -> None:
+        await submit(cluster, Gang("a", "bare", 3, 8))
+        text = await waits(cluster, priority=9, preemptionPolicy="Never")
         assert text.endswith("lower-priority gangs are not preempted (it has preemptionPolicy: Never): default/gang-a")
 
     lived(play, preempt="execute")
 
 
-def test_less_important_gangs_are_not_named_where_their_room_would_not_do(lived):
-    async def play(town: Town) -> None:
-        await submit(town, Gang("a", "bare", 1, 8), Gang("b", "bare", 2, 8, priority=9))
-        assert "lower-priority" not in await waits(town, priority=9, preemptionPolicy="Never")
+def test_less_important_gangs_are_not_named_where_their_capacity_would_not_do(lived):
+    async def play(cluster: MockCluster) -> None:
+        await submit(cluster, Gang("a", "bare", 1, 8), Gang("b", "bare", 2, 8, priority=9))
+        assert "lower-priority" not in await waits(cluster, priority=9, preemptionPolicy="Never")
 
     lived(play, preempt="execute")
 
 
-def test_a_node_that_is_away_is_not_said_to_lack_a_driver(lived):
-    async def play(town: Town) -> None:
+def test_a_node_that_is_away_is_not_reported_to_lack_a_driver(lived):
+    async def play(cluster: MockCluster) -> None:
         await asyncio.sleep(5)
-        town.withdraw(N0)
-        assert f"(its devices are not published any more) [{N0}]" in await waits(town, 3)
-        town.delete("nodes", N0)
-        assert f"(was deleted) [{N0}]" in await status(town)
+        cluster.withdraw(N0)
+        assert f"(its devices are not published any more) [{N0}]" in await waits(cluster, 3)
+        cluster.delete("nodes", N0)
+        assert f"(was deleted) [{N0}]" in await status(cluster)
 
     lived(play)
 
 
 def test_the_new_pods_of_several_roles_lack_their_sum(lived):
-    async def play(town: Town) -> None:
-        await submit(town, Gang("a", "bare", 2, 8), Gang("b", "bare", 3, 1))
+    async def play(cluster: MockCluster) -> None:
+        await submit(cluster, Gang("a", "bare", 2, 8), Gang("b", "bare", 3, 1))
         for number, role in enumerate("aaaaaabb"):
             pod = live.pod(f"w-{number}", "w", 8, "gpus-1", role=role, min_member="5")
             pod["metadata"]["labels"] = {"gang": "w"}
-            town.create("pods", pod)
-        assert "5 pods run, 3 more wait: gang default/gang-w lacks 3 GPUs" in await status(town)
+            cluster.create("pods", pod)
+        assert "5 pods run, 3 more wait: gang default/gang-w lacks 3 GPUs" in await status(cluster)
 
     lived(play)
 
 
 def test_an_offer_does_not_hide_closed_nodes(lived):
-    async def play(town: Town) -> None:
-        await submit(town, Gang("a", "bare", 1, 8, node=N2))
-        town.taint(N0, towns.CORDONED, True)
-        text = await waits(town, priority=9)
+    async def play(cluster: MockCluster) -> None:
+        await submit(cluster, Gang("a", "bare", 1, 8, node=N2))
+        cluster.taint(N0, mock_clusters.CORDONED, True)
+        text = await waits(cluster, priority=9)
         assert "if other gangs were preempted" in text and f"(is cordoned) [{N0}]" in text
 
     lived(play, preempt="offer")
 
 
-def test_an_invalid_claim_is_told_once(lived, monkeypatch):
+def test_an_invalid_claim_is_reported_once(lived, monkeypatch):
     """The claim controller is a moment behind the pods."""
     make = controllers.Controllers._claims
     monkeypatch.setattr(
         controllers.Controllers, "_claims", lambda *given: asyncio.get_running_loop().call_later(1, make, *given)
     )
 
-    async def play(town: Town) -> None:
-        town.create(towns.TEMPLATES, live.template("gpus-99", 99))
-        await waits(town, gpus=99)
-        [text] = events(town, "GangInvalid")
+    async def play(cluster: MockCluster) -> None:
+        cluster.create(mock_clusters.TEMPLATES, live.template("gpus-99", 99))
+        await waits(cluster, gpus=99)
+        [text] = events(cluster, "GangInvalid")
         assert "claim w-0-" in text
 
     lived(play)
@@ -223,14 +225,14 @@ def test_an_invalid_claim_is_told_once(lived, monkeypatch):
 
 @clocks.virtual
 async def test_no_start_is_promised_by_the_run_of_an_unrelated_gang(tmp_path, monkeypatch):
-    towns.quiet_scheduler(monkeypatch, looks_ahead=True)
-    async with days.lived_in(tmp_path, "hgx-h100=2", {"queue": "quick"}) as town:
-        await submit(town, Gang("short", "job", 1, 1))
-        for pod in town.pods("short"):
-            town.patch("pods", pod["metadata"]["name"], {"status": {"phase": "Succeeded"}}, "status")
-        await submit(town, Gang("long", "job", 2, 8))
-        assert "expected" not in await waits(town)
-        assert not events(town, "StartExpected")
+    mock_clusters.quiet_scheduler(monkeypatch, looks_ahead=True)
+    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {"queue": "quick"}) as cluster:
+        await submit(cluster, Gang("short", "job", 1, 1))
+        for pod in cluster.pods("short"):
+            cluster.patch("pods", pod["metadata"]["name"], {"status": {"phase": "Succeeded"}}, "status")
+        await submit(cluster, Gang("long", "job", 2, 8))
+        assert "expected" not in await waits(cluster)
+        assert not events(cluster, "StartExpected")
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -238,52 +240,52 @@ def test_statuses_agree_with_a_count_of_the_cluster(lived, seed):
     """Soon after each change, not only when the cluster has settled."""
     dice = random.Random(seed)
 
-    async def play(town: Town) -> None:
+    async def play(cluster: MockCluster) -> None:
         for step in range(12):
             node, there = dice.choice((N0, N1, N2)), dice.random() < 0.6
             if step % 2:
-                town.submit(Gang(f"g{step}", "bare", 2, dice.choice((2, 4, 8)), node=dice.choice(("", "", node))))
+                cluster.submit(Gang(f"g{step}", "bare", 2, dice.choice((2, 4, 8)), node=dice.choice(("", "", node))))
             elif step % 4:
-                town.taint(node, dice.choice((towns.CORDONED, towns.SERVICE)), there)
+                cluster.taint(node, dice.choice((mock_clusters.CORDONED, mock_clusters.SERVICE)), there)
             else:
-                town.taint_device(node, there)
-                town.end(dice.choice([*town.gangs, ""]))
+                cluster.taint_device(node, there)
+                cluster.end(dice.choice([*cluster.gangs, ""]))
             await asyncio.sleep(200)
-            assert not list(truths.faults(town))
+            assert not list(invariants.faults(cluster))
 
     lived(play, queue=("skip", "fifo", "skip")[seed])
 
 
 def test_a_gang_that_grows_pod_by_pod_gets_few_events_and_a_true_last_one(lived):
-    async def play(town: Town) -> None:
-        await submit(town, Gang("a", "bare", 2, 8), *(Gang(name, "bare", 1, 1) for name in "bcdefgh"))
-        town.submit(Gang("w", "bare", 7, 1, least=1))
+    async def play(cluster: MockCluster) -> None:
+        await submit(cluster, Gang("a", "bare", 2, 8), *(Gang(name, "bare", 1, 1) for name in "bcdefgh"))
+        cluster.submit(Gang("w", "bare", 7, 1, least=1))
         for name in "bcde":
             await asyncio.sleep(6)
-            town.end(name)
-        assert "5 pods run, 2 more wait" in await status(town)
+            cluster.end(name)
+        assert "5 pods run, 2 more wait" in await status(cluster)
         await asyncio.sleep(60)
-        waiting = (event for event in town.of("events") if event["reason"] == "GangWaiting")
+        waiting = (event for event in cluster.of("events") if event["reason"] == "GangWaiting")
         assert sorted({event["message"][:10] for event in waiting}) == ["1 pod runs", "5 pods run"]
 
     lived(play)
 
 
 def test_a_gang_learns_that_the_class_of_its_pod_group_evicts_nobody(lived):
-    async def play(town: Town) -> None:
-        await custom_resources.install(town.home, operators.registry().kinds[volcano.KIND].api_version, "PodGroup")
-        await town.restart()
-        await submit(town, Gang("a", "bare", 3, 8))
+    async def play(cluster: MockCluster) -> None:
+        await custom_resources.install(cluster.home, operators.registry().kinds[volcano.KIND].api_version, "PodGroup")
+        await cluster.restart()
+        await submit(cluster, Gang("a", "bare", 3, 8))
         polite = {"metadata": {"name": "polite"}, "value": 9, "preemptionPolicy": "Never"}
-        town.create("priorityclasses.scheduling.k8s.io", polite)
+        cluster.create("priorityclasses.scheduling.k8s.io", polite)
         spec = {"minMember": 1, "priorityClassName": "polite"}
-        town.create("podgroups.scheduling.volcano.sh", {"metadata": {"name": "w"}, "spec": spec})
+        cluster.create("podgroups.scheduling.volcano.sh", {"metadata": {"name": "w"}, "spec": spec})
         pod = live.pod("w-0", claim="gpus-8")
         pod["metadata"]["labels"] = {"gang": "w"}
         pod["metadata"]["annotations"][volcano.GROUPS[0]] = "w"
-        town.create("pods", pod)
+        cluster.create("pods", pod)
         await asyncio.sleep(20)
-        assert "the priority class of its PodGroup has preemptionPolicy: Never" in events(town, "GangWaiting")[-1]
+        assert "the priority class of its PodGroup has preemptionPolicy: Never" in events(cluster, "GangWaiting")[-1]
 
     lived(play, preempt="execute")
 
@@ -296,7 +298,7 @@ def test_a_gang_learns_that_the_class_of_its_pod_group_evicts_nobody(lived):
     ],
 )
 def test_exclusive_placement_is_called_as_users_wrote_it(lived, label, annotation, kind):
-    async def play(town: Town) -> None:
+    async def play(cluster: MockCluster) -> None:
         for name, key in (("a-0", "8289a2"), ("w-0", "c045d7")):
             pod = live.pod(name, claim="gpus-1")
             pod["metadata"]["labels"] = {label: key}
@@ -305,14 +307,14 @@ def test_exclusive_placement_is_called_as_users_wrote_it(lived, label, annotatio
             term = {"topologyKey": levels.HOSTNAME, "labelSelector": {"matchExpressions": others}}
             pod["spec"]["affinity"] = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
             pod["spec"]["nodeSelector"] = {levels.HOSTNAME: N0}
-            town.create("pods", pod)
+            cluster.create("pods", pod)
             if name == "a-0":  # only a leader has the term
                 follower = live.pod("a-1", claim="gpus-1")
                 follower["metadata"]["labels"] = {label: key}
                 follower["spec"]["nodeSelector"] = {levels.HOSTNAME: N0}
-                town.create("pods", follower)
+                cluster.create("pods", follower)
             await asyncio.sleep(10)
-        text = events(town, "GangWaiting")[-1]
+        text = events(cluster, "GangWaiting")[-1]
         assert f"exclusive-topology of a {kind}" in text and "c045d7" not in text and "podAntiAffinity" not in text
         assert text.count("exclusive-topology") == 1
         assert "the only node with such devices that has" in text
@@ -338,17 +340,17 @@ def test_no_finalizer_is_blamed_while_a_leader_waits_for_the_end_of_its_workers(
 
 
 def test_an_ended_pod_is_named_whose_finalizer_blocks_its_successor(lived):
-    async def play(town: Town) -> None:
-        town.create("statefulsets.apps", {"metadata": {"name": "w"}})
-        uid = town.of("statefulsets.apps")[0]["metadata"]["uid"]
+    async def play(cluster: MockCluster) -> None:
+        cluster.create("statefulsets.apps", {"metadata": {"name": "w"}})
+        uid = cluster.of("statefulsets.apps")[0]["metadata"]["uid"]
         owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "w", "uid": uid, "controller": True}
         for number in range(2):
             pod = live.pod(f"w-{number}", "w", 3, "gpus-8")
             pod["metadata"] |= {"labels": {"gang": "w"}, "ownerReferences": [owner], "finalizers": ["example.com/keep"]}
-            town.create("pods", pod)
-        town.patch("pods", "w-1", {"status": {"phase": "Failed"}}, "status")
-        town.delete("pods", "w-1")
+            cluster.create("pods", pod)
+        cluster.patch("pods", "w-1", {"status": {"phase": "Failed"}}, "status")
+        cluster.delete("pods", "w-1")
         await asyncio.sleep(60)
-        assert "check the finalizers of w-1" in await status(town)
+        assert "check the finalizers of w-1" in await status(cluster)
 
     lived(play)

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import scenarios
-from tests.support.towns import Gang, Town
+from tests.support.mock_clusters import Gang, MockCluster
 
 
 @pytest.fixture
@@ -15,12 +15,12 @@ def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., None
     return lambda play, **given: scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", **given)
 
 
-async def submit(town: Town, *several: Gang) -> None:
+async def submit(cluster: MockCluster, *several: Gang) -> None:
     for gang in several:
-        town.submit(gang)
+        cluster.submit(gang)
         await asyncio.sleep(10)
 
 
-def events(town: Town, reason: str) -> list[str]:
-    about = (event for event in town.of("events") if event["involvedObject"]["name"] == "w-0")
+def events(cluster: MockCluster, reason: str) -> list[str]:
+    about = (event for event in cluster.of("events") if event["involvedObject"]["name"] == "w-0")
     return [event["message"] for event in about if event["reason"] == reason]

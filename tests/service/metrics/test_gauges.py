@@ -90,7 +90,7 @@ def test_rooms_are_the_largest_and_the_idle_domains() -> None:
     assert fleet_of(machine)["idle_domains", "node", model] == 1, "nothing starts on a node that is shut"
 
 
-def test_reservations_are_told_until_they_are_confirmed() -> None:
+def test_reservations_are_reported_until_they_are_confirmed() -> None:
     machine = core(["hgx-h100"] * 2, reservation_s=60.0)
     machine.handle(events.GangSubmitted(gang("g", 2, 4)), 0.0)
     assert fleet_of(machine)["reserved_gpus", "H100-SXM5-80GB"] == 8

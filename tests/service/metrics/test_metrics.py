@@ -79,7 +79,7 @@ async def test_the_fleet_is_told_by_model_state_and_level(home: live.Cluster) ->
     assert exported == predicted * 1e6
 
 
-async def test_who_waits_is_told_with_the_reason_and_how_long(home: live.Cluster) -> None:
+async def test_who_waits_is_reported_with_the_reason_and_how_long(home: live.Cluster) -> None:
     await home.start()
     await home.create(*pods("first", 3))
     await home.bound("first-0", "first-1", "first-2")
@@ -133,17 +133,17 @@ async def test_a_broken_watch_of_a_quiet_kind_is_young_again_when_it_is_open(tmp
         async with await Faulty.connect(path) as api:
             api.method, api.ending, api.status, api.times = "WATCH", "/nodes", 500, 3
             scheduler = app.Scheduler(config.Config(leader_elect=False, port=0), api, "test")
-            known, watched = world.World(api), scheduler.meters.watches
-            known.store.heard = watched.heard
-            scheduler.loop = type("Shell", (), {"known": known})()  # all that the watches' metrics ask of a shell
-            task = asyncio.create_task(known.store.run())
+            cache, watched = world.World(api), scheduler.meters.watches
+            cache.store.heard = watched.heard
+            scheduler.loop = type("Shell", (), {"cache": cache})()  # all that the watches' metrics ask of a shell
+            task = asyncio.create_task(cache.store.run())
             try:
-                await known.store.wait_synced(patient(10))
+                await cache.store.wait_synced(patient(10))
                 await until(lambda: api.refused >= 1)
                 await until(lambda: age(watched, "nodes") > 0)
-                assert age(watched, "pods") == 0 and "nodes" in known.store.trouble
+                assert age(watched, "pods") == 0 and "nodes" in cache.store.trouble
                 await until(lambda: age(watched, "nodes") == 0)
-                assert api.refused == 3 and "nodes" not in known.store.trouble
+                assert api.refused == 3 and "nodes" not in cache.store.trouble
             finally:
                 task.cancel()
                 await asyncio.gather(task, return_exceptions=True)

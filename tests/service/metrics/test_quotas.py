@@ -20,7 +20,7 @@ async def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
         yield made
 
 
-async def test_a_tenant_gets_its_quota_and_more_when_the_file_says_so(home: live.Cluster, tmp_path: Path) -> None:
+async def test_a_tenant_gets_its_quota_and_more_when_the_file_reports_it(home: live.Cluster, tmp_path: Path) -> None:
     path, asker = tmp_path / "quotas.yaml", questions.Asker(questions.free_port())
     await home.start(port=asker.port, quotas=give(path, 8), audit_folder=str(tmp_path / "audit"))
     await home.create(live.pod("first-0", "first", 1))

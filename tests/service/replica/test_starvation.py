@@ -16,7 +16,7 @@ from scheduler.service.replica import forecasts
 from simulator import replay, scenario
 from simulator.planning import start_forecasts
 from simulator.trace import jobs
-from tests.support import clocks, live, towns
+from tests.support import clocks, live, mock_clusters
 
 PODS, NODES = 64, 66
 COMES_S, LASTS_S, END_S = 3600.0, 600.0, 4 * 3600.0
@@ -100,7 +100,7 @@ async def watched(folder: Path, **settings: object) -> tuple[start_times.Expecte
 
 @pytest.mark.slow
 def test_on_a_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    towns.quiet_scheduler(monkeypatch, looks_ahead=True)
+    mock_clusters.quiet_scheduler(monkeypatch, looks_ahead=True)
     monkeypatch.setattr(forecasts, "REST_S", COMES_S + 15)  # the first forecast counts; later ones would cost minutes
     said, started = clocks.run(watched(tmp_path), monkeypatch)
     assert said is not None and started is not None and said.earliest <= started <= said.latest
@@ -109,5 +109,5 @@ def test_on_a_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 def test_on_a_cluster_where_all_may_overtake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    towns.quiet_scheduler(monkeypatch)
+    mock_clusters.quiet_scheduler(monkeypatch)
     assert clocks.run(watched(tmp_path, queue="skip", patience_s=0), monkeypatch) == (None, None)

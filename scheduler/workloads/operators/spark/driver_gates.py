@@ -7,9 +7,9 @@ from fractions import Fraction
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model import names, node_admission
+from scheduler.model import names, node_constraints
 from scheduler.objects import pods
-from scheduler.snapshot import admissions, snapshots
+from scheduler.snapshot import node_masks, snapshots
 from scheduler.workloads import holds, observed_gangs, operators
 from scheduler.workloads.groups import batch_pod_groups, group_objects
 from scheduler.workloads.operators.spark import applications, turns
@@ -57,13 +57,13 @@ def hold_driver(
     return holds.Gated((now // applications.PAUSE_S + 1) * applications.PAUSE_S, why) if why else None
 
 
-def _waiting(cluster: holds.ClusterView, nodes: node_admission.Admission) -> Iterator[tuple[str, str]]:
+def _waiting(cluster: holds.ClusterView, nodes: node_constraints.NodeConstraints) -> Iterator[tuple[str, str]]:
     """Yield (UID, reason) for each driver with these node constraints that must stay gated.
 
     Yield nothing if the matching nodes have no GPUs, because no executors run there.
     """
-    fleet, room = cluster.machine.scoring.topology, cluster.machine.snapshot
-    usable = admissions.admitted(fleet, nodes).both & room.up
+    fleet, available = cluster.machine.scoring.topology, cluster.machine.snapshot
+    usable = node_masks.admitted(fleet, nodes).both & available.up
     if not fleet.gpus[usable].any():
         return
     every = list(_applications(cluster, nodes, usable))
@@ -71,7 +71,7 @@ def _waiting(cluster: holds.ClusterView, nodes: node_admission.Admission) -> Ite
     placed = [pod for pod in own if _is_on(cluster, pod, usable) and not cluster.is_planned(pod)]
     ending = (each for each in cluster.machine.held if not (each.gang.serves or each.gang.resident))
     grants = [grant for each in ending for grant in each.placement.grants if usable[grant.node]]
-    for resource, free in ((CPU, room.cpu_free), (MEMORY, room.memory_free)):
+    for resource, free in ((CPU, available.cpu_free), (MEMORY, available.memory_free)):
         limit = int(free[usable].sum()) + sum(map(resource.asked, placed)) + sum(map(resource.asked, grants))
         for driver in _beyond(every, resource, limit):
             needed = f"{resource.name} that the executors of earlier applications need, by spec.minResources"
@@ -79,7 +79,7 @@ def _waiting(cluster: holds.ClusterView, nodes: node_admission.Admission) -> Ite
 
 
 def _applications(
-    cluster: holds.ClusterView, nodes: node_admission.Admission, usable: NDArray[np.bool_]
+    cluster: holds.ClusterView, nodes: node_constraints.NodeConstraints, usable: NDArray[np.bool_]
 ) -> Iterator[_Application]:
     """Yield the Spark applications whose driver runs on a `usable` node or is pending with the same node constraints.
 

@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 
 from scheduler.gang import quotas
-from scheduler.model import gangs, node_admission, reasons
-from scheduler.snapshot import admissions
+from scheduler.model import gangs, node_constraints, reasons
+from scheduler.snapshot import node_masks
 from scheduler.workloads import holds, observed_gangs, operators
 from scheduler.workloads.groups import batch_pod_groups
 from scheduler.workloads.operators.spark import applications, turns
@@ -20,7 +20,7 @@ class _Application:
 
     gang: gangs.Gang
     share: turns.Share
-    nodes: node_admission.Admission
+    nodes: node_constraints.NodeConstraints
     elsewhere: bool
 
 
@@ -51,7 +51,7 @@ def hold_for_earlier_executors(
 
     def in_own_nodes(milli: int) -> bool:
         fleet = machine.scoring.topology
-        return milli <= int(fleet.gpus[admissions.admitted(fleet, own.nodes).both].sum()) * quotas.WHOLE
+        return milli <= int(fleet.gpus[node_masks.admitted(fleet, own.nodes).both].sum()) * quotas.WHOLE
 
     limits = (
         (of_tenant if machine.ledger.quotas else [], in_quota, f"quota of tenant {asked.tenant}"),

@@ -1,0 +1,433 @@
+"""One scheduling pass over the queue, which starts gangs and preempts or moves others for them.
+
+Gangs are tried by priority, then in submission order. Within a priority, running gangs with missing pods come first,
+and gangs that must borrow quota come last, ordered by fair share if there are Tenant objects. When a gang does not fit,
+``fifo`` stops, ``skip`` continues, ``easy`` continues with gangs that do not delay the first, and ``backfill`` with
+gangs that delay none ahead of them. ``quick`` is ``skip`` ordered by starvation deadline.
+
+A quota-blocked gang does not block other tenants. Quota is reserved for it from its deadline on, and at once in
+``fifo``. A rejected shape (a group of identical gangs) is not retried until relevant capacity is freed. That saves time
+and changes no decision.
+"""
+
+import heapq
+import itertools
+import math
+from collections.abc import Collection, Iterator, Set
+from dataclasses import dataclass, field, replace
+
+from scheduler.gang import (
+    backfill,
+    better_placements,
+    capacity_search,
+    effects,
+    machine_state,
+    queues,
+    timetables,
+    victims,
+)
+from scheduler.gang.constraints import separate_roles
+from scheduler.gang.reservations import reserved_nodes, reserved_quotas
+from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.gang.tenants import prospects
+from scheduler.model import causes, gangs, reasons
+from scheduler.placement import engine, placements
+from scheduler.snapshot import bulk
+
+PREEMPTORS = 8
+"""With Tenant objects, the maximum number of gangs that preempt in one pass. A quota change can entitle hundreds."""
+
+
+@dataclass(slots=True, eq=False)
+class SchedulingPass:
+    """One scheduling pass over the queue.
+
+    Attributes
+    ----------
+    refused : dict of tuple to Rejection
+        The engine's rejections in this pass, cached by their inputs.
+    moves_sought : int
+        The number of defragmentation searches so far.
+    search_again_at : float
+        When another pass is needed to retry a search, or infinity.
+    preemptors : int
+        The number of gangs that have started by preemption.
+    left_quota_to : set of str
+        The gangs whose quota reservations have blocked other gangs in this pass.
+    """
+
+    state: machine_state.MachineState
+    now: float
+    refused: dict[tuple[object, ...], reasons.Rejection] = field(default_factory=dict)
+    moves_sought: int = 0
+    search_again_at: float = math.inf
+    left_quota_to: set[str] = field(default_factory=set)
+    preemptors: int = field(default=0, kw_only=True)
+    _decisions: int = -1
+    _prospects: tuple[tuple[int, int], prospects.Prospects] | None = None
+
+    def run(self) -> None:
+        """Update the reservations and start every gang that can start, repeating while reservations end.
+
+        Reserving nodes unblocks rejected gangs, which can get quota reserved for them in turn. To avoid a cycle, the
+        reservations are not recomputed when a state repeats.
+        """
+        state, before = self.state, set()
+        state.reserve_for_missing_pods(self.now)
+        self._reserve()
+        self._serve()
+        while self._is_open_again():
+            reserved = state.reservations.starving, frozenset(state.reservations.of(Purpose.QUOTA))
+            if (outcome := (state.decisions, len(state.queue.waiting), reserved)) not in before:
+                before.add(outcome)
+                self._reserve()
+            self._serve()
+
+    def _is_open_again(self) -> bool:
+        """Refresh the reservations after a round, and return whether the queue needs another round.
+
+        It does if a reservation has ended, or if a gang got its reserved quota but did not fit. That gang needs nodes
+        reserved now, because the next pass may be hours away.
+        """
+        state, before = self.state, self.state.reservations.of(Purpose.QUOTA)
+        reserved_quotas.update(state)
+        quota, starving = state.reservations.of(Purpose.QUOTA), state.reservations.starving
+        refused = any(name in state.queue.waiting and name not in quota for name in before)
+        served = self.left_quota_to.difference(quota)
+        self.left_quota_to -= served
+        if starving is not None and starving.owner.name not in state.queue.waiting:
+            reserved_nodes.release(state)
+            return True
+        return bool(served) or (refused and starving is None)
+
+    def _reserve(self) -> None:
+        """Update the quota and node reservations for starving gangs.
+
+        Quota is updated before and after: a gang gets no nodes if its quota is reserved for another, and needs quota
+        once it has nodes.
+        """
+        state, before = self.state, self.state.reservations.starving
+        reserved_quotas.update(state)
+        reserved_nodes.update(state, self.now)
+        if state.reservations.starving is not before:
+            reserved_quotas.update(state)
+
+    def _serve(self) -> None:
+        """Go through the queue once, with the algorithm that suits the queue mode and the preemption settings."""
+        state, config = self.state, self.state.config
+        evicts = config.preempt or config.defragment or bool(state.held.past_soft_limit)
+        if config.mode in ("skip", "quick") and not evicts:
+            self._serve_shapes()
+        elif config.mode == "fifo" and not evicts and not state.ledger.quotas:
+            self._serve_heads()
+        elif self._serve_in_order(may_evict=evicts):
+            state.queue.unblock(state.snapshot.free_gpus)  # Victims may free more than was needed.
+            self._serve_in_order(may_evict=False)  # The victims may also fit elsewhere.
+
+    def _serve_shapes(self) -> None:
+        """Start every gang that fits, in queue order and without preemption. One rejection skips all identical gangs."""
+        snapshot = self.state.snapshot
+        heads = self.state.queue.heads(snapshot.free_gpus)
+        while heads:
+            if self.state.ledger.tree.fair and heads[0][0][1] > machine_state.AFTER_OWNERS_S / 2:
+                self._serve_borrowers(heads)
+                continue
+            key, turn, shape = heapq.heappop(heads)
+            entry = shape.head()
+            if entry is None or shape.closed(snapshot.free_gpus):
+                continue
+            standing = self.state.standing(entry.gang, entry.key)
+            # With many tenants, capacity runs out before most borrowers get their turn, so defer their quota check.
+            if not (standing > key and self.state.ledger.tree.fair) and self._held_back(entry):
+                continue
+            if standing > key:
+                heapq.heappush(heads, (standing, turn, shape))
+                continue
+            self._try(entry)
+            following = shape.head()
+            if entry.gone and following is not None:
+                heapq.heappush(heads, (following.key, following.turn, shape))
+
+    def _serve_borrowers(self, heads: list[queues.Head]) -> None:
+        """Pop the shapes of the highest priority in `heads`, which all must borrow, and try their gangs in fair-share order."""
+        state, priority = self.state, heads[0][0][0]
+        by_tenant: dict[str, list[queues.Head]] = {}
+        while heads and heads[0][0][0] == priority:
+            _, turn, shape = heapq.heappop(heads)
+            if (first := shape.head()) is not None:
+                by_tenant.setdefault(first.gang.tenant, []).append((first.key, turn, shape))
+
+        def line(own: list[queues.Head]) -> Iterator[queues.Waiting]:
+            while own:
+                _, _, shape = heapq.heappop(own)
+                entry = shape.head()
+                if entry is not None and not shape.closed(state.snapshot.free_gpus):
+                    yield entry
+                    if entry.gone and (following := shape.head()) is not None:
+                        place = following.key, following.turn, shape
+                        heapq.heappush(own if following.key[0] == priority else heads, place)
+
+        lines = {tenant: (own[0][0], line(own)) for tenant, own in by_tenant.items()}
+        for entry in state.ledger.shares.in_turn(state.ledger.use, lines, self.now):
+            if not self._held_back(entry):
+                self._try(entry)
+
+    def _serve_heads(self) -> None:
+        """Start gangs from the head of the queue until one does not fit. This is ``fifo`` without quotas or preemption."""
+        queue, snapshot = self.state.queue, self.state.snapshot
+        while (entry := queue.head()) is not None and not entry.shape.closed(snapshot.free_gpus):
+            self._try(entry)
+
+    def _serve_in_order(self, may_evict: bool) -> bool:
+        """Try to start the waiting gangs one by one, preempting or moving others if `may_evict`; return whether it did so."""
+        evicted, mode = False, self.state.config.mode
+        searched: set[tuple[int, int, str]] = set()  # A failed victim search is not repeated for identical gangs.
+        in_turn = self.state.in_turn(self.state.queue.in_order())
+        for entry in in_turn:
+            same = id(entry.shape), entry.gang.priority, entry.gang.tenant
+            evicts = may_evict and not entry.absent
+            if evicts and same not in searched and self._may_regain_quota(entry):
+                if self._preempt_or_move(entry):
+                    evicted = True
+                    continue
+                searched.add(same)
+            if entry.gone or self._held_back(entry) or self._try(entry):
+                continue
+            if evicts and not entry.gone and same not in searched and self._preempt_or_move(entry):
+                evicted = True
+                continue
+            if entry.gone:  # A placement attempt rejected it permanently.
+                continue
+            if not entry.absent:
+                searched.add(same)
+            if mode in ("easy", "backfill"):
+                self._serve_behind(entry.gang, in_turn)
+            if mode not in ("skip", "quick"):
+                break
+        return evicted
+
+    def _serve_behind(self, head: gangs.Gang, in_turn: Iterator[queues.Waiting]) -> None:
+        """Backfill: start later gangs that delay neither the blocked `head` nor, in mode ``backfill``, a gang in between.
+
+        Start times are only computed once some gang fits, because usually none does.
+        """
+        state = self.state
+        ahead: backfill.Shadow | None = None
+        known: dict[tuple[int, int], backfill.Candidate] = {}
+        queued = (entry for entry in in_turn if not (entry.gone or self._held_back(entry)))
+        reserves = state.config.mode == "backfill"
+        between = timetables.Conservative(state.snapshot, state.held, self.now) if reserves else timetables.Easy()
+        for entry in itertools.islice(queued, state.config.easy_depth):
+            started = False
+            if (candidate := self._candidate(entry, known)) is not None:
+                ahead = ahead or self._shadow(head)
+                started = between.allows(entry.gang, ahead) and self._overtake(entry, candidate, ahead)
+            between.add(entry.gang, started)
+
+    def _overtake(self, entry: queues.Waiting, candidate: backfill.Candidate, ahead: backfill.Shadow) -> bool:
+        """Backfill one gang unless that would delay the head of the queue; return whether it started."""
+        state, now = self.state, self.now
+        stays = (now + entry.gang.expected_s if entry.gang.expected_s else math.inf) > ahead.time
+        if stays and candidate.harmless is None:
+            candidate.harmless = backfill.beside(ahead, candidate.placement, state.scoring, state.tiers)
+        if stays and not candidate.harmless:
+            return False
+        state.start(entry, replace(candidate.placement, gang=entry.gang), now)
+        if stays:
+            bulk.take_all(ahead.at_start, candidate.placement.grants)
+        return True
+
+    def _held_back(self, entry: queues.Waiting) -> bool:
+        """Return whether a gang is blocked by its tenant's quota or by a quota reservation. A quota block is reported once."""
+        ledger = self.state.ledger
+        if ledger.allows(entry.gang):
+            return self._leaves_quota(entry)
+        refused = ledger.refusal(entry.gang) if entry.reported_reason is not reasons.Reason.QUOTA else None
+        if refused is not None:
+            self.state.report_refusal(entry, refused)
+        return True
+
+    def _may_regain_quota(self, entry: queues.Waiting) -> bool:
+        """Return whether a quota-blocked gang may try to free quota by preemption."""
+        evicts = self.state.config.preempt or bool(self.state.held.past_soft_limit)
+        able = evicts and not (entry.gone or self.state.ledger.allows(entry.gang))
+        return able and not self._leaves_quota(entry)
+
+    def _leaves_quota(self, entry: queues.Waiting) -> bool:
+        """Return whether a gang must wait because the quota that it needs is reserved for a starving gang."""
+        state = self.state
+        if self._decisions != state.decisions:
+            self._decisions = state.decisions
+            if not state.reservations.of(Purpose.QUOTA).keys() <= state.queue.waiting.keys():
+                reserved_quotas.update(state)
+        reserved = state.quota_against(entry)
+        if reserved is not None:
+            self.left_quota_to.add(reserved.owner.name)
+        return reserved is not None
+
+    def _try(self, entry: queues.Waiting, gone: Collection[str] = ()) -> bool:
+        """Start a gang if it fits, and return whether it did. `gone` names the gangs just evicted for it."""
+        placement = self._fit(entry, gone)
+        if placement is not None:
+            self.state.start(entry, placement, self.now)
+        return placement is not None
+
+    def _fit(self, entry: queues.Waiting, gone: Collection[str] = ()) -> placements.Placement | None:
+        """Return a placement for a waiting gang, or None.
+
+        A new rejection is reported and blocks identical gangs. A permanent one removes the gang from the queue.
+        """
+        state = self.state
+        state.preemptor = ""
+        if entry.shape.closed(state.snapshot.free_gpus):
+            return None
+        answer = self._ask(entry, gone)
+        if not isinstance(answer, placements.Placement) and state.assume_preemption(entry.gang, everywhere=bool(gone)):
+            other = state.place(entry, gone)
+            answer = other if isinstance(other, placements.Placement) else answer
+        if isinstance(answer, placements.Placement):
+            slow = self._too_slow(entry, answer)
+            if slow is None:
+                return answer
+            answer = slow
+        if answer.permanent:
+            state.drop(entry, answer)
+        else:
+            answer = with_ending_pods(state, entry, answer)
+            entry.shape.block(answer, state.snapshot.version, state.starving_nodes_against(entry))
+            state.report_refusal(entry, answer)
+        return None
+
+    def _ask(self, entry: queues.Waiting, gone: Collection[str]) -> placements.Placement | reasons.Rejection:
+        """Compute a waiting gang's placement, sharing rejections between gangs that differ only in expected run time."""
+        state, shape = self.state, entry.shape
+        if not shape.lasts_s or gone:
+            return state.place(entry, gone)
+        reserved = tuple(each.nodes for each in state.nodes_against(entry.gang, entry.key))
+        alike = state.snapshot.version, reserved, entry.gang.priority, *shape.key[:-1]
+        if alike not in self.refused:
+            answer = state.place(entry)
+            if isinstance(answer, placements.Placement):
+                return answer
+            self.refused[alike] = answer
+        return replace(self.refused[alike], gang=entry.gang.name)
+
+    def _too_slow(self, entry: queues.Waiting, placement: placements.Placement) -> reasons.Rejection | None:
+        """Return a rejection, and schedule a retry, if the gang should wait for more bandwidth than `placement` has."""
+        better = better_placements.wait_for(self.state, entry, placement)
+        if better is None:
+            return None
+        self.search_again_at = min(self.search_again_at, better.until)
+        return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(better.cause,))
+
+    def _candidate(
+        self, entry: queues.Waiting, known: dict[tuple[int, int], backfill.Candidate]
+    ) -> backfill.Candidate | None:
+        """Return a backfill placement for a gang, or None. It is cached for identical gangs until the snapshot changes."""
+        alike = id(entry.shape), entry.gang.kube_priority if self.state.foreign.waiting else 0
+        candidate = known.get(alike)
+        if candidate is None or candidate.version != self.state.snapshot.version:
+            answer = self._fit(entry)
+            if answer is None:
+                return None
+            candidate = known[alike] = backfill.Candidate(self.state.snapshot.version, answer)
+        return candidate
+
+    def _shadow(self, head: gangs.Gang) -> backfill.Shadow:
+        ends = ((holding.expected_end, holding.placement.grants) for holding in self.state.held)
+        return backfill.shadow(self.state.snapshot, head, ends, self.state.scoring, self.state.tiers)
+
+    def _preempt_or_move(self, entry: queues.Waiting) -> bool:
+        """Try to start a gang by preempting, reclaiming from or moving other gangs; return whether it started."""
+        state = self.state
+        state.preemptor = ""
+        refusal = entry.shape.refusal
+        if not entry.gang.preempts or (refusal is not None and refusal.reason is reasons.Reason.SLOW):
+            return False
+        if state.ledger.tree.fair and self._is_hopeless(entry):
+            return False
+        if state.ledger.tree.fair and self.preemptors >= PREEMPTORS:
+            self.search_again_at = min(self.search_again_at, self.now + capacity_search.SETTLED_S)
+            return False
+        search = victims.Preemptor(state, entry, self.now, self._try)
+        if (started := search.preempt()) is not None:
+            self.preemptors += started
+            return started
+        if any(each.gang.protected_pods and each.since >= self.now for each in state.held):
+            self.search_again_at = min(self.search_again_at, self.now + capacity_search.SETTLED_S)
+        if search.only_ending:
+            return False
+        moved = state.config.defragment and not (search.followed or search.holders.held_back) and self._move(entry)
+        return moved or (state.config.preempt and search.preempt_with_pods())
+
+    def _is_hopeless(self, entry: queues.Waiting) -> bool:
+        """Return True if a cheap check proves that no preemption or move is possible for a waiting gang."""
+        state, gang = self.state, entry.gang
+        moves = (
+            state.config.defragment and self.now >= entry.search_after and self.moves_sought < capacity_search.SEARCHES
+        )
+        if moves or state.held.past_soft_limit or state.foreign.least < gang.kube_priority:
+            return False
+        version = state.decisions, len(state.held)
+        if self._prospects is None or self._prospects[0] != version:
+            self._prospects = version, prospects.of(state.ledger, state.held, self.now)
+        found = self._prospects[1]
+        if state.foreign.ending:  # The gang may claim terminating pods' capacity ahead of lower priorities.
+            last = state.queue.last()
+            lowest_waiting = last.gang.priority if last else math.inf
+            if min(found.lowest_elastic, lowest_waiting) < gang.priority:
+                return False
+        return not found.may_have_victims(gang)
+
+    def _move(self, entry: queues.Waiting) -> bool:
+        """Try to start a gang by moving running gangs to other nodes; return whether it started.
+
+        Nothing is moved while foreign pods overcommit a node, because they would take the freed capacity.
+        """
+        state, now = self.state, self.now
+        if state.foreign.short or now < entry.search_after or self.moves_sought >= capacity_search.SEARCHES:
+            return False
+        self.moves_sought += 1
+        asked = state.asked(entry.gang, entry.key)
+        plan = capacity_search.find_moves(state.search_for(asked), asked, state.holders(now))
+        fleet = state.snapshot.topology
+        if plan is not None and state.tainted_nodes():  # A tainted GPU becomes unusable once its gang moves away.
+            free = state.open_to(asked, [grant for move in plan.moves for grant in move.running.grants])
+            taken = [*plan.placement.grants, *(grant for move in plan.moves for grant in move.placement.grants)]
+            plan = plan if capacity_search.is_free(free, taken) else None
+        if plan is not None and any(state.is_reserved_against(move.placement) for move in plan.moves):
+            plan = None
+        if plan is None or separate_roles.is_broken(fleet, entry.gang, plan.placement, state.held):
+            entry.search_after = now + capacity_search.SEARCH_REST_S
+            self.search_again_at = min(self.search_again_at, entry.search_after)
+            return False
+        for move in plan.moves:
+            state.evict(state.held[move.running.gang.name], effects.Eviction.MOVED, now)
+        state.start(entry, replace(plan.placement, gang=entry.gang), now)
+        for move in plan.moves:
+            moved = state.queue.waiting[move.running.gang.name]
+            state.start(moved, replace(move.placement, gang=moved.gang), now)
+        return True
+
+
+def with_ending_pods(
+    state: machine_state.MachineState, entry: queues.Waiting, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Add `causes.PODS_TERMINATING` to a rejection if the gang will fit once the terminating pods are gone."""
+    return refusal.followed_by(causes.PODS_TERMINATING) if starts_soon(state, entry) else refusal
+
+
+def starts_soon(state: machine_state.MachineState, entry: queues.Waiting, but: Set[str] = frozenset()) -> bool:
+    """Return whether a waiting gang, including its followers, will fit once the terminating pods are gone.
+
+    The holders in `but` are assumed to stay. Returns False if nothing is terminating.
+    """
+    if not state.foreign.ending:
+        return False
+    gang = state.asked_whole(entry)
+    free = state.open_soon(gang, but=but)
+    if not engine.fits(free, gang, state.scoring, state.tiers):
+        return False
+    if not gang.has_pod_rules:
+        return True
+    return isinstance(separate_roles.place(state.search.on(free), gang, state.held), placements.Placement)

@@ -1,0 +1,1 @@
+"""Finds out why ungated pods are not bound, and remembers the nodes that refused them."""

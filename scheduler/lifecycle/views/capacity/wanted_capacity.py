@@ -1,0 +1,81 @@
+"""Checks whether a waiting gang could use the capacity that idle pods hold."""
+
+import itertools
+import math
+from collections.abc import Iterator, Sequence
+
+from scheduler.gang import decision_machine, preemptible_gangs, replacements
+from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.model import gangs
+from scheduler.placement import placements
+from scheduler.snapshot import snapshots
+
+TRIED = 32
+"""The maximum number of waiting gangs to try, smallest first. The searches block the control loop."""
+
+
+def is_selected(machine: decision_machine.Machine, holder: str, node: str) -> bool:
+    """Return whether a gang with at least the priority of gang `holder` waits for capacity and may run on `node`."""
+    return is_any_selected(machine, holder, frozenset({node}))
+
+
+def is_any_selected(machine: decision_machine.Machine, holder: str, nodes: frozenset[str]) -> bool:
+    """Return whether a gang with at least the priority of gang `holder` waits for capacity and may run on any of `nodes`."""
+    least = machine.held[holder].gang.victim_priority if holder in machine.held else math.inf
+    rivals = (gang for gang, _ in _lacking(machine, holder) if gang.priority >= least)
+    return any(preemptible_gangs.selects_any(machine, gang, nodes) for gang in rivals)
+
+
+def is_needed(
+    machine: decision_machine.Machine,
+    holder: gangs.Gang,
+    own: Sequence[snapshots.Grant],
+    idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
+) -> bool:
+    """Return whether a waiting gang needs the idle grants `own` of `holder`.
+
+    That gang must be allowed to evict `holder`, fit only once the `idle` grants are freed, and then use a node of
+    `own`.
+    """
+    return bool(needed_nodes(machine, holder, own, idle))
+
+
+def needed_nodes(
+    machine: decision_machine.Machine,
+    holder: gangs.Gang,
+    own: Sequence[snapshots.Grant],
+    idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
+) -> set[int]:
+    """Return the nodes of the `own` grants that the smallest waiting gang which needs them would use. See `is_needed`."""
+
+    def nodes(gang: gangs.Gang, kept: replacements.Kept, freed: Sequence[snapshots.Grant]) -> set[int]:
+        entry = machine.queue.waiting.get(gang.name)
+        asked = machine.asked_whole(entry) if entry else machine.asked(gang)
+        answer = machine.fill(machine.open_soon(gang, freed), asked, kept)
+        grants = answer.grants if isinstance(answer, placements.Placement) else ()
+        return {grant.node for rank, grant in enumerate(grants) if rank not in kept}
+
+    there = {grant.node for grant in own}
+    names = frozenset(machine.scoring.topology.nodes[row].name for row in there)
+    rivals = (
+        (gang, kept)
+        for gang, kept in sorted(_lacking(machine, holder.name), key=lambda each: each[0].gpus)
+        if _may_evict(gang, holder) and preemptible_gangs.selects_any(machine, gang, names)
+    )
+    for gang, kept in itertools.islice(rivals, TRIED):
+        freed = [grant for other, grant in idle if _may_evict(gang, other)]
+        if (used := nodes(gang, kept, freed) & there) and not nodes(gang, kept, ()):
+            return used
+    return set()
+
+
+def _may_evict(gang: gangs.Gang, holder: gangs.Gang) -> bool:
+    return gang.preempts and gang.priority >= holder.victim_priority and gang.name != holder.name
+
+
+def _lacking(machine: decision_machine.Machine, holder: str) -> Iterator[tuple[gangs.Gang, replacements.Kept]]:
+    """Yield the other gangs that have quota but wait for capacity, each with the grants of its running pods."""
+    yield from ((entry.gang, {}) for entry in machine.queue.waiting.values() if machine.ledger.allows(entry.gang))
+    for name, short in machine.reservations.of(Purpose.MISSING_PODS).items():
+        if name != holder and name in machine.held:
+            yield short.owner, machine.staying(short.owner, short.stays)

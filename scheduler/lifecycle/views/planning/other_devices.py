@@ -1,0 +1,85 @@
+"""Checks whether a gang that waits for the devices of terminating pods could start on other devices instead."""
+
+from collections.abc import Collection, Iterator, Mapping
+
+from scheduler.gang import capacity_search, decision_machine
+from scheduler.lifecycle import tracked_gangs
+from scheduler.placement import placements
+from scheduler.snapshot import bulk, snapshots
+from scheduler.workloads import plans
+
+Names = tuple[str, ...]
+
+NEAR_S = 120.0
+"""How long a blocked gang waits for its planned devices before it accepts a less compact placement.
+
+New nodes seldom arrive sooner.
+"""
+
+
+def find(
+    machine: decision_machine.Machine,
+    gang: tracked_gangs.TrackedGang,
+    stands: plans.Plan | None,
+    occupied: Collection[str],
+    others: Collection[tracked_gangs.TrackedGang],
+    unbegun: Mapping[object, plans.Plan | None] | None = None,
+) -> Names | None:
+    """Check whether a gang's unwritten pods fit on other devices, and return the gangs that must yield reservations.
+
+    The result is empty if no gang must yield, and None if the pods don't fit. While `gang.stays_near`, the new
+    placement must be as compact as the planned one.
+
+    Parameters
+    ----------
+    stands : Plan or None
+        The part of the gang's plan that is already written. Its pods stay where they are.
+    occupied : collection of str
+        The nodes on which other pods still hold the gang's devices.
+    others : collection of TrackedGang
+        Lower-priority gangs among these may yield devices that no pod uses yet.
+    unbegun : Mapping, optional
+        See `Executor`. Gangs whose first write has not begun may yield too.
+    """
+    if gang.plan is None or gang.key not in machine.held:
+        return None
+    holding = machine.held[gang.key]
+    planned, available = holding.placement, machine.open_to(holding.gang).copy()
+    written = {pod.uid for pod in stands.pods} if stands is not None else set()
+    kept = {rank: grant for rank, grant in enumerate(planned.grants) if gang.ranked[rank] in written}
+    if stands is None:  # the gang may reuse its grants on nodes that are not occupied
+        pairs = zip(gang.plan.pods, planned.grants, strict=True)
+        bulk.release_all(available, [grant for pod, grant in pairs if pod.node not in occupied])
+    levels = machine.scoring.topology.tree.levels
+    widest = levels.index(planned.level) if gang.stays_near else 0
+
+    def fits(available: snapshots.Snapshot) -> bool:
+        answer = machine.fill(available, machine.asked(holding.gang), kept)
+        return isinstance(answer, placements.Placement) and levels.index(answer.level) >= widest
+
+    if fits(available):
+        return ()
+    if stands is not None:
+        return None
+    new = {task for task, before in (unbegun or {}).items() if before is None}
+    unused = {other.key for other in others if (other.plan is None or other.task in new) and not other.reserver}
+    for yielding in _reservations(machine, gang, unused):
+        trial = available.copy()
+        bulk.release_all(trial, [grant for name in yielding for grant in machine.held[name].placement.grants])
+        if fits(trial):
+            return yielding
+    return None
+
+
+def _reservations(
+    machine: decision_machine.Machine, gang: tracked_gangs.TrackedGang, unused: Collection[str]
+) -> Iterator[Names]:
+    """Yield candidate sets of preemptible `unused` gangs: each alone, lowest priority first, and then all together."""
+    if not (machine.config.preempt and unused):
+        return
+    for _, weaker in capacity_search.victim_sets(machine.held[gang.key].gang, machine.holders(machine.now)):
+        able = [victim.gang for victim in weaker if victim.gang.name in unused]
+        able.sort(key=lambda other: (other.priority, other.name))
+        yield from ((other.name,) for other in able)
+        if len(able) > 1:
+            yield tuple(other.name for other in able)

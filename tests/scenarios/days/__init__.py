@@ -1,1 +1,0 @@
-"""Random days on a cluster: what has settled stays as it is when the scheduler restarts, and what it says is true."""
