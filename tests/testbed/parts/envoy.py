@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import urllib.error
 import urllib.request
 from collections.abc import Mapping
@@ -25,19 +24,6 @@ class Envoy:
 
     process: process.Process = field(repr=False)
     admin: str
-
-    def stats(self, prefix: str = "") -> dict[str, int]:
-        """Return the counters and gauges whose names begin with `prefix`."""
-        with urllib.request.urlopen(f"{self.admin}/stats?format=json", timeout=10.0) as said:
-            stats = json.load(said)["stats"]
-        return {
-            stat["name"]: stat["value"] for stat in stats if stat.get("name", "").startswith(prefix) and "value" in stat
-        }
-
-    def clusters(self) -> str:
-        """Return what Envoy knows of its upstream hosts and their health."""
-        with urllib.request.urlopen(f"{self.admin}/clusters", timeout=10.0) as said:
-            return str(said.read().decode())
 
 
 def start(parts: process.Group, folder: Path, config: Mapping[str, Any], name: str = "envoy") -> Envoy:
