@@ -73,4 +73,4 @@ def test_a_pod_set_that_is_given_a_group_shares_its_domain() -> None:
 def test_importing_everything_of_a_former_module_gives_its_former_names() -> None:
     imported: dict[str, object] = {}
     exec("from scheduler.kube.gangs.marks import *", imported)
-    assert stored.load("public_names.json", stored.RELEASES[-1])["scheduler.kube.gangs.marks"].keys() <= imported.keys()
+    assert stored.load("public_names.json", stored.RELEASES[1])["scheduler.kube.gangs.marks"].keys() <= imported.keys()
