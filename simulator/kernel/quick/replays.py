@@ -1,4 +1,4 @@
-"""The loop of a replay with the queue ``quick``, compiled: twin of ``serving``, ``reserved_nodes``, ``better_placements``."""
+"""The loop of a replay with the queue ``quick``, compiled: twin of ``scheduling_pass``, ``reserved_nodes``, ``better_placements``."""
 
 import numpy as np
 
