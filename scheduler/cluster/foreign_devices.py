@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from scheduler.claims import claim_drivers
 from scheduler.claims.other_drivers import shared_counters
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.model import gangs, requests
 from scheduler.objects import claims, pods
 
@@ -24,7 +24,7 @@ Device = tuple[str, str, str]
 """Driver, pool and name."""
 
 
-def missing(cache: world.World, counted: Counted) -> dict[str, Counter[str]]:
+def missing(cache: caches.ClusterCache, counted: Counted) -> dict[str, Counter[str]]:
     """Return, per node, the unavailable amount of each resource that represents third-party devices."""
     by_node = dict[str, Counter[str]]()
     supplies = list(_supplies(cache))
@@ -57,13 +57,13 @@ def missing(cache: world.World, counted: Counted) -> dict[str, Counter[str]]:
     return by_node
 
 
-def ending(cache: world.World, counted: Counted) -> dict[tuple[str, str], Counter[str]]:
+def ending(cache: caches.ClusterCache, counted: Counted) -> dict[tuple[str, str], Counter[str]]:
     """Return the third-party device resources that terminating pods will free, keyed by (pod UID, node).
 
     Resources that the decision machine already charges to the pods are omitted.
     """
     held, supplies = dict[tuple[str, str], Counter[str]](), list(_supplies(cache))
-    for claim in cache.foreign_claims.values() if supplies else ():
+    for claim in cache.claim_index.foreign_claims.values() if supplies else ():
         users = _users(claim, cache)
         living = [pod.uid for pod in users if not pod.finished]
         if not (living and claim.node) or any(map(_stays, users)):
@@ -88,13 +88,13 @@ def _gone(supply: claim_drivers.Supply, blocked: Iterable[tuple[str, str, frozen
     return Counter(node for node, driver, names in blocked for name in names if (driver, name) in there.get(node, ()))
 
 
-def doubles_text(cache: world.World, gang: gangs.Gang) -> str:
+def doubles_text(cache: caches.ClusterCache, gang: gangs.Gang) -> str:
     """Return a message suffix if a device that the gang could use is allocated and published by several nodes, else ""."""
     copies = (device for supply in _asked(cache, gang) for device, _ in _copies(supply, cache))
     return f"; {_is_one(first)}" if (first := min(copies, default=None)) else ""
 
 
-def too_few_distinct(cache: world.World, gang: gangs.Gang) -> str:
+def too_few_distinct(cache: caches.ClusterCache, gang: gangs.Gang) -> str:
     """Return a message if a gang lacks devices once duplicates published by several nodes are discounted, else ""."""
     for supply in _asked(cache, gang) if gang.minimum > 1 else ():
         first = (role.request for rank, role, _ in gang.ranks() if rank < gang.minimum)
@@ -111,28 +111,28 @@ def _is_one(device: Device) -> str:
     return f"several nodes publish {'/'.join(device)}, which is one device to Kubernetes: {remedy}"
 
 
-def _asked(cache: world.World, gang: gangs.Gang) -> list[claim_drivers.Supply]:
+def _asked(cache: caches.ClusterCache, gang: gangs.Gang) -> list[claim_drivers.Supply]:
     """Return the third-party device supplies that a gang requests, or [] if no device is published by several nodes."""
     asked = {name for role in gang.roles for name, _ in role.request.resources}
     doubles = asked and cache.live.catalog().doubles
     return [supply for supply in _supplies(cache) if supply.resource in asked] if doubles else []
 
 
-def _supplies(cache: world.World) -> Iterator[claim_drivers.Supply]:
+def _supplies(cache: caches.ClusterCache) -> Iterator[claim_drivers.Supply]:
     """Yield the matching third-party devices for each kind of request that the decision machine counts."""
     catalog = cache.live.catalog()
     classes = {name: each for (_, name), each in cache.store["classes"].items()}
-    for kind in list(cache.device_kinds) if catalog.foreign else ():
+    for kind in list(cache.claim_index.device_kinds) if catalog.foreign else ():
         request = claims.Request("", kind.device_class, selectors=kind.selectors)
         supply = claim_drivers.supply(kind, classes, catalog)
         if (supply.shares or supply.resource) and claim_drivers.planned(request, classes, catalog) is False:
             yield supply
 
 
-def _copies(supply: claim_drivers.Supply, cache: world.World) -> Iterator[tuple[Device, str]]:
+def _copies(supply: claim_drivers.Supply, cache: caches.ClusterCache) -> Iterator[tuple[Device, str]]:
     """Yield (device, node) for each allocated device of `supply` and each other node that also publishes it."""
     doubles = cache.live.catalog().doubles
-    for claim in cache.foreign_claims.values() if doubles else ():
+    for claim in cache.claim_index.foreign_claims.values() if doubles else ():
         for device in ((row.driver, row.pool, row.device) for row in claim.rows or ()):
             yield from (
                 (device, node) for node in _suited(supply, device, doubles.get(device, ())) if node != claim.node
@@ -144,16 +144,16 @@ def _suited(supply: claim_drivers.Supply, device: Device, nodes: Iterable[str]) 
     return [node for node in nodes if (driver, name) in supply.devices.get(node, ())]
 
 
-def _staying(cache: world.World) -> Iterator[tuple[claims.Claim, list[str]]]:
+def _staying(cache: caches.ClusterCache) -> Iterator[tuple[claims.Claim, list[str]]]:
     """Yield each claim on third-party devices that will stay allocated, with the UIDs of its non-terminating pods."""
-    for claim in cache.foreign_claims.values():
+    for claim in cache.claim_index.foreign_claims.values():
         users = _users(claim, cache)
         staying = [pod.uid for pod in users if _stays(pod)]
         if staying or not (users or claim.owner.kind == "Pod"):  # otherwise it is about to be deallocated
             yield claim, staying
 
 
-def _users(claim: claims.Claim, cache: world.World) -> list[pods.Pod]:
+def _users(claim: claims.Claim, cache: caches.ClusterCache) -> list[pods.Pod]:
     return [pod for pod in map(cache.pod, cache.gangs.users(claim)) if pod is not None]
 
 
@@ -161,7 +161,7 @@ def _stays(pod: pods.Pod) -> bool:
     return not (pod.finished or pod.deleting or pod.evicted)
 
 
-def _blocked(cache: world.World, holders: Iterable[claims.Claim]) -> Iterator[tuple[str, str, frozenset[str]]]:
+def _blocked(cache: caches.ClusterCache, holders: Iterable[claims.Claim]) -> Iterator[tuple[str, str, frozenset[str]]]:
     """Yield (node, driver, device names) for devices whose shared counters are exhausted by the claims in `holders`."""
     layouts, held = cache.live.catalog().layouts, dict[tuple[str, str, str], set[str]]()
     for claim in holders if layouts else ():

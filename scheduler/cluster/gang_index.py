@@ -7,7 +7,7 @@ from dataclasses import KW_ONLY, dataclass, field, fields, replace
 from functools import cache
 from typing import Any, TypeVar
 
-from scheduler.cluster import mirror, plan_progress
+from scheduler.cluster import mirror, pending_changes, plan_progress
 from scheduler.cluster.subscriptions import PUBLISHED_DEVICES, Subscriptions
 from scheduler.model import names
 from scheduler.objects import claims, kueue, pods
@@ -20,15 +20,10 @@ Entry = TypeVar("Entry")
 
 @dataclass(slots=True, eq=False)
 class GangIndex:
-    """An index of pods by gang, together with the work queue of gangs to reconcile.
+    """An index of pods by gang, which queues the gangs that a change affects in `pending`.
 
     Attributes
     ----------
-    dirty : dict of key to Identity
-        Gangs to reconcile, in the order of their events.
-    starting : dict of key to dict of UID to Pod
-        Updated pods that did not make their gang dirty: running pods that changed only in `pods.PROGRESS` fields, and
-        pods whose ungating or binding `progress` defers.
     subscriptions : Subscriptions
         Other cluster changes that the gangs depend on.
     objects : Objects
@@ -41,12 +36,11 @@ class GangIndex:
         The latest derivation of each gang that has pods.
     """
 
-    dirty: dict[str, observed_gangs.Identity] = field(default_factory=dict)
     _: KW_ONLY
+    pending: pending_changes.PendingChanges = field(default_factory=pending_changes.PendingChanges)
     objects: outlines.Objects = outlines.NOTHING
     tiers: Counter[tuple[int, str]] = field(default_factory=Counter)
     levels: frozenset[str] = frozenset()
-    starting: dict[str, dict[str, pods.Pod]] = field(default_factory=dict)
     subscriptions: Subscriptions = field(default_factory=Subscriptions)
     progress: plan_progress.PlanProgress = field(default_factory=plan_progress.PlanProgress, init=False)
     derived: dict[str, derivations.Derivation] = field(default_factory=dict, init=False)
@@ -209,12 +203,16 @@ class GangIndex:
     def for_question(self) -> "GangIndex":
         """Return a shallow copy to which what-if queries can add hypothetical gangs. It must not be fed watch events."""
         identity, members = dict(self._identity), dict(self._members)
-        return replace(self, dirty={}, subscriptions=Subscriptions(), _identity=identity, _members=members)
+        pending = pending_changes.PendingChanges(self.pending.wake, fleet_changed=self.pending.fleet_changed)
+        return replace(self, pending=pending, subscriptions=Subscriptions(), _identity=identity, _members=members)
 
     def suppose(self, gang: observed_gangs.Identity, members: Iterable[pods.Pod]) -> None:
         """Set the pods of a hypothetical gang. Call this only on a copy from `for_question`."""
         self._members[gang.key] = {(pod.namespace, pod.name): pod for pod in members}
         self._identity.update(dict.fromkeys(self._members[gang.key], gang))
+
+    def forget_derivation(self, gang: str) -> None:
+        self.derived.pop(gang, None)
 
     def gang_of(self, key: mirror.Key) -> observed_gangs.Identity | None:
         return self._identity.get(key)
@@ -273,7 +271,7 @@ class GangIndex:
     def _mark(self, gangs: Iterator[str] | list[str] | tuple[str, ...] | set[str]) -> None:
         for gang in gangs:
             if gang in self._known:
-                self.dirty[gang] = self._known[gang]
+                self.pending.add_gang(gang, self._known[gang])
 
     def _pod(self, key: mirror.Key, before: pods.Pod | None, after: pods.Pod | None) -> None:
         """Reindex an added, modified or deleted pod, and queue the gangs that the change affects."""
@@ -287,8 +285,8 @@ class GangIndex:
             new = identities.gang_of(after, self.objects) or identities.standalone(*key)
         same_gang = old == new
 
-        if old is not None and before is not None:  # the entry in `starting` is outdated
-            self.starting.get(old.key, {}).pop(before.uid, None)
+        if old is not None and before is not None:  # the entry in `pending.starting` is outdated
+            self.pending.drop_starting_pod(old.key, before.uid)
         self._index_group(key, before, after, old, new)
         if old is not None and not same_gang:
             self._remove_member(key, old)
@@ -329,7 +327,7 @@ class GangIndex:
     def _remove_member(self, key: mirror.Key, gang: observed_gangs.Identity) -> None:
         self._members[gang.key].pop(key, None)
         if gang.key in self._heeded:
-            self.dirty[gang.key] = gang
+            self.pending.add_gang(gang.key, gang)
         self._forget_empty(gang)
 
     def _unindex_claims(self, key: mirror.Key, before: pods.Pod | None, after: pods.Pod | None) -> None:
@@ -362,7 +360,7 @@ class GangIndex:
         elif not same_gang:
             arrives = False
         elif _is_routine_update(before, after) or self._is_deferred(gang.key, before, after):
-            self.starting.setdefault(gang.key, {})[after.uid] = after
+            self.pending.add_starting(gang.key, after)
             return
         else:
             arrives = _got_claims(before, after)
@@ -370,7 +368,7 @@ class GangIndex:
             self._mark_now(gang)
 
     def _mark_now(self, gang: observed_gangs.Identity) -> None:
-        self.dirty[gang.key] = gang
+        self.pending.add_gang(gang.key, gang)
         self.progress.cancel(gang.key)
 
     def _is_forming(self, gang: str, pod: pods.Pod) -> bool:
@@ -444,7 +442,7 @@ class GangIndex:
             for user in self._users.get((namespace, claim), ()):
                 identity = self._identity.get(user)
                 if identity is not None:
-                    self.dirty[identity.key] = identity
+                    self.pending.add_gang(identity.key, identity)
 
     def _forget_empty(self, gang: observed_gangs.Identity) -> None:
         if not self._members.get(gang.key):
@@ -452,7 +450,7 @@ class GangIndex:
             self._known.pop(gang.key, None)
             self._heeded.pop(gang.key, None)
             self.subscriptions.remove(gang.key)
-            self.starting.pop(gang.key, None)
+            self.pending.drop_starting_gang(gang.key)
             self.derived.pop(gang.key, None)
             self.progress.cancel(gang.key)
             _discard(self._named, (gang.namespace, gang.owner), gang.key)

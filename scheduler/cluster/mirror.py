@@ -183,6 +183,14 @@ class Mirror:
             if late:
                 log.info("still listing", kinds=late)
 
+    def set_kinds(self, kinds: Iterable[Kind]) -> None:
+        """Choose the kinds that the next `run` watches."""
+        self.kinds = tuple(kinds)
+
+    def report_events(self, heard: Callable[[str, watch.Event], None]) -> None:
+        """Replace the callback `heard`."""
+        self.heard = heard
+
     def catch_up(self) -> None:
         """Apply all deferred events, except creations of idle objects. Call this before making a decision."""
         self._burst.take_all()

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
-from scheduler.cluster import gang_index, mirror
+from scheduler.cluster import admission_facts, gang_index, mirror
 from scheduler.cluster.indexes import pod_sets
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.objects import pod_defaults, pods
@@ -14,12 +14,12 @@ CORE_STORES = {well_known.WORKLOAD: "workloads.raw", well_known.PRIORITY_CLASS: 
 
 
 class Sources(Protocol):
-    """The subset of `World` that `MirroredObjects` reads."""
+    """The subset of `ClusterCache` that `MirroredObjects` reads."""
 
     store: mirror.Mirror
     gangs: gang_index.GangIndex
     indexed: pod_sets.PodSets
-    with_quota: frozenset[str]
+    admission: admission_facts.AdmissionFacts
 
     def pod_defaults(self, namespace: str) -> pod_defaults.PodDefaults: ...
 
@@ -72,7 +72,7 @@ class MirroredObjects(outlines.Objects):
         return name in self._cache.gangs.levels
 
     def has_quota(self, tenant: str) -> bool:
-        return tenant in self._cache.with_quota
+        return tenant in self._cache.admission.with_quota
 
     def may_name(self, namespace: str, tenant: str) -> bool:
         return self._cache.may_name(namespace, tenant)

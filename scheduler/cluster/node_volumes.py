@@ -53,6 +53,15 @@ class NodeVolumes:
             self.attachments.setdefault(change.after.node, {})[change.key[1]] = change.after
             self._touch(change.after.node)
 
+    def memoize(self, node: str, attached: Attached) -> None:
+        """Keep a node's volumes in `attached` until the node changes."""
+        self.attached[node] = attached
+
+    def take_moved(self) -> set[str]:
+        """Return the nodes that changed since the last call."""
+        taken, self.moved = self.moved, set()
+        return taken
+
     def touch_all(self) -> None:
         """Invalidate all nodes, because any volume may now belong to a different CSI driver."""
         self.attached.clear()

@@ -6,14 +6,14 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from scheduler.claims import claim_drivers, needs, passthrough_requests, plugin_requests
-from scheduler.cluster import claimed_resources, ownership_rules, world
+from scheduler.cluster import caches, claimed_resources, ownership_rules
 from scheduler.model import names
 from scheduler.model.claims import DRIVER
 from scheduler.objects import claims, device_classes, node_selection, pods
 from scheduler.workloads import operators
 
 
-def concerns(spec: claims.Spec, cache: world.World) -> bool | None:
+def concerns(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
     """Return whether a claim requests devices that Muster allocates, or None if that depends on a missing DeviceClass."""
     answers = [
         _ours(exact, cache)
@@ -26,7 +26,7 @@ def concerns(spec: claims.Spec, cache: world.World) -> bool | None:
     return None if None in answers else False
 
 
-def _ours(request: claims.Request, cache: world.World) -> bool | None:
+def _ours(request: claims.Request, cache: caches.ClusterCache) -> bool | None:
     """Return whether a request's selectors name a driver that Muster allocates for, or match such a driver's devices.
 
     Return None if the DeviceClass does not exist yet.
@@ -36,7 +36,7 @@ def _ours(request: claims.Request, cache: world.World) -> bool | None:
     return claim_drivers.planned(request, classes, cache.live.catalog())
 
 
-def planned_claims(pod: pods.Pod, cache: world.World) -> list[pods.ClaimRef]:
+def planned_claims(pod: pods.Pod, cache: caches.ClusterCache) -> list[pods.ClaimRef]:
     """Return a pod's claims that Muster may have to allocate, omitting claims that are certainly for other drivers."""
     refs = []
     for ref in pod.claims:
@@ -50,13 +50,13 @@ OTHER_SCHEDULERS = tuple(name for each in operators.registry().schedulers for na
 """The ``schedulerName`` values of other gang schedulers. Muster neither gates nor pins their pods."""
 
 
-def foreign(pod: pods.Pod, cache: world.World) -> bool:
+def foreign(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether Muster leaves the placement of this pod to another scheduler."""
-    on_plugin = asks_plugin(pod, cache) and (is_given(pod, cache) or pod.ungated or pod.uid in cache.planned)
+    on_plugin = asks_plugin(pod, cache) and (is_given(pod, cache) or pod.ungated or pod.uid in cache.plans.planned)
     return not on_plugin and has_foreign_claims(pod, cache)
 
 
-def asks_plugin(pod: pods.Pod, cache: world.World) -> bool:
+def asks_plugin(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod requests device-plugin accelerators and does not use another gang scheduler."""
     if not pod.plugin_devices or pod.scheduler in OTHER_SCHEDULERS:
         return False
@@ -66,17 +66,17 @@ def asks_plugin(pod: pods.Pod, cache: world.World) -> bool:
     return any(plugin_requests.is_left_to_plugin(name, classes, catalog) for name, _ in pod.plugin_devices)
 
 
-def is_gated_for_plugin(pod: pods.Pod, cache: world.World) -> bool:
+def is_gated_for_plugin(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether Muster chooses or has chosen the node of a device-plugin pod. Only gated pods can be pinned to a node."""
-    return (names.GATE in pod.gates or pod.ungated or pod.uid in cache.planned) and asks_plugin(pod, cache)
+    return (names.GATE in pod.gates or pod.ungated or pod.uid in cache.plans.planned) and asks_plugin(pod, cache)
 
 
-def has_foreign_claims(pod: pods.Pod, cache: world.World) -> bool:
+def has_foreign_claims(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether Muster allocates none of the pod's claims. This is also true for a pod without claims."""
     return wants_other_devices(pod, cache) or not (is_given(pod, cache) or _is_adopted(pod, cache))
 
 
-def wants_other_devices(pod: pods.Pod, cache: world.World) -> bool:
+def wants_other_devices(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether none of a pod's claims requests devices that Muster allocates, or it uses another gang scheduler."""
     if not pod.claims or pod.scheduler in OTHER_SCHEDULERS:
         return True
@@ -90,14 +90,14 @@ def wants_other_devices(pod: pods.Pod, cache: world.World) -> bool:
     return all(concerns(spec, cache) is False for spec in specs)
 
 
-def is_given(pod: pods.Pod, cache: world.World) -> bool:
+def is_given(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod opted in to Muster, through a managed namespace or Muster's scheduling gate."""
     return names.GATE in pod.gates or cache.managed(pod.namespace)
 
 
-def _is_adopted(pod: pods.Pod, cache: world.World) -> bool:
+def _is_adopted(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether Muster allocates, or has allocated, the devices of a pod in an unmanaged namespace."""
-    if pod.ungated or pod.uid in cache.planned:
+    if pod.ungated or pod.uid in cache.plans.planned:
         return True
     made = [cache.claim(pod.namespace, ref.claim) if ref.claim else None for ref in planned_claims(pod, cache)]
     allocated = [claim for claim in made if claim is not None and claim.rows is not None]
@@ -112,7 +112,7 @@ def _is_adopted(pod: pods.Pod, cache: world.World) -> bool:
     return ownership_rules.adopts(nodes, bool(pod.unbound) and _is_all_unschedulable(pod, cache))
 
 
-def _is_all_unschedulable(pod: pods.Pod, cache: world.World) -> bool:
+def _is_all_unschedulable(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether every pod with claims in this pod's gang is unschedulable for kube-scheduler or was ungated by Muster."""
     gang = cache.gang_of(pod)
     if gang is None:
@@ -125,7 +125,7 @@ def _is_all_unschedulable(pod: pods.Pod, cache: world.World) -> bool:
     return cache.once(("unschedulable", gang.key), find)
 
 
-def candidates(wanted: Iterable[claims.Request], cache: world.World) -> ownership_rules.Candidates:
+def candidates(wanted: Iterable[claims.Request], cache: caches.ClusterCache) -> ownership_rules.Candidates:
     """Return the nodes with devices that match any of the requests, split into owned and unowned nodes."""
     each = [
         cache.live.candidates(device_classes.selectors_of(request, {device_class.name: device_class}))
@@ -135,7 +135,7 @@ def candidates(wanted: Iterable[claims.Request], cache: world.World) -> ownershi
     return functools.reduce(operator.or_, each) if each else ownership_rules.Candidates()
 
 
-def selected(nodes: frozenset[str], pod: pods.Pod, cache: world.World) -> frozenset[str]:
+def selected(nodes: frozenset[str], pod: pods.Pod, cache: caches.ClusterCache) -> frozenset[str]:
     """Return the subset of `nodes` that matches the pod's node selector and required node affinity."""
     if not (terms := node_selection.asked_by(pod.nodes)):
         return nodes
@@ -143,7 +143,7 @@ def selected(nodes: frozenset[str], pod: pods.Pod, cache: world.World) -> frozen
     return frozenset(node.name for node in present if node_selection.selects(terms, node.name, dict(node.labels)))
 
 
-def asks_for_owned(spec: claims.Spec, cache: world.World) -> bool:
+def asks_for_owned(spec: claims.Spec, cache: caches.ClusterCache) -> bool:
     """Return whether a claim matches devices that have Muster's ownership taint or come from Muster's driver."""
     wanted = [way for request in spec.requests for way in request.alternatives or (request,) if not way.admin]
     nodes = candidates(wanted, cache)
@@ -151,7 +151,7 @@ def asks_for_owned(spec: claims.Spec, cache: world.World) -> bool:
     return bool(nodes.owned) or any(machine is not None and machine.driver == DRIVER for machine in machines)
 
 
-def backed(pod: pods.Pod, cache: world.World) -> tuple[str, device_classes.DeviceClass] | None:
+def backed(pod: pods.Pod, cache: caches.ClusterCache) -> tuple[str, device_classes.DeviceClass] | None:
     """Return (resource, DeviceClass) for an extended resource of the pod that only Muster's DRA devices can satisfy, or None."""
     if not pod.extended:
         return None
@@ -166,7 +166,7 @@ def backed(pod: pods.Pod, cache: world.World) -> tuple[str, device_classes.Devic
     return None
 
 
-def _served(pod: pods.Pod, resource: str, cache: world.World) -> bool:
+def _served(pod: pods.Pod, resource: str, cache: caches.ClusterCache) -> bool:
     """Return whether a pod can get, or already got, an extended resource without Muster.
 
     A device plugin serves the resource on nodes that advertise it. For a pod with `nodeName`, only that node counts.
@@ -177,7 +177,7 @@ def _served(pod: pods.Pod, resource: str, cache: world.World) -> bool:
     return node is None or resource in dict(node.extended) or resource in pod.claimed
 
 
-def _missed(pod: pods.Pod, resource: str, cache: world.World) -> device_classes.DeviceClass | None:
+def _missed(pod: pods.Pod, resource: str, cache: caches.ClusterCache) -> device_classes.DeviceClass | None:
     """Return the DeviceClass that the webhook is configured to claim for a pod's extended resource, or None."""
     if not cache.managed(pod.namespace) or cache.keeps_resource(pod.namespace, resource):
         return None
@@ -187,12 +187,12 @@ def _missed(pod: pods.Pod, resource: str, cache: world.World) -> device_classes.
     return device_class
 
 
-def class_of(resource: str, cache: world.World) -> str:
+def class_of(resource: str, cache: caches.ClusterCache) -> str:
     """Return the DeviceClass to claim for an extended resource that is not configured, or "" if it is not converted."""
     return claimed_resources.unlisted_class(resource, cache.store["classes"], cache.live)
 
 
-def missed(pod: pods.Pod, cache: world.World) -> bool:
+def missed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod can never start because the webhook failed to convert its extended resources to claims."""
     resource_class = None if pod.node or not cache.managed(pod.namespace) else backed(pod, cache)
     if resource_class is None:
@@ -200,7 +200,7 @@ def missed(pod: pods.Pod, cache: world.World) -> bool:
     return _missed(pod, resource_class[0], cache) is not None or bool(class_of(resource_class[0], cache))
 
 
-def watched(pod: pods.Pod, cache: world.World) -> Iterator[tuple[str, claims.Request]]:
+def watched(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
     """Yield (claim or template name, request) for a pod's admin-access requests for devices that Muster allocates.
 
     Such a request does not consume the device, and kube-scheduler allocates it.
@@ -208,21 +208,21 @@ def watched(pod: pods.Pod, cache: world.World) -> Iterator[tuple[str, claims.Req
     return ((claim, request) for claim, request in _requests(pod, cache) if request.admin)
 
 
-def planned_requests(pod: pods.Pod, cache: world.World) -> list[claims.Request]:
+def planned_requests(pod: pods.Pod, cache: caches.ClusterCache) -> list[claims.Request]:
     """Return a pod's non-admin requests for devices that Muster allocates, with `firstAvailable` lists flattened."""
     return [request for _, request in _requests(pod, cache) if not request.admin]
 
 
-def _requests(pod: pods.Pod, cache: world.World) -> Iterator[tuple[str, claims.Request]]:
+def _requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
     """Yield (claim or template name, request) for each request or alternative for devices that Muster allocates."""
     return ((claim, way) for claim, way in _ways(pod, cache) if _ours(way, cache))
 
 
-def _ways(pod: pods.Pod, cache: world.World) -> Iterator[tuple[str, claims.Request]]:
+def _ways(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
     return ((claim, way) for claim, request in all_requests(pod, cache) for way in request.alternatives or (request,))
 
 
-def all_requests(pod: pods.Pod, cache: world.World) -> Iterator[tuple[str, claims.Request]]:
+def all_requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
     """Yield (claim or template name, request) for every device request of a pod."""
     for ref in pod.claims:
         made = cache.claim(pod.namespace, ref.claim) if ref.claim else None
@@ -230,7 +230,7 @@ def all_requests(pod: pods.Pod, cache: world.World) -> Iterator[tuple[str, claim
         yield from ((ref.template or ref.claim, request) for request in (spec.requests if spec else ()))
 
 
-def barred(pod: pods.Pod, cache: world.World) -> str:
+def barred(pod: pods.Pod, cache: caches.ClusterCache) -> str:
     """Return a message if the ownership taint excludes a pod that Muster does not place from all matching devices, else "".
 
     kube-scheduler respects taints for admin access too, and the spec of a claim is immutable.
@@ -263,7 +263,7 @@ def barred(pod: pods.Pod, cache: world.World) -> str:
     return ""
 
 
-def _lacks_toleration(request: claims.Request, cache: world.World) -> bool:
+def _lacks_toleration(request: claims.Request, cache: caches.ClusterCache) -> bool:
     """Return whether a request for passthrough GPUs matches no device only because it does not tolerate the ownership taint."""
     device_class: device_classes.DeviceClass | None = cache.store["classes"].get(("", request.device_class))
     classes = {device_class.name: device_class} if device_class else {}
@@ -275,7 +275,7 @@ def _lacks_toleration(request: claims.Request, cache: world.World) -> bool:
     return bool(tolerating) and not plain
 
 
-def check_claims(pod: pods.Pod, cache: world.World) -> None:
+def check_claims(pod: pods.Pod, cache: caches.ClusterCache) -> None:
     """Reject a pod that requests Muster's DRA devices as an extended resource, because plans can only allocate claims.
 
     Also reject a pod with a claim that kube-scheduler can never allocate, because it would hold its other devices
@@ -310,7 +310,7 @@ def check_claims(pod: pods.Pod, cache: world.World) -> None:
         )
 
 
-def left_alone(pod: pods.Pod, cache: world.World) -> bool:
+def left_alone(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether an ungated pod leaves its devices to kube-scheduler: all its requests tolerate the ownership taint."""
     made = [cache.claim(pod.namespace, ref.claim) for ref in pod.claims if ref.claim]
     specs = [claim.spec for claim in made if claim is not None]

@@ -6,7 +6,7 @@ pods exist. Muster does not watch DaemonSets. It takes their requests from their
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import caches, mirror
 from scheduler.objects import nodes, pods
 
 WAIT_S = 3.0
@@ -15,7 +15,7 @@ WAIT_S = 3.0
 Nodes = Mapping[str, nodes.Node | None]
 
 
-def expected(names: Collection[str], cache: world.World, before: Nodes) -> Iterator[tuple[str, pods.Pod]]:
+def expected(names: Collection[str], cache: caches.ClusterCache, before: Nodes) -> Iterator[tuple[str, pods.Pod]]:
     """Yield (node, sample pod) for each DaemonSet that could run on one of the named nodes but has no pod there yet.
 
     A DaemonSet that already matched the node's earlier state in `before` is skipped: its affinity must exclude the
@@ -34,7 +34,7 @@ def expected(names: Collection[str], cache: world.World, before: Nodes) -> Itera
         yield from ((node.name, pod) for pod in lacking if _may_run(pod, node) and not (was and _may_run(pod, was)))
 
 
-def _sample(keys: Iterable[mirror.Key], cache: world.World) -> pods.Pod | None:
+def _sample(keys: Iterable[mirror.Key], cache: caches.ClusterCache) -> pods.Pod | None:
     """Return the first of the given pods that runs on a GPU node and has no claims."""
     for pod in filter(None, map(cache.pod, keys)):
         if not (pod.claims or pod.gone) and (machine := cache.live.machine(pod.node)) and machine.topology.gpus:

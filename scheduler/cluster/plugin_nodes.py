@@ -80,6 +80,11 @@ class PluginNodes:
         else:
             self.ungating.discard(uid)
 
+    def begin_ungating(self, uid: str, node: str) -> None:
+        """Record that a pod's plan is being written, if the pod is still planned for that node."""
+        if uid in self.planned_on(node):
+            self.ungating.add(uid)
+
     def has_own_pods(self, node: nodes.Node) -> bool:
         """Return whether Muster has placed pods on a node's device-plugin devices."""
         return node.name in self._planned or any(pod.ungated for pod in self.pods_on(node.name))

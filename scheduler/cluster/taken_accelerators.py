@@ -2,14 +2,14 @@
 
 from collections.abc import Container, Iterable, Mapping
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.placement import placements
 from scheduler.snapshot import topologies
 from scheduler.workloads import plans
 
 
 def accelerators(
-    cache: world.World,
+    cache: caches.ClusterCache,
     placement: placements.Placement,
     fleet: topologies.Topology,
     in_force: Iterable[plans.Plan],
@@ -27,7 +27,7 @@ def accelerators(
     nodes = {fleet.nodes[grant.node].name for grant in placement.grants if grant.accelerators}
     names: dict[str, set[str]] = {node: set() for node in nodes}
     for node in nodes:
-        for claim in cache.on_pool.get(node, {}).values():
+        for claim in cache.claim_index.on_pool.get(node, {}).values():
             if claim.uid not in leaving:
                 names[node].update(row.device for row in claim.rows or () if row.pool == node)
     for plan in in_force if nodes else ():

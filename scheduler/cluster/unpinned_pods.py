@@ -2,13 +2,13 @@
 
 from dataclasses import replace
 
-from scheduler.cluster import ownership, world
+from scheduler.cluster import caches, ownership
 from scheduler.model import names
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs
 
 
-def is_led_by_claim(pod: pods.Pod, cache: world.World) -> bool:
+def is_led_by_claim(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether an unbound, unpinned pod can be steered to its node by its claim's allocation alone.
 
     The pod must have exactly one claim, created from a template, that no scheduler but Muster could reallocate.
@@ -18,7 +18,7 @@ def is_led_by_claim(pod: pods.Pod, cache: world.World) -> bool:
     return not ownership.left_alone(replace(pod, gates=()), cache) and not cache.live.unowned()
 
 
-def with_own_spread(identity: observed_gangs.Identity, pod: pods.Pod, cache: world.World) -> pods.Pod:
+def with_own_spread(identity: observed_gangs.Identity, pod: pods.Pod, cache: caches.ClusterCache) -> pods.Pod:
     """Return a standalone pod with its original topology spread rules if it will not be pinned, else the pod unchanged.
 
     Pinning a pod to a node adds a per-node limit to its topology spread.

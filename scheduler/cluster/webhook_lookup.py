@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.claims import plugin_requests
-from scheduler.cluster import claimed_resources, ownership, world
+from scheduler.cluster import caches, claimed_resources, ownership
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names, plugin_resources
 from scheduler.objects import claims, device_classes, pods
@@ -43,7 +43,7 @@ class WebhookLookup:
         The DeviceClass of each extended resource that is converted to a claim.
     """
 
-    cache: Callable[[], world.World | None]
+    cache: Callable[[], caches.ClusterCache | None]
     classes: Mapping[str, str] = field(default_factory=dict)
 
     def claimed_resources(self, node: str = "") -> Mapping[str, str]:
@@ -135,7 +135,7 @@ class WebhookLookup:
         return shared_id(owner, metadata.get("namespace", ""), gang)
 
 
-def _spec(cache: world.World, namespace: str, kind: str, name: str) -> claims.Spec | None:
+def _spec(cache: caches.ClusterCache, namespace: str, kind: str, name: str) -> claims.Spec | None:
     if kind != CLAIM:
         template: claims.Spec | None = cache.store["templates"].get((namespace, name))
         return template

@@ -7,7 +7,7 @@ from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.messages import (
     device_holders,
     empty_domains,
@@ -98,7 +98,11 @@ def pod_rule_text(fleet: Any, workload: Any, refusal: Any, known: Any = None) ->
     """Return a message that lists the pod scheduling constraints that caused the gang's rejection."""
     compiled = SimpleNamespace(topology=fleet)
     return _text(
-        pod_rule_advice.rules, cache=known or world.World(known), compiled=compiled, workload=workload, refusal=refusal
+        pod_rule_advice.rules,
+        cache=known or caches.ClusterCache(known),
+        compiled=compiled,
+        workload=workload,
+        refusal=refusal,
     )
 
 

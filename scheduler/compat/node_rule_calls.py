@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, cast
 
-from scheduler.cluster import fleet, gang_index, subscriptions, unpinned_pods, world
+from scheduler.cluster import caches, fleet, gang_index, subscriptions, unpinned_pods
 from scheduler.cluster.indexes import pod_terms
 from scheduler.lifecycle.views import gang_views, held_devices
 from scheduler.lifecycle.views.planning import write_checks
@@ -34,7 +34,7 @@ from scheduler.workloads.observed_gangs import Identity, Member, ObservedGang
 _VOLUMES = volume_binding.VolumeBinding.wake_ups
 
 
-def _context(known: world.World) -> framework.Context:
+def _context(known: caches.ClusterCache) -> framework.Context:
     """Return the context for a rule that does not read the compiled fleet."""
     return framework.Context(known, cast(fleet.Compiled, None))
 
@@ -69,13 +69,13 @@ limited_by_attachments = _constrain(node_volume_limits.NodeVolumeLimits())
 kept_on_devices = _constrain(shared_devices.SharedDevices())
 
 
-def attachment_requirements(pod: Pod, known: world.World) -> Iterator[Requirement]:
+def attachment_requirements(pod: Pod, known: caches.ClusterCache) -> Iterator[Requirement]:
     """Yield a pod's node requirements from `NodeVolumeLimits`, except those for the presence of CSI drivers."""
     drivers = set(node_volume_limits.with_drivers(pod, known))
     return (each for each in node_volume_limits.NodeVolumeLimits().filter(pod, _context(known)) if each not in drivers)
 
 
-def volume_admission(pod: Pod, known: world.World) -> NodeConstraints:
+def volume_admission(pod: Pod, known: caches.ClusterCache) -> NodeConstraints:
     """Return a pod's node constraints narrowed by all volume rules, and subscribe its gang to volume changes."""
     if not pod.mounts:
         return pod.nodes
@@ -86,7 +86,7 @@ def volume_admission(pod: Pod, known: world.World) -> NodeConstraints:
     return framework.requiring(nodes, (each for rule in rules for each in rule.filter(pod, _context(known))))
 
 
-def narrowed_by_spread(pod: Pod, known: world.World, compiled: fleet.Compiled, plain: Pod | None = None) -> Pod:
+def narrowed_by_spread(pod: Pod, known: caches.ClusterCache, compiled: fleet.Compiled, plain: Pod | None = None) -> Pod:
     """Add the node requirements of `PodTopologySpread` to a pod. A bound or ungated pod is returned unchanged."""
     if pod.node or pod.ungated:
         return pod
@@ -95,7 +95,7 @@ def narrowed_by_spread(pod: Pod, known: world.World, compiled: fleet.Compiled, p
     return replace(pod, nodes=framework.requiring(pod.nodes, more))
 
 
-def served(seen: ObservedGang, known: world.World, members: Iterable[Pod] = ()) -> ObservedGang:
+def served(seen: ObservedGang, known: caches.ClusterCache, members: Iterable[Pod] = ()) -> ObservedGang:
     """Apply the `ServedPools` rule to a gang, using `members` as its pods if it has none."""
     every = seen.members or tuple(Member(0, "", 0, pod) for pod in members)
     return replace(seen, gang=served_pools.ServedPools().constrain(replace(seen, members=every), _context(known)).gang)
@@ -105,7 +105,7 @@ def served(seen: ObservedGang, known: world.World, members: Iterable[Pod] = ()) 
 class LoosePods:
     """Offers the functions of `unpinned_pods` as methods bound to one cluster cache."""
 
-    known: world.World
+    known: caches.ClusterCache
 
     def is_led_by_claim(self, pod: Pod) -> bool:
         return unpinned_pods.is_led_by_claim(pod, self.known)
@@ -117,7 +117,7 @@ class LoosePods:
 class Owned:
     """Finds published devices that lack Muster's ownership taint."""
 
-    def missing(self, known: world.World) -> dict[str, tuple[str, ...]]:
+    def missing(self, known: caches.ClusterCache) -> dict[str, tuple[str, ...]]:
         return dict(sorted(known.live.unowned().items()))
 
 
@@ -153,7 +153,7 @@ grants = _on_view(held_devices.grants)
 standing = _on_view(held_devices.standing)
 unplugged = _on_view(held_devices.unplugged)
 hidden = _on_view(held_devices.hidden)
-classes = _on_view(world.World.device_classes)
+classes = _on_view(caches.ClusterCache.device_classes)
 
 
 def unwritten(self: gang_views.GangView, plan: plans.Plan, before: plans.Plan | None) -> bool:
@@ -170,7 +170,7 @@ def _subscribers(topic: subscriptions.Topic) -> property:
 
 
 def _cache(topic: subscriptions.Topic) -> property:
-    def assign(known: world.World, answers: Mapping[Any, Any]) -> None:
+    def assign(known: caches.ClusterCache, answers: Mapping[Any, Any]) -> None:
         own, new = known.gangs.subscriptions.cache(topic), dict(answers)
         own.clear()
         own.update(new)

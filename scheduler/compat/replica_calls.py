@@ -2,14 +2,14 @@
 
 import asyncio
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.gang import events, queue_config
 from scheduler.service.loop import control_loop
 from scheduler.service.replica import missed_pods, run_time_records
 from scheduler.writer import evictors, fenced_client
 
 
-async def replace_missed(evictor: evictors.Evictor, known: world.World) -> None:
+async def replace_missed(evictor: evictors.Evictor, known: caches.ClusterCache) -> None:
     """Keep evicting pods that bypassed the admission webhook, until cancelled. The decision machine is not involved."""
     async with asyncio.TaskGroup() as group:
 
@@ -29,4 +29,4 @@ def set_quotas(loop: control_loop.ControlLoop, quotas: tuple[queue_config.Quota,
     """Replace the tenants' quotas without evicting running gangs."""
     loop.turn()  # update the machine's free capacity before it runs a scheduling pass
     loop.reconfigure(events.QuotasChanged(quotas), loop.clock())
-    loop.cache.wake.set()
+    loop.cache.pending.wake.set()

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import caches, mirror
 from scheduler.documents import files, interfaces, objects, registry
 from scheduler.documents.interfaces import Value
 
@@ -36,12 +36,13 @@ class Documents:
         self.resources = {kind: objects.Objects(kind) for kind in registry.RESOURCES}
         self.pending = set(self.mounted.by_kind)
 
-    def watch(self, cache: world.World) -> None:
+    def watch(self, cache: caches.ClusterCache) -> None:
         """Subscribe to the muster.dev custom resources. The mirror must not be running yet, or must already watch them."""
-        cache.store.kinds += tuple(kind for kind in registry.WATCHED if kind not in cache.store.kinds)
+        kinds = cache.store.kinds
+        cache.store.set_kinds((*kinds, *(kind for kind in registry.WATCHED if kind not in kinds)))
         self.pending |= {kind for store, kind in _BY_STORE.items() if cache.store[store]}
-        cache.listeners.append(self._take)
-        self._wake = cache.wake
+        cache.listen(self._take)
+        self._wake = cache.pending.wake
 
     def objects(self, kind: interfaces.Kind[Value]) -> Mapping[str, Value]:
         """Return the accepted values of a kind's custom resources by name, oldest first."""

@@ -8,7 +8,7 @@ from typing import Any, Generic, Protocol, TypeVar
 
 import pydantic
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common import bad_input, document
 from scheduler.common.apiserver import paths
 from scheduler.gang import decision_machine, events
@@ -24,7 +24,7 @@ class DocumentError(bad_input.BadInput):
 class Loop(Protocol):
     """The part of the control loop that configuration kinds may use."""
 
-    cache: world.World
+    cache: caches.ClusterCache
 
     @property
     def clock(self) -> Callable[[], float]: ...

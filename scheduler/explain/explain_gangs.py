@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from scheduler.claims import needs
-from scheduler.cluster import ownership, shared_claims, world
+from scheduler.cluster import caches, ownership, shared_claims
 from scheduler.common.apiserver import readable_namespaces
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.common.http import extender_messages, problems
@@ -76,7 +76,7 @@ class Explain:
     verdict: Callable[[pods.Pod], NodeVerdicts]
     clock: Callable[[], datetime.datetime] = history.utc
     readable: readable_namespaces.ReadableNamespaces = field(default_factory=readable_namespaces.ReadableNamespaces)
-    _cache: world.World = field(init=False)
+    _cache: caches.ClusterCache = field(init=False)
 
     def __post_init__(self) -> None:
         self._cache = self.loop.cache
@@ -237,7 +237,7 @@ class Explain:
         identity = self._cache.gangs.gang_of((pod.namespace, pod.name))
         if identity is None:
             return None
-        planned = self.loop.cache.holders.get(pod.uid, "")
+        planned = self.loop.cache.plans.holders.get(pod.uid, "")
         stages = self.loop.core.registry.ended_stages(identity, ())  # followers wait as a gang of their own
         key = planned or next((stage.key for stage in stages if _has(stage, pod)), identity.key)
         if key in self.loop.tracked:

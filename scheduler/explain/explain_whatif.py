@@ -284,8 +284,8 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
         node_constraints.NodeConstraints(tuple(node_constraints.Requirement(label, "Exists") for label in labels))
     )
     news = [loop.cache.look_for(rule) for rule in nodes]
-    if any(news) or (loop.cache.fleet_changed and any(rule.keys or rule.tolerations for rule in nodes)):
-        loop.cache.wake.set()
+    if any(news) or (loop.cache.pending.fleet_changed and any(rule.keys or rule.tolerations for rule in nodes)):
+        loop.cache.pending.wake.set()
         raise FleetChanged("the node labels and taints that it needs are still being read: retry")
     machine = core.copy(loop.clock())
     if asked.policies:

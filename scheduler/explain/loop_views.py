@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from typing import Protocol
 
-from scheduler.cluster import fleet, world
+from scheduler.cluster import caches, fleet
 from scheduler.forecast import start_times
 from scheduler.gang import decision_machine
 from scheduler.lifecycle import context, tracked_gangs
@@ -16,7 +16,7 @@ from scheduler.workloads import observed_gangs
 class LoopView(Protocol):
     """The members of `ControlLoop` that the explain API reads. That class documents them."""
 
-    cache: world.World
+    cache: caches.ClusterCache
     view: gang_views.GangView
     leads: bool
     tracked: dict[str, tracked_gangs.TrackedGang]

@@ -1,6 +1,5 @@
 """Parse a `kubectl apply` manifest and derive the gangs that it would create, without creating anything."""
 
-import copy
 import itertools
 import re
 from collections import ChainMap
@@ -12,7 +11,7 @@ from typing import Any, TypeVar
 import yaml
 
 from scheduler.claims import pod_requests
-from scheduler.cluster import fleet, mirror, mirrored_objects, unpinned_pods, world
+from scheduler.cluster import caches, fleet, mirror, mirrored_objects, unpinned_pods
 from scheduler.common import bad_input, document
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.apiserver.timestamps import timestamp
@@ -131,7 +130,7 @@ class ManifestGang:
 
 def gangs(
     manifest: Manifest,
-    cache: world.World,
+    cache: caches.ClusterCache,
     view: gang_views.GangView,
     compiled: fleet.Compiled,
     readable: Container[str] | None = None,
@@ -143,8 +142,7 @@ def gangs(
 
     Raises `BadInput` if there are no gangs, too many, or an object is invalid.
     """
-    supposed = copy.copy(cache)  # deriving a gang mutates the indexes replaced below
-    supposed.gangs, supposed.indexed = cache.gangs.for_question(), cache.indexed.for_question(readable)
+    supposed = cache.for_question(readable)
     reader = _Reader(manifest, supposed, replace(view, cache=supposed), compiled, readable)
     asked: list[ManifestGang] = []
     for where, job in reader.jobs():
@@ -152,7 +150,8 @@ def gangs(
             with supposed.unchanged():
                 asked += [_guarded(where, partial(reader.finished, where, seen)) for seen in _guarded(where, job)]
         finally:
-            cache.fleet_changed |= supposed.fleet_changed
+            if supposed.pending.fleet_changed:
+                cache.pending.mark_fleet()
         if len(asked) > MAX_GANGS:
             raise _bad(f"makes more than {MAX_GANGS} gangs", remedy="ask for fewer at a time")
     if not asked:
@@ -172,7 +171,7 @@ class _Reader:
     """Derives gangs from a manifest, in the same way as `gang_views.GangView` derives them from the cluster."""
 
     manifest: Manifest
-    cache: world.World
+    cache: caches.ClusterCache
     view: gang_views.GangView
     compiled: fleet.Compiled
     readable: Container[str] | None
@@ -419,7 +418,7 @@ def _sorted(items: Sequence[JsonObject], namespace: str) -> Manifest:
             elif kind == "ResourceClaim":
                 own[key] = claims.read(whole)
             elif kind == "ResourceClaimTemplate":
-                templates[key] = world.read_template(dict(whole))
+                templates[key] = caches.read_template(dict(whole))
             else:
                 objects[kind, *key] = whole
         except bad_input.BadInput:

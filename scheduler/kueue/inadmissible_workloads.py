@@ -7,7 +7,7 @@ configuration is not visible in the API, so that message is the only evidence.
 import re
 from collections.abc import Callable
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import caches, mirror
 from scheduler.model import names
 from scheduler.objects import kueue, pods
 from scheduler.writer import kubernetes_events
@@ -21,7 +21,7 @@ _UNCOVERED = re.compile(r"resource (\S+/\S+) unavailable in ClusterQueue")
 Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
 
-def obstacle(workload: kueue.Workload, cache: world.World) -> str:
+def obstacle(workload: kueue.Workload, cache: caches.ClusterCache) -> str:
     """Return a message, with a remedy, if Kueue's configuration prevents it from ever admitting a Workload, else ""."""
     assigned = any(podset.assignment for podset in workload.podsets)
     if workload.admitted or not (workload.refusal or assigned):
@@ -55,7 +55,7 @@ def _claimed_classes(template: pods.Pod) -> list[str]:
     return [match["device_class"] for match in matches if match]
 
 
-def report(cache: world.World, record: Record) -> None:
+def report(cache: caches.ClusterCache, record: Record) -> None:
     """Install a listener that records an Event on each inadmissible Workload and its job whenever the explanation changes."""
     reported: dict[mirror.Key, tuple[str, str]] = {}
 
@@ -75,4 +75,4 @@ def report(cache: world.World, record: Record) -> None:
 
     for change in cache.present(kueue.WORKLOADS):
         changed(change)
-    cache.listeners.append(changed)
+    cache.listen(changed)

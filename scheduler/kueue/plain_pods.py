@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.objects import kueue, pod_resources, pods, volumes
 from scheduler.workloads import observed_gangs, roles, well_known
 
@@ -12,7 +12,7 @@ POD_SET = f"{kueue.GROUP}/role-hash"
 
 
 def coming(
-    identity: observed_gangs.Identity, asked: kueue.Workload, cache: world.World
+    identity: observed_gangs.Identity, asked: kueue.Workload, cache: caches.ClusterCache
 ) -> list[tuple[kueue.PodSet, pods.Pod]]:
     """Return (pod set, pod) for each pod that admitting the Workload will start.
 
@@ -34,7 +34,7 @@ def coming(
     return started
 
 
-def with_common_volumes(template: pods.Pod, members: Sequence[pods.Pod], cache: world.World) -> pods.Pod:
+def with_common_volumes(template: pods.Pod, members: Sequence[pods.Pod], cache: caches.ClusterCache) -> pods.Pod:
     """Return a pod set's template with only the volumes that all of its pods will have.
 
     While fewer than two pods exist, a PersistentVolumeClaim counts as shared if its access modes allow several nodes.

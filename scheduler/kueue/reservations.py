@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from scheduler.claims import needs
-from scheduler.cluster import fleet, mirror, world
+from scheduler.cluster import caches, fleet, mirror
 from scheduler.kueue import check_controller, workload_gang
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.views import gang_views
@@ -23,7 +23,7 @@ The Retry makes Kueue take back the quota.
 LOOK_S = 0.1
 """The polling interval while waiting for an object that a Workload needs."""
 
-OF_KUEUE = frozenset(kind.name for kind in world.KUEUE_KINDS)
+OF_KUEUE = frozenset(kind.name for kind in caches.KUEUE_KINDS)
 
 GROUNDS = frozenset(
     {"runtimeclasses", "limitranges", "templates", "classes", "volumeclaims", "volumes", "storageclasses"}
@@ -60,7 +60,7 @@ class Reservations:
         The gang that was last submitted to the control loop for each Workload.
     """
 
-    cache: world.World
+    cache: caches.ClusterCache
     loop: Planner | None = None
     _check: check_controller.Controller | None = field(default=None)
     _looks: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
@@ -78,7 +78,7 @@ class Reservations:
         present = self.cache.present(kueue.WORKLOADS)
         for change in sorted(present, key=lambda change: not workload_gang.is_promised(change.after, self.cache)):
             check.changed(change)
-        self.cache.listeners.append(self._changed)
+        self.cache.listen(self._changed)
 
     def reserve(self, workload: kueue.Workload) -> None:
         """Start reserving devices for a Workload. The check controller gets exactly one answer.
@@ -123,7 +123,7 @@ class Reservations:
             return
         running = asyncio.get_running_loop()
         if gang.gang is not None and self._awaits_labels(gang.gang, workload) and running.time() < until:
-            self.cache.wake.set()
+            self.cache.pending.wake.set()
             self._looks[workload.uid] = running.call_later(LOOK_S, self._look, workload, until)
             return
         self._asked[workload.uid] = gang.gang
@@ -138,7 +138,7 @@ class Reservations:
         for nodes in (node_constraints.NodeConstraints(labels), *(role.request.nodes for role in gang.roles)):
             self.cache.look_for(nodes)
         counts = labels or gang.balances or any(podset.template.spreads_of_others for podset in workload.podsets)
-        return bool(counts) and self.cache.fleet_changed and not workload_gang.is_promised(workload, self.cache)
+        return bool(counts) and self.cache.pending.fleet_changed and not workload_gang.is_promised(workload, self.cache)
 
     def _cancel_prebuilt(self, workload: kueue.Workload) -> None:
         """Cancel a reservation that was made for a prebuilt Workload before it had a job, because no pod would use it."""

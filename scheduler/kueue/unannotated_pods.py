@@ -1,6 +1,6 @@
 """Detects pods that an operator created before Kueue added the gang annotations to the job's templates."""
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.model import reasons
 from scheduler.objects import kueue
 from scheduler.workloads import identities, observed_gangs, operators
@@ -9,7 +9,7 @@ NAMED = 2
 """The maximum number of pod names in a message."""
 
 
-def text(cache: world.World, identity: observed_gangs.Identity, workload: kueue.Workload) -> str:
+def text(cache: caches.ClusterCache, identity: observed_gangs.Identity, workload: kueue.Workload) -> str:
     """Return a message if all device pods of a Workload's job lack the gang annotation, else "".
 
     Such pods cannot use a reservation. Before admission, the message describes what to wait for. One unannotated

@@ -4,7 +4,7 @@ import functools
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from scheduler.cluster import fleet, mirrored_objects, ownership, webhook_lookup, world
+from scheduler.cluster import caches, fleet, mirrored_objects, ownership, webhook_lookup
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.kueue import admission_check, annotated_sets, plain_pods, unannotated_pods
@@ -259,7 +259,7 @@ def _of_pods(
     return replace(ruled, members=())
 
 
-def is_promised(asked: kueue.Workload, cache: world.World) -> bool:
+def is_promised(asked: kueue.Workload, cache: caches.ClusterCache) -> bool:
     """Return whether one of Muster's admission checks is Ready on a Workload."""
     checks = cache.store[kueue.CHECKS]
     ours = {name for (_, name), check in checks.items() if check.controller == admission_check.CONTROLLER}

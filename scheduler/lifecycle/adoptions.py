@@ -178,7 +178,7 @@ def _is_crowded(ctx: Context, running: ObservedGang) -> bool:
     for pool, rows in shares.items():
         places = {(row.driver, pool, row.device) for row in rows}
         users: dict[double_allocation.Place, list[claims.Claim]] = {}
-        for claim in cache.on_pool.get(pool, {}).values():
+        for claim in cache.claim_index.on_pool.get(pool, {}).values():
             for place in places.intersection((row.driver, row.pool, row.device) for row in claim.rows or ()):
                 users.setdefault(place, []).append(claim)
         for several in (several for several in users.values() if len(several) > 1):

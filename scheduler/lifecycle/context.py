@@ -5,7 +5,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from scheduler.cluster import fleet, foreign_usage, world
+from scheduler.cluster import caches, fleet, foreign_usage
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import decision_machine, holdings
 from scheduler.lifecycle import gang_registry, overdue_pods, queue_places
@@ -79,7 +79,7 @@ class Context:
         Jobs that were evicted at their time limit, with the owner's UID and the limit in seconds.
     """
 
-    cache: world.World
+    cache: caches.ClusterCache
     view: gang_views.GangView
     writes: Writes
     registry: gang_registry.GangRegistry
@@ -156,7 +156,7 @@ class Context:
         return self.cache.indexed.with_label(label, value)
 
     def is_planned(self, pod: pods.Pod) -> bool:
-        return pod.uid in self.cache.holders
+        return pod.uid in self.cache.plans.holders
 
     def submitted(self) -> Iterator[observed_gangs.ObservedGang]:
         return (gang.workload for key, gang in self.registry.gangs.items() if self.machine.knows(key))

@@ -149,7 +149,7 @@ def _is_start_deferred(ctx: Context, gang: TrackedGang) -> bool:
     if gang.workload.share is not None:
         return True  # it starts only with other gangs of its group
     # The capacity may come from a member of its own that has just gone, and the gang was not read since.
-    return not gang.reserver and gang.key in ctx.cache.gangs.dirty
+    return not gang.reserver and gang.key in ctx.cache.pending.gangs
 
 
 def _run_on(ctx: Context, gang: TrackedGang, effect: effects.Refill) -> Step[None]:
@@ -234,7 +234,7 @@ def _note_preemptor(ctx: Context, gang: TrackedGang, later: Sequence[effects.Eff
     preemptor = next(starts, None)
     if preemptor is not None and preemptor.pods and (identity := ctx.gang_of(preemptor.pods[0])) is not None:
         victims = *gang.pods, *shared_claims.guests(gang.workload, ctx.cache)
-        ctx.cache.leaving |= {pod.uid: identity for pod in victims}
+        ctx.cache.plans.add_victims(victims, identity)
 
 
 def _count_asking(ctx: Context, gang: TrackedGang) -> int:

@@ -8,7 +8,7 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import caches, mirror
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import effects
 from scheduler.model import gangs
@@ -53,7 +53,7 @@ class OverduePods:
         Keys of gangs and UIDs of owners whose pods are expected to hang if deleted. See `ALIKE_S`.
     """
 
-    cache: world.World
+    cache: caches.ClusterCache
     next_due: float = math.inf
     _ending: set[mirror.Key] = field(default_factory=set)
     _late: dict[mirror.Key, Cause] = field(default_factory=dict)
@@ -64,7 +64,7 @@ class OverduePods:
         for key, pod in self.cache.store["pods"].items():
             if pod.ends:
                 self.take(mirror.Change("pods", key, None, pod))
-        self.cache.listeners.append(self.take)
+        self.cache.listen(self.take)
 
     def take(self, change: mirror.Change) -> None:
         """Update the set of terminating pods with devices from a change in the mirror."""
@@ -151,7 +151,7 @@ class OverduePods:
         return Cause.of("PodOverdue", pod=pod.key, ends=pod.ends, causes=(why,), awaited_until=until)
 
 
-def is_victim(cache: world.World, pod: pods.Pod) -> bool:
+def is_victim(cache: caches.ClusterCache, pod: pods.Pod) -> bool:
     """Return whether the pod was evicted to free capacity and its node is Ready."""
     node = cache.live.node(pod.node)
     return (pod.evicted or pod.disrupted) in FOR_CAPACITY and node is not None and node.ready

@@ -55,7 +55,7 @@ def ungate_strays(ctx: Context, identity: Identity) -> Step[None]:
     """Ungate pods that need no plan, and remove the old placement from standalone pods whose claim was deallocated."""
     yield from map(Ungate, ctx.view.strays(identity))
     for pod in ctx.members(identity.key) if identity.kind == "Pod" else ():
-        if pod.ungated and pod.uid not in ctx.cache.planned and pins.is_displaced(pod, ctx.cache):
+        if pod.ungated and pod.uid not in ctx.cache.plans.planned and pins.is_displaced(pod, ctx.cache):
             yield Unplan(pod)
 
 
@@ -134,7 +134,7 @@ def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step
         ctx.writes.staying.discard(before.key)
         for pod in plan_members.evicted_with(ctx.cache, workload):
             ctx.victims.discard(pod.uid)
-            ctx.cache.leaving.pop(pod.uid, None)
+            ctx.cache.plans.remove_victim(pod.uid)
         yield from gang_ends.end(ctx, before, now, keep_record=True)
     return new_owner
 
@@ -155,7 +155,7 @@ def _take_over_pods(ctx: Context, workload: ObservedGang, now: float) -> Step[No
     Pods change gangs when a Job is deleted with its pods orphaned, or when a label changes.
     """
     first = identities.base(workload.identity)
-    for key in {ctx.cache.holders.get(member.pod.uid, "") for member in workload.members}:
+    for key in {ctx.cache.plans.holders.get(member.pod.uid, "") for member in workload.members}:
         other = ctx.registry.gangs.get(key)
         if other is not None and identities.base(other.workload.identity) != first:
             yield from gang_ends.end(ctx, other, now)

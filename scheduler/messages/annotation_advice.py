@@ -4,7 +4,7 @@ The webhook rejects misspelt annotations. This covers gangs that bypassed it, be
 pods or the webhook was unavailable.
 """
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.lifecycle.views import gang_views
 from scheduler.lifecycle.views.eviction import last_checkpoints
 from scheduler.model import annotations
@@ -13,7 +13,7 @@ from scheduler.workloads import observed_gangs
 from scheduler.workloads.groups import unread_keys
 
 
-def unread(cache: world.World, workload: observed_gangs.ObservedGang) -> list[str]:
+def unread(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> list[str]:
     """Return a warning for each annotation on the gang's pods and owners that Muster ignores."""
     members = [member.pod for member in workload.members]
     texts = {

@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.cluster import foreign_devices, world
+from scheduler.cluster import caches, foreign_devices
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import decision_machine
 from scheduler.messages import waits, wording
@@ -119,13 +119,15 @@ def never_enough(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def unused_claims(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
     """Return causes for claims that hold GPUs the gang could use, and are unused or shared by non-preemptible pods."""
     cache, fleet = wait.cache, wait.machine.snapshot.topology
-    if not (cache.standalone or cache.unreleased):
+    if not (cache.claim_index.standalone or cache.plans.unreleased):
         return ()
-    on_pools = ((uid, *each) for pool, uid in cache.unreleased for each in cache.on_pool.get(pool, {}).items())
+    on_pools = (
+        (uid, *each) for pool, uid in cache.plans.unreleased for each in cache.claim_index.on_pool.get(pool, {}).items()
+    )
     late, suiting = {key: claim for uid, key, claim in on_pools if claim.uid == uid}, _suiting(wait.machine, gang)
     found = (
         (key in late and _unreleased(cache, claim)) or _retained(wait, claim, gang)
-        for key, claim in sorted((cache.standalone | late).items())
+        for key, claim in sorted((cache.claim_index.standalone | late).items())
         if any(
             cache.options.plans(row) and row.pool in fleet.row and suiting[fleet.row[row.pool]]
             for row in claim.rows or ()
@@ -189,7 +191,7 @@ def _suiting(machine: decision_machine.Machine, gang: gangs.Gang) -> NDArray[np.
     return suiting
 
 
-def _unreleased(cache: world.World, claim: claims.Claim) -> Cause | None:
+def _unreleased(cache: caches.ClusterCache, claim: claims.Claim) -> Cause | None:
     """Return a cause if a claim is still allocated after all its pods have finished, else None.
 
     A pod that is still terminating is reported separately.
@@ -209,19 +211,19 @@ def _retained(wait: waits.Wait, claim: claims.Claim, gang: gangs.Gang) -> Cause 
         unused = Cause.of("UnusedClaim", claim=claim.key, reserved=bool(claim.reserved), deleting=claim.deleting)
         return unused if stays else None
     shared = len({cache.gangs.gang_of((pod.namespace, pod.name)) for pod in users}) > 1
-    holders = filter(None, (cache.holders.get(pod.uid) for pod in users))
+    holders = filter(None, (cache.plans.holders.get(pod.uid) for pod in users))
     # A holder missing from the machine was evicted by the decision being reported.
     leaves = any(name not in held or held[name].gang.preemptible for name in holders)
-    leaves |= any(pod.evicted or pod.uid in cache.leaving for pod in users)
+    leaves |= any(pod.evicted or pod.uid in cache.plans.leaving for pod in users)
     if not shared or leaves or all(pod.priority >= gang.priority for pod in users):
         return None
     return Cause.of("ClaimOfSeveralGangs", claim=claim.key, pods=tuple(pod.name for pod in users))
 
 
-def _users(cache: world.World, node: str) -> dict[str, list[str]]:
+def _users(cache: caches.ClusterCache, node: str) -> dict[str, list[str]]:
     """Map each allocated device of a node to the pods that use it, or to its claim if no pod does."""
     users: dict[str, list[str]] = {}
-    for claim in cache.on_pool.get(node, {}).values():
+    for claim in cache.claim_index.on_pool.get(node, {}).values():
         named = [f"pod {space}/{name}" for space, name in cache.gangs.users(claim) if cache.pod((space, name))]
         for device in {row.device for row in claim.rows or () if row.pool == node}:
             users.setdefault(device, []).append((named or [f"claim {claim.key}"])[0])

@@ -7,7 +7,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.gang import decision_machine
 from scheduler.gang.constraints import domain_counts
 from scheduler.messages import waits, wording
@@ -72,7 +72,7 @@ def of_rejection(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
 
 
 def emptiest(
-    cache: world.World,
+    cache: caches.ClusterCache,
     machine: decision_machine.Machine,
     gang: gangs.Gang,
     refusal: reasons.Rejection,
@@ -112,7 +112,7 @@ def emptiest(
     return _of_label(machine, gang, refusal)
 
 
-def _too_few(cache: world.World, machine: decision_machine.Machine, gang: gangs.Gang) -> Cause | None:
+def _too_few(cache: caches.ClusterCache, machine: decision_machine.Machine, gang: gangs.Gang) -> Cause | None:
     """Return a cause if one of the gang's topology spreads has fewer domains than its `minDomains`."""
     fleet, members = machine.snapshot.topology, cache.gangs.members(gang.name)
     # For a pinned pod, a hostname spread is represented only as a per-node limit.
@@ -139,7 +139,7 @@ def _of_label(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reas
 
 
 def _own_nodes(
-    cache: world.World, machine: decision_machine.Machine, gang: gangs.Gang, rule: gangs.Balance
+    cache: caches.ClusterCache, machine: decision_machine.Machine, gang: gangs.Gang, rule: gangs.Balance
 ) -> list[str]:
     """Return the node of each of the gang's running device pods, or nothing if `rule` covers only some roles."""
     members = cache.gangs.members(gang.name) if gang.name in machine.held and not rule.for_roles else ()
@@ -193,7 +193,7 @@ def _obstacles(machine: decision_machine.Machine, gang: gangs.Gang, row: int) ->
 
 
 def _barriers(
-    cache: world.World, machine: decision_machine.Machine, gang: gangs.Gang, nodes: NDArray[np.bool_]
+    cache: caches.ClusterCache, machine: decision_machine.Machine, gang: gangs.Gang, nodes: NDArray[np.bool_]
 ) -> list[node_constraints.Taint | None]:
     """For each node in the mask, return the taint that excludes the gang, or None if the node has no GPUs.
 

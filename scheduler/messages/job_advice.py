@@ -2,12 +2,12 @@
 
 from collections.abc import Iterable, Iterator
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.objects import pods
 from scheduler.workloads import operators
 
 
-def lacking(cache: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[pods.Owner, str]]:
+def lacking(cache: caches.ClusterCache, members: Iterable[pods.Pod]) -> Iterator[tuple[pods.Owner, str]]:
     """Yield (owner, advice) for each Job of these pods that lacks the spec fields needed to survive an eviction."""
     owners = dict.fromkeys((pod.namespace, pod.owner) for pod in members)
     for namespace, owner in owners:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.messages import device_holders, waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
@@ -78,7 +78,7 @@ def older_replicas(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
         yield Cause("OlderReplicas")
 
 
-def _is_idle_driver(cache: world.World, pod: pods.Pod) -> bool:
+def _is_idle_driver(cache: caches.ClusterCache, pod: pods.Pod) -> bool:
     """Return whether a pod is a live Spark driver none of whose executors has a node."""
     created = (each.executors(pod, cache.gangs.objects) for each in operators.registry().all)
     return any(own is not None and not any(cache.node_of(each) and not each.gone for each in own) for own in created)

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from scheduler.claims import plugin_requests
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.lifecycle.views.planning import plugin_capacity
 from scheduler.messages import waits, wording
 from scheduler.model import gangs, reasons
@@ -44,7 +44,7 @@ def taken(shortage: plugin_capacity.Shortage) -> str:
     return f"pods that Muster did not place took the {shortage.resource} of node {shortage.node} first ({holders})"
 
 
-def outrun(cache: world.World, refused: Sequence[pods.Pod]) -> str:
+def outrun(cache: caches.ClusterCache, refused: Sequence[pods.Pod]) -> str:
     """Explain why pinned pods cannot be bound: their plugin devices are gone, or else kube-scheduler's message."""
     shortage = next(filter(None, (plugin_capacity.shortage_of(cache, pod) for pod in refused)), None)
     why = taken(shortage) if shortage else refused[0].unbound

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.messages import waits, wording
 from scheduler.model import causes, levels, names, node_constraints, reasons
 from scheduler.model.causes import Cause, Source
@@ -43,7 +43,7 @@ def rules(wait: waits.Wait) -> Iterator[Cause]:
         yield Cause.of("TiedToDomain", level=level)
 
 
-def _of_rollout(members: list[pods.Pod], cache: world.World) -> Iterator[Cause]:
+def _of_rollout(members: list[pods.Pod], cache: caches.ClusterCache) -> Iterator[Cause]:
     """Yield a cause if anti-affinity to a terminating pod, or to an old pod of a rolling update, blocks a pending pod.
 
     The update is inferred from the pods, because Muster does not read Deployments.
@@ -57,7 +57,7 @@ def _of_rollout(members: list[pods.Pod], cache: world.World) -> Iterator[Cause]:
         yield Cause("RolloutBlocked", Source.POD_ANTI_AFFINITY)
 
 
-def _of_self_affinity(members: list[pods.Pod], cache: world.World) -> Iterator[Cause]:
+def _of_self_affinity(members: list[pods.Pod], cache: caches.ClusterCache) -> Iterator[Cause]:
     """Yield advice for standalone pods with affinity to each other: wait for terminating ones, or form a gang."""
     if any(not t.apart and t.pods.selects(pod.namespace, pod.labels, {}) for pod in members for t in pod.affinity):
         others = inter_pod_affinity.targets(members[0], cache)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.lifecycle.views import gang_views
 from scheduler.lifecycle.views.capacity import used_quotas
@@ -55,6 +55,6 @@ def advice(
     return f"{used_up(full)}{finished}; {remedy}"
 
 
-def passed_by(cache: world.World, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, str]]:
+def passed_by(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, str]]:
     """Yield (ResourceQuota, advice) for each quota that is meant to limit the gang's devices but does not count them."""
     return ((quota, step_messages.text(cause)) for quota, cause in used_quotas.bypassed(cache, workload))

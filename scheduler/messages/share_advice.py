@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
-from scheduler.cluster import shared_claims, world
+from scheduler.cluster import caches, shared_claims
 from scheduler.messages import waits, wording
 from scheduler.model import claims, gangs, reasons, requests
 from scheduler.model.causes import Cause
@@ -11,7 +11,7 @@ from scheduler.workloads import observed_gangs
 wording.define(ShareRoundedUp="a share of {memory} is rounded up to whole thousandths of its GPU")
 
 
-def whole_gpus(cache: world.World, workload: observed_gangs.ObservedGang) -> list[str]:
+def whole_gpus(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> list[str]:
     """Return a warning for each claim request that gets a whole GPU because it specifies memory but no milli share."""
     texts = {
         f"request {name} asks for {capacity['memory']} of memory without {claims.MILLI}, so it gets a whole GPU with "
@@ -37,7 +37,7 @@ def shared_claim(wait: waits.Wait) -> tuple[Cause, ...]:
 
 
 def _by_memory(
-    cache: world.World, workload: observed_gangs.ObservedGang, kind: requests.RequestKind
+    cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, kind: requests.RequestKind
 ) -> Iterator[tuple[str, Mapping[str, object]]]:
     """Yield (name, capacities) of each claim request that specifies memory, for roles with a single GPU of `kind`."""
     asked = {role.name: role.request for role in (workload.gang.roles if workload.gang else ())}

@@ -1,13 +1,13 @@
 """Find pods that seem to belong together but are not a gang, because Muster does not read their owner."""
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.model import names
 from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
 from scheduler.workloads import identities, observed_gangs, operators, well_known
 
 
-def no_gang(cache: world.World, workload: observed_gangs.ObservedGang) -> str:
+def no_gang(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> str:
     """Return a warning with a remedy if a standalone pod has peers that it should probably start with, else ""."""
     if workload.identity.kind != identities.STANDALONE or not workload.members:
         return ""
@@ -27,7 +27,7 @@ def no_gang(cache: world.World, workload: observed_gangs.ObservedGang) -> str:
     )
 
 
-def _has_siblings(cache: world.World, pod: pods.Pod) -> bool:
+def _has_siblings(cache: caches.ClusterCache, pod: pods.Pod) -> bool:
     """Return whether a custom resource owns this pod and another live pod with the same device requests."""
     if "." not in pod.owner.api_version or pod.owner.kind in well_known.SERVICES or identities.is_cleanup(pod):
         return False

@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 
 from scheduler.claims import claim_drivers
-from scheduler.cluster import ownership, world
+from scheduler.cluster import caches, ownership
 from scheduler.model import nodes
 from scheduler.model.resource_slices import nvidia_reader, vendors
 from scheduler.objects import claims, pods
 
 
-def find(cache: world.World, members: Sequence[pods.Pod]) -> tuple[pods.Pod, str] | None:
+def find(cache: caches.ClusterCache, members: Sequence[pods.Pod]) -> tuple[pods.Pod, str] | None:
     """Return (pod, warning) if these pods are not gang scheduled because they claim only devices Muster does not plan.
 
     Returns None otherwise, and always for a single pod or an unmanaged namespace.
@@ -32,7 +32,7 @@ def find(cache: world.World, members: Sequence[pods.Pod]) -> tuple[pods.Pod, str
     return None
 
 
-def _why(request: claims.Request, cache: world.World) -> str:
+def _why(request: claims.Request, cache: caches.ClusterCache) -> str:
     groups = claim_drivers.supply(claim_drivers.kind_of(request), cache.device_classes(), cache.live.catalog()).groups
     driver = min((device.driver for group in groups[:1] for device in group.devices), default="")
     if not driver:

@@ -4,7 +4,7 @@ import functools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from scheduler.cluster import fleet, world
+from scheduler.cluster import caches, fleet
 from scheduler.gang import decision_machine
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
@@ -41,7 +41,7 @@ class Wait:
         The Unix time at which the decision machine's clock was 0.
     """
 
-    cache: world.World
+    cache: caches.ClusterCache
     machine: decision_machine.Machine
     compiled: fleet.Compiled
     objects: outlines.Objects

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from scheduler.cluster import ownership, ownership_rules, subscriptions, world
+from scheduler.cluster import caches, ownership, ownership_rules, subscriptions
 from scheduler.model import causes, names, node_constraints, requests
 from scheduler.node_rules import framework
 from scheduler.objects import claims, device_classes, pods
@@ -18,7 +18,7 @@ COMPETITORS = subscriptions.Topic(
 )
 """Changes to the pending pods of other allocators, and to the devices that they could use."""
 
-_INPUTS = subscriptions.Topic((*COMPETITORS.kinds, *world.FLEET, "classes"), _competes)
+_INPUTS = subscriptions.Topic((*COMPETITORS.kinds, *caches.FLEET, "classes"), _competes)
 """The changes that invalidate the cache of contested nodes.
 
 It adds every node change to `COMPETITORS`, because clearing the cache is cheaper than waking gangs.
@@ -52,7 +52,7 @@ class DeviceOwnership(framework.NodeRule):
         return request.with_nodes(lambda own: framework.requiring(own, (excluded,))) if nodes else request
 
 
-def manages_any(members: Sequence[pods.Pod], cache: world.World) -> bool:
+def manages_any(members: Sequence[pods.Pod], cache: caches.ClusterCache) -> bool:
     """Return whether any pod of a gang requests devices that Muster plans.
 
     Pods for which that depends on node ownership are subscribed to device changes.
@@ -69,7 +69,7 @@ def manages_any(members: Sequence[pods.Pod], cache: world.World) -> bool:
     )
 
 
-def _shared_nodes(cache: world.World) -> tuple[frozenset[str], frozenset[str]]:
+def _shared_nodes(cache: caches.ClusterCache) -> tuple[frozenset[str], frozenset[str]]:
     """Return the nodes on which Muster yields to other allocators, and the subset that their pending pods could use."""
     machines = filter(None, map(cache.live.machine, cache.live.unowned()))
     shared = frozenset(machine.topology.name for machine in machines if ownership_rules.yields(machine.driver))
@@ -79,7 +79,7 @@ def _shared_nodes(cache: world.World) -> tuple[frozenset[str], frozenset[str]]:
     return shared, frozenset().union(*(ownership.selected(nodes, pod, cache) for (nodes, _), pod in distinct.items()))
 
 
-def _wanted_nodes(pod: pods.Pod, cache: world.World) -> frozenset[str]:
+def _wanted_nodes(pod: pods.Pod, cache: caches.ClusterCache) -> frozenset[str]:
     """Return the nodes with unowned devices that match a pod's claims or its DeviceClass-backed extended resources."""
     classes = (device_classes.of_resource(cache.store["classes"].values(), resource) for resource, _ in pod.extended)
     by_limit = [claims.Request(own.name, own.name) for own in classes if own is not None]

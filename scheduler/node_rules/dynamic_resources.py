@@ -12,7 +12,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from scheduler.claims import claim_drivers, device_catalog, pod_requests
-from scheduler.cluster import fleet, ownership, shared_claims, subscriptions, world
+from scheduler.cluster import caches, fleet, ownership, shared_claims, subscriptions
 from scheduler.model import causes, gangs, node_constraints, requests
 from scheduler.node_rules import framework
 from scheduler.objects import claims, pods, volumes
@@ -25,7 +25,7 @@ MAX_CONSUMERS = 256
 class DynamicResources(framework.NodeRule):
     """Restricts pods to the nodes that can access the devices of their shared claims."""
 
-    def pre_enqueue(self, pod: pods.Pod, cache: world.World) -> None:
+    def pre_enqueue(self, pod: pods.Pod, cache: caches.ClusterCache) -> None:
         """Raise `NotYet` if a claim cannot be reserved for the pod now, or must first be allocated for another gang."""
         if claim := shared_claims.being_deleted(pod, cache):
             raise outlines.NotYet(f"ResourceClaim {claim}, which is being deleted, to be recreated")
@@ -36,17 +36,19 @@ class DynamicResources(framework.NodeRule):
         if (first := shared_claims.pending_holder(pod, cache)) is not None:
             raise outlines.NotYet(f"pod {first.key}, whose devices it shares")
 
-    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         return bool(pod.claims)
 
     def amend(
-        self, pod: pods.Pod, nodes: node_constraints.NodeConstraints, cache: world.World
+        self, pod: pods.Pod, nodes: node_constraints.NodeConstraints, cache: caches.ClusterCache
     ) -> node_constraints.NodeConstraints:
         """Restrict `nodes` to those that can access the devices that the pod's shared claims have or are about to get."""
         several = [_nodes(claim) for claim in _allocated(pod, cache)]
-        own = cache.holders.get(pod.uid)  # Claims allocated by the pod's own plan add no constraint.
+        own = cache.plans.holders.get(pod.uid)  # Claims allocated by the pod's own plan add no constraint.
         lent = shared_claims.borrowed(pod, cache).values()
-        several += [_nodes(claim) for claim in lent if claim.node and not (own and own == cache.holders.get(claim.uid))]
+        several += [
+            _nodes(claim) for claim in lent if claim.node and not (own and own == cache.plans.holders.get(claim.uid))
+        ]
         for claim in _unallocated(pod, cache):
             first = next((other for other in _others(claim, pod, cache) if _is_placed(other, cache)), None)
             reach = _reach(claim, cache) if first is not None else {}
@@ -76,7 +78,9 @@ class DynamicResources(framework.NodeRule):
         return _on_one_node(replace(seen, gang=gang), cache, compiled)
 
 
-def request_of(pod: pods.Pod, filtered: Callable[[pods.Pod], pods.Pod], cache: world.World) -> requests.PodRequest:
+def request_of(
+    pod: pods.Pod, filtered: Callable[[pods.Pod], pods.Pod], cache: caches.ClusterCache
+) -> requests.PodRequest:
     """Build a pod's request, including the resources of the pods that follow it to share its devices.
 
     Claims that are counted for another pod are omitted. `filtered` applies the node rules to each pod.
@@ -95,7 +99,7 @@ def request_of(pod: pods.Pod, filtered: Callable[[pods.Pod], pods.Pod], cache: w
     return request
 
 
-def counted_with_others(pod: pods.Pod, cache: world.World) -> set[str]:
+def counted_with_others(pod: pods.Pod, cache: caches.ClusterCache) -> set[str]:
     """Return the pod's claims to omit from its request, because they are already allocated or counted for another pod."""
     placed, gang = bool(pod.place), cache.gang_of(pod)
 
@@ -114,7 +118,7 @@ def counted_with_others(pod: pods.Pod, cache: world.World) -> set[str]:
     return names
 
 
-def full(pod: pods.Pod, cache: world.World) -> str:
+def full(pod: pods.Pod, cache: caches.ClusterCache) -> str:
     """Return a waiting message if a shared claim's `reservedFor` has no slot left for the pod, otherwise "".
 
     The earlier pods of its gang take their slots first.
@@ -132,7 +136,7 @@ Coming = Iterable[tuple[pods.Pod, int]]
 """Pods that may not exist yet, as pairs of a template and a pod count."""
 
 
-def full_for(gang: str, coming: Coming, promised: Iterable[tuple[str, Coming]], cache: world.World) -> str:
+def full_for(gang: str, coming: Coming, promised: Iterable[tuple[str, Coming]], cache: caches.ClusterCache) -> str:
     """Return a waiting message if a gang's future pods would overflow a shared claim's `reservedFor`, otherwise "".
 
     `promised` lists the keys and future pods of other gangs, which take their slots first.
@@ -151,7 +155,7 @@ def full_for(gang: str, coming: Coming, promised: Iterable[tuple[str, Coming]], 
     return ""
 
 
-def _consumers(coming: Coming, cache: world.World) -> Counter[tuple[str, str]]:
+def _consumers(coming: Coming, cache: caches.ClusterCache) -> Counter[tuple[str, str]]:
     counts: Counter[tuple[str, str]] = Counter()
     for pod, count in coming:
         counts.update({(claim.namespace, claim.name): count for claim in _reserving(pod, cache)})
@@ -166,18 +170,18 @@ def _no_capacity(claim: claims.Claim, others: int, own: int) -> str:
     )
 
 
-def _living_users(claim: claims.Claim, cache: world.World) -> list[pods.Pod]:
+def _living_users(claim: claims.Claim, cache: caches.ClusterCache) -> list[pods.Pod]:
     living = (pod for pod in map(cache.pod, cache.gangs.users(claim)) if pod is not None and shared_claims.stays(pod))
     return [pod for pod in living if any(each.uid == claim.uid for each in _reserving(pod, cache))]
 
 
-def _taken(claim: claims.Claim, users: Iterable[pods.Pod], cache: world.World) -> set[str]:
+def _taken(claim: claims.Claim, users: Iterable[pods.Pod], cache: caches.ClusterCache) -> set[str]:
     """Return the UIDs of a claim's current consumers, plus those of its pods that are already planned."""
-    return {*claim.reserved, *(pod.uid for pod in users if pod.node or pod.ungated or pod.uid in cache.planned)}
+    return {*claim.reserved, *(pod.uid for pod in users if pod.node or pod.ungated or pod.uid in cache.plans.planned)}
 
 
 def _late(
-    claim: claims.Claim, gang: observed_gangs.Identity | None, cache: world.World
+    claim: claims.Claim, gang: observed_gangs.Identity | None, cache: caches.ClusterCache
 ) -> tuple[frozenset[str], int, int]:
     """Return the UIDs of the gang's pods that overflow a claim's `reservedFor`, its used slots, and the gang's demand.
 
@@ -193,7 +197,7 @@ def _late(
     return frozenset(pod.uid for pod in own[max(0, MAX_CONSUMERS - len(taken)) :]), len(taken), len(own)
 
 
-def _reserving(pod: pods.Pod, cache: world.World) -> Iterator[claims.Claim]:
+def _reserving(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[claims.Claim]:
     """Yield the pod's named claims in which it takes a `reservedFor` slot.
 
     A claim that its PodGroup lists is skipped, because it is reserved for the group instead.
@@ -206,7 +210,7 @@ def _reserving(pod: pods.Pod, cache: world.World) -> Iterator[claims.Claim]:
     yield from filter(None, own)
 
 
-def undecided(pod: pods.Pod, cache: world.World) -> Iterator[tuple[list[tuple[str, ...]], list[pods.Pod]]]:
+def undecided(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[list[tuple[str, ...]], list[pods.Pod]]]:
     """Yield the possible node sets and the other pods of each shared claim whose location this pod would decide.
 
     Such a claim is unallocated, has no placed pod, and matches devices that different sets of nodes can access.
@@ -219,7 +223,7 @@ def undecided(pod: pods.Pod, cache: world.World) -> Iterator[tuple[list[tuple[st
 
 
 def _on_one_node(
-    seen: observed_gangs.ObservedGang, cache: world.World, compiled: fleet.Compiled
+    seen: observed_gangs.ObservedGang, cache: caches.ClusterCache, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
     """Require the gang's members that share one of Muster's claims to run on one node, splitting roles as needed."""
     ranked = {member.pod.uid for member in seen.members}
@@ -288,7 +292,7 @@ def _label(reach: Mapping[str, Hashable], compiled: fleet.Compiled) -> str:
     return ""
 
 
-def _reach(claim: claims.Claim, cache: world.World) -> dict[str, Hashable]:
+def _reach(claim: claims.Claim, cache: caches.ClusterCache) -> dict[str, Hashable]:
     """Map each node to a key for the devices that the claim could get there. Nodes with equal keys can share the claim."""
     reach: dict[str, frozenset[Hashable]] = {}
     numbers: dict[tuple[str, ...], int] = {}
@@ -299,30 +303,30 @@ def _reach(claim: claims.Claim, cache: world.World) -> dict[str, Hashable]:
     return dict(reach)
 
 
-def _groups(claim: claims.Claim, cache: world.World) -> Iterator[device_catalog.ForeignDevices]:
+def _groups(claim: claims.Claim, cache: caches.ClusterCache) -> Iterator[device_catalog.ForeignDevices]:
     """Yield the groups of other drivers' devices that match any request of the claim."""
     classes = cache.device_classes()
     for way in (way for request in claim.spec.requests for way in request.alternatives or (request,)):
         yield from claim_drivers.supply(claim_drivers.kind_of(way), classes, cache.live.catalog()).groups
 
 
-def _unallocated(pod: pods.Pod, cache: world.World) -> Iterator[claims.Claim]:
+def _unallocated(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[claims.Claim]:
     """Yield the pod's unallocated claims for other drivers that it may share with other pods."""
     for claim in (cache.claim(pod.namespace, ref.claim) for ref in pod.claims if pod.group or not ref.template):
         if claim and claim.rows is None and ownership.concerns(claim.spec, cache) is False:
             yield claim
 
 
-def _others(claim: claims.Claim, pod: pods.Pod, cache: world.World) -> Iterator[pods.Pod]:
+def _others(claim: claims.Claim, pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[pods.Pod]:
     users = map(cache.pod, cache.gangs.users(claim))
     return (other for other in users if other is not None and other.uid != pod.uid and not other.gone)
 
 
-def _is_placed(pod: pods.Pod, cache: world.World) -> bool:
-    return bool(pod.place) or pod.uid in cache.planned
+def _is_placed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    return bool(pod.place) or pod.uid in cache.plans.planned
 
 
-def _allocated(pod: pods.Pod, cache: world.World) -> Iterator[claims.Claim]:
+def _allocated(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[claims.Claim]:
     for claim in (cache.claim(pod.namespace, ref.claim) for ref in pod.claims):
         if claim and claim.rows is not None and not any(cache.options.plans(row) for row in claim.rows):
             yield claim

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from scheduler.cluster import fleet, subscriptions, world
+from scheduler.cluster import caches, fleet, subscriptions
 from scheduler.model import causes, gangs, levels, node_constraints, requests
 from scheduler.model.node_constraints import Requirement
 from scheduler.objects import pods
@@ -21,7 +21,7 @@ class Context:
         Set if the gang's pods do not exist yet. Its members are then generated from these templates.
     """
 
-    cache: world.World
+    cache: caches.ClusterCache
     compiled: fleet.Compiled
     objects: outlines.Objects = outlines.NOTHING
     templates: Mapping[str, pods.Pod] | None = None
@@ -36,21 +36,21 @@ class NodeRule:
     ----------
     wake_ups : Topic, optional
         The cluster changes after which a gang is evaluated again, if the rule applies to any of its pods. Changes to
-        the gang's own pods, claims and owners need not be listed. For an occasional dependency, call `World.subscribe`
+        the gang's own pods, claims and owners need not be listed. For an occasional dependency, call `ClusterCache.subscribe`
         where it is read.
     """
 
     wake_ups: subscriptions.Topic | None = None
 
-    def pre_enqueue(self, pod: pods.Pod, cache: world.World) -> None:
+    def pre_enqueue(self, pod: pods.Pod, cache: caches.ClusterCache) -> None:
         """Raise `NotYet` if an existing pod must wait regardless of the node."""
 
-    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         """Return whether `amend` and `filter` are called for a pod or template that needs a node."""
         return False
 
     def amend(
-        self, pod: pods.Pod, nodes: node_constraints.NodeConstraints, cache: world.World
+        self, pod: pods.Pod, nodes: node_constraints.NodeConstraints, cache: caches.ClusterCache
     ) -> node_constraints.NodeConstraints:
         """Return `nodes` with the constraints that `filter` cannot express: alternative terms and preferences."""
         return nodes
@@ -59,7 +59,7 @@ class NodeRule:
         """Yield requirements that the pod's node must satisfy."""
         return ()
 
-    def resources(self, pod: pods.Pod, cache: world.World) -> Iterable[tuple[str, int]]:
+    def resources(self, pod: pods.Pod, cache: caches.ClusterCache) -> Iterable[tuple[str, int]]:
         """Yield the node resources that a pending or running pod uses beyond its requests, as name and amount."""
         return ()
 

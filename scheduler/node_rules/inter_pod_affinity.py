@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from scheduler.cluster import mirror, subscriptions, world
+from scheduler.cluster import caches, mirror, subscriptions
 from scheduler.model import gangs, levels, node_constraints
 from scheduler.model.causes import Source
 from scheduler.node_rules import framework
@@ -41,14 +41,14 @@ class InterPodAffinity(framework.NodeRule):
 
     wake_ups = subscriptions.POD_TERMS
 
-    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         """Return whether the pod has inter-pod terms or soft spreads to evaluate, or another pod's terms select it."""
         labels = cache.namespace_labels(pod)
         own = pod.affinity or own_preferences(pod, cache) or _own_spreads(pod, cache)
         return bool(own or cache.repelling.about(pod, labels) or _preferences_of_others(pod, cache))
 
     def amend(
-        self, pod: pods.Pod, nodes: node_constraints.NodeConstraints, cache: world.World
+        self, pod: pods.Pod, nodes: node_constraints.NodeConstraints, cache: caches.ClusterCache
     ) -> node_constraints.NodeConstraints:
         """Add node preferences for the preferred affinity between the pod and the placed pods of other gangs.
 
@@ -77,7 +77,7 @@ class InterPodAffinity(framework.NodeRule):
         return requirements(pod, context.cache)
 
 
-def requirements(pod: pods.Pod, cache: world.World) -> tuple[Requirement, ...]:
+def requirements(pod: pods.Pod, cache: caches.ClusterCache) -> tuple[Requirement, ...]:
     """Return the sorted node requirements from the pod's required terms and from other gangs' anti-affinity to it."""
     gang, terms = cache.gang_of(pod), cache.repelling.about(pod, cache.namespace_labels(pod))
     others = cache.once(("repelled", terms, gang), lambda: tuple(_of_others(terms, gang, cache))) if terms else ()
@@ -88,12 +88,12 @@ def requirements(pod: pods.Pod, cache: world.World) -> tuple[Requirement, ...]:
     return tuple(sorted({*own, *(replace(each, passing=like.passing, source=like.source) for each, like in pairs)}))
 
 
-def own_preferences(pod: pods.Pod, cache: world.World) -> tuple[tuple[int, Term], ...]:
+def own_preferences(pod: pods.Pod, cache: caches.ClusterCache) -> tuple[tuple[int, Term], ...]:
     """Return the pod's weighted preferred terms, except those that the decision machine handles by spreading over a level."""
     return (*pod.wishes, *(each for each in pod.prefers_apart if not cache.live.is_level(each[1].topology)))
 
 
-def _own_spreads(pod: pods.Pod, cache: world.World) -> tuple[Term, ...]:
+def _own_spreads(pod: pods.Pod, cache: caches.ClusterCache) -> tuple[Term, ...]:
     """Return the pod's soft topology spreads that the decision machine does not handle.
 
     Their key is not a topology level, or their selector does not match the pod itself.
@@ -102,13 +102,17 @@ def _own_spreads(pod: pods.Pod, cache: world.World) -> tuple[Term, ...]:
     return tuple(term for term in spreads if not (cache.live.is_level(term.topology) and selected(term, pod, cache)))
 
 
-def _preferences_of_others(pod: pods.Pod, cache: world.World) -> frozenset[Term]:
+def _preferences_of_others(pod: pods.Pod, cache: caches.ClusterCache) -> frozenset[Term]:
     """Return other pods' preferred terms that select this pod, except anti-affinity terms that it also has itself."""
     return cache.wishing.about(pod, cache.namespace_labels(pod)) - {term for _, term in pod.prefers_apart}
 
 
 def _scores(
-    own: Iterable[tuple[int, Term]], spreads: Iterable[Term], of_others: Iterable[Term], gang: Gang, cache: world.World
+    own: Iterable[tuple[int, Term]],
+    spreads: Iterable[Term],
+    of_others: Iterable[Term],
+    gang: Gang,
+    cache: caches.ClusterCache,
 ) -> Mapping[str, Counter[str]]:
     """Sum the weights of preferred terms by topology key and value. Anti-affinity counts negatively.
 
@@ -149,20 +153,20 @@ def _preferences(scores: Mapping[str, Counter[str]], spreads: Iterable[Term]) ->
     return weighted, span
 
 
-def beside(pod: pods.Pod, other: pods.Pod, cache: world.World) -> bool:
+def beside(pod: pods.Pod, other: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether `other` satisfies the pod's required affinity. As in kube-scheduler, it must match every term."""
     terms = _required_affinity(pod)
     return bool(terms) and all(selected(term, other, cache) for term in terms)
 
 
-def are_apart(pod: pods.Pod, other: pods.Pod, cache: world.World) -> bool:
+def are_apart(pod: pods.Pod, other: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether the anti-affinity of either of two pods selects the other."""
     ways = (pod, other), (other, pod)
     return any(term.apart and selected(term, meant, cache) for own, meant in ways for term in own.affinity)
 
 
 def keeping_off(
-    others: Iterable[pods.Pod], places: Sequence[tuple[pods.Pod, str]], cache: world.World
+    others: Iterable[pods.Pod], places: Sequence[tuple[pods.Pod, str]], cache: caches.ClusterCache
 ) -> Iterator[pods.Pod]:
     """Yield the bound pods in `others` that conflict with a ``(pod, node)`` of `places`, by either pod's anti-affinity."""
 
@@ -180,24 +184,24 @@ def keeping_off(
             yield other
 
 
-def has_targets(pod: pods.Pod, cache: world.World) -> bool:
+def has_targets(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether any placed pod of another gang satisfies the pod's required affinity."""
     return bool(targets(pod, cache))
 
 
-def targets(pod: pods.Pod, cache: world.World) -> list[pods.Pod]:
+def targets(pod: pods.Pod, cache: caches.ClusterCache) -> list[pods.Pod]:
     """Return the placed pods of other gangs that satisfy the pod's required affinity."""
     return _selected_pods(_required_affinity(pod), cache.gang_of(pod), cache) if pod.has_required_affinity else []
 
 
-def follows_waiting(pod: pods.Pod, cache: world.World) -> bool:
+def follows_waiting(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether the pod's required affinity matches an unbound pod, possibly the pod itself."""
     terms = _required_affinity(pod)
     others = cache.indexed.selected(terms[0].pods) if terms else ()
     return any(not (other.node or other.gone) and beside(pod, other, cache) for other in others)
 
 
-def with_near_nodes(pod: pods.Pod, cache: world.World) -> pods.Pod:
+def with_near_nodes(pod: pods.Pod, cache: caches.ClusterCache) -> pods.Pod:
     """Return the pod restricted to the nodes that satisfy its required pod affinity, which no eviction can extend."""
     if not pod.has_required_affinity:
         return pod
@@ -218,7 +222,7 @@ def _required_affinity(pod: pods.Pod) -> tuple[Term, ...]:
     return tuple(term for term in pod.affinity if not term.apart)
 
 
-def _own(pod: pods.Pod, cache: world.World) -> Iterator[Requirement]:
+def _own(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[Requirement]:
     """Yield the node requirements from the pod's own required affinity and anti-affinity."""
     for term in (term for term in pod.affinity if term.apart):
         if there := _taken(term, cache.gang_of(pod), cache):
@@ -230,13 +234,13 @@ def _own(pod: pods.Pod, cache: world.World) -> Iterator[Requirement]:
         yield from _near(pod, cache)
 
 
-def _taken(term: Term, gang: Gang, cache: world.World) -> There:
+def _taken(term: Term, gang: Gang, cache: caches.ClusterCache) -> There:
     """Return the topology values at which other gangs have pods that match the term, each with those gangs."""
     others = functools.partial(_selected_pods, (term,), gang, cache)
     return cache.once(("taken", term, gang), lambda: _values(term.topology, others(), cache))
 
 
-def _near(pod: pods.Pod, cache: world.World) -> Iterator[Requirement]:
+def _near(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[Requirement]:
     """Yield requirements that confine a pod to the domains of the pods that its required affinity matches.
 
     Nothing is yielded if no such pod runs yet and the pod or a member of its gang will be the first. A template may
@@ -286,7 +290,7 @@ def _namespaces(term: pod_spreading.AffinityTerm) -> str:
     return " or ".join([*named, f"a namespace with {', '.join(map(str, among))}"]) if among else "any namespace"
 
 
-def _of_others(terms: Iterable[Term], gang: Gang, cache: world.World) -> Iterator[Requirement]:
+def _of_others(terms: Iterable[Term], gang: Gang, cache: caches.ClusterCache) -> Iterator[Requirement]:
     """Yield requirements that exclude the domains of other gangs' placed pods which have these anti-affinity terms."""
     apart: dict[tuple[str, str], set[mirror.Key]] = {}
     for term in terms:
@@ -301,7 +305,7 @@ def _of_others(terms: Iterable[Term], gang: Gang, cache: world.World) -> Iterato
             yield _apart(topology, there, f"{whose} {where}", Source.EXISTING_ANTI_AFFINITY)
 
 
-def _selected_pods(terms: tuple[Term, ...], gang: Gang, cache: world.World) -> list[pods.Pod]:
+def _selected_pods(terms: tuple[Term, ...], gang: Gang, cache: caches.ClusterCache) -> list[pods.Pod]:
     """Return the placed pods of other gangs that match all of `terms`."""
 
     def find() -> list[pods.Pod]:
@@ -311,7 +315,7 @@ def _selected_pods(terms: tuple[Term, ...], gang: Gang, cache: world.World) -> l
     return cache.once(("meant", terms, gang), find)
 
 
-def _placed(others: Iterable[pods.Pod], gang: Gang, cache: world.World) -> Iterator[pods.Pod]:
+def _placed(others: Iterable[pods.Pod], gang: Gang, cache: caches.ClusterCache) -> Iterator[pods.Pod]:
     """Yield the pods that have a node and either belong to another gang than `gang` or are terminating.
 
     Pods being evicted for `gang` are skipped, because its plan is written only once they are gone. Pods on a deleted
@@ -320,18 +324,18 @@ def _placed(others: Iterable[pods.Pod], gang: Gang, cache: world.World) -> Itera
     for other in others:
         if other.finished or not cache.node_of(other) or cache.live.is_absent(cache.node_of(other)):
             continue
-        if gang is not None and cache.leaving.get(other.uid) == gang:
+        if gang is not None and cache.plans.leaving.get(other.uid) == gang:
             continue
         if other.deleting or gang is None or cache.gang_of(other) != gang:
             yield other
 
 
-def selected(term: pod_spreading.AffinityTerm, pod: pods.Pod, cache: world.World) -> bool:
+def selected(term: pod_spreading.AffinityTerm, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether the term's label selector and namespaces match the pod."""
     return term.pods.selects(pod.namespace, pod.labels, cache.namespace_labels(pod))
 
 
-def label_value(topology: str, name: str, cache: world.World) -> str | None:
+def label_value(topology: str, name: str, cache: caches.ClusterCache) -> str | None:
     """Return the node's value of a topology key, or None if it has none. For the hostname key, return the node's name."""
     if topology == levels.HOSTNAME:
         return name
@@ -339,7 +343,7 @@ def label_value(topology: str, name: str, cache: world.World) -> str | None:
     return dict(node.labels).get(topology) if node is not None else None
 
 
-def _values(topology: str, beside: Iterable[pods.Pod], cache: world.World) -> There:
+def _values(topology: str, beside: Iterable[pods.Pod], cache: caches.ClusterCache) -> There:
     """Map the topology values of the pods' nodes, in sorted order, to the gangs whose eviction would clear each.
 
     The tuple is empty if a pod there belongs to no gang.
@@ -347,7 +351,7 @@ def _values(topology: str, beside: Iterable[pods.Pod], cache: world.World) -> Th
     there: dict[str, set[str]] = {}
     for pod in beside:
         if (value := label_value(topology, cache.node_of(pod), cache)) is not None:
-            there.setdefault(value, set()).add(cache.holders.get(pod.uid, ""))
+            there.setdefault(value, set()).add(cache.plans.holders.get(pod.uid, ""))
     return {value: () if "" in gangs else tuple(sorted(gangs)) for value, gangs in sorted(there.items())}
 
 

@@ -10,7 +10,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.cluster import fleet, world
+from scheduler.cluster import caches, fleet
 from scheduler.model import gangs, names
 from scheduler.node_rules import assigned_domains, framework, inter_pod_affinity, member_affinity
 from scheduler.objects import pod_spreading, pods
@@ -71,7 +71,7 @@ class _Jobs:
     gang: gangs.Gang
     jobs: Sequence[Sequence[pods.Pod]]
     others: Sequence[Sequence[pods.Pod]]
-    cache: world.World
+    cache: caches.ClusterCache
     compiled: fleet.Compiled
 
     def ruled(self, role: gangs.Role) -> gangs.Role:

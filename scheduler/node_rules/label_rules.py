@@ -4,7 +4,7 @@ import itertools
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from scheduler.cluster import fleet, world
+from scheduler.cluster import caches, fleet
 from scheduler.model import gangs, levels
 from scheduler.node_rules import assigned_domains, framework, inter_pod_affinity, member_affinity, pod_topology_spread
 from scheduler.objects import pod_spreading, pods
@@ -42,7 +42,7 @@ class LabelRules(framework.NodeRule):
         return replace(seen, gang=replace(gang, label_rules=tuple(sorted(rules))))
 
 
-def is_outdated(seen: observed_gangs.ObservedGang, cache: world.World, compiled: fleet.Compiled) -> bool:
+def is_outdated(seen: observed_gangs.ObservedGang, cache: caches.ClusterCache, compiled: fleet.Compiled) -> bool:
     """Return whether the pod counts in the gang's label spread rules are stale, as after another gang was planned."""
     before = [rule for rule in seen.gang.label_rules if rule.kind == "even"] if seen.gang else []
     labels = {rule.label for rule in before}
@@ -63,7 +63,7 @@ def _uncapped(role: gangs.Role, labels: set[str]) -> gangs.Role:
     return framework.map_caps(role, lambda asked: (cap for cap in asked.caps if cap[0] not in names))
 
 
-def _apart(by_role: ByRole, cache: world.World) -> Iterator[gangs.LabelRule]:
+def _apart(by_role: ByRole, cache: caches.ClusterCache) -> Iterator[gangs.LabelRule]:
     """Yield a label rule for each required anti-affinity within a role or between two roles."""
     for role, (pod, *others) in by_role.items():
         labels = {
@@ -76,7 +76,9 @@ def _apart(by_role: ByRole, cache: world.World) -> Iterator[gangs.LabelRule]:
             yield gangs.LabelRule(label, "apart", (first, second))
 
 
-def _even(by_role: ByRole, labels: set[str], cache: world.World, compiled: fleet.Compiled) -> Iterator[gangs.LabelRule]:
+def _even(
+    by_role: ByRole, labels: set[str], cache: caches.ClusterCache, compiled: fleet.Compiled
+) -> Iterator[gangs.LabelRule]:
     """Yield a label rule for each hard topology spread over `labels`, covering all roles that its selector matches.
 
     In a rollout, the pending pods' constraint may not match the previous revision's pods. A rule counts whole roles, so

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.model import causes, fabrics, gangs, levels, node_constraints
 from scheduler.node_rules import framework, storage_capacity
 from scheduler.objects import pods, volumes
@@ -20,7 +20,7 @@ class LocalDisks(framework.NodeRule):
 
     wake_ups = storage_capacity.StorageCapacity.wake_ups
 
-    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         return bool(pod.mounts)
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:
@@ -79,12 +79,12 @@ class LocalDisks(framework.NodeRule):
         return replace(seen, gang=replace(seen.gang, balances=tuple(sorted({*seen.gang.balances, *added}))))
 
 
-def _follows(pod: pods.Pod, claim: str, cache: world.World) -> bool:
+def _follows(pod: pods.Pod, claim: str, cache: caches.ClusterCache) -> bool:
     """Return whether an unplaced pod shares the PersistentVolumeClaim ``namespace/name`` with an already placed pod."""
     return not cache.node_of(pod) and any(cache.sharing(pod, claim.partition("/")[2]))
 
 
-def _lacks_disks(pod: pods.Pod, cache: world.World) -> bool:
+def _lacks_disks(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     return any(_wanted(pod, cache)) or bool(storage_capacity.needed(pod, cache))
 
 
@@ -103,25 +103,25 @@ def _by_class(
             yield storage, own[0][0].pod, [need for _, need in own], roles
 
 
-def _storage_rule(storage: str, mib: int, cache: world.World) -> gangs.Balance | None:
+def _storage_rule(storage: str, mib: int, cache: caches.ClusterCache) -> gangs.Balance | None:
     """Return a rule that limits the pods per node by free CSI capacity, at `mib` per pod, or None if there is no limit."""
     fitting = storage_capacity.pods_per_node(storage, mib, cache)
     limits = any(most < storage_capacity.MOST_PODS for most in fitting.values())
     return _balance(f"{storage}, {mib} MiB a pod", fitting) if limits else None
 
 
-def unclaimed(cache: world.World) -> Iterator[volumes.Volume]:
+def unclaimed(cache: caches.ClusterCache) -> Iterator[volumes.Volume]:
     """Yield the PersistentVolumes that no claim names. A claim can show the binding before its volume does."""
     taken = {claim.volume for claim in cache.store["volumeclaims"].values()}
     return (volume for (_, name), volume in cache.store["volumes"].items() if name not in taken)
 
 
-def _by_hostname(cache: world.World) -> dict[str, str]:
+def _by_hostname(cache: caches.ClusterCache) -> dict[str, str]:
     """Map hostname labels to node names, which differ in some clouds."""
     return {dict(node.labels).get(levels.HOSTNAME, name): name for (_, name), node in cache.store["nodes"].items()}
 
 
-def _rule(pod: pods.Pod, storage: str, each: int, cache: world.World) -> gangs.Balance | None:
+def _rule(pod: pods.Pod, storage: str, each: int, cache: caches.ClusterCache) -> gangs.Balance | None:
     """Return a rule that limits the pods per node by free local volumes of a class, at `each` volumes per pod.
 
     Return None if a suitable volume is not tied to a single node.
@@ -149,7 +149,7 @@ def _balance(storage: str, fitting: Mapping[str, int]) -> gangs.Balance | None:
     )
 
 
-def _wanted(pod: pods.Pod, cache: world.World) -> Iterator[tuple[str, tuple[str, volumes.VolumeClaim]]]:
+def _wanted(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, tuple[str, volumes.VolumeClaim]]]:
     """Yield ``(class, (key, claim))`` for the pod's unbound `WaitForFirstConsumer` claims without a provisioner."""
     for volume in pod.volumes:
         claim = storage_capacity.claim_of(pod, volume, cache)

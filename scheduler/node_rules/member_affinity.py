@@ -7,7 +7,7 @@ import itertools
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from scheduler.cluster import fleet, world
+from scheduler.cluster import caches, fleet
 from scheduler.model import gangs
 from scheduler.node_rules import assigned_domains, framework, inter_pod_affinity
 from scheduler.objects import pod_spreading, pods
@@ -24,7 +24,7 @@ class MemberAffinity(framework.NodeRule):
 
 
 def separated(
-    seen: observed_gangs.ObservedGang, cache: world.World, compiled: fleet.Compiled
+    seen: observed_gangs.ObservedGang, cache: caches.ClusterCache, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
     """Add constraints that enforce required anti-affinity between the gang's roles and within each role.
 
@@ -46,7 +46,7 @@ def separated(
 
 def gathered(
     seen: observed_gangs.ObservedGang,
-    cache: world.World,
+    cache: caches.ClusterCache,
     compiled: fleet.Compiled,
     templates: Mapping[str, pods.Pod] | None = None,
 ) -> observed_gangs.ObservedGang:
@@ -99,7 +99,7 @@ def grouped_parts(gang: gangs.Gang) -> set[str]:
 
 
 def companions(
-    by_role: Mapping[str, Sequence[pods.Pod]], cache: world.World, foreseen: bool
+    by_role: Mapping[str, Sequence[pods.Pod]], cache: caches.ClusterCache, foreseen: bool
 ) -> Iterator[tuple[str, set[str]]]:
     """Yield each topology key with the roles whose pod affinity requires them to share its value.
 
@@ -147,7 +147,9 @@ def pods_by_role(
     return by_role
 
 
-def _capped(role: gangs.Role, members: Sequence[pods.Pod], cache: world.World, compiled: fleet.Compiled) -> gangs.Role:
+def _capped(
+    role: gangs.Role, members: Sequence[pods.Pod], cache: caches.ClusterCache, compiled: fleet.Compiled
+) -> gangs.Role:
     """Limit the role to one pod per domain at each level where its first pod has anti-affinity with all the others."""
     levels = _levels(members[0], members[1:], cache, compiled) if len(members) > 1 else set()
     return with_caps(role, dict.fromkeys(levels, 1)) if levels else role
@@ -159,12 +161,14 @@ def with_caps(role: gangs.Role, most: Mapping[str, int]) -> gangs.Role:
     return framework.map_caps(role, lambda asked: sorted(dict(sorted((*asked.caps, *added), reverse=True)).items()))
 
 
-def _levels(pod: pods.Pod, others: Sequence[pods.Pod], cache: world.World, compiled: fleet.Compiled) -> set[str]:
+def _levels(
+    pod: pods.Pod, others: Sequence[pods.Pod], cache: caches.ClusterCache, compiled: fleet.Compiled
+) -> set[str]:
     """Return the levels at which required anti-affinity, in either direction, separates `pod` from all of `others`."""
     return {compiled.spellings.get(label, "") for label in labels_apart(pod, others, cache)} - {""}
 
 
-def labels_apart(pod: pods.Pod, others: Sequence[pods.Pod], cache: world.World) -> set[str]:
+def labels_apart(pod: pods.Pod, others: Sequence[pods.Pod], cache: caches.ClusterCache) -> set[str]:
     """Return the topology keys on which anti-affinity, in either direction, separates `pod` from all of `others`."""
     shared: set[str] | None = None
     for other in others:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from scheduler.cluster import subscriptions, world
+from scheduler.cluster import caches, subscriptions
 from scheduler.model import causes, node_constraints
 from scheduler.node_rules import framework
 from scheduler.objects import pods
@@ -13,7 +13,7 @@ class NodeDeclaredFeatures(framework.NodeRule):
 
     wake_ups = subscriptions.Topic(("nodes",))
 
-    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         return bool(pod.features)
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:

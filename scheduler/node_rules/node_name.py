@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from scheduler.cluster import ownership, world
+from scheduler.cluster import caches, ownership
 from scheduler.model import names, requests
 from scheduler.node_rules import framework
 from scheduler.objects import node_selection, pods
@@ -18,13 +18,13 @@ class NodeName(framework.NodeRule):
         return request.with_nodes(lambda own: replace(node_selection.only(pod.place), closed=own.closed))
 
 
-def is_fixed(pod: pods.Pod, cache: world.World) -> bool:
+def is_fixed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod is already tied to one node and still has an unallocated claim.
 
     Either it was created with `spec.nodeName` and bypasses scheduling, or it was pinned and ungated and then lost its
     devices while there was no leader.
     """
-    planned = names.PLANNED_RANK in pod.annotations if pod.node else pod.uid in cache.planned
+    planned = names.PLANNED_RANK in pod.annotations if pod.node else pod.uid in cache.plans.planned
     if pod.gone or planned or pod.loose or cache.live.node(pod.place) is None:
         return False
     own = (cache.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, cache))

@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from scheduler.cluster import mirror, node_volumes, subscriptions, world
+from scheduler.cluster import caches, mirror, node_volumes, subscriptions
 from scheduler.model import causes, fabrics, gangs, node_constraints, requests
 from scheduler.node_rules import framework
 from scheduler.objects import pods, volumes
@@ -31,7 +31,7 @@ class NodeVolumeLimits(framework.NodeRule):
         lambda pod: pod.mounts and subscriptions.placement(pod),
     )
 
-    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         return bool(pod.mounts)
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:
@@ -43,7 +43,7 @@ class NodeVolumeLimits(framework.NodeRule):
                 yield node_constraints.excluding(full, why, causes.Source.VOLUMES)
         yield from with_drivers(pod, cache)
 
-    def resources(self, pod: pods.Pod, cache: world.World) -> Iterable[tuple[str, int]]:
+    def resources(self, pod: pods.Pod, cache: caches.ClusterCache) -> Iterable[tuple[str, int]]:
         """Yield, for each CSI driver with a limit, the number of volume attachments charged to the pod."""
         if pod.mounts:
             own = (driver for claim, driver in _limited(pod, cache) if _counts(pod, claim, cache))
@@ -65,7 +65,7 @@ class NodeVolumeLimits(framework.NodeRule):
         return replace(seen, gang=replace(seen.gang, balances=tuple(sorted(rules))))
 
 
-def with_drivers(pod: pods.Pod, cache: world.World) -> Iterator[node_constraints.Requirement]:
+def with_drivers(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[node_constraints.Requirement]:
     """Yield requirements that restrict the pod to nodes on which its CSI drivers are registered, where that matters."""
     for driver in sorted({driver for _, driver in drivers(pod, cache)}):
         storage = cache.store["csidrivers"].get(("", driver))
@@ -79,14 +79,14 @@ def with_drivers(pod: pods.Pod, cache: world.World) -> Iterator[node_constraints
             yield node_constraints.excluding(lacking, why, causes.Source.VOLUMES)
 
 
-def _lacking(driver: str, cache: world.World) -> tuple[str, ...]:
+def _lacking(driver: str, cache: caches.ClusterCache) -> tuple[str, ...]:
     """Return the sorted nodes that have not registered a CSI driver. There are usually few or none."""
     able = {name for (_, name), node in cache.store["csinodes"].items() if driver in node.drivers}
     lacking = (name for _, name in cache.store["nodes"] if name not in able)
     return tuple(sorted(name for name in lacking if not cache.live.is_absent(name)))
 
 
-def attached(node: str, cache: world.World) -> node_volumes.Attached:
+def attached(node: str, cache: caches.ClusterCache) -> node_volumes.Attached:
     """Return the volumes that count against a node's attachment limits, by driver, each with the pods that use it.
 
     A volume that is still attached but no longer used has no pods.
@@ -107,11 +107,11 @@ def attached(node: str, cache: world.World) -> node_volumes.Attached:
                 there.setdefault(attachment.driver, {}).setdefault(key, [])
         if not there:
             return there
-        cache.mounted.attached[node] = there
+        cache.mounted.memoize(node, there)
     return cache.mounted.attached[node]
 
 
-def _by_driver(several: Sequence[pods.Pod], cache: world.World) -> dict[str, tuple[int, set[mirror.Key]]]:
+def _by_driver(several: Sequence[pods.Pod], cache: caches.ClusterCache) -> dict[str, tuple[int, set[mirror.Key]]]:
     """Return, per CSI driver, the fewest volumes charged to any one pod, and the volumes not charged to every user."""
     own, shared = [Counter[str]() for _ in several], dict[str, set[mirror.Key]]()
     for counts, pod in zip(own, several, strict=True):
@@ -124,7 +124,7 @@ def _by_driver(several: Sequence[pods.Pod], cache: world.World) -> dict[str, tup
     return {driver: (min(counts[driver] for counts in own), others) for driver, others in shared.items()}
 
 
-def _left(pod: pods.Pod, driver: str, shared: set[mirror.Key], cache: world.World) -> Iterator[tuple[str, int]]:
+def _left(pod: pods.Pod, driver: str, shared: set[mirror.Key], cache: caches.ClusterCache) -> Iterator[tuple[str, int]]:
     """Yield each node that would have to attach any of the `shared` volumes, with the attachment slots then left.
 
     Volumes of gangs that the pod may preempt are ignored. The decision machine counts those, since it decides on
@@ -143,12 +143,12 @@ def _left(pod: pods.Pod, driver: str, shared: set[mirror.Key], cache: world.Worl
             yield node, most - len(staying | shared)
 
 
-def may_leave(other: pods.Pod, pod: pods.Pod, cache: world.World) -> bool:
+def may_leave(other: pods.Pod, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether `other` could be preempted for `pod`: it has lower priority and was placed by Muster."""
-    return other.priority < pod.priority and other.uid in cache.holders
+    return other.priority < pod.priority and other.uid in cache.plans.holders
 
 
-def drivers(pod: pods.Pod, cache: world.World) -> Iterator[tuple[str, str]]:
+def drivers(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, str]]:
     """Yield the PersistentVolumeClaims of a pod, each once, and its inline disks, with their storage drivers."""
     yield from pod.disks
     for volume in dict.fromkeys(pod.volumes):
@@ -161,11 +161,11 @@ def drivers(pod: pods.Pod, cache: world.World) -> Iterator[tuple[str, str]]:
             yield volume.claim, source.driver
 
 
-def _limited(pod: pods.Pod, cache: world.World) -> Iterator[tuple[str, str]]:
+def _limited(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, str]]:
     return ((claim, driver) for claim, driver in drivers(pod, cache) if cache.live.limited(driver))
 
 
-def _counts(pod: pods.Pod, claim: str, cache: world.World) -> bool:
+def _counts(pod: pods.Pod, claim: str, cache: caches.ClusterCache) -> bool:
     """Return whether a volume's attachment is charged to this pod, as its first user on the node or its only user."""
     named = (cache.pod(key) for key in cache.mounting.get((pod.namespace, claim), ()))
     others = (other for other in named if other is not None and other.uid != pod.uid and not other.gone)
@@ -174,12 +174,12 @@ def _counts(pod: pods.Pod, claim: str, cache: world.World) -> bool:
     return bool(pod.uid) and not any(others)  # A pod without a UID represents all pods of its template.
 
 
-def _is_for_one_node(pod: pods.Pod, name: str, cache: world.World) -> bool:
+def _is_for_one_node(pod: pods.Pod, name: str, cache: caches.ClusterCache) -> bool:
     claim: volumes.VolumeClaim | None = cache.store["volumeclaims"].get((pod.namespace, name))
     return claim is None or claim.modes <= volumes.ONE_NODE
 
 
-def _is_before(other: pods.Pod, pod: pods.Pod, cache: world.World) -> bool:
+def _is_before(other: pods.Pod, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a shared volume is charged to `other` before `pod`: by name within a gang, else by who ran first."""
     owners = [cache.gang_of(each) for each in (other, pod)]
     if owners[0] is not None and owners[0] == owners[1]:

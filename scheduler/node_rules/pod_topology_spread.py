@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.cluster import fleet, ownership, subscriptions, world
+from scheduler.cluster import caches, fleet, ownership, subscriptions
 from scheduler.gang.constraints import domain_counts
 from scheduler.model import causes, gangs, levels, node_constraints, topology_spread
 from scheduler.node_rules import assigned_domains, framework
@@ -23,7 +23,7 @@ COUNTED_PODS = subscriptions.Topic(of_pod=subscriptions.placement)
 class PodTopologySpread(framework.NodeRule):
     """Applies topology spread constraints while they still refer to node labels instead of levels."""
 
-    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         """Return whether the pod has a hard (`DoNotSchedule`) topology spread constraint."""
         return bool(pod.spread or pod.spreads_of_others)
 
@@ -75,7 +75,7 @@ class SpreadCounts(framework.NodeRule):
 
 
 def with_even_caps(
-    seen: observed_gangs.ObservedGang, cache: world.World, compiled: fleet.Compiled
+    seen: observed_gangs.ObservedGang, cache: caches.ClusterCache, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
     """Raise each role's per-domain pod limits to the number that one domain may need to stay within `maxSkew`."""
     gang = seen.gang
@@ -93,7 +93,7 @@ def _raised(role: gangs.Role, parts: dict[str, int]) -> gangs.Role:
 
 
 def _parts(
-    rules: Sequence[gangs.Balance], own: Sequence[pods.Pod], cache: world.World, compiled: fleet.Compiled
+    rules: Sequence[gangs.Balance], own: Sequence[pods.Pod], cache: caches.ClusterCache, compiled: fleet.Compiled
 ) -> dict[str, int]:
     """Return, for each spread limit, the most pods of `own` in any one domain once the pending ones are spread evenly."""
     parts, tree, rows = {}, compiled.topology.tree, compiled.topology.row
@@ -114,7 +114,7 @@ def _parts(
 
 
 def with_soft_constraints(
-    seen: observed_gangs.ObservedGang, cache: world.World, compiled: fleet.Compiled
+    seen: observed_gangs.ObservedGang, cache: caches.ClusterCache, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
     """Add each role's soft spread and preferred anti-affinity to the gang, with the counts of other matching pods.
 
@@ -140,7 +140,7 @@ def with_soft_constraints(
 
 
 def _other_pods(
-    soft: gangs.Balance, pod: pods.Pod, cache: world.World, compiled: fleet.Compiled
+    soft: gangs.Balance, pod: pods.Pod, cache: caches.ClusterCache, compiled: fleet.Compiled
 ) -> tuple[tuple[str, int], ...]:
     """Count, per domain, the pods that match a soft constraint but that the decision machine does not track.
 
@@ -167,7 +167,7 @@ def _other_pods(
 
 
 def _without_deleted_nodes(
-    rule: gangs.Balance, own: str, cache: world.World, compiled: fleet.Compiled
+    rule: gangs.Balance, own: str, cache: caches.ClusterCache, compiled: fleet.Compiled
 ) -> gangs.Balance:
     """Subtract other gangs' pods on deleted Nodes from an anti-affinity rule's counts, although they still hold devices."""
     tree, rows = compiled.topology.tree, compiled.topology.row
@@ -178,7 +178,9 @@ def _without_deleted_nodes(
     for node in filter(cache.live.is_absent, compiled.closed):
         vertex = int(tree.ancestor[level][rows[node]]) if node in rows else -1
         for pod in cache.indexed.on_node(node) if vertex >= 0 else ():
-            if cache.holders.get(pod.uid, own) != own and any(each.group == rule.group for each in pod.shared_rules):
+            if cache.plans.holders.get(pod.uid, own) != own and any(
+                each.group == rule.group for each in pod.shared_rules
+            ):
                 there[tree.names[vertex]] -= 1
     return replace(rule, there=tuple(sorted(there.items())))
 
@@ -187,7 +189,7 @@ def by_value(
     rule: gangs.Balance,
     term: pod_spreading.AffinityTerm,
     pod: pods.Pod,
-    cache: world.World,
+    cache: caches.ClusterCache,
     compiled: fleet.Compiled,
     own: Container[str],
 ) -> dict[str, int]:
@@ -209,7 +211,7 @@ def _filled(
     rule: gangs.Balance,
     term: pod_spreading.AffinityTerm | None,
     pod: pods.Pod,
-    cache: world.World,
+    cache: caches.ClusterCache,
     compiled: fleet.Compiled,
 ) -> gangs.Balance:
     tree = compiled.topology.tree
@@ -225,7 +227,7 @@ def _by_domain(
     rule: gangs.Balance,
     term: pod_spreading.AffinityTerm,
     pod: pods.Pod,
-    cache: world.World,
+    cache: caches.ClusterCache,
     compiled: fleet.Compiled,
     every: bool = False,
 ) -> domain_counts.LevelCounter:
@@ -241,7 +243,7 @@ def _by_domain(
     return domain_counts.empty(tree, rule, able).plus(pods_in)
 
 
-def _nodes(pod: pods.Pod, rule: gangs.Balance, cache: world.World) -> node_constraints.NodeConstraints:
+def _nodes(pod: pods.Pod, rule: gangs.Balance, cache: caches.ClusterCache) -> node_constraints.NodeConstraints:
     """Return the node constraints that define a spread rule's eligible domains. The pod's volumes do not affect them."""
     nodes = replace(pod.nodes, preferred=())
     if rule.counted:  # A node must still have the topology keys of all spread constraints.
@@ -257,7 +259,7 @@ def _nodes(pod: pods.Pod, rule: gangs.Balance, cache: world.World) -> node_const
     return nodes if rule.tainted else replace(nodes, closed=cache.live.unfit(pod.nodes))
 
 
-def _by_node(term: pod_spreading.AffinityTerm, cache: world.World, every: bool) -> Counter[str]:
+def _by_node(term: pod_spreading.AffinityTerm, cache: caches.ClusterCache, every: bool) -> Counter[str]:
     """Count the pods matching `term` per node: all if `every`, else only those the decision machine does not track.
 
     As in kube-scheduler, a spread ignores terminating pods, but the decision machine counts them while their gangs hold
@@ -273,7 +275,7 @@ def _by_node(term: pod_spreading.AffinityTerm, cache: world.World, every: bool) 
         counted = shares and not ownership.foreign(other, cache)
         if other.deleting and not term.apart:
             gang = cache.gang_of(other)
-            held = gang is not None and gang.kind == "Pod" and other.uid in cache.holders
+            held = gang is not None and gang.kind == "Pod" and other.uid in cache.plans.holders
             counts[node] -= counted and not every and held
         else:
             counts[node] += every or not counted

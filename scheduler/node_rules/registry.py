@@ -4,7 +4,7 @@ import functools
 from collections.abc import Mapping
 from dataclasses import replace
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.model import names, node_constraints, requests
 from scheduler.node_rules import (
     assigned_domains,
@@ -58,7 +58,7 @@ def _with(hook: str, rules: tuple[framework.NodeRule, ...]) -> tuple[framework.N
     return tuple(rule for rule in rules if getattr(type(rule), hook) is not getattr(framework.NodeRule, hook))
 
 
-def pre_enqueue(pod: pods.Pod, cache: world.World) -> None:
+def pre_enqueue(pod: pods.Pod, cache: caches.ClusterCache) -> None:
     """Run every rule's `pre_enqueue` hook, which raises `NotYet` if the pod must wait."""
     for rule in _with("pre_enqueue", RULES):
         rule.pre_enqueue(pod, cache)
@@ -78,7 +78,7 @@ def filter_nodes(pod: pods.Pod, context: framework.Context) -> pods.Pod:
     return with_resources(pod if nodes is pod.nodes else replace(pod, nodes=nodes), cache)
 
 
-def _need_labels(pod: pods.Pod, required: tuple[node_constraints.Requirement, ...], cache: world.World) -> None:
+def _need_labels(pod: pods.Pod, required: tuple[node_constraints.Requirement, ...], cache: caches.ClusterCache) -> None:
     """Raise `NotYet` and requeue the gang if a requirement uses a node label that is not tracked yet.
 
     The `Fleet` stores only requested labels, and loads this one in the next iteration of the control loop.
@@ -86,11 +86,11 @@ def _need_labels(pod: pods.Pod, required: tuple[node_constraints.Requirement, ..
     gang = cache.gang_of(pod) if cache.pod_of(pod.uid) else None  # For a template, the caller requests the labels.
     if gang is not None and cache.look_for(node_constraints.NodeConstraints(required)):
         cache.gangs.mark(gang.key)
-        cache.wake.set()
+        cache.pending.wake.set()
         raise outlines.NotYet("the labels of the nodes")
 
 
-def with_resources(pod: pods.Pod, cache: world.World) -> pods.Pod:
+def with_resources(pod: pods.Pod, cache: caches.ClusterCache) -> pods.Pod:
     """Return the pod with the extra node resources that rules charge to it, such as volume attachments."""
     more = [resource for rule in _with("resources", RULES) for resource in rule.resources(pod, cache)]
     return replace(pod, resources=tuple(sorted((*pod.resources, *more)))) if more else pod

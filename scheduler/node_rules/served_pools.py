@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import gangs, names
 from scheduler.node_rules import framework
@@ -72,7 +72,7 @@ def selector(item: JsonObject) -> JsonObject:
     return labels
 
 
-def selecting_pools(members: Sequence[pods.Pod], cache: world.World) -> Iterator[JsonObject]:
+def selecting_pools(members: Sequence[pods.Pod], cache: caches.ClusterCache) -> Iterator[JsonObject]:
     """Yield, in name order, the InferencePools in the pods' namespace that select any of them."""
     here = [
         (name, item) for (place, name), item in cache.store["inferencepools"].items() if place == members[0].namespace
@@ -88,7 +88,7 @@ def warm_replicas(item: JsonObject) -> int | None:
     return int(text) if re.fullmatch("[0-9]{1,6}", text) else None
 
 
-def unread(members: Sequence[pods.Pod], cache: world.World) -> Iterator[str]:
+def unread(members: Sequence[pods.Pod], cache: caches.ClusterCache) -> Iterator[str]:
     """Yield a warning for each InferencePool of these pods whose warm-replica annotation is not a number."""
     for item in selecting_pools(members, cache) if members else ():
         if warm_replicas(item) is None:

@@ -4,7 +4,7 @@ import itertools
 from collections.abc import Iterable
 from dataclasses import replace
 
-from scheduler.cluster import shared_claims, world
+from scheduler.cluster import caches, shared_claims
 from scheduler.model import reasons
 from scheduler.node_rules import framework, inter_pod_affinity
 from scheduler.objects import pods
@@ -32,7 +32,7 @@ class SharedDevices(framework.NodeRule):
         return replace(seen, gang=replace(seen.gang, preemptible=evictable, protected_pods=0, movable=False))
 
 
-def problem(members: Iterable[pods.Pod], cache: world.World) -> str:
+def problem(members: Iterable[pods.Pod], cache: caches.ClusterCache) -> str:
     """Return an error message if pods that share a claim have anti-affinity to each other, otherwise ""."""
     waiting = [pod for pod in members if shared_claims.may_share(pod) and not shared_claims.is_served(pod, cache)]
     for claim, users in shared_claims.with_users(waiting, cache):

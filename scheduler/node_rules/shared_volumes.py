@@ -7,7 +7,7 @@ ones.
 from collections.abc import Iterator
 from dataclasses import replace
 
-from scheduler.cluster import fleet, world
+from scheduler.cluster import caches, fleet
 from scheduler.model import node_constraints
 from scheduler.node_rules import assigned_domains, framework
 from scheduler.objects import pods, volumes
@@ -45,7 +45,7 @@ class SharedVolumes(framework.NodeRule):
         return replace(seen, gang=gang)
 
 
-def _for_one_pod(name: str, waiting: list[pods.Pod], cache: world.World) -> str:
+def _for_one_pod(name: str, waiting: list[pods.Pod], cache: caches.ClusterCache) -> str:
     """Return an error message if several pods use the same ReadWriteOncePod claim, otherwise ""."""
     namespace, users = waiting[0].namespace, sorted({pod.name for pod in waiting if not pod.deleting})
     claim: volumes.VolumeClaim | None = cache.store["volumeclaims"].get((namespace, name))
@@ -57,7 +57,7 @@ def _for_one_pod(name: str, waiting: list[pods.Pod], cache: world.World) -> str:
     )
 
 
-def beside(pod: pods.Pod, claim: str, cache: world.World) -> volumes.Terms:
+def beside(pod: pods.Pod, claim: str, cache: caches.ClusterCache) -> volumes.Terms:
     """Return node terms for where an unbound claim's volume will be, given an already placed user, or () without one."""
     nodes = (cache.live.node(cache.node_of(other)) for other in cache.sharing(pod, claim))
     node = next((node for node in nodes if node is not None), None)
@@ -75,7 +75,7 @@ def _level(keys: list[str], compiled: fleet.Compiled) -> str:
     return levels.get(max((index for index in levels if index is not None), default=None), "")
 
 
-def _keys(namespace: str, name: str, cache: world.World) -> list[str]:
+def _keys(namespace: str, name: str, cache: caches.ClusterCache) -> list[str]:
     """Predict the topology keys of an unbound claim's volume. Return [] if it is bound or will be usable anywhere."""
     claim: volumes.VolumeClaim | None = cache.store["volumeclaims"].get((namespace, name))
     if claim is None or claim.volume:

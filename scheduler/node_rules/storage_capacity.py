@@ -8,7 +8,7 @@ import functools
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
-from scheduler.cluster import subscriptions, world
+from scheduler.cluster import caches, subscriptions
 from scheduler.model import causes, node_constraints
 from scheduler.node_rules import framework
 from scheduler.objects import pod_resources, pods, volumes
@@ -22,7 +22,7 @@ class StorageCapacity(framework.NodeRule):
 
     wake_ups: subscriptions.Topic = subscriptions.Topic((*volumes.KINDS, "csidrivers", "csistoragecapacities", "nodes"))
 
-    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         return bool(pod.mounts)
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:
@@ -40,7 +40,9 @@ class StorageCapacity(framework.NodeRule):
             yield node_constraints.only(able, why, causes.Source.VOLUMES)
 
 
-def claim_of(pod: pods.Pod, volume: pod_resources.ClaimedVolume, cache: world.World) -> volumes.VolumeClaim | None:
+def claim_of(
+    pod: pods.Pod, volume: pod_resources.ClaimedVolume, cache: caches.ClusterCache
+) -> volumes.VolumeClaim | None:
     """Return a volume's PersistentVolumeClaim or, for a pod that does not exist yet, the one to be created with it."""
     if volume.coming is not None and pod.uid not in cache.by_uid:
         return volume.coming
@@ -48,7 +50,7 @@ def claim_of(pod: pods.Pod, volume: pod_resources.ClaimedVolume, cache: world.Wo
     return claim
 
 
-def needed(pod: pods.Pod, cache: world.World) -> Counter[str]:
+def needed(pod: pods.Pod, cache: caches.ClusterCache) -> Counter[str]:
     """Return the MiB still to be provisioned for the pod's unshared claims, by capacity-tracked StorageClass."""
     total: Counter[str] = Counter()
     for name, claim in _to_make(pod, cache, alone=True):
@@ -56,7 +58,7 @@ def needed(pod: pods.Pod, cache: world.World) -> Counter[str]:
     return +total
 
 
-def pods_per_node(storage_class: str, mib: int, cache: world.World) -> Mapping[str, int]:
+def pods_per_node(storage_class: str, mib: int, cache: caches.ClusterCache) -> Mapping[str, int]:
     """Return how many pods of `mib` each node has free storage for, or {} unless all of the class is node-local."""
     free: Counter[tuple[str, str]] = Counter()
     for capacity in cache.store["csistoragecapacities"].values():
@@ -70,7 +72,9 @@ def pods_per_node(storage_class: str, mib: int, cache: world.World) -> Mapping[s
     return {name: min(free[label], MOST_PODS) for name, label in owners}
 
 
-def _to_make(pod: pods.Pod, cache: world.World, alone: bool = False) -> Iterator[tuple[str, volumes.VolumeClaim]]:
+def _to_make(
+    pod: pods.Pod, cache: caches.ClusterCache, alone: bool = False
+) -> Iterator[tuple[str, volumes.VolumeClaim]]:
     """Yield ``(class, claim)`` for the pod's unprovisioned claims with capacity tracking. `alone` skips shared claims."""
     for mounted, claim in {volume.claim: claim_of(pod, volume, cache) for volume in pod.volumes}.items():
         if claim is None or claim.volume:
@@ -82,13 +86,13 @@ def _to_make(pod: pods.Pod, cache: world.World, alone: bool = False) -> Iterator
             yield name, claim
 
 
-def _is_counted(driver: str, cache: world.World) -> bool:
+def _is_counted(driver: str, cache: caches.ClusterCache) -> bool:
     """Return whether the CSIDriver enables storage capacity tracking."""
     storage: volumes.StorageDriver | None = cache.store["csidrivers"].get(("", driver))
     return storage is not None and storage.counted
 
 
-def _nodes_with_storage(storage_class: str, largest: int, total: int, cache: world.World) -> tuple[str, ...]:
+def _nodes_with_storage(storage_class: str, largest: int, total: int, cache: caches.ClusterCache) -> tuple[str, ...]:
     """Return the nodes with a storage pool that fits `largest` MiB, and with `total` MiB free across their pools."""
     # Node-local storage has one object per node, selected by one label. Index them to avoid scanning 5,000 per node.
     by_label: dict[tuple[str, str], list[volumes.StorageCapacity]] = {}

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import cast
 
-from scheduler.cluster import subscriptions, world
+from scheduler.cluster import caches, subscriptions
 from scheduler.model import causes, levels, node_constraints, requests
 from scheduler.node_rules import framework, local_disks, node_name, shared_volumes, storage_capacity
 from scheduler.objects import pod_resources, pods, volumes
@@ -33,11 +33,11 @@ class VolumeBinding(framework.NodeRule):
         (*volumes.KINDS, "nodes", subscriptions.UNSCHEDULABLE_NODES, subscriptions.RESERVED_VOLUMES), _holder
     )
 
-    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         return bool(pod.mounts)
 
     def amend(
-        self, pod: pods.Pod, nodes: node_constraints.NodeConstraints, cache: world.World
+        self, pod: pods.Pod, nodes: node_constraints.NodeConstraints, cache: caches.ClusterCache
     ) -> node_constraints.NodeConstraints:
         """Restrict `nodes` to those on which all of the pod's volumes can be used.
 
@@ -59,7 +59,7 @@ class VolumeBinding(framework.NodeRule):
         return request
 
 
-def check_without_scheduler(pod: pods.Pod, cache: world.World) -> None:
+def check_without_scheduler(pod: pods.Pod, cache: caches.ClusterCache) -> None:
     """Hold back a pod created with `spec.nodeName`, so that it gets no devices before it can get its volumes.
 
     Raises
@@ -88,7 +88,7 @@ def check_without_scheduler(pod: pods.Pod, cache: world.World) -> None:
         )
 
 
-def bound(pod: pods.Pod, cache: world.World) -> volumes.Terms:
+def bound(pod: pods.Pod, cache: caches.ClusterCache) -> volumes.Terms:
     """Return the combined node affinity terms of the pod's bound volumes, or () if they allow every node."""
     claims = (cache.store["volumeclaims"].get((pod.namespace, volume.claim)) for volume in pod.volumes)
     own = (cache.store["volumes"].get(("", claim.volume)) for claim in claims if claim is not None and claim.volume)
@@ -97,7 +97,7 @@ def bound(pod: pods.Pod, cache: world.World) -> volumes.Terms:
     return terms if all(terms) else ()
 
 
-def _check_together(namespace: str, places: Mapping[str, volumes.Terms], cache: world.World) -> None:
+def _check_together(namespace: str, places: Mapping[str, volumes.Terms], cache: caches.ClusterCache) -> None:
     """Raise `NotYet` if an unbound claim can get a volume only on nodes that cannot access a bound volume of the pod."""
     claims = cache.store["volumeclaims"]
     bound = [name for name in places if (claim := claims.get((namespace, name))) is not None and claim.volume]
@@ -130,7 +130,7 @@ def _named(pod: pods.Pod, terms: volumes.Terms) -> volumes.Terms:
     return tuple(tuple(each if each in own else replace(each, volume=True) for each in term) for term in terms)
 
 
-def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, cache: world.World) -> volumes.Terms:
+def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, cache: caches.ClusterCache) -> volumes.Terms:
     claim = storage_capacity.claim_of(pod, volume, cache)
     key = f"{pod.namespace}/{volume.claim}"
     if claim is not None and claim.deleting:
@@ -176,7 +176,7 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, cache: world.Worl
 
 
 def _ready(
-    pod: pods.Pod, key: str, claim: volumes.VolumeClaim, name: str, cache: world.World
+    pod: pods.Pod, key: str, claim: volumes.VolumeClaim, name: str, cache: caches.ClusterCache
 ) -> set[tuple[node_constraints.Requirement, ...]]:
     """Return the node terms of free volumes that match a claim. kube-scheduler tries those before provisioning.
 
@@ -195,7 +195,7 @@ def _ready(
     return {term for term, count in places.items() if count >= needed}
 
 
-def _lacks_volume(claim: volumes.VolumeClaim | None, name: str, cache: world.World) -> bool:
+def _lacks_volume(claim: volumes.VolumeClaim | None, name: str, cache: caches.ClusterCache) -> bool:
     """Return whether a claim may still bind a free volume of the class `name`. A claim that does not exist yet may."""
     if claim is None:
         return True
@@ -203,7 +203,7 @@ def _lacks_volume(claim: volumes.VolumeClaim | None, name: str, cache: world.Wor
     return of_class and not (claim.volume or claim.selected)
 
 
-def _free(key: str, claim: volumes.VolumeClaim, name: str, cache: world.World) -> volumes.Terms:
+def _free(key: str, claim: volumes.VolumeClaim, name: str, cache: caches.ClusterCache) -> volumes.Terms:
     """Return the node terms of the free volumes that match a claim, () for any node. Raise `NotYet` if none matches."""
     able = [volume.nodes for volume in local_disks.unclaimed(cache) if volume.suits(key, claim, name)]
     if not able:
@@ -211,14 +211,14 @@ def _free(key: str, claim: volumes.VolumeClaim, name: str, cache: world.World) -
     return () if () in able else tuple(sorted({term for terms in able for term in terms}))
 
 
-def _check_alone(pod: pods.Pod, volume: pod_resources.ClaimedVolume, cache: world.World) -> None:
+def _check_alone(pod: pods.Pod, volume: pod_resources.ClaimedVolume, cache: caches.ClusterCache) -> None:
     """Raise `NotYet` if a ReadWriteOncePod claim is used by another placed pod or reserved for another gang."""
     for other in cache.sharing(pod, volume.claim):
-        if other.uid not in cache.thought_away:
+        if other.uid not in cache.plans.thought_away:
             raise outlines.NotYet(
                 f"pod {other.key} to terminate, which has exclusive use of PersistentVolumeClaim {volume.claim}"
             )
     gang = cache.gang_of(pod)
-    kept_for, _ = cache.kept_volumes.get((pod.namespace, volume.claim), ("", 0.0))
+    kept_for, _ = cache.plans.kept_volumes.get((pod.namespace, volume.claim), ("", 0.0))
     if kept_for and (gang is None or gang.key != kept_for):
         raise outlines.NotYet(f"PersistentVolumeClaim {volume.claim}, which is reserved for gang {kept_for}")

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import caches, mirror
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.objects import kueue, pods
@@ -49,7 +49,7 @@ class JobRecorder:
     `failed_at` maps the UIDs of failed pods to their containers' finish time, which the mirror does not store.
     """
 
-    def __init__(self, cache: world.World, state: records.State) -> None:
+    def __init__(self, cache: caches.ClusterCache, state: records.State) -> None:
         self._cache, self._state = cache, state
         self.shapes = job_shapes.JobShapes(cache)
         self.ended: list[records.Job] = []
@@ -69,8 +69,8 @@ class JobRecorder:
     def update(self, moment: Moment) -> None:
         """Apply all pod and Workload changes since the last update to the recorded jobs."""
         cache, state = self._cache, self._state
-        moved, cache.moved_pods = cache.moved_pods, {}
-        dirty, cache.gangs.dirty = cache.gangs.dirty, {}
+        moved = cache.pending.take_pods()
+        dirty = cache.pending.take_gangs()
         if not state.observed:  # ignore pods that finished before recording began
             state.finished_pods |= {uid for uid, pod in moved.items() if pod.finished}
         if moment.after_gap:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.claims import pod_requests
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.lifecycle.views import gang_views, workload_priorities
 from scheduler.model import annotations, gangs, levels, node_constraints, plugin_resources, requests
 from scheduler.objects import kueue, pods
@@ -22,10 +22,10 @@ def whole_gpus(request: requests.PodRequest) -> int:
 class JobShapes:
     """Derives job shapes (pod counts, requests, constraints) from the mirror. `spellings` maps aliases to level names."""
 
-    def __init__(self, cache: world.World) -> None:
+    def __init__(self, cache: caches.ClusterCache) -> None:
         self._cache, self._view = cache, gang_views.GangView(cache)
         self._priorities = workload_priorities.WorkloadPriorities(cache)
-        cache.listeners.append(self._priorities.take)
+        cache.listen(self._priorities.take)
         self.spellings: Mapping[str, str] = {}
 
     def request(self, pod: pods.Pod) -> requests.PodRequest:

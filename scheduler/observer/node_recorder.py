@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from scheduler.cluster import fleet, mirror, world
+from scheduler.cluster import caches, fleet, mirror
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import levels, node_constraints, plugin_resources
 from scheduler.model.nodes import MAX_GPUS
@@ -29,7 +29,7 @@ def read_slice(item: JsonDict) -> RawSlice:
 class NodeRecorder:
     """Keeps the nodes of a record up to date."""
 
-    def __init__(self, cache: world.World, record: record_folder.RecordFolder) -> None:
+    def __init__(self, cache: caches.ClusterCache, record: record_folder.RecordFolder) -> None:
         self._cache, self._record = cache, record
         self._slices: dict[str, dict[str, RawSlice]] = defaultdict(dict)
         self.touched = set(record.state.nodes)

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from scheduler import policies
-from scheduler.cluster import fleet, mirror, world
+from scheduler.cluster import caches, fleet, mirror
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.objects import kueue, pods
@@ -24,11 +24,11 @@ class Recorder:
 
     def __init__(self, api: client.Client, record: record_folder.RecordFolder, options: fleet.Options) -> None:
         self.record = record
-        self.cache = world.World(api, options)
+        self.cache = caches.ClusterCache(api, options)
         self._jobs = job_recorder.JobRecorder(self.cache, record.state)
         self._nodes = node_recorder.NodeRecorder(self.cache, record)
-        self.cache.listeners += [self._jobs.changed, self._nodes.changed]
-        self.cache.store.kinds = self._kinds()
+        self.cache.listen(self._jobs.changed, self._nodes.changed)
+        self.cache.store.set_kinds(self._kinds())
         self._policy = policies.load(policies.DEFAULT)
         self._restarted = True
 
@@ -55,18 +55,15 @@ class Recorder:
         now = max(now, before)
         moment = job_recorder.Moment(now, before, self._restarted or now - before > GAP_S)
         cache.store.catch_up()
-        if cache.fleet_changed or self._nodes.touched:
-            cache.fleet_changed = False
+        if cache.pending.take_fleet_change() or self._nodes.touched:
             compiled = cache.compile(self._policy)
             self._jobs.shapes.spellings = compiled.spellings
             self._nodes.update(compiled, moment)
         self._jobs.update(moment)
-        for unread in (
-            cache.moved_claims,
-            cache.moved_pools,
-            cache.gangs.starting,
-        ):  # there is no control loop to drain these
-            unread.clear()
+        # There is no control loop to drain these.
+        cache.pending.take_claims()
+        cache.pending.take_pools()
+        cache.pending.take_starting()
         observed.append((now if moment.after_gap else observed.pop()[0], now))
         self._restarted = False
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 import structlog
 import uvicorn
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common import heap
 from scheduler.common.apiserver import client, side_threads
 from scheduler.documents import files
@@ -119,7 +119,7 @@ class Scheduler:
         served = servers.Served(self.decisions, self.cache, explanations, self._catch_up, self.present)
         return servers.new(self.config, self.api, served, self.meters.registry, self.tracing)
 
-    def cache(self) -> world.World | None:
+    def cache(self) -> caches.ClusterCache | None:
         """Return the cluster cache, or None before the first sync."""
         return self.loop.cache if self.loop is not None else None
 
@@ -155,8 +155,8 @@ class Scheduler:
             mounted=self._mounted,
             standby=standby,
         )
-        term.cache.listeners.append(lambda change: self._answers.changed(term.cache, change))
-        term.cache.store.heard = self.meters.watches.heard
+        term.cache.listen(lambda change: self._answers.changed(term.cache, change))
+        term.cache.store.report_events(self.meters.watches.heard)
         self.meters.watches.began()
         async with term.synced() as loop:
             self.loop = loop

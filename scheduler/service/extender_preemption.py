@@ -29,7 +29,7 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         pod = cache.pod(cache.by_uid[uid])
         if pod is None:
             raise KeyError(uid)
-        gang = self.loop.executor.members.get(uid)
+        gang = self.loop.cache.plans.holders.get(uid)
         if gang is not None:
             return self._gang(gang)
         return self._alone(pod) if self.loop.leads else self._recognised(pod)

@@ -10,7 +10,7 @@ import math
 import time
 from collections.abc import Awaitable, Callable
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver import timestamps
 from scheduler.lifecycle import overdue_pods
 from scheduler.lifecycle.views.planning import occupied_devices, plugin_capacity
@@ -38,7 +38,7 @@ class Taken(Exception):
     """Other pods have taken device plugin resources that a plan needs. Nothing of the plan has been written."""
 
 
-async def claim_plugin_devices(cache: world.World, new: plans.Plan) -> None:
+async def claim_plugin_devices(cache: caches.ClusterCache, new: plans.Plan) -> None:
     """Wait until a plan's pods fit their nodes' device plugin capacity, and from then on count them against it.
 
     Competing pods that Muster does not manage go first, because kube-scheduler would bind them between the gang's pods.
@@ -55,19 +55,18 @@ async def claim_plugin_devices(cache: world.World, new: plans.Plan) -> None:
         if not shortage.passing:
             raise Taken(plugin_messages.taken(shortage))
         await wait(cache, new)
-    cache.live.plugins.ungating.update(
-        pod.uid for pod in new.pods if pod.uid in cache.live.plugins.planned_on(pod.node)
-    )
+    for pod in new.pods:
+        cache.live.plugins.begin_ungating(pod.uid, pod.node)
 
 
-def taken_meanwhile(cache: world.World, new: plans.Plan) -> str:
+def taken_meanwhile(cache: caches.ClusterCache, new: plans.Plan) -> str:
     """Return a message if other pods took the plan's plugin devices while its GangPlacement was written, otherwise ""."""
     shortage = next(plugin_capacity.shortages(cache, new), None)
     return plugin_messages.taken(shortage) if shortage else ""
 
 
 async def wait(
-    cache: world.World,
+    cache: caches.ClusterCache,
     new: plans.Plan,
     timeout_s: float | None = None,
     late: Callable[[list[pods.Pod]], Awaitable[None]] | None = None,
@@ -101,12 +100,12 @@ async def wait(
             await asyncio.sleep(LATE_POLL_S if over else POLL_S)
 
 
-def _may_still_terminate(cache: world.World, holding: list[Holder]) -> bool:
+def _may_still_terminate(cache: caches.ClusterCache, holding: list[Holder]) -> bool:
     """Return whether a pod of these holders is terminating and has not used up its `awaited_s`."""
     return any(pod.ends and awaited_s(cache, pod) > 0 for pod in occupied_devices.users(cache, holding))
 
 
-def _timeout_error(cache: world.World, new: plans.Plan, holding: list[Holder], is_final: bool) -> TimeoutError:
+def _timeout_error(cache: caches.ClusterCache, new: plans.Plan, holding: list[Holder], is_final: bool) -> TimeoutError:
     """Return an error that names the pods or claims which block a plan. `is_final` means that the wait is abandoned."""
     named = sorted({name for holder in holding for name in _holders_of(cache, holder)})
     if not occupied_devices.holders(cache, new):
@@ -118,20 +117,22 @@ def _timeout_error(cache: world.World, new: plans.Plan, holding: list[Holder], i
     return TimeoutError(f"{what} when these have terminated: {', '.join(named[:3])}")
 
 
-def _remaining(cache: world.World, new: plans.Plan, holding: list[Holder]) -> list[Holder]:
+def _remaining(cache: caches.ClusterCache, new: plans.Plan, holding: list[Holder]) -> list[Holder]:
     """Return the holders whose claims are unchanged. Plugin devices are interchangeable, so their holders are recomputed."""
     if any(holder.claim is None for holder in holding):
         return occupied_devices.holders(cache, new) or _in_the_way(cache, new)
-    return [holder for holder in holding if cache.on_pool.get(holder.node, {}).get(holder.key) is holder.claim]
+    return [
+        holder for holder in holding if cache.claim_index.on_pool.get(holder.node, {}).get(holder.key) is holder.claim
+    ]
 
 
-def _in_the_way(cache: world.World, new: plans.Plan) -> list[Holder]:
+def _in_the_way(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
     """Return holders for the gang's preemption victims that still block its pods, by node resources or anti-affinity."""
-    if not cache.leaving:
+    if not cache.plans.leaving:
         return []
     places = [(pod, each.node) for each in new.pods if (pod := cache.pod_of(each.uid)) is not None and not pod.node]
     gang = cache.gangs.gang_of((places[0][0].namespace, places[0][0].name)) if places else None
-    leaving = (cache.pod_of(uid) for uid, successor in cache.leaving.items() if successor == gang)
+    leaving = (cache.pod_of(uid) for uid, successor in cache.plans.leaving.items() if successor == gang)
     victims = [pod for pod in leaving if pod and pod.node and not pod.finished]
     apart = {pod.uid for pod in inter_pod_affinity.keeping_off(victims, places, cache)}
     coming: dict[str, list[pods.Pod]] = {}
@@ -146,17 +147,18 @@ def _in_the_way(cache: world.World, new: plans.Plan) -> list[Holder]:
         Holder(pod.node, key, claim)
         for pod in in_way
         for key in ((pod.namespace, ref.claim) for ref in pod.claims)
-        if (claim := cache.on_pool.get(pod.node, {}).get(key)) is not None and claim.uid not in cache.holders
+        if (claim := cache.claim_index.on_pool.get(pod.node, {}).get(key)) is not None
+        and claim.uid not in cache.plans.holders
     ]
 
 
-def _holds_capacity_for(cache: world.World, victim: pods.Pod, coming: list[pods.Pod]) -> bool:
+def _holds_capacity_for(cache: caches.ClusterCache, victim: pods.Pod, coming: list[pods.Pod]) -> bool:
     """Return whether the `coming` pods may need the victim's pod slot, CPU, memory, host port or third-party device."""
     node = cache.live.node(victim.node)
     there = [*(pod for pod in cache.indexed.on_node(victim.node) if not pod.finished), *coming]
     if node is None or len(there) > node.max_pods or sum(pod.cpu_milli for pod in there) > node.cpu_milli:
         return True
-    has_foreign = any((victim.namespace, ref.claim) in cache.foreign_claims for ref in victim.claims)
+    has_foreign = any((victim.namespace, ref.claim) in cache.claim_index.foreign_claims for ref in victim.claims)
     if has_foreign and any(len(pod.claims) > 1 for pod in coming):
         return True
     had = {name for name, _ in (*victim.resources, *victim.extended)}
@@ -164,7 +166,7 @@ def _holds_capacity_for(cache: world.World, victim: pods.Pod, coming: list[pods.
     return sum(pod.memory_mib for pod in there) > node.memory_mib or not had.isdisjoint(wanted)
 
 
-def is_held_long(cache: world.World, new: plans.Plan) -> bool:
+def is_held_long(cache: caches.ClusterCache, new: plans.Plan) -> bool:
     """Return whether a terminating pod on the plan's devices has more than `LONG_S` of its grace period left."""
     return any(
         pod.ends and left_s(pod) - WAIT_S > LONG_S
@@ -177,12 +179,12 @@ def left_s(pod: pods.Pod) -> float:
     return timestamps.seconds(pod.ends) + WAIT_S - time.time() if pod.ends else math.inf
 
 
-def awaited_s(cache: world.World, pod: pods.Pod) -> float:
+def awaited_s(cache: caches.ClusterCache, pod: pods.Pod) -> float:
     """Return how many more seconds a pod's devices count as about to be free, which prevents further preemptions."""
     return left_s(pod) + (overdue_pods.VICTIM_S - WAIT_S if overdue_pods.is_victim(cache, pod) else 0.0)
 
 
-def _holders_of(cache: world.World, holder: Holder) -> list[str]:
+def _holders_of(cache: caches.ClusterCache, holder: Holder) -> list[str]:
     """Return display names for the pods of a holder, or for its claim if it has no pods."""
     users = [f"pod {pod.name}" for pod in occupied_devices.users(cache, [holder])]
     return users or [f"claim {'/'.join(holder.key)}"]

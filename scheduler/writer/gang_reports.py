@@ -11,7 +11,7 @@ from typing import Any
 
 import structlog
 
-from scheduler.cluster import shared_claims, world
+from scheduler.cluster import caches, shared_claims
 from scheduler.common.apiserver import errors, timestamps
 from scheduler.forecast import start_times
 from scheduler.gang import capacity_search
@@ -76,7 +76,7 @@ class GangReports:
         The missing PersistentVolumeClaims that were last reported on each pod.
     """
 
-    cache: world.World
+    cache: caches.ClusterCache
     writer: plan_writer.PlanWriter
     recorder: event_recorder.EventRecorder
     retold: set[str] = field(default_factory=set, kw_only=True)

@@ -1,6 +1,6 @@
 """Derives the GangPlacement status of a tracked gang."""
 
-from scheduler.cluster import mirrored_objects, shared_claims, world
+from scheduler.cluster import caches, mirrored_objects, shared_claims
 from scheduler.lifecycle import tracked_gangs
 from scheduler.workloads import operators
 from scheduler.writer import gang_placement, placement_writer, status_reasons
@@ -38,7 +38,7 @@ def message(gang: tracked_gangs.TrackedGang) -> str:
     return gang.status.about.status or gang.status.message
 
 
-def pod_counts(gang: tracked_gangs.TrackedGang, cache: world.World) -> gang_placement.PodCounts:
+def pod_counts(gang: tracked_gangs.TrackedGang, cache: caches.ClusterCache) -> gang_placement.PodCounts:
     """Count a gang's placed and desired pods from the cache, because lost pods stay in the plan until they are replaced.
 
     A pod that shares a member's claim counts like that member.

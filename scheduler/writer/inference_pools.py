@@ -6,7 +6,7 @@ replicas of a LeaderWorkerSet, or annotated gangs. `constraints.pool_replicas` h
 
 from collections.abc import Iterable, Iterator
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.node_rules import served_pools
 from scheduler.objects import pods
 from scheduler.writer import kubernetes_events
@@ -16,7 +16,9 @@ API_VERSION, KIND = "inference.networking.k8s.io/v1", served_pools.POOL
 selects = served_pools.selects
 
 
-def serving(cache: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[kubernetes_events.Subject, pods.Pod]]:
+def serving(
+    cache: caches.ClusterCache, members: Iterable[pods.Pod]
+) -> Iterator[tuple[kubernetes_events.Subject, pods.Pod]]:
     """Yield the Event subject of each InferencePool that selects any of `members`, with the first such pod."""
     seen = set()
     for pod in members:
@@ -29,7 +31,7 @@ def serving(cache: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[k
                 )
 
 
-def members(cache: world.World, namespace: str, name: str) -> list[pods.Pod]:
+def members(cache: caches.ClusterCache, namespace: str, name: str) -> list[pods.Pod]:
     """Return the pods that an InferencePool selects, or nothing if the pool does not exist."""
     item = cache.store["inferencepools"].get((namespace, name))
     if item is None:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.lifecycle import tracked_gangs
 from scheduler.writer import event_recorder, gang_placement, gang_statuses, kubernetes_events, plan_writer
 from scheduler.writer.kubernetes_events import Reason
@@ -34,7 +34,7 @@ class PlacementRefresh:
         The control loop's gangs.
     """
 
-    cache: world.World
+    cache: caches.ClusterCache
     writer: plan_writer.PlanWriter
     recorder: event_recorder.EventRecorder
     until_written: Callable[[str, Callable[[], Coroutine[Any, Any, None]], Callable[[], bool]], None]

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.cluster import mirror, subscriptions, world
+from scheduler.cluster import caches, mirror, subscriptions
 from scheduler.objects import pods
 
 TOPIC = subscriptions.Topic(("budgets", subscriptions.RESERVED_VOLUMES), lambda pod: pod.labels.get("app"))
@@ -17,13 +17,13 @@ def pod(name: str, **fields: object) -> pods.Pod:
     return replace(pods.read(item), **fields)
 
 
-def cluster(topic: subscriptions.Topic, **fields: object) -> world.World:
+def cluster(topic: subscriptions.Topic, **fields: object) -> caches.ClusterCache:
     """Return a cluster with two standalone pods, of which ``reader`` subscribes to a topic."""
-    cache = world.World(None)
+    cache = caches.ClusterCache(None)
     for each in (pod("reader", **fields), pod("other")):
         cache.changed(mirror.Change("pods", ("ml", each.name), None, each))
     cache.subscribe(pod("reader"), topic)
-    cache.gangs.dirty.clear()
+    cache.pending.gangs.clear()
     return cache
 
 
@@ -48,10 +48,10 @@ def test_a_topic_wakes_its_gangs_and_empties_its_cache(change: mirror.Change, ma
     cache = cluster(TOPIC)
     if change.before is not None:
         cache.changed(replace(change, before=None, after=change.before))
-        cache.gangs.dirty.clear()
+        cache.pending.gangs.clear()
     cache.cached(TOPIC, "question", lambda: "old")
     cache.changed(change)
-    assert list(cache.gangs.dirty) == (["ml/pod-reader"] if matches else [])
+    assert list(cache.pending.gangs) == (["ml/pod-reader"] if matches else [])
     assert cache.cached(TOPIC, "question", lambda: "new") == ("new" if matches else "old")
 
 
@@ -59,7 +59,7 @@ def test_a_topic_wakes_its_gangs_and_empties_its_cache(change: mirror.Change, ma
 def test_an_announcement_may_spare_bound_gangs(only_unbound: bool, node: str, woken: bool) -> None:
     cache = cluster(replace(TOPIC, only_unbound=only_unbound), node=node)
     cache.gangs.announce(subscriptions.RESERVED_VOLUMES)
-    assert bool(cache.gangs.dirty) is woken
+    assert bool(cache.pending.gangs) is woken
 
 
 @pytest.mark.parametrize("phase", ["Pending", "Running"])

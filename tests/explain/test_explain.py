@@ -275,7 +275,7 @@ def test_a_follower_is_told_of_its_own_stage() -> None:
     for identity, members in (leaders, ()), (stage, (observed_gangs.Member(0, "workers", 0, pod),)):
         registry.track(observed_gangs.ObservedGang(identity, Owner(), None, members))
     loop: Any = SimpleNamespace(
-        cache=SimpleNamespace(gangs=SimpleNamespace(gang_of=lambda _: leaders), holders={}),
+        cache=SimpleNamespace(gangs=SimpleNamespace(gang_of=lambda _: leaders), plans=SimpleNamespace(holders={})),
         core=SimpleNamespace(registry=registry),
         tracked=registry.gangs,
     )

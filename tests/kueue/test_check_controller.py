@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import caches, mirror
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.backoffs import Backoff
 from scheduler.kueue import admission_check, check_controller
@@ -102,7 +102,7 @@ async def api(tmp_path: Path) -> AsyncIterator[client.Client]:
 async def checking(
     api: client.Client, planner: Planner, leads: Callable[[], bool] = fenced_client.always
 ) -> AsyncIterator[None]:
-    watched = mirror.Mirror(api, world.KUEUE_KINDS, lambda change: controller.changed(change), absent_s=0.1)
+    watched = mirror.Mirror(api, caches.KUEUE_KINDS, lambda change: controller.changed(change), absent_s=0.1)
     pen = fenced_client.FencedClient(api, 1, leads, patience_s=0.0)
     controller = planner.controller = check_controller.Controller(pen, watched.served, planner)
     tasks = [asyncio.create_task(watched.run()), asyncio.create_task(controller.run())]

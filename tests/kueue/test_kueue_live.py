@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from scheduler.cluster import mirror
-from scheduler.cluster.world import KUEUE_KINDS
+from scheduler.cluster.caches import KUEUE_KINDS
 from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.kueue import admission_check, check_controller
 from scheduler.messages import reservation_answer

@@ -217,7 +217,7 @@ async def test_nothing_is_reported_to_wait_for_kueue_whose_pods_were_all_deleted
     loop = shell(home)
     await until(lambda: "WaitingForReplacementPods" in loop.cache.store[kueue.WORKLOADS]["default", "job-ring"].true)
     monkeypatch.setattr(loop._reservations, "_unasked", dict.fromkeys(loop.core.declined, 0.0))
-    loop.cache.wake.set()
+    loop.cache.pending.wake.set()
     await no_record(home)
 
 

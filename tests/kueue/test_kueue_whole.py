@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver import client, paths, watch
 from scheduler.kueue import reservations
 from scheduler.model import names
@@ -530,7 +530,7 @@ async def test_a_workload_that_comes_back_at_once_is_kept_new_devices(
     await home.bound("ring-0", "ring-1")
     cache = shell(home).cache
     with monkeypatch.context() as busy:
-        busy.setattr(control_loop.ControlLoop, "turn", lambda loop: loop.cache.wake.clear())
+        busy.setattr(control_loop.ControlLoop, "turn", lambda loop: loop.cache.pending.wake.clear())
         suspended = {"spec": {"suspend": True}}
         await home.api.patch(paths.of("batch/v1", "jobs", "default", "ring"), suspended, client.MERGE)
         await evict(home, "ring")
@@ -544,7 +544,7 @@ async def test_a_workload_that_comes_back_at_once_is_kept_new_devices(
         await home.until(seen)
         await admit(home, "ring", 2)
         await home.until(lambda: reserved(home, "ring"))
-    cache.wake.set()
+    cache.pending.wake.set()
     await state(home, "ring", "Ready")
     assert len(placed(home, "ring")) == 2
 
@@ -594,7 +594,7 @@ async def test_what_the_api_server_adds_to_pods_is_kept_for_them_too(
         "runtimeclasses": {"metadata": {"name": "kata"}, "overhead": {"podFixed": {"cpu": "10", "memory": "1Gi"}}},
     }
     cache = shell(home).cache
-    for kind in (kind for kind in world.KINDS if kind.name in added):
+    for kind in (kind for kind in caches.KINDS if kind.name in added):
         cache.store._note(kind, watch.Changed(added[kind.name]))
     containers = [{"name": "main", "image": "x", "resources": container}]
     await job(home, "kata", 2, containers=containers, runtimeClassName="kata")

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from scheduler import lifecycle
-from scheduler.cluster import fleet, world
+from scheduler.cluster import caches, fleet
 from scheduler.gang import events
 from scheduler.lifecycle import context, gang_phases, gang_registry, holds, patience, reconcile
 from scheduler.lifecycle.actions import Decide, Do, GiveUp, Task, WakeAt
@@ -28,7 +28,7 @@ LIMITS = patience.Patience(bind_s=300.0, incomplete_s=30.0, respawn_s=120.0)
 
 @pytest.fixture
 def ctx():
-    cache, machine = world.World(None), small_core.core()
+    cache, machine = caches.ClusterCache(None), small_core.core()
     writes = SimpleNamespace(unbegun={}, late=set(), late_since={}, abandoned=set(), staying=set())
     compiled = fleet.Compiled(machine.scoring, {}, {}, (), (), {})
     signs = scheduler_signs.SchedulerSigns(lambda: 0.0, LIMITS.bind_s)

@@ -106,7 +106,7 @@ async def test_a_device_of_several_nodes_is_on_each_until_a_claim_has_it(home: l
     there = {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [last]}]}]}
     allocation = {"devices": {"results": rows}, "nodeSelector": there}
     await home.api.replace(f"{CLAIMS}/{own['metadata']['name']}/status", own | {"status": {"allocation": allocation}})
-    await home.until(lambda: asyncio.sleep(0, home.scheduler.loop.cache.foreign_claims))
+    await home.until(lambda: asyncio.sleep(0, home.scheduler.loop.cache.claim_index.foreign_claims))
     await waits(home, with_port("second"), "several nodes publish")
 
 

@@ -253,10 +253,10 @@ async def test_the_first_limit_counts_for_waiting_pods_that_get_capacity_in_the_
         return served > 1 or (served == 1 and "1 volume of" in " ".join(said))
 
     with monkeypatch.context() as paused:
-        paused.setattr(control_loop.ControlLoop, "turn", lambda _: cache.wake.clear())
+        paused.setattr(control_loop.ControlLoop, "turn", lambda _: cache.pending.wake.clear())
         await home.api.create(CSI_NODES, storage("CSINode", first, spec=registered(first)))
         await home.api.patch(paths.of("v1", "nodes", "", first), {"spec": {"unschedulable": False}})
         await home.until(heard)
-    cache.wake.set()
+    cache.pending.wake.set()
     await home.until(decided)
     assert len(await home.claims()) == 1

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from scheduler.cluster import subscriptions, world
+from scheduler.cluster import caches, subscriptions
 from scheduler.common.apiserver import client, paths
 from scheduler.model import causes, node_constraints
 from scheduler.node_rules import framework, registry, served_pools
@@ -23,7 +23,7 @@ class Maintenance(framework.NodeRule):
 
     wake_ups = subscriptions.Topic(("runtimeclasses",))
 
-    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         return True
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:
@@ -77,7 +77,7 @@ async def test_the_templates_of_a_workload_say_which_pool_it_serves(home: live.C
 class Uncertified(framework.NodeRule):
     """Names a node label that no pod names."""
 
-    def applies_to(self, pod: pods.Pod, cache: world.World) -> bool:
+    def applies_to(self, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         return True
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver import paths, watch
 from scheduler.model import node_constraints
 from scheduler.node_rules import framework, registry
@@ -18,7 +18,7 @@ from tests.support.worlds import cache
 ZONE = "topology.kubernetes.io/zone"
 
 
-def admission(pod: pods.Pod, there: world.World) -> node_constraints.NodeConstraints:
+def admission(pod: pods.Pod, there: caches.ClusterCache) -> node_constraints.NodeConstraints:
     """Return the nodes that the rules leave a pod without a topology spread, which alone reads the compiled fleet."""
     return registry.filter_nodes(pod, framework.Context(there, None)).nodes
 
@@ -53,7 +53,7 @@ def test_the_zone_label_of_a_volume_is_compared_as_kube_scheduler_does(
         volumeclaims={"metadata": {"namespace": "ml", "name": "home"}, "spec": {"volumeName": "v"}},
         volumes={"metadata": {"name": "v", "labels": {label: value}}},
     )
-    [kind] = (kind for kind in world.KINDS if kind.name == "nodes")
+    [kind] = (kind for kind in caches.KINDS if kind.name == "nodes")
     for name in present:
         there.store._put(kind, ("", name), watch.Changed({"metadata": {"name": name, "labels": LABELS[name]}}))
     spec = {"containers": [], "volumes": [{"name": "home", "persistentVolumeClaim": {"claimName": "home"}}]}
@@ -130,7 +130,7 @@ def test_a_volume_that_is_meant_for_a_claim_is_the_only_one_for_it(provisioner: 
         volumeclaims={"metadata": {"namespace": "ml", "name": "home"}, "spec": {"storageClassName": "x"}},
         volumes=disk("a", storageClassName="x"),
     )
-    [kind] = [kind for kind in world.KINDS if kind.name == "volumes"]
+    [kind] = [kind for kind in caches.KINDS if kind.name == "volumes"]
     there.store._put(kind, ("", "b"), watch.Changed(disk("b", claimRef={"namespace": "ml", "name": "home"})))
     mounted = [{"name": "home", "persistentVolumeClaim": {"claimName": "home"}}]
     pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [], "volumes": mounted}})
@@ -156,7 +156,7 @@ def test_a_pod_waits_for_a_volume_beside_the_one_that_it_has(free: str) -> None:
             "volumeBindingMode": "WaitForFirstConsumer",
         },
     )
-    kinds = {kind.name: kind for kind in world.KINDS}
+    kinds = {kind.name: kind for kind in caches.KINDS}
     there.store._put(kinds["volumeclaims"], ("ml", "scratch"), watch.Changed(claim("scratch")))
     there.store._put(kinds["volumes"], ("", "w"), watch.Changed(volume("w", free, "Available")))
     mounted = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in ("scratch", "home")]
@@ -183,7 +183,7 @@ def test_free_volumes_serve_outside_the_zones_in_which_their_class_makes_some(
 ) -> None:
     allowed = [{"matchLabelExpressions": [{"key": ZONE, "values": ["a"]}]}]
     there = cache(storageclasses=DEFAULT | {"provisioner": "example.com/disk", "allowedTopologies": allowed})
-    kinds = {kind.name: kind for kind in world.KINDS}
+    kinds = {kind.name: kind for kind in caches.KINDS}
 
     def put(kind: str, namespace: str, name: str, item: dict[str, Any]) -> None:
         metadata = {"namespace": namespace, "name": name, "uid": name, **item.get("metadata", {})}

@@ -7,7 +7,7 @@ from typing import Any, cast
 import pytest
 
 from scheduler.claims import claim_drivers, device_catalog
-from scheduler.cluster import foreign_usage, world
+from scheduler.cluster import caches, foreign_usage
 from scheduler.gang import events
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views.binding import refused_nodes, scheduler_signs
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
         (pods.Pod, "volumes", "preempts"),
         (tracked_gangs.TrackedGang, "lacks_nodes_since", "task"),
         (refused_nodes.ClosedNode, "beside", "rejected"),
-        (world.World, "roomy", "planned"),
+        (caches.ClusterCache, "roomy", "planned"),
         (objects.PodSet, "requests", "group"),
     ],
 )

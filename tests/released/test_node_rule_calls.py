@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.cluster import gang_index, mirror, world
+from scheduler.cluster import caches, gang_index, mirror
 from scheduler.lifecycle.views import gang_views
 from scheduler.objects import pods
 from scheduler.workloads import outlines
@@ -17,8 +17,8 @@ POD = pods.read({"metadata": {"namespace": "ml", "name": "w", "uid": "w"}, "spec
 GANG = "ml/pod-w"
 
 
-def with_pod(pod: pods.Pod) -> world.World:
-    known = world.World(None, matching={}, gangs=gang_index.GangIndex({}, set(), set()))
+def with_pod(pod: pods.Pod) -> caches.ClusterCache:
+    known = caches.ClusterCache(None, matching={}, gangs=gang_index.GangIndex({}, set(), set()))
     known.changed(mirror.Change("pods", ("ml", "w"), None, pod))
     known.gangs.dirty.clear()
     return known

@@ -176,7 +176,7 @@ async def test_a_replica_that_can_not_follow_the_cluster_any_more_ends(
             raise RuntimeError("a defect")
 
         monkeypatch.setattr(control_loop.ControlLoop, "turn", lambda self: broken() if not self.leads else None)
-        other.loop.cache.wake.set()
+        other.loop.cache.pending.wake.set()
         async with asyncio.timeout(live.WAIT_S):
             with pytest.raises(ExceptionGroup):
                 await standing

@@ -54,7 +54,7 @@ async def test_a_pod_hears_why_its_template_is_refused(
         assert f"muster-4-gpu.muster.dev, which Muster can't create: 403 Forbidden: {said}" in heard
         assert ("extended-resources.yaml" in heard) is ("cannot create" in said)
         await home.bound("worker")
-        assert home.scheduler and home.scheduler.loop and not home.scheduler.loop.cache.unmade
+        assert home.scheduler and home.scheduler.loop and not home.scheduler.loop.cache.admission.unmade
 
 
 async def test_templates_of_users_are_not_made(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.documents import files, registry
 from scheduler.model import names
@@ -195,7 +195,7 @@ def test_every_watched_kind_may_be_watched() -> None:
         for group in rule["apiGroups"]
         for resource in rule["resources"]
     }
-    watched = {_group_and_plural(path) for kind in (*world.KINDS, *registry.WATCHED) for path in kind.paths}
+    watched = {_group_and_plural(path) for kind in (*caches.KINDS, *registry.WATCHED) for path in kind.paths}
     assert may == watched
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import caches, mirror
 from scheduler.common.apiserver import client, paths, watch
 from scheduler.gang import events, foreign_pods
 from scheduler.model import fabrics, names
@@ -17,7 +17,7 @@ from scheduler.snapshot import snapshots, topologies
 from tests.bench.cluster import still
 from tests.testbed.fleet import presets
 
-KINDS = {kind.name: kind for kind in world.KINDS}
+KINDS = {kind.name: kind for kind in caches.KINDS}
 
 
 @pytest.fixture
@@ -109,7 +109,7 @@ async def test_a_change_for_all_gangs_leaves_other_pods_alone(cluster):
         namespace["metadata"]["labels"] = {names.MANAGED: "true"}
         cache.store._note(KINDS["namespaces"], watch.Changed(namespace))
         cache.gangs.mark_all()
-        assert list(cache.gangs.dirty) == ["ml/pod-train"]
+        assert list(cache.pending.gangs) == ["ml/pod-train"]
 
 
 def some_fleet(chance):
@@ -157,6 +157,6 @@ async def test_a_gang_that_waits_with_a_volume_is_read_again_only_for_pods_with_
     other["spec"]["volumes"] = volumes * mounts
     async with still.scheduler(cluster, 0) as scheduler:
         cache = scheduler.loop.cache
-        cache.gangs.dirty.clear()
+        cache.pending.gangs.clear()
         cache.store._note(KINDS["pods"], watch.Deleted(other))
-        assert ("ml/pod-train" in cache.gangs.dirty) == mounts
+        assert ("ml/pod-train" in cache.pending.gangs) == mounts

@@ -244,7 +244,7 @@ class Cluster:
         if loop is None:
             return True
         pods = [loop.cache.pod((space, name)) for name in bound]
-        return all(pod is not None and pod.node for pod in pods) and not loop.cache.wake.is_set()
+        return all(pod is not None and pod.node for pod in pods) and not loop.cache.pending.wake.is_set()
 
 
 @contextlib.asynccontextmanager

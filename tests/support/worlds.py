@@ -2,14 +2,14 @@
 
 from typing import Any, cast
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver import client, watch
 
 
-def cache(**items: dict[str, Any]) -> world.World:
+def cache(**items: dict[str, Any]) -> caches.ClusterCache:
     """Return what is known of a cluster with one object of some kinds."""
-    made = world.World(cast(client.Client, None))
-    for kind in world.KINDS:
+    made = caches.ClusterCache(cast(client.Client, None))
+    for kind in caches.KINDS:
         if kind.name in items:
             item = items[kind.name]
             made.store._put(

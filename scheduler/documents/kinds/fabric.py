@@ -6,7 +6,8 @@ from scheduler.documents import interfaces
 
 def apply(loop: interfaces.Loop, in_force: interfaces.InForce, _now: float) -> None:
     """Apply the `--fabric` file, and mark the topology for recompilation if it changed."""
-    loop.cache.fleet_changed |= loop.cache.live.set_paths(in_force.file(KIND) or node_domains.Paths())
+    if loop.cache.live.set_paths(in_force.file(KIND) or node_domains.Paths()):
+        loop.cache.pending.mark_fleet()
 
 
 KIND: interfaces.Kind[node_domains.Paths] = interfaces.Kind("FabricPaths", fabric_file.checked, apply, option="fabric")

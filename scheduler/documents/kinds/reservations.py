@@ -88,7 +88,7 @@ def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequ
     if wanted.end <= today:
         return [f"it has ended already, at {calendar_messages.moment(wanted.end)}"]
     entry = None  # stays None until the selector's node labels are indexed
-    if not (loop.cache.look_for(node_constraints.NodeConstraints(wanted.selector)) or loop.cache.fleet_changed):
+    if not (loop.cache.look_for(node_constraints.NodeConstraints(wanted.selector)) or loop.cache.pending.fleet_changed):
         entry = calendars.try_out(machine, wanted, today - loop.clock())
     before = machine.calendar.entries.get(wanted.name)
     if wanted.start < today - LATE_S and not (before and before.wanted.start <= today < before.wanted.end):

@@ -68,7 +68,7 @@ def _ungate_unless_it_preempts(ctx: Context, key: str, member: pods.Pod, now: fl
         yield Ungate(member, _too_full(ctx, key, member))
         return
     yield WakeAt(gang, held.recheck_at)
-    if not member.unbound and not ctx.cache.fleet_changed:
+    if not member.unbound and not ctx.cache.pending.fleet_changed:
         yield SetCondition([member], Condition.NO_NODE, cause=Cause.of("PodHeld", causes=(held.cause,)))
 
 

@@ -7,7 +7,7 @@ gang.
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.gang import decision_machine, preemptible_gangs
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.context import Context
@@ -50,7 +50,9 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
     theirs = {each.gang.name for each in exposed}
     nodes = sorted({fleet.nodes[row].name for each in exposed for row in each.placement.nodes if usable[row]})
     hit = (
-        ctx.cache.holders.get(pod.uid) for node in nodes for pod in _victims(ctx.cache, member, node, leaving, theirs)
+        ctx.cache.plans.holders.get(pod.uid)
+        for node in nodes
+        for pod in _victims(ctx.cache, member, node, leaving, theirs)
     )
     other = next((name for name in hit if name in theirs), "")
     if not other:
@@ -76,7 +78,7 @@ def _has_capacity(
 
 
 def _victims(
-    cache: world.World, member: pods.Pod, name: str, leaving: set[str], theirs: set[str]
+    cache: caches.ClusterCache, member: pods.Pod, name: str, leaving: set[str], theirs: set[str]
 ) -> Iterator[pods.Pod]:
     """Yield the pods that kube-scheduler would preempt on node `name` to fit `member`.
 
@@ -85,12 +87,12 @@ def _victims(
     """
     node = cache.live.node(name)
     there = [pod for pod in cache.indexed.on_node(name) if not (pod.finished or pod.deleting)]
-    there = [pod for pod in there if cache.holders.get(pod.uid) not in leaving]
+    there = [pod for pod in there if cache.plans.holders.get(pod.uid) not in leaving]
     staying = [member, *(pod for pod in there if pod.priority >= member.priority)]
     cpu = (node.cpu_milli if node else 0) - sum(pod.cpu_milli for pod in staying)
     memory = (node.memory_mib if node else 0) - sum(pod.memory_mib for pod in staying)
     lower = [pod for pod in there if pod.priority < member.priority] if min(cpu, memory) >= 0 else []
-    for pod in sorted(lower, key=lambda pod: (-pod.priority, cache.holders.get(pod.uid) in theirs)):
+    for pod in sorted(lower, key=lambda pod: (-pod.priority, cache.plans.holders.get(pod.uid) in theirs)):
         if pod.cpu_milli > cpu or pod.memory_mib > memory:
             yield pod
         else:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.gang import effects
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import actions, patience
@@ -175,14 +175,14 @@ def _with_volumes(ctx: Context, pod: pods.Pod) -> Iterator[pods.Pod]:
     return (other for other in others if other.key != pod.key and inter_pod_affinity.beside(other, pod, cache))
 
 
-def _is_recreated(pod: pods.Pod, cache: world.World) -> bool:
+def _is_recreated(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod is gone or has lost its node, and its StatefulSet will recreate it."""
     there = cache.pod((pod.namespace, pod.name))
     wanted = any(pod.name == f"{pod.owner.name}-{number}" for number in _ordinals(pod, cache))
     return wanted and (there is None or there.gone or cache.live.is_absent(there.node))
 
 
-def _ordinals(pod: pods.Pod, cache: world.World) -> Sequence[int]:
+def _ordinals(pod: pods.Pod, cache: caches.ClusterCache) -> Sequence[int]:
     """Return the desired ordinals of the pod's StatefulSet, or nothing if the pod has another kind of owner."""
     of_set = (pod.owner.api_version, pod.owner.kind) == ("apps/v1", "StatefulSet")
     return cache.store["statefulsets"].get((pod.namespace, pod.owner.name), ()) if of_set else ()
@@ -228,7 +228,7 @@ def _within(nodes: tuple[str, ...], gang: gangs.Gang, passing: str = "") -> gang
     return gangs.with_nodes(gang, lambda own: replace(own, selector=tuple(sorted({*own.selector, there}))))
 
 
-def _unmade(pod: pods.Pod, cache: world.World) -> Iterator[pods.Pod]:
+def _unmade(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[pods.Pod]:
     """Yield predicted peers that the pod's StatefulSet has not created yet. By default it creates pods one by one."""
     for number in _ordinals(pod, cache)[:MOST_PEERS]:
         name = f"{pod.owner.name}-{number}"

@@ -7,7 +7,7 @@ import itertools
 import math
 from dataclasses import dataclass, field, replace
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.gang import effects
 from scheduler.lifecycle import actions, patience
 from scheduler.lifecycle.actions import (
@@ -160,7 +160,7 @@ def yields_soon(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool
     )
 
 
-def _made_anew(workload: ObservedGang, asked: gangs.Gang, cache: world.World) -> gangs.Gang | None:
+def _made_anew(workload: ObservedGang, asked: gangs.Gang, cache: caches.ClusterCache) -> gangs.Gang | None:
     """Return the gang with the volume and inter-pod constraints that would apply if its running pods were recreated.
 
     Return None if there are none. Running pods are read without these constraints, so the decision machine would move
@@ -183,7 +183,7 @@ def _made_anew(workload: ObservedGang, asked: gangs.Gang, cache: world.World) ->
     return replace(asked, roles=tuple(roles))
 
 
-def _ties(pod: pods.Pod, cache: world.World) -> tuple[volumes.Terms, tuple[node_constraints.Requirement, ...]]:
+def _ties(pod: pods.Pod, cache: caches.ClusterCache) -> tuple[volumes.Terms, tuple[node_constraints.Requirement, ...]]:
     """Return the node constraints from the pod's non-ephemeral volumes, and those from inter-pod affinity."""
     lasting = replace(pod, volumes=tuple(volume for volume in pod.volumes if volume.coming is None))
     return volume_binding.bound(lasting, cache), inter_pod_affinity.requirements(pod, cache)

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.gang import preemptible_gangs
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.context import Context
@@ -92,7 +92,7 @@ def _needing_nodes(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> t
     living = _living(ctx, gang)
     unplaced = [pod for pod in living if _waits_alone(pod, ctx.cache)]
     spare = max(0, len(living) - _least(workload, living)) if unplaced else 0
-    needed = len(unplaced) > spare and workload.identity not in ctx.cache.leaving.values()
+    needed = len(unplaced) > spare and workload.identity not in ctx.cache.plans.leaving.values()
     return unplaced if needed else [], spare
 
 
@@ -186,7 +186,7 @@ def _may_reclaim(ctx: Context, workload: ObservedGang) -> bool:
     return bool(machine.config.preempt and machine.ledger.quotas and preemptible_gangs.names(machine, workload.gang))
 
 
-def _waits_alone(pod: pods.Pod, cache: world.World) -> bool:
+def _waits_alone(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod without devices lacks a node, and can get one before the rest of its gang does."""
     if pod.has_devices or pod.node or set(pod.gates) - {names.GATE}:
         return False

@@ -159,7 +159,7 @@ class _Unbound:
     def _has_empty_claim(self, pod: Pod, ours: bool) -> bool:
         cache = self.ctx.cache
         own = filter(None, (cache.claim(pod.namespace, ref.claim) for ref in pod.claims))
-        return any(claim.rows is None and (claim.uid in cache.holders) == ours for claim in own)
+        return any(claim.rows is None and (claim.uid in cache.plans.holders) == ours for claim in own)
 
     def _without_node(self) -> set[str]:
         """Return the UIDs of waiting pods whose planned nodes have become unschedulable or were filled by other pods.
@@ -295,7 +295,7 @@ class _Unbound:
         if not any(pod.group for pod in self.waiting):
             return []
         cache = self.ctx.cache
-        others = (pod for pod in cache.indexed.of(cache.indexed.waiting) if pod.uid not in cache.planned)
+        others = (pod for pod in cache.indexed.of(cache.indexed.waiting) if pod.uid not in cache.plans.planned)
         gated, tainted = pod_quorums.gated(self.waiting, others, self.ctx.objects), not cache.live.unowned()
         for pod in gated:
             if pod.gates != (names.GATE,) or not tainted or ownership.left_alone(replace(pod, gates=()), cache):

@@ -74,7 +74,7 @@ def without_devices(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
 
     def has_empty_claim(pod: pods.Pod) -> bool:
         own = (ctx.cache.claim(pod.namespace, entry.claim) for entry in pod.claims)
-        return any(claim and claim.rows is None and claim.uid not in ctx.cache.holders for claim in own)
+        return any(claim and claim.rows is None and claim.uid not in ctx.cache.plans.holders for claim in own)
 
     return [pod for pod in gang.pods if pod.unprepared and pod.ungated and has_empty_claim(pod)]
 

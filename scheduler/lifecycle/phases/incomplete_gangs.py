@@ -80,7 +80,7 @@ def reject(ctx: Context, gang: TrackedGang, problem: str, now: float) -> Step[No
 def holders_of_volumes(ctx: Context) -> volume_holders.VolumeHolders:
     """Return a helper that finds the gangs which use ReadWriteOncePod volumes."""
     return volume_holders.VolumeHolders(
-        ctx.view, ctx.compiled, ctx.registry, ctx.machine, ctx.cache.holders, ctx.priorities
+        ctx.view, ctx.compiled, ctx.registry, ctx.machine, ctx.cache.plans.holders, ctx.priorities
     )
 
 

@@ -56,7 +56,7 @@ class ClaimInheritance:
 
         This must run before the original pod's gang frees its quota, or a waiting gang would start on that quota.
         """
-        self._seen |= self.ctx.cache.unsettled
+        self._seen |= self.ctx.cache.pending.unsettled
         counted = {gang.name: gang for gang in self._orphans()}
         for name, gang in counted.items():
             if self.ctx.machine.hidden.get(name) != gang:
@@ -70,8 +70,13 @@ class ClaimInheritance:
         cache = self.ctx.cache
         for claim in self._unsettled() if self._counted else ():
             heir = shared_claims.heir(claim, cache) if _name(claim) in self._counted else None
-            gang = self.ctx.registry.gangs.get(cache.holders.get(heir.uid, "")) if heir else None
-            if gang and self._runs(gang) and gang.key in self.ctx.machine.held and claim.uid not in cache.receivers:
+            gang = self.ctx.registry.gangs.get(cache.plans.holders.get(heir.uid, "")) if heir else None
+            if (
+                gang
+                and self._runs(gang)
+                and gang.key in self.ctx.machine.held
+                and claim.uid not in cache.plans.receivers
+            ):
                 yield _name(claim), gang
 
     def pass_on(self, name: str, gang: TrackedGang) -> Step[None]:
@@ -92,9 +97,9 @@ class ClaimInheritance:
         """Yield, once each, the inherited claims that put a tenant over quota. Call this after reconciling all gangs."""
         cache, quotas = self.ctx.cache, self.ctx.machine.ledger.quotas
         seen, self._seen = self._seen, set()
-        self._reported = {key: uid for key, uid in self._reported.items() if key in cache.standalone}
-        for key in sorted(key for key in seen if key in cache.standalone) if quotas else ():
-            claim = cache.standalone[key]
+        self._reported = {key: uid for key, uid in self._reported.items() if key in cache.claim_index.standalone}
+        for key in sorted(key for key in seen if key in cache.claim_index.standalone) if quotas else ():
+            claim = cache.claim_index.standalone[key]
             pod, tenant = self._counted_for(claim)
             if pod is None or self._reported.get(key) == pod.uid:
                 continue
@@ -109,12 +114,12 @@ class ClaimInheritance:
         cache = self.ctx.cache
         if (orphan := self.ctx.machine.hidden.get(_name(claim))) is not None:
             return shared_claims.heir(claim, cache), orphan.tenant
-        pod, tenant = cache.pod_of(cache.receivers.get(claim.uid, "")), self._planned_for(claim)
+        pod, tenant = cache.pod_of(cache.plans.receivers.get(claim.uid, "")), self._planned_for(claim)
         return (pod, tenant) if pod is not None and tenant is not None and shared_claims.stays(pod) else (None, "")
 
     def _planned_for(self, claim: claims.Claim) -> str | None:
         """Return the tenant of the gang whose plan contains the claim, or None."""
-        key, held = self.ctx.cache.holders.get(claim.uid, ""), self.ctx.machine.held
+        key, held = self.ctx.cache.plans.holders.get(claim.uid, ""), self.ctx.machine.held
         return held[key].gang.tenant if key in held else None
 
     def _used_gpus(self, tenant: str) -> float:
@@ -136,7 +141,7 @@ class ClaimInheritance:
 
     def _unsettled(self) -> list[claims.Claim]:
         cache = self.ctx.cache
-        return [cache.standalone[key] for key in sorted(cache.unsettled)]
+        return [cache.claim_index.standalone[key] for key in sorted(cache.pending.unsettled)]
 
     def _may_pass(self, claim: claims.Claim) -> bool:
         """Return whether a claim with Muster's devices has live users, none of which is the pod that it was allocated for."""
@@ -144,7 +149,7 @@ class ClaimInheritance:
         users = filter(None, map(cache.pod, cache.gangs.users(claim)))
         staying = {user.uid for user in users if shared_claims.stays(user)}
         ours = any(cache.options.plans(row) for row in claim.rows or ())
-        return ours and bool(staying) and cache.receivers.get(claim.uid) not in staying
+        return ours and bool(staying) and cache.plans.receivers.get(claim.uid) not in staying
 
     def _orphans(self) -> Iterator[gangs.Gang]:
         """Yield a one-pod placeholder gang for each shared claim that is passing to an heir."""
@@ -153,10 +158,10 @@ class ClaimInheritance:
             pod = shared_claims.heir(claim, cache)
             if pod is None:
                 if not self._may_pass(claim):
-                    cache.unsettled.discard((claim.namespace, claim.name))
+                    cache.pending.settle((claim.namespace, claim.name))
                 continue
-            key = cache.holders.get(pod.uid, "")
-            passes = key in held or claim.uid in cache.receivers or _name(claim) in self._counted
+            key = cache.plans.holders.get(pod.uid, "")
+            passes = key in held or claim.uid in cache.plans.receivers or _name(claim) in self._counted
             if passes and (role := self._role(claim, pod)) is not None:
                 tenant = held[key].gang.tenant if key in held else self.ctx.view.tenant_of(pod)
                 yield gangs.Gang(_name(claim), (role,), priority=pod.priority, tenant=tenant)

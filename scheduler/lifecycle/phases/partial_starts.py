@@ -65,7 +65,7 @@ def _planned(ctx: Context, gang: TrackedGang) -> Iterator[Pod]:
     for each in gang.planned_pods:
         if (pod := ctx.cache.pod_of(each.uid)) is not None:
             yield pod
-        elif each.uid in ctx.cache.rejected_gone and each.uid in gang.startup.planned:
+        elif each.uid in ctx.cache.plans.rejected_gone and each.uid in gang.startup.planned:
             yield replace(gang.startup.planned[each.uid], node=each.node, phase="Failed", rejected=True)
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.claims import device_catalog, needs, pod_requests
-from scheduler.cluster import fleet, mirrored_objects, ownership, shared_claims, unpinned_pods, world
+from scheduler.cluster import caches, fleet, mirrored_objects, ownership, shared_claims, unpinned_pods
 from scheduler.model import annotations, gangs, names, node_constraints, requests
 from scheduler.node_rules import (
     device_ownership,
@@ -39,7 +39,7 @@ MOST_ODD = 32
 class GangView:
     """Derives gangs and pod requests from the cluster cache."""
 
-    cache: world.World
+    cache: caches.ClusterCache
 
     def context(self, compiled: fleet.Compiled) -> framework.Context:
         """Return the context for evaluating node rules."""
@@ -280,7 +280,7 @@ class GangView:
         expected = not pod.node or node_name.is_fixed(pod, self.cache)
         if expected and any(self.cache.claim(pod.namespace, ref.claim) is None for ref in pod.claims):
             if awaited := self.cache.missing_templates(pod):
-                why = self.cache.unmade.get((pod.namespace, awaited[0]))
+                why = self.cache.admission.unmade.get((pod.namespace, awaited[0]))
                 refused = f", which Muster can't create: {why}" if why else ""
                 raise outlines.NotYet(f"ResourceClaimTemplate {pod.namespace}/{awaited[0]}{refused}")
             self.wanted(pod, compiled)  # a claim that can't be planned is reported before it is waited for

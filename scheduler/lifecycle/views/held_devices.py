@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from scheduler.cluster import fleet, foreign_usage, ownership, shared_claims, world
+from scheduler.cluster import caches, fleet, foreign_usage, ownership, shared_claims
 from scheduler.model import requests
 from scheduler.model.resource_slices import vendors
 from scheduler.objects import claims, pods
@@ -10,7 +10,7 @@ from scheduler.snapshot import snapshots
 from scheduler.workloads import observed_gangs, plans
 
 
-def claims_of(cache: world.World, pod: pods.Pod) -> dict[str, claims.Claim]:
+def claims_of(cache: caches.ClusterCache, pod: pods.Pod) -> dict[str, claims.Claim]:
     """Return the pod's existing ResourceClaims by name, except shared claims that are accounted to another pod."""
     lent = shared_claims.borrowed(pod, cache)
     named = ((ref.claim, cache.claim(pod.namespace, ref.claim)) for ref in pod.claims if ref.claim)
@@ -18,7 +18,7 @@ def claims_of(cache: world.World, pod: pods.Pod) -> dict[str, claims.Claim]:
 
 
 def grants(
-    cache: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
+    cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
 ) -> tuple[snapshots.Grant, ...] | None:
     """Return the grants that the gang's pods already hold, in rank order, or None unless every pod has its devices."""
     if workload.gang is None or len(workload.members) < workload.gang.minimum:
@@ -34,7 +34,7 @@ def grants(
 
 
 def grant_of(
-    cache: world.World, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
+    cache: caches.ClusterCache, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
 ) -> snapshots.Grant | None:
     """Return the node and devices that a pod already holds, through fully allocated claims or a device plugin, or None."""
     if shared_claims.holder(pod, cache) is not None:
@@ -60,7 +60,7 @@ def grant_of(
 
 
 def _of_plugin(
-    cache: world.World, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
+    cache: caches.ClusterCache, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
 ) -> snapshots.Grant | None:
     """Return the grant for a pod's device plugin resources on the node to which it is bound or pinned, or None."""
     row, machine = compiled.topology.row.get(pod.place), cache.live.machine(pod.place)
@@ -71,7 +71,7 @@ def _of_plugin(
     return held if held.mask or held.accelerators else None
 
 
-def standing(cache: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> plans.Plan:
+def standing(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> plans.Plan:
     """Reconstruct a gang's plan from its already allocated claims."""
     planned = []
     for member in workload.members:
@@ -91,7 +91,7 @@ def _has_only_nics(claim: claims.Claim) -> bool:
     return bool(claim.rows) and all(row.driver in vendors.NICS for row in claim.rows or ())
 
 
-def unplugged(cache: world.World, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
+def unplugged(cache: caches.ClusterCache, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
     """Return whether a pod's node was removed, or became unschedulable and lost the pod's devices before binding.
 
     The second case does not apply to a pod without a controller, which waits for the node to recover.
@@ -103,14 +103,14 @@ def unplugged(cache: world.World, pod: pods.Pod, compiled: fleet.Compiled) -> bo
     return replaceable and compiled.closes(place, pod.nodes) and _unpublished(cache, pod, compiled)
 
 
-def hidden(cache: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> str:
+def hidden(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> str:
     """Return an existing node that no longer publishes the devices of a running or ungated pod of the gang, or ""."""
     there = (member.pod for member in workload.members if cache.live.node(member.pod.place))
     held = (pod for pod in there if not (pod.finished or unplugged(cache, pod, compiled)))
     return next((pod.place for pod in held if _unpublished(cache, pod, compiled)), "")
 
 
-def _unpublished(cache: world.World, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
+def _unpublished(cache: caches.ClusterCache, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
     """Return whether a pod has devices that its node does not publish now."""
     plans = cache.live.options.plans
     held = [row for claim in claims_of(cache, pod).values() for row in claim.rows or () if plans(row)]

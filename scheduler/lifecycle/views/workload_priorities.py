@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field, replace
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import caches, mirror
 from scheduler.model import gangs
 from scheduler.objects import kueue
 from scheduler.workloads import observed_gangs, well_known
@@ -18,7 +18,7 @@ def given(gang: gangs.Gang, workload: kueue.Workload) -> gangs.Gang:
 class WorkloadPriorities:
     """Indexes Kueue Workloads by their owner, in order to apply their priorities to gangs."""
 
-    cache: world.World
+    cache: caches.ClusterCache
     _by_owner: dict[str, set[mirror.Key]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:

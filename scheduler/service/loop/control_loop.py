@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
-from scheduler.cluster import fleet, foreign_usage, mirror, world
+from scheduler.cluster import caches, fleet, foreign_usage, mirror
 from scheduler.documents import in_force
 from scheduler.forecast import start_times
 from scheduler.gang import decision_machine, events, foreign_pods, run_times
@@ -119,7 +119,7 @@ class ControlLoop:
         The configuration documents. They are applied before adoption, and in the iteration after each change.
     """
 
-    cache: world.World
+    cache: caches.ClusterCache
     view: gang_views.GangView
     settings: Settings
     make: Callable[[fleet.Compiled], journals.Journal | decision_machine.Machine]
@@ -244,7 +244,7 @@ class ControlLoop:
         now, began = self.clock(), time.perf_counter()
         self.turns += 1
         self.cache.store.catch_up()
-        self.cache.wake.clear()
+        self.cache.pending.wake.clear()
         self._usage.update_bound_pods(now)
         self._gangs.apply_write_results(self.executor.take_done(), now)
         self.documents.update(self, now)
@@ -255,7 +255,7 @@ class ControlLoop:
         if self.leads:
             self.core.run(self._closed.step(now), now)
             if self._gangs.intake.is_under_way:  # new Kueue requests come after the gangs that were already waiting
-                self.cache.wake.set()
+                self.cache.pending.wake.set()
             else:
                 self._reservations.take(now)
             while self._evictions:
@@ -285,7 +285,7 @@ class ControlLoop:
         """
         if self.cache.store.hurry():
             self._turned.clear()
-            self.cache.wake.set()
+            self.cache.pending.wake.set()
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._turned.wait(), TURN_S)
 
@@ -303,7 +303,7 @@ class ControlLoop:
         Kueue's admission check gets the result.
         """
         self._asked.append((workload, reserver))
-        self.cache.wake.set()
+        self.cache.pending.wake.set()
 
     def runs_for(self, key: str, reserver: str) -> None:
         """Link a gang that a previous leader placed to its Kueue Workload, so that the admission check stays up to date."""
@@ -313,7 +313,7 @@ class ControlLoop:
     def cancel(self, reserver: str) -> None:
         """Queue the cancellation of a Kueue Workload's reservation. It has no effect once the pods exist."""
         self._asked.append((None, reserver))
-        self.cache.wake.set()
+        self.cache.pending.wake.set()
 
     def reconfigure(self, event: events.Event, now: float) -> None:
         """Apply a configuration event and re-evaluate the waiting gangs. Call this only within a loop iteration."""
@@ -326,15 +326,13 @@ class ControlLoop:
 
     def _name_tenants(self) -> bool:
         """Copy the tenants and their permitted namespaces to the cache, and return whether they changed."""
-        cache, before = self.cache, (self.cache.with_quota, self.cache.tenant_namespaces)
-        cache.with_quota = frozenset(self.machine.ledger.quotas)
-        cache.tenant_namespaces = {tenant.name: tenant.namespaces for tenant in self.machine.config.tenants}
-        return before != (cache.with_quota, cache.tenant_namespaces)
+        namespaces = {tenant.name: tenant.namespaces for tenant in self.machine.config.tenants}
+        return self.cache.admission.set_tenants(self.machine.ledger.quotas, namespaces)
 
     def request_eviction(self, event: events.EvictionRequested) -> None:
         """Queue an eviction request for the decision machine's next iteration."""
         self._evictions.append(event)
-        self.cache.wake.set()
+        self.cache.pending.wake.set()
 
     def declined(self) -> Iterator[tracked_gangs.TrackedGang]:
         """Yield the untracked gangs whose Kueue admission check was declined and whose Workloads still exist."""
@@ -351,7 +349,7 @@ class ControlLoop:
         """Create the decision machine for the current cluster, and wire up the loop's components."""
         settings = self.settings
         compiled = self.cache.compile(settings.policy, settings.target)
-        self.cache.fleet_changed = False
+        self.cache.pending.take_fleet_change()
         registry = gang_registry.GangRegistry(self._mark, self.tracked)
         journal = self.make(compiled)
         self.core = decisions.Decisions(self.cache, self.view, self.executor, registry, journal, compiled)
@@ -368,12 +366,12 @@ class ControlLoop:
         core.epoch_s = core.wall_clock() - self.clock()
         core.signs = scheduler_signs.SchedulerSigns(self.clock, settings.bind_s)
         core.patience = patience.Patience(settings.bind_s, PATIENCE_S, RESPAWN_S, self.machine.config.reservation_s)
-        self.cache.listeners += (core.budgets.take, core.priorities.take, core.signs.take)
+        self.cache.listen(core.budgets.take, core.priorities.take, core.signs.take)
         self._gangs, self._preparation = gang_updates.GangSync(core), standbys.Preparation(core)
         self._reservations = reservation_requests.ReservationRequests(self.core, self._gangs, self._asked)
         self._podless = podless_groups.PodlessGroups(self.cache, self.executor.recorder.record, PATIENCE_S)
         if self.leads:
-            self.cache.listeners += (self._reservations.changed, self._podless.take, self._note_holders)
+            self.cache.listen(self._reservations.changed, self._podless.take, self._note_holders)
 
     def _note_holders(self, change: mirror.Change) -> None:
         """Flag wait messages for a refresh if an allocated claim that they may name changes its users or is being deleted."""
@@ -381,18 +379,18 @@ class ControlLoop:
             return
         before, after = change.before, change.after
         if after.rows and (before.reserved, before.deleting) != (after.reserved, after.deleting):
-            late = any(uid == after.uid for _, uid in self.cache.unreleased)
+            late = any(uid == after.uid for _, uid in self.cache.plans.unreleased)
             held = any("/" in user for user in before.reserved)
-            self._holders_changed |= late or held or change.key in self.cache.standalone
+            self._holders_changed |= late or held or change.key in self.cache.claim_index.standalone
 
     def _mark(self, identity: observed_gangs.Identity) -> None:
-        self.cache.gangs.dirty.setdefault(identity.key, identity)
+        self.cache.pending.requeue_gang(identity)
 
     async def _sleep(self) -> None:
         """Wait for a change in the cluster or for the next timer."""
         # These gangs were requeued late in the last iteration, or postponed by it.
-        if self.leads and (self.cache.gangs.dirty or self._gangs.intake.is_under_way):
-            self.cache.wake.set()
+        if self.leads and (self.cache.pending.gangs or self._gangs.intake.is_under_way):
+            self.cache.pending.wake.set()
         search = self.offer_search.due(self.machine) if self.leads else math.inf
         due = min(self.machine.next_tick(), search, self.core.registry.next_due(), self._usage.next_due)
         due = min(due, self.core.overdue.next_due, self._podless.next_due, self._ages_at()) if self.leads else due
@@ -400,7 +398,7 @@ class ControlLoop:
         timeout = None if due == math.inf else max(0.0, due - self.clock())
         try:
             async with asyncio.timeout(timeout):
-                await self.cache.wake.wait()
+                await self.cache.pending.wake.wait()
         except TimeoutError:
             return
         await asyncio.sleep(max(REST_S, min(REST_GANG_S * self.cache.gangs.progress.under_way, REST_MAX_S)))

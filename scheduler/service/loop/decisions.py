@@ -4,7 +4,7 @@ import math
 import time
 from collections.abc import Callable, Iterable
 
-from scheduler.cluster import fleet, shared_claims, world
+from scheduler.cluster import caches, fleet, shared_claims
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import deadlines, decision_machine, effects, events
 from scheduler.gang.diagnosis import diagnoses
@@ -66,7 +66,7 @@ class Decisions(context.Context):
 
     def __init__(
         self,
-        cache: world.World,
+        cache: caches.ClusterCache,
         view: gang_views.GangView,
         executor: executors.Executor,
         registry: gang_registry.GangRegistry,
@@ -157,9 +157,9 @@ class Decisions(context.Context):
         """Mark planned pods and their claims for re-evaluation in the next update of foreign usage."""
         entries = list(planned)
         for pod in plan_members.pods_of(self.cache, namespace, entries):
-            self.cache.moved_pods.setdefault(pod.uid, pod)
+            self.cache.pending.requeue_pod(pod)
         for claim in plan_members.claims_of(self.cache, namespace, entries):
-            self.cache.moved_claims.setdefault(claim.uid, claim)
+            self.cache.pending.requeue_claim(claim)
 
     def report_why(self, gang: tracked_gangs.TrackedGang) -> None:
         """Diagnose and report why a gang waits, if it does."""

@@ -6,11 +6,11 @@ Nothing here decides. Each method returns at once, and the control loop collects
 import asyncio
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import KW_ONLY, dataclass, field, replace
 
 import aiohttp
 
-from scheduler.cluster import shared_claims
+from scheduler.cluster import plan_indexes, shared_claims
 from scheduler.common.apiserver import errors
 from scheduler.gang import effects
 from scheduler.lifecycle import patience, tracked_gangs
@@ -78,9 +78,6 @@ class Executor(gang_reports.GangReports):
 
     Attributes
     ----------
-    members : dict of UID to gang
-        The pods and claims of all current plans.
-    members_node : dict of pod UID to node
     unbegun : dict of Task to Plan or None
         Write tasks that still wait for their devices, each with the plan that applies in the meantime.
     late : set of str
@@ -101,13 +98,13 @@ class Executor(gang_reports.GangReports):
     answer: Callable[[str, reservation_answer.Answer], None]
     came: Callable[[str], None] = lambda _: None
     observer: observers.Observer = field(default_factory=observers.Observer)
-    members: dict[str, str] = field(default_factory=dict)
-    members_node: dict[str, str] = field(default_factory=dict)
+    _: KW_ONLY
+    plan_index: plan_indexes.PlanIndex
     unbegun: dict[object, plans.Plan | None] = field(default_factory=dict)
     late: set[str] = field(default_factory=set)
     _done: list[WriteResult] = field(default_factory=list)
-    reword: Callable[[str, str], None] = field(default=lambda _uid, _message: None, kw_only=True)
-    deadline: Callable[[str], float | None] = field(default=lambda _: None, kw_only=True)
+    reword: Callable[[str, str], None] = field(default=lambda _uid, _message: None)
+    deadline: Callable[[str], float | None] = field(default=lambda _: None)
     overdue: Callable[[Sequence[pods.Pod]], str] = field(default=lambda _: "", init=False)
     late_since: dict[str, float] = field(default_factory=dict, init=False)
     abandoned: set[str] = field(default_factory=set, init=False)
@@ -115,11 +112,6 @@ class Executor(gang_reports.GangReports):
     kept_until: dict[str, float] = field(default_factory=dict, init=False)
     _terms: dict[str, str] = field(default_factory=dict, init=False)
     _still_gated: set[str] = field(default_factory=set, init=False)
-
-    def __post_init__(self) -> None:
-        gang_reports.GangReports.__post_init__(self)
-        self.cache.planned = self.members_node
-        self.cache.holders = self.members
 
     async def close(self) -> None:
         """Cancel all pending writes. The next leader completes or rolls back what is unfinished."""
@@ -133,25 +125,11 @@ class Executor(gang_reports.GangReports):
 
     def remember(self, plan: plans.Plan, key: str) -> None:
         """Index the pods and claims of a plan as belonging to the gang `key`."""
-        for pod in plan.pods:
-            self.members[pod.uid] = key
-            self.members_node[pod.uid] = pod.node
-            self.cache.replanned(pod.uid)
-            self.cache.unsettle(plan.identity.namespace, (claim.name for claim in pod.claims))
-            for claim in pod.claims:
-                self.members[claim.uid] = key
-                self.cache.receivers[claim.uid] = pod.uid
+        self.plan_index.add(plan, key)
 
     def forget(self, plan: plans.Plan) -> None:
         """Remove a plan's pods and claims from the index, so that they count as foreign usage."""
-        for pod in plan.pods:
-            self.members.pop(pod.uid, None)
-            self.members_node.pop(pod.uid, None)
-            self.cache.replanned(pod.uid)
-            self.cache.unsettle(plan.identity.namespace, (claim.name for claim in pod.claims))
-            for claim in pod.claims:
-                self.members.pop(claim.uid, None)
-                self.cache.receivers.pop(claim.uid, None)
+        self.plan_index.remove(plan)
 
     def write(self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None) -> None:
         """Start a task that writes the plan `new` once no other claim holds its devices."""
@@ -237,7 +215,7 @@ class Executor(gang_reports.GangReports):
                 self.abandoned.difference_update(pod.uid for pod in living)
                 for identity in filter(None, (self.cache.gangs.gang_of((pod.namespace, pod.name)) for pod in living)):
                     self.cache.gangs.mark(identity.key)
-                self.cache.wake.set()
+                self.cache.pending.wake.set()
 
         self.abandoned.update(pod.uid for pod in living)
         self._later(f"abandon {gang.key}", take_back())
@@ -303,7 +281,7 @@ class Executor(gang_reports.GangReports):
                 identity = self.cache.gangs.gang_of((pod.namespace, pod.name))
                 if identity is not None:
                     self.cache.gangs.mark(identity.key)
-                    self.cache.wake.set()
+                    self.cache.pending.wake.set()
                 raise
 
         if pod.uid not in self._still_gated:
@@ -526,7 +504,7 @@ class Executor(gang_reports.GangReports):
             problem = fenced_client.in_words(error)
             stands = before
         self._done.append(WriteResult(gang.key, new, problem, stands, ungate_refused=ungate_refused))
-        self.cache.wake.set()
+        self.cache.pending.wake.set()
 
     async def _free(self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None) -> None:
         """Wait until no other pod holds the plan's devices, and report the blocking pods if that takes long."""
@@ -552,13 +530,13 @@ class Executor(gang_reports.GangReports):
                     reported = text
                     await self.report_occupied(gang, text, grows)
                     self.retold.add(gang.key)
-                    self.cache.wake.set()
+                    self.cache.pending.wake.set()
 
             # other devices don't help if the victims' constraints block it
             if occupied_devices.holders(self.cache, new):
                 self.late.add(gang.key)
             self.retold.add(gang.key)
-            self.cache.wake.set()
+            self.cache.pending.wake.set()
             try:
                 await devices_free.wait(self.cache, new, late=report_overdue)
             except TimeoutError as last:
@@ -588,4 +566,4 @@ class Executor(gang_reports.GangReports):
         except plan_writer.FAILED as error:
             problem = fenced_client.in_words(error)
         self._done.append(WriteResult(key, stands, problem, rest, ungate_refused=ungate_refused))
-        self.cache.wake.set()
+        self.cache.pending.wake.set()

@@ -48,7 +48,7 @@ class GangSync:
     def adopt_running(self, now: float) -> None:
         """Adopt at startup the gangs that already have devices, before any other gang is placed."""
         core = self.core
-        for identity in list(core.cache.gangs.dirty.values()):
+        for identity in list(core.cache.pending.gangs.values()):
             for workload in map(core.priorities.apply, self._waiters.see(identity)):
                 if not workload.evicted and any(not member.pod.gone for member in workload.members):
                     gang = self.track(workload)
@@ -76,7 +76,7 @@ class GangSync:
         core.registry.wake(now)
         incomplete_gangs.holders_of_volumes(core).forget(now)
         core.run(self._inherited.count(), now)
-        changed, core.cache.gangs.dirty = core.cache.gangs.dirty, {}
+        changed = core.cache.pending.take_gangs()
         self._follow_starts(changed, now)
         held, equals = core.machine.held, self._waiters.underived
         # Running gangs come first, because they may have waited for the free capacity since before this leader. The
@@ -107,10 +107,10 @@ class GangSync:
 
         The gang's old pods may be gone, and Kueue may have evicted other gangs for it.
         """
-        dirty, own = self.core.cache.gangs.dirty, identities.base(workload.identity).key
+        pending, own = self.core.cache.pending, identities.base(workload.identity).key
         self.core.run(self._inherited.count(), now)
-        for key in [key for key in dirty if key == own or key in self.core.machine.held]:
-            self._reconcile(dirty.pop(key), now)
+        for key in [key for key in pending.gangs if key == own or key in self.core.machine.held]:
+            self._reconcile(pending.take_gang(key), now)
 
     def choose_again(self, now: float) -> None:
         """Try other devices for the gangs whose planned devices are still held by other pods."""
@@ -157,7 +157,7 @@ class GangSync:
 
         Deriving their gangs again would dominate the iteration.
         """
-        starting, self.core.cache.gangs.starting = self.core.cache.gangs.starting, {}
+        starting = self.core.cache.pending.take_starting()
         for key, started in starting.items():
             for gang in self.core.registry.stages(key) if key not in changed else ():
                 gang.workload = gang.workload.with_progress(started)

@@ -167,7 +167,7 @@ def _report(core: Decisions, report: Report) -> None:
         case Topic.EVICTED:
             executor.reword(gang.promised, reservation_answer.EVICTED)
         case Topic.DEVICE_CONFLICT:
-            core.cache.wake.set()
+            core.cache.pending.wake.set()
             executor.report_conflict(gang, text)
         case topic:
             CHANNELS.get(topic, Executor.report_short)(executor, gang, text)

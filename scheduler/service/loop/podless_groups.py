@@ -3,7 +3,7 @@
 import math
 from dataclasses import dataclass, field
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import caches, mirror
 from scheduler.workloads import operators
 from scheduler.workloads.groups import group_labels, group_objects
 from scheduler.writer import evictors, kubernetes_events
@@ -24,7 +24,7 @@ class PodlessGroups:
         The time of the next check, or infinity.
     """
 
-    cache: world.World
+    cache: caches.ClusterCache
     record: evictors.Record
     patience_s: float
     next_due: float = math.inf

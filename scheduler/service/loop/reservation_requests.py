@@ -60,23 +60,23 @@ class ReservationRequests:
             for key in self.core.reported_for_workloads.pop(change.key, ()):
                 if key in self.core.registry.gangs:
                     self.core.registry.look_again(self.core.registry.gangs[key])
-                    self.core.cache.wake.set()
+                    self.core.cache.pending.wake.set()
         if change.before is None:
             return
         if change.after is None or change.after.uid != change.before.uid or _has_ended(change.after):
             self._ended.add(change.before.uid)
-            self.core.cache.wake.set()
+            self.core.cache.pending.wake.set()
         elif _asks_otherwise(change.before, change.after):
             self._outdate(change.after.uid)
         elif self._obstacles and (change.after.true, change.after.checks) != (change.before.true, change.before.checks):
-            self.core.cache.wake.set()
+            self.core.cache.pending.wake.set()
 
     def _outdate(self, reserver: str) -> None:
         """Make the next iteration report that the last refusal of the Workload `reserver` is outdated."""
         for key, (uid, _) in self.core.declined.items():
             if uid == reserver and key in self._unasked:
                 self._unasked[key] = 0.0
-        self.core.cache.wake.set()
+        self.core.cache.pending.wake.set()
 
     def take(self, now: float) -> None:
         """Process the queued reservation requests and cancellations in order."""
@@ -130,7 +130,7 @@ class ReservationRequests:
         self._forget_ended()
         self._report_reserved(now)
         if self.core.answers:  # the freed capacity has caused further refusals
-            self.core.cache.wake.set()
+            self.core.cache.pending.wake.set()
 
     def _with_offer(
         self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer, now: float
@@ -216,7 +216,7 @@ class ReservationRequests:
             self.core.executor.came(gang.reserver)
             self.core.executor.reword(gang.reserver, why)
             self.core.run(kueue_reservations.release(self.core, gang, now), now)
-            self.core.cache.wake.set()
+            self.core.cache.pending.wake.set()
         return bool(why)
 
     def _report_obstacle(self, gang: tracked_gangs.TrackedGang, obstacle: str, now: float) -> None:

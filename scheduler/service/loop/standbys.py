@@ -9,7 +9,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from scheduler.cluster import foreign_usage, world
+from scheduler.cluster import caches, foreign_usage
 from scheduler.gang import events
 from scheduler.objects import pods
 from scheduler.service.loop import decisions
@@ -31,28 +31,28 @@ class Preparation:
     @property
     def next_due(self) -> float:
         """Return when gangs are derived next; infinite for never."""
-        return self._free_at if self.core.cache.gangs.dirty else math.inf
+        return self._free_at if self.core.cache.pending.gangs else math.inf
 
     def step(self, now: float) -> None:
         """Derive some of the gangs that have changed, if it is time."""
-        core, gangs = self.core, self.core.cache.gangs
-        gangs.starting.clear()
+        core, pending = self.core, self.core.cache.pending
+        pending.take_starting()
         if now < self.next_due:
             return
-        for key in list(itertools.islice(gangs.dirty, AT_ONCE)):
-            gangs.unsubscribe_started(key)
-            list(core.view.see(gangs.dirty.pop(key), core.compiled))
-        self._free_at = now if gangs.dirty else now + PAUSE_S
+        for key in list(itertools.islice(pending.gangs, AT_ONCE)):
+            core.cache.gangs.unsubscribe_started(key)
+            list(core.view.see(pending.take_gang(key), core.compiled))
+        self._free_at = now if pending.gangs else now + PAUSE_S
 
 
-def take_over(cache: world.World, counted: foreign_usage.ForeignUsage) -> list[list[events.Occupied]]:
+def take_over(cache: caches.ClusterCache, counted: foreign_usage.ForeignUsage) -> list[list[events.Occupied]]:
     """Prepare a standby's cache for a new loop, and return the usage events of its plain pods, grouped by equal requests.
 
     A plain pod is running, belongs to no gang, has no devices or volumes, and is unchanged since the standby counted
     it. Its usage depends only on the pod itself. All other pods are counted again.
     """
     of_gangs = (pod.uid for gang in cache.gangs.heeded() for pod in cache.gangs.members(gang.key))
-    special = {*of_gangs, *cache.moved_pods}
+    special = {*of_gangs, *cache.pending.moved_pods}
     plain: dict[tuple[int, int | None], list[events.Occupied]] = {}
     others: dict[str, pods.Pod] = {}
     for pod in cache.store["pods"].values():

@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 
-from scheduler.cluster import foreign_devices, foreign_usage, pending_daemons, shared_claims, world
+from scheduler.cluster import caches, foreign_devices, foreign_usage, pending_daemons, shared_claims
 from scheduler.gang import events
 from scheduler.model import claims, node_constraints, nodes, requests
 from scheduler.node_rules import node_name, node_volume_limits, registry
@@ -30,7 +30,7 @@ CROWD = 1000
 class UsageUpdates:
     """Compares the fleet and its usage with what was last reported to the machine."""
 
-    cache: world.World
+    cache: caches.ClusterCache
     core: decisions.Decisions
     foreign: foreign_usage.ForeignUsage
     verifier: verifiers.Verifier
@@ -56,7 +56,7 @@ class UsageUpdates:
         self.update_closed_nodes(now)
         held = {
             (row.pool, row.device)
-            for on_node in self.cache.on_pool.values()
+            for on_node in self.cache.claim_index.on_pool.values()
             for claim in on_node.values()
             for row in claim.rows or ()
         }
@@ -64,9 +64,8 @@ class UsageUpdates:
 
     def update_fleet(self, now: float) -> None:
         """Recompile the topology if nodes or devices have changed, and send the changes to the decision machine."""
-        if not self.cache.fleet_changed:
+        if not self.cache.pending.take_fleet_change():
             return
-        self.cache.fleet_changed = False
         before = self.core.compiled
         compiled = self.core.compiled = self.cache.compile(self.policy, self.target)
         if compiled.scoring is not before.scoring:
@@ -128,11 +127,11 @@ class UsageUpdates:
 
         Deferred changes can span seconds, so one pod may already use the capacity that another has freed.
         """
-        self._report_bound(list(self.cache.moved_pods), now)
+        self._report_bound(list(self.cache.pending.moved_pods), now)
 
     def count_crowd(self, now: float) -> Iterator[None]:
         """Run `update_bound_pods` in batches if there are many pods, yielding in between. The cluster may change meanwhile."""
-        uids = list(self.cache.moved_pods)
+        uids = list(self.cache.pending.moved_pods)
         if len(uids) <= CROWD:
             return
         for first in range(0, len(uids), CROWD):
@@ -143,7 +142,7 @@ class UsageUpdates:
     def _report_bound(self, uids: Iterable[str], now: float) -> None:
         follows: list[events.Event] = []
         for uid in uids:
-            pod = self.cache.moved_pods[uid]
+            pod = self.cache.pending.moved_pods[uid]
             # A DaemonSet pod may appear in the iteration in which its node becomes schedulable, and then has no
             # placeholder.
             if not (pod.node or pod.owner.kind == "DaemonSet") or pod.claims or pod.finished or self._is_ours(uid, pod):
@@ -156,7 +155,7 @@ class UsageUpdates:
 
     def _is_ours(self, uid: str, pod: pods.Pod) -> bool:
         """Return whether a pod is not foreign usage, because it is deleted or accounted to a gang."""
-        planned = self.core.executor.members
+        planned = self.cache.plans.holders
         if uid in planned or uid not in self.cache.by_uid:
             return True
         return bool(pod.claims) and (
@@ -173,12 +172,12 @@ class UsageUpdates:
 
     def update_foreign_usage(self, now: float) -> None:
         """Send the decision machine the changed usage of pods and claims that belong to no plan."""
-        moved, self.cache.moved_pods = self.cache.moved_pods, {}
-        claims, self.cache.moved_claims = self.cache.moved_claims, {}
-        planned = self.core.executor.members
+        moved = self.cache.pending.take_pods()
+        claims = self.cache.pending.take_claims()
+        planned = self.cache.plans.holders
         self.core.victims = {uid for uid in self.core.victims if uid in self.cache.by_uid}
         self._update_ending(moved, now)  # before a gang requests the capacity that these pods free
-        mounted, self.cache.mounted.moved = self.cache.mounted.moved, set()
+        mounted = self.cache.mounted.take_moved()
         self._update_volumes(mounted, now)  # before a pod gives back what is still attached
         self._report_moved(moved, now)
         for uid, claim in claims.items():
@@ -188,8 +187,7 @@ class UsageUpdates:
                 self.core.decide(event, now)
             self._update_ending(self.core.victims.intersection(self.foreign.users.get(uid, ())), now)
         self._update_volumes(mounted | {pod.node for pod in moved.values() if pod.mounts}, now)
-        if self.cache.foreign_changed or any(map(self._has_foreign_devices, moved.values())):
-            self.cache.foreign_changed = False
+        if self.cache.pending.take_foreign_change() or any(map(self._has_foreign_devices, moved.values())):
             self._update_foreign_devices(now)
         users = (user for uid in claims for user in self.foreign.users.get(uid, ()))
         self._update_ending((*moved, *users), now)
@@ -234,11 +232,11 @@ class UsageUpdates:
             self.core.decide(event, now)
 
     def _has_foreign_devices(self, pod: pods.Pod) -> bool:
-        return any((pod.namespace, ref.claim) in self.cache.foreign_claims for ref in pod.claims)
+        return any((pod.namespace, ref.claim) in self.cache.claim_index.foreign_claims for ref in pod.claims)
 
     def _counted(self, uid: str) -> tuple[tuple[str, int], ...]:
         """Return the resources that the machine counts with a pod."""
-        gang = self.core.registry.gangs.get(self.cache.holders.get(uid, ""))
+        gang = self.core.registry.gangs.get(self.cache.plans.holders.get(uid, ""))
         if gang is not None and gang.placement is not None:
             rank, grants = gang.ranked.index(uid) if uid in gang.ranked else math.inf, gang.placement.grants
             return grants[int(rank)].resources if rank < len(grants) else ()
@@ -260,10 +258,10 @@ class UsageUpdates:
             else:
                 late.append(holder)
         for uid in (uid for holder in late for uid in self.foreign.users_of(holder)):
-            if (successor := self.cache.leaving.pop(uid, None)) is not None:  # its constraints apply to that gang again
-                self.cache.gangs.mark(successor.key)
+            if (successor := self.cache.plans.remove_victim(uid)) is not None:
+                self.cache.gangs.mark(successor.key)  # its constraints apply to that gang again
         follows = list(self.foreign.not_ending(late))
-        self.cache.unreleased = self.foreign.unreleased()
+        self.cache.plans.set_unreleased(self.foreign.unreleased())
         for event in follows:
             self.core.decide(event, now)
 
@@ -304,12 +302,14 @@ class UsageUpdates:
         After a reboot, such devices are in existing claims. After a driver is installed, device plugin pods may use
         them.
         """
-        planned, returned, live = self.core.executor.members, [], self.cache.live
+        planned, returned, live = self.cache.plans.holders, [], self.cache.live
         changed = {name for name in changed if name in after.row}
         there = (pod for name in changed for pod in self.cache.indexed.on_node(name) if pod.extended)
         plugged = {pod.node for pod in there if not pod.finished and foreign_usage.is_plugged(pod, live)}
-        for name in sorted(plugged | (self.cache.on_pool.keys() & changed)):
-            others = [claim for claim in self.cache.on_pool.get(name, {}).values() if claim.uid not in planned]
+        for name in sorted(plugged | (self.cache.claim_index.on_pool.keys() & changed)):
+            others = [
+                claim for claim in self.cache.claim_index.on_pool.get(name, {}).values() if claim.uid not in planned
+            ]
             rows = [row for claim in others for row in claim.rows or () if row.pool == name]
             used = {row.device for row in rows}
             machine, index = after.nodes[after.row[name]], before.row.get(name)
@@ -322,8 +322,8 @@ class UsageUpdates:
     def _recount(self, nodes: Collection[str]) -> None:
         """Mark the claims and device plugin pods on `nodes` for recounting, because the nodes' devices may have changed."""
         for node in sorted(nodes):
-            for claim in self.cache.on_pool.get(node, {}).values():
-                self.cache.moved_claims.setdefault(claim.uid, claim)
+            for claim in self.cache.claim_index.on_pool.get(node, {}).values():
+                self.cache.pending.requeue_claim(claim)
         there = (pod for node in nodes for pod in self.cache.indexed.on_node(node))
         self.cache.recount((pod.namespace, pod.name) for pod in there if pod.extended)
 

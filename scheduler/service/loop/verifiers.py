@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 import structlog
 
-from scheduler.cluster import double_allocation, foreign_usage, world
+from scheduler.cluster import caches, double_allocation, foreign_usage
 from scheduler.gang import events
 from scheduler.messages import event_messages
 from scheduler.model import devices
@@ -51,7 +51,7 @@ class Verifier:
         Devices of Muster's driver without the taint.
     """
 
-    cache: world.World
+    cache: caches.ClusterCache
     record: RecordEvent = silent
     owned: bool = True
     standing: dict[str, tuple[double_allocation.Conflict, ...]] = field(default_factory=dict)
@@ -60,7 +60,7 @@ class Verifier:
 
     def devices(self, foreign: foreign_usage.ForeignUsage) -> Iterator[events.Event]:
         """Check the changed pools for double allocations, and yield the events that exclude or readmit those devices."""
-        pools, self.cache.moved_pools = self.cache.moved_pools, set()
+        pools = self.cache.pending.take_pools()
         if not pools:
             return
         changed = [pool for pool in sorted(pools) if self._pool(pool)]
@@ -71,9 +71,8 @@ class Verifier:
 
     def taints(self) -> None:
         """If published devices have changed, report the devices of Muster's driver that lack the ownership taint."""
-        if not self.owned or not self.cache.devices_changed:
+        if not self.owned or not self.cache.pending.take_device_change():
             return
-        self.cache.devices_changed = False
         # Another driver's devices lack the taint unless an administrator has asked for it.
         live = self.cache.live
         missing = sorted(live.unowned().items())
@@ -94,12 +93,14 @@ class Verifier:
 
     def recount(self, nodes: Iterable[str] | None = None) -> None:
         """Make the next call of `devices` recheck the claims on `nodes` (all by default), whose devices may have changed."""
-        self.cache.moved_pools.update(self.cache.on_pool if nodes is None else self.cache.on_pool.keys() & nodes)
+        self.cache.pending.add_pools(
+            self.cache.claim_index.on_pool if nodes is None else self.cache.claim_index.on_pool.keys() & nodes
+        )
 
     def _pool(self, pool: str) -> bool:
         """Compare the claims of one pool with each other, report new conflicts, and return whether anything changed."""
         before = self.standing.pop(pool, ())
-        held = self.cache.on_pool.get(pool, {})
+        held = self.cache.claim_index.on_pool.get(pool, {})
         current = tuple(
             double_allocation.conflicts((_within(conflict, pool) for conflict in held.values()), self.cache.live)
         )
@@ -137,7 +138,7 @@ def _within(claim: claims.Claim, pool: str) -> claims.Claim:
 
 
 def _closed(
-    conflicts: Iterable[double_allocation.Conflict], cache: world.World
+    conflicts: Iterable[double_allocation.Conflict], cache: caches.ClusterCache
 ) -> dict[tuple[str, str], snapshots.Grant]:
     """Return, by node and device name, a grant that blocks the remaining capacity of each conflicting device.
 

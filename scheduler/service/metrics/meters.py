@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 import prometheus_client
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.service.loop import control_loop
 from scheduler.service.metrics import cluster, requests, watches, work
 
@@ -38,5 +38,5 @@ def new(loop: Callable[[], control_loop.ControlLoop | None], leading: Callable[[
     return meters
 
 
-def cache(loop: control_loop.ControlLoop | None) -> world.World | None:
+def cache(loop: control_loop.ControlLoop | None) -> caches.ClusterCache | None:
     return loop.cache if loop is not None else None

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 import prometheus_client
 from prometheus_client import metrics_core, registry
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver import watch
 from scheduler.service.metrics.gauges import gauge
 
@@ -22,7 +22,9 @@ class Watches(registry.Collector):
         Returns the current cluster cache, or None before the first sync.
     """
 
-    def __init__(self, own: prometheus_client.CollectorRegistry, cache: Callable[[], world.World | None]) -> None:
+    def __init__(
+        self, own: prometheus_client.CollectorRegistry, cache: Callable[[], caches.ClusterCache | None]
+    ) -> None:
         self._cache = cache
         self._lists = prometheus_client.Counter(
             "muster_mirror_lists",
@@ -42,7 +44,7 @@ class Watches(registry.Collector):
         )
         self._changes_of = functools.cache(self._changes.labels)  # finding a label costs more than counting
         self._broken: dict[str, float] = {}
-        for kind in world.KINDS:  # create the series, so that rates exist before the first event
+        for kind in caches.KINDS:  # create the series, so that rates exist before the first event
             for counter in (self._lists, self._interruptions, self._changes):
                 counter.labels(kind.name)
         own.register(self)

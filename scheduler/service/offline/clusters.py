@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from scheduler import policies
-from scheduler.cluster import fleet, world
+from scheduler.cluster import caches, fleet
 from scheduler.model import node_constraints
 from scheduler.service.offline import jobs, listings, usage
 
@@ -15,7 +15,7 @@ ANY_TAINT = node_constraints.NodeConstraints(tolerations=(node_constraints.Toler
 class Cluster:
     """A cluster's nodes, jobs and usage at one moment. Copy `Usage.machine` before sending it events."""
 
-    cache: world.World
+    cache: caches.ClusterCache
     compiled: fleet.Compiled
     jobs: tuple[jobs.Job, ...]
     usage: usage.Usage
@@ -29,12 +29,13 @@ def read(listing: listings.Listing) -> Cluster:
     for nodes in {pod.nodes for pod in with_devices}:
         cache.look_for(nodes)
     # Infer the ExtendedResourceToleration plugin from the pods. One pod without the toleration disproves it.
-    cache.adds_tolerations = all(
+    all_tolerate = all(
         pod.nodes.tolerates([(resource, "", "NoSchedule")]) for pod in with_devices for resource, _ in pod.extended
     )
+    cache.admission.set_adds_tolerations(all_tolerate)
     while True:  # only node labels in use are compiled, and reading a job may add more
         compiled = cache.compile(policy)
-        cache.fleet_changed = False
+        cache.pending.take_fleet_change()
         every = tuple(jobs.JobReader(cache, compiled).all())
-        if not cache.fleet_changed:
+        if not cache.pending.fleet_changed:
             return Cluster(cache, compiled, every, usage.Usage(cache, compiled))

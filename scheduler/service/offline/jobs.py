@@ -1,12 +1,11 @@
 """The gangs of a listing, each as it would be submitted if all its pods were created now."""
 
 import contextlib
-import copy
 import functools
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.cluster import fleet, mirrored_objects, shared_claims, world
+from scheduler.cluster import caches, fleet, mirrored_objects, shared_claims
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.kueue import workload_gang
 from scheduler.lifecycle.views import gang_views, workload_priorities
@@ -80,18 +79,17 @@ def asks_for_devices(pod: pods.Pod) -> bool:
     return bool(pod.claims or (pod.extended and plugin_resources.accelerators(pod.extended)))
 
 
-def has_volumes(cache: world.World) -> bool:
+def has_volumes(cache: caches.ClusterCache) -> bool:
     """Return whether volumes were listed. If not, pods are read as if they had none."""
     return {"volumeclaims", "volumes"} <= cache.store.served.keys()
 
 
 class JobReader:
-    """Derives the jobs of a listing. Check `World.fleet_changed` afterwards, because a job may need more node labels."""
+    """Derives the jobs of a listing. Check `pending.fleet_changed` afterwards, because a job may need more node labels."""
 
-    def __init__(self, cache: world.World, compiled: fleet.Compiled) -> None:
+    def __init__(self, cache: caches.ClusterCache, compiled: fleet.Compiled) -> None:
         self._cache, self._compiled = cache, compiled
-        self._supposed = copy.copy(cache)
-        self._supposed.gangs = cache.gangs.for_question()
+        self._supposed = cache.for_question()
         self._view = _ResubmittedView(self._supposed)
         self._priorities = workload_priorities.WorkloadPriorities(cache)
         self._has_volumes = has_volumes(cache)
@@ -112,7 +110,8 @@ class JobReader:
                 if not on_one_node or self._lacks_pods(identity, members):
                     yield from self._of_pods(identity, members)
         yield from (job for job in self._in_kueue() if identities.base(job.seen.identity).key not in with_pods)
-        self._cache.fleet_changed |= self._supposed.fleet_changed
+        if self._supposed.pending.fleet_changed:
+            self._cache.pending.mark_fleet()
 
     def _lacks_pods(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> bool:
         """Return whether a gang has fewer pods than its owner specifies. This is also True if the size is unknown."""
@@ -127,7 +126,7 @@ class JobReader:
         self._supposed.gangs.suppose(identity, [self._recreated(pod) if pod.uid in listed else pod for pod in members])
         stages = list(self._view.see(identity, self._compiled))
         self._supposed.gangs.suppose(identity, members)
-        self._supposed.gangs.derived.pop(identity.key, None)
+        self._supposed.gangs.forget_derivation(identity.key)
         for seen in stages:
             own = [listed.get(member.pod.uid, member.pod) for member in seen.members if asks_for_devices(member.pod)]
             bound, pending = tuple(pod for pod in own if pod.node), tuple(pod for pod in own if not pod.node)

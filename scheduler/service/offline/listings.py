@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import cast
 
-from scheduler.cluster import fleet, mirror, world
+from scheduler.cluster import caches, fleet, mirror
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
@@ -55,7 +55,7 @@ class Resource:
 def resources() -> tuple[Resource, ...]:
     """Return the API resources to list. Pods come last, because a gang is derived again if its owner arrives later."""
     by_name: dict[tuple[str, str], Resource] = {}
-    for kind in sorted(world.watched(), key=lambda kind: kind.name == "pods"):
+    for kind in sorted(caches.watched(), key=lambda kind: kind.name == "pods"):
         if kind.name not in UNUSED:
             versions = tuple(re.sub("^/apis?/|/[^/]+$", "", path) for path in kind.paths)
             key = versions[0].rpartition("/")[0], kind.paths[0].rpartition("/")[2]
@@ -69,17 +69,16 @@ class Listing:
 
     Attributes
     ----------
-    cache : World
+    cache : ClusterCache
         Its mirror never runs, so it needs no API client.
     """
 
     def __init__(self, options: fleet.Options = fleet.Options()) -> None:
-        self.cache = world.World(cast(client.Client, None), options)
+        self.cache = caches.ClusterCache(cast(client.Client, None), options, is_background=self._is_background)
         self._resources = {(each.group, each.plural): each for each in resources()}
         self._background: pods.Pod | None = None
         every = self._resources["", "pods"]
         self._resources["", "pods"] = replace(every, kinds=(replace(every.kinds[0], read=self._read_pod),))
-        self.cache.store.listener = self._changed
 
     def resource_of(self, api_version: str, kind: str) -> Resource | None:
         """Return the resource of an object, whatever its version; None for one that is not read."""
@@ -102,16 +101,8 @@ class Listing:
         self._background = background_pods.read(item)
         return self._background or pods.read(item)
 
-    def _changed(self, change: mirror.Change) -> None:
-        """Index a newly loaded object. A background pod is indexed only for label selectors."""
-        if (
-            change.after is not None
-            and change.after is self._background
-            and self.cache.gangs.gang_of(change.key) is None
-        ):
-            self.cache.indexed.change(change)
-        else:
-            self.cache.changed(change)
+    def _is_background(self, item: object) -> bool:
+        return item is self._background
 
     def _completed(self, resource: Resource, item: JsonDict) -> JsonDict:
         """Return an object as it would be in a cluster in which Muster manages every namespace."""

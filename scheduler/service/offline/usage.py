@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from scheduler.cluster import fleet, foreign_devices, foreign_usage, world
+from scheduler.cluster import caches, fleet, foreign_devices, foreign_usage
 from scheduler.gang import decision_machine, events
 from scheduler.node_rules import registry
 from scheduler.objects import pods
@@ -13,7 +13,7 @@ from scheduler.snapshot import snapshots
 class Usage:
     """A decision machine loaded with a listed cluster's usage, and the holder names under which that usage is recorded."""
 
-    def __init__(self, cache: world.World, compiled: fleet.Compiled) -> None:
+    def __init__(self, cache: caches.ClusterCache, compiled: fleet.Compiled) -> None:
         self._cache, self._foreign = cache, foreign_usage.ForeignUsage()
         self.machine = decision_machine.Machine(compiled.scoring)
         for event in self._events(compiled):
@@ -26,7 +26,9 @@ class Usage:
         claims = {claim.uid for claim in named if claim is not None}
         for pod in (pod for pod in members if pod.claimed):  # kube-scheduler's claim for its extended resources
             claims |= {
-                claim.uid for claim in self._cache.on_pool.get(pod.node, {}).values() if pod.uid in claim.reserved
+                claim.uid
+                for claim in self._cache.claim_index.on_pool.get(pod.node, {}).values()
+                if pod.uid in claim.reserved
             }
         own = (uid for uid in claims if foreign.users.get(uid, frozenset()) <= uids)
         held = {f"claim/{uid}/{pool}" for uid in own for pool in foreign.pools.get(uid, ())}

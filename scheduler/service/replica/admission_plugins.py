@@ -8,7 +8,7 @@ import asyncio
 
 import structlog
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver import client, errors
 
 PLUGIN = "ExtendedResourceToleration"
@@ -39,7 +39,7 @@ async def is_enabled(api: client.Client, plugin: str) -> bool:
     return False
 
 
-async def update(api: client.Client, cache: world.World) -> None:
+async def update(api: client.Client, cache: caches.ClusterCache) -> None:
     """Record in the cache whether the API server adds tolerations for extended resources. On errors, keep the old value."""
     try:
         enabled = await is_enabled(api, PLUGIN)
@@ -48,14 +48,14 @@ async def update(api: client.Client, cache: world.World) -> None:
             remedy = "grant get on the nonResourceURL /metrics, as deploy/scheduler/extended-resources.yaml does"
             log.warning(f"can't tell whether the API server runs {PLUGIN}", problem=str(error), remedy=remedy)
         return
-    if enabled != cache.adds_tolerations:
+    if enabled != cache.admission.adds_tolerations:
         log.info("admission plugin of the API server", plugin=PLUGIN, enabled=enabled)
-        cache.adds_tolerations = enabled
+        cache.admission.set_adds_tolerations(enabled)
         cache.gangs.mark_all()
-        cache.wake.set()
+        cache.pending.wake.set()
 
 
-async def follow(api: client.Client, cache: world.World) -> None:
+async def follow(api: client.Client, cache: caches.ClusterCache) -> None:
     """Repeat `update` every `REFRESH_S` until cancelled, because the control plane may be reconfigured."""
     while True:
         await asyncio.sleep(REFRESH_S)

@@ -6,7 +6,7 @@ import asyncio
 
 import structlog
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import caches, mirror
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.objects import extended_claims, pods
 
@@ -23,14 +23,14 @@ GRANT = "an administrator has to apply deploy/scheduler/extended-resources.yaml"
 log = structlog.get_logger()
 
 
-async def supply(api: client.Client, cache: world.World) -> None:
+async def supply(api: client.Client, cache: caches.ClusterCache) -> None:
     """Create claim templates as needed until cancelled. They are never deleted, because recreated pods need them again."""
     async with asyncio.TaskGroup() as group:
         group.create_task(_supply_named(api, cache))
         group.create_task(_supply_usual(api, cache))
 
 
-async def _supply_usual(api: client.Client, cache: world.World) -> None:
+async def _supply_usual(api: client.Client, cache: caches.ClusterCache) -> None:
     """Create the common templates in each managed namespace, so that pods get no warning about a missing template.
 
     Each is tried only once, because `_supply_named` creates it anyway when a pod needs it.
@@ -46,7 +46,7 @@ async def _supply_usual(api: client.Client, cache: world.World) -> None:
         if change.kind == "namespaces" and change.after != change.before:
             namespaces.put_nowait(change.key[1])
 
-    cache.listeners.append(changed)
+    cache.listen(changed)
     for _, namespace in cache.store["namespaces"]:
         namespaces.put_nowait(namespace)
     while True:
@@ -56,7 +56,7 @@ async def _supply_usual(api: client.Client, cache: world.World) -> None:
                 await _made(api, cache, namespace, name)
 
 
-async def _supply_named(api: client.Client, cache: world.World) -> None:
+async def _supply_named(api: client.Client, cache: caches.ClusterCache) -> None:
     """Create the missing claim templates that pods refer to, with retries, until cancelled."""
     named: asyncio.Queue[tuple[str, str]] = asyncio.Queue()
 
@@ -71,7 +71,7 @@ async def _supply_named(api: client.Client, cache: world.World) -> None:
             for pod in cache.store["pods"].values():  # pods may still need the deleted template
                 look(pod)
 
-    cache.listeners.append(changed)
+    cache.listen(changed)
     for pod in [pod for pod in cache.store["pods"].values() if pod.claims]:
         look(pod)
     while True:
@@ -81,7 +81,7 @@ async def _supply_named(api: client.Client, cache: world.World) -> None:
             await asyncio.sleep(RETRY_S)
 
 
-async def _made(api: client.Client, cache: world.World, namespace: str, name: str) -> bool:
+async def _made(api: client.Client, cache: caches.ClusterCache, namespace: str, name: str) -> bool:
     """Create a claim template. Return True if it now exists or its namespace is gone, and False if the request failed."""
     path = paths.of(paths.RESOURCE, "resourceclaimtemplates", namespace)
     try:

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import caches, mirror
 from scheduler.common.http import extender_messages
 from scheduler.model import requests
 from scheduler.service import extender_preemption
@@ -80,7 +80,7 @@ class ExtenderAnswers:
         self._requests[uid] = request
         return request
 
-    def changed(self, cache: world.World, change: mirror.Change) -> None:
+    def changed(self, cache: caches.ClusterCache, change: mirror.Change) -> None:
         """Invalidate the cached pod requests that a change in the mirror may affect."""
         last = change.after if change.after is not None else change.before
         match change.kind:
@@ -100,7 +100,7 @@ class PlannedNodes(Mapping[str, str]):
     loop: control_loop.ControlLoop
 
     def __getitem__(self, uid: str) -> str:
-        planned = self.loop.executor.members_node.get(uid)
+        planned = self.loop.cache.plans.planned.get(uid)
         return planned if planned is not None else self._pinned(uid)
 
     def _pinned(self, uid: str) -> str:
@@ -116,7 +116,7 @@ class PlannedNodes(Mapping[str, str]):
         return pod.pinned
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self.loop.executor.members_node)
+        return iter(self.loop.cache.plans.planned)
 
     def __len__(self) -> int:
-        return len(self.loop.executor.members_node)
+        return len(self.loop.cache.plans.planned)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import structlog
 
-from scheduler.cluster import mirror, ownership, world
+from scheduler.cluster import caches, mirror, ownership
 from scheduler.common.apiserver import backoffs, client, errors, paths
 from scheduler.gang import effects, events
 from scheduler.model import names
@@ -50,7 +50,7 @@ class MissedPods:
         For each controller, the number of recent evictions and the time of the last.
     """
 
-    cache: world.World
+    cache: caches.ClusterCache
     request: Callable[[events.EvictionRequested], None]
     _ungated: dict[mirror.Key, pods.Pod] = field(default_factory=dict)
     _evictions: dict[str, tuple[int, float]] = field(default_factory=dict)
@@ -58,7 +58,7 @@ class MissedPods:
 
     async def run(self) -> None:
         """Evict pods that missed the webhook whenever it is reachable again, until cancelled."""
-        self.cache.listeners.append(self._changed)
+        self.cache.listen(self._changed)
         for key, pod in self.cache.store["pods"].items():
             if pod.extended:
                 self._changed(mirror.Change("pods", key, None, pod))
@@ -105,7 +105,7 @@ class MissedPods:
             self.request(events.EvictionRequested(name, effects.Eviction.WEBHOOK_MISSED, pods=tuple(sorted(uids))))
 
 
-def _needs_webhook(pod: pods.Pod, cache: world.World) -> bool:
+def _needs_webhook(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod lacks its claims, or waits for a device plugin's GPUs outside Muster's queue."""
     if cache.once(("missed", pod.namespace, pod.extended), lambda: ownership.missed(pod, cache)):
         return True
@@ -118,7 +118,7 @@ def _needs_webhook(pod: pods.Pod, cache: world.World) -> bool:
     )
 
 
-def _started_by_others(members: Sequence[pods.Pod], cache: world.World) -> bool:
+def _started_by_others(members: Sequence[pods.Pod], cache: caches.ClusterCache) -> bool:
     """Return whether kube-scheduler has begun to bind a gang of which Muster has gated no pod.
 
     One gated replacement would make Muster manage the running pods. Pods without devices count too, because a

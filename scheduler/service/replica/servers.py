@@ -10,7 +10,7 @@ import structlog
 import uvicorn
 from starlette import middleware
 
-from scheduler.cluster import webhook_lookup, world
+from scheduler.cluster import caches, webhook_lookup
 from scheduler.common.apiserver import client
 from scheduler.common.http import problems, tls
 from scheduler.service.config import Config
@@ -46,7 +46,7 @@ class Served:
     """
 
     decisions: Callable[[], extenders.Decisions | None]
-    cache: Callable[[], world.World | None]
+    cache: Callable[[], caches.ClusterCache | None]
     explanations: "Iterable[routing.Route]"
     catch_up: Callable[[], Awaitable[None]] | None = None
     loop: Callable[[], control_loop.ControlLoop | None] = lambda: None

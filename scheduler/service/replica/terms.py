@@ -12,7 +12,7 @@ from typing import Any
 import structlog
 
 from scheduler import policies
-from scheduler.cluster import fleet, mirror, node_domains, world
+from scheduler.cluster import caches, fleet, mirror, node_domains
 from scheduler.common.apiserver import client, errors
 from scheduler.documents import files, in_force, statuses
 from scheduler.documents.kinds import fabric, quotas, scoring
@@ -75,7 +75,7 @@ class Term:
     leads: Callable[[], bool]
     observer: observers.Observer
     log_ended: Callable[[], None]
-    cache: world.World = field(init=False)
+    cache: caches.ClusterCache = field(init=False)
     over: asyncio.Event = field(default_factory=asyncio.Event)
     latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
     mounted: files.Files | None = field(default=None, kw_only=True)
@@ -83,8 +83,9 @@ class Term:
     documents: in_force.Documents = field(init=False)
 
     def __post_init__(self) -> None:
-        self.cache = self.standby.cache if self.standby else world.World(self.api, self._options())
-        self.cache.listeners = [self.observer.changed]
+        self.cache = self.standby.cache if self.standby else caches.ClusterCache(self.api, self._options())
+        self.cache.drop_listeners()
+        self.cache.listen(self.observer.changed)
         self.documents = in_force.Documents(self.mounted or files.Files.of(dict(self.config)))
         self.documents.watch(self.cache)
 
@@ -158,6 +159,7 @@ class Term:
             check.answer,
             check.pods_came,
             self.observer,
+            plan_index=self.cache.plans,
             reword=check.reword,
             deadline=check.workloads.kept_until,
         )

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 import psutil
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver import watch
 from scheduler.service import app, config
 from scheduler.service.loop import control_loop
@@ -23,7 +23,7 @@ from tests.testbed.fleet import presets
 
 OTHER_PODS, DAEMONS, ENDING = 29, 10, 200
 FREE_NODES, GANG_PODS = 32, 8
-KINDS = {kind.name: kind for kind in world.KINDS}
+KINDS = {kind.name: kind for kind in caches.KINDS}
 FIGURES = ("takeover", "start", "longest step of the start", "memory", "memory at a takeover", "200 pods end")
 
 
@@ -79,7 +79,7 @@ async def _take(cluster: still.Cluster) -> tuple[float, ...]:
         gauging, began = asyncio.create_task(gauges.run()), time.process_time()
         async with starts.term(scheduler, 0):
             start_s = time.process_time() - began
-            while scheduler.loop is not None and scheduler.loop.cache.gangs.dirty:
+            while scheduler.loop is not None and scheduler.loop.cache.pending.gangs:
                 await asyncio.sleep(0.1)
             await starts.at_rest()
         alone_mib, began = gauges.mib, time.process_time()

@@ -13,7 +13,7 @@ from typing import Any, NoReturn
 
 import orjson
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver import access, client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import claims, names
@@ -73,7 +73,7 @@ class Cluster:
     running: dict[str, str] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        required = [kind.paths[0] for kind in world.KINDS if kind.required]
+        required = [kind.paths[0] for kind in caches.KINDS if kind.required]
         self.items = {path: [] for path in required}
         for member in nodes.bodies(self.fleet):
             for body in member:

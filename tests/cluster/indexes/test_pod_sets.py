@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.cluster import shared_claims, world
+from scheduler.cluster import caches, shared_claims
 from scheduler.common.apiserver import watch
 from scheduler.lifecycle.views import gang_views
 from scheduler.model import levels
@@ -16,7 +16,7 @@ from scheduler.objects import pod_spreading
 from tests.support import affinities, live, mock_clusters, scenarios, volumes
 from tests.support.worlds import cache
 
-[PODS] = [kind for kind in world.KINDS if kind.name == "pods"]
+[PODS] = [kind for kind in caches.KINDS if kind.name == "pods"]
 WORDS = strategies.sampled_from("ab")
 RULES = strategies.fixed_dictionaries(
     {
@@ -37,7 +37,7 @@ PLACED = strategies.tuples(
 )
 
 
-def _put(there: world.World, key: tuple[str, str], labels: dict[str, str], node: str, terms: list[Any]) -> None:
+def _put(there: caches.ClusterCache, key: tuple[str, str], labels: dict[str, str], node: str, terms: list[Any]) -> None:
     metadata = {"namespace": key[0], "name": key[1], "uid": "/".join(key), "labels": labels}
     spec = {"nodeName": node, "affinity": {"podAntiAffinity": {affinities.REQUIRED: terms}}}
     there.store._put(PODS, key, watch.Changed({"metadata": metadata, "spec": spec}))

@@ -107,7 +107,7 @@ async def test_pods_that_join_a_group_when_capacity_appears_wait_for_none_that_c
     known = home.scheduler.loop.cache.gangs
 
     async def seen() -> bool:
-        return len(known.members("default/sigs-podgroup-ring")) == 3 and not known.dirty
+        return len(known.members("default/sigs-podgroup-ring")) == 3 and not known.pending.gangs
 
     await home.until(seen)
     await home.api.delete(paths.of("v1", "pods", "default", "full"), grace_s=0)

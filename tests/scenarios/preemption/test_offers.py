@@ -151,7 +151,7 @@ async def turns(home: live.Cluster, count: int) -> None:
     loop = home.scheduler.loop
 
     async def more(wanted: int) -> bool:
-        loop.cache.wake.set()
+        loop.cache.pending.wake.set()
         return loop.turns >= wanted
 
     wanted = loop.turns + count

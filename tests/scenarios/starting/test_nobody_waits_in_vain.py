@@ -564,9 +564,11 @@ async def test_a_pod_that_its_stateful_set_makes_again_comes_back_into_its_place
         await home.api.delete(f"{PODS}/web-0", grace_s=0)
         exited = {"status": {"phase": "Succeeded"}}  # with 0, says its kubelet
         await home.api.patch(f"{PODS}/web-0/status", exited)
-        await until(lambda: bool((pod := cache.pod(("default", "web-0"))) and pod.finished) and not cache.wake.is_set())
+        await until(
+            lambda: bool((pod := cache.pod(("default", "web-0"))) and pod.finished) and not cache.pending.wake.is_set()
+        )
         await home.api.patch(f"{PODS}/web-0", {"metadata": {"finalizers": None}}, client.MERGE)
-        await until(lambda: cache.pod(("default", "web-0")) is None and not cache.wake.is_set())
+        await until(lambda: cache.pod(("default", "web-0")) is None and not cache.pending.wake.is_set())
         await home.create(pod)
         await home.bound("web-0")
         assert not (await home.pods())["later"]["spec"].get("nodeName")

@@ -97,7 +97,7 @@ async def test_gpus_that_a_driver_publishes_beside_the_pods_of_a_device_plugin_a
 
     async def published() -> bool:
         machine = loop.cache.live.machine(first)
-        return machine is not None and len(machine.topology.gpus) == 8 and not loop.cache.wake.is_set()
+        return machine is not None and len(machine.topology.gpus) == 8 and not loop.cache.pending.wake.is_set()
 
     await home.until(published)
     assert "default/pod-new" not in loop.machine.held
@@ -505,7 +505,7 @@ async def test_the_first_pod_of_a_gang_may_need_no_devices(home: live.Cluster) -
     loop = home.scheduler.loop
 
     async def seen() -> bool:
-        return bool(loop.cache.gangs.members("default/gang-ray")) and not loop.cache.gangs.dirty
+        return bool(loop.cache.gangs.members("default/gang-ray")) and not loop.cache.pending.gangs
 
     await home.until(seen)
     await home.create(live.pod("worker", "ray", 2, claim="one"))

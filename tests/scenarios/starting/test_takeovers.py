@@ -193,7 +193,7 @@ async def test_a_standby_that_begins_to_lead_has_the_state_of_a_cold_start(home,
         await asyncio.sleep(5)
         assert standby.scheduler.loop.packed.topology is not standby.scheduler.loop.compiled.topology
         cache = standby.scheduler.loop.cache
-        assert {"default/gang-runs", "default/gang-waits"} <= cache.gangs.derived.keys() and not cache.gangs.dirty
+        assert {"default/gang-runs", "default/gang-waits"} <= cache.gangs.derived.keys() and not cache.pending.gangs
         standby.lagging.add("pods")
         await home.api.delete(f"{PODS}/web-1", grace_s=0)
         await home.api.patch(f"{PODS}/web-2/status", {"status": {"phase": "Succeeded"}})

@@ -111,7 +111,7 @@ def test_a_change_to_a_gang_needs_a_forecast_only_if_it_matters(gang, key, tmp_p
                 cluster.patch("pods", f"{gang}-{rank}", {"metadata": {"annotations": {key: "600"}}})
             loop = cluster.home.scheduler.loop
             loop.cache.gangs.mark_all()
-            loop.cache.wake.set()
+            loop.cache.pending.wake.set()
             for seconds in (2 * forecasts.REST_S, HOUR_S):
                 await asyncio.sleep(seconds)
                 assert work["turns"] and work["forecasts"] == (key == names.EXPECTED_S)

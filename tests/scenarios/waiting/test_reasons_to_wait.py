@@ -8,7 +8,7 @@ from typing import Any, cast
 
 import pytest
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.compat import replica_calls
 from scheduler.gang import effects, events, queue_config
 from scheduler.gang.diagnosis import diagnoses
@@ -239,7 +239,7 @@ def test_an_updated_replica_names_the_older_ones(waits: str, revision: str, node
         }
         return pods.Pod("ml", f"w-{group}", group, "1", labels, {}, node=node, claims=(pods.ClaimRef("gpu"),))
 
-    cache, own = world.World(cast("Any", None)), pod(waits, "new", "")
+    cache, own = caches.ClusterCache(cast("Any", None)), pod(waits, "new", "")
     for each in (pod("2", revision, node), own):
         cache.store["pods"]["ml", each.name] = each  # type: ignore[index]
     workload = SimpleNamespace(

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver import access, client, paths
 from scheduler.lifecycle.views import gang_views
 from scheduler.lifecycle.views.capacity import used_quotas
@@ -159,7 +159,7 @@ def test_nobody_is_told_to_wait_for_others_where_only_the_gang_uses_the_quota(
 
 @pytest.mark.parametrize("is_shared", [False, True])
 def test_each_pod_of_a_pod_group_counts_with_the_claims_that_it_does_not_share(is_shared: bool) -> None:
-    cache = world.World(client.Client(access.Access("http://unasked.invalid")))
+    cache = caches.ClusterCache(client.Client(access.Access("http://unasked.invalid")))
     entry = {"name": "devices", "resourceClaimTemplateName": "one"}
     cache.store["podgroups"]["ml", "g"] = {"spec": {"resourceClaims": [entry] if is_shared else []}}
     cache.store["templates"]["ml", "one"] = claims.Spec((claims.Request("gpus", "gpu"),))

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver import client, errors
 from scheduler.service import app, config
 from scheduler.service.metrics import requests
@@ -133,7 +133,7 @@ async def test_a_broken_watch_of_a_quiet_kind_is_young_again_when_it_is_open(tmp
         async with await Faulty.connect(path) as api:
             api.method, api.ending, api.status, api.times = "WATCH", "/nodes", 500, 3
             scheduler = app.Scheduler(config.Config(leader_elect=False, port=0), api, "test")
-            cache, watched = world.World(api), scheduler.meters.watches
+            cache, watched = caches.ClusterCache(api), scheduler.meters.watches
             cache.store.heard = watched.heard
             scheduler.loop = type("Shell", (), {"cache": cache})()  # all that the watches' metrics ask of a shell
             task = asyncio.create_task(cache.store.run())

@@ -13,7 +13,7 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.common.apiserver import backoffs, timestamps
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import gang_views
@@ -77,7 +77,7 @@ class ClosedNode:
 class RefusedNodes:
     """The temporarily excluded nodes of each gang. Standalone pods with the same owner share one entry."""
 
-    cache: world.World
+    cache: caches.ClusterCache
     _closed_nodes: dict[str, dict[Node, ClosedNode]] = field(default_factory=dict)
     _apart: dict[str, tuple[float, str]] = field(default_factory=dict)
     _held_back: dict[str, float] = field(default_factory=dict)
@@ -93,9 +93,9 @@ class RefusedNodes:
         planned = gang.plan.pods if gang.plan else ()
         keys = [self.cache.by_uid[pod.uid] for pod in planned if pod.uid in self.cache.by_uid]
         uids = {pod.uid for pod in map(self.cache.pod, keys) if pod is not None and pod.rejected}
-        uids |= self.cache.rejected_gone.intersection(pod.uid for pod in planned)
+        uids |= self.cache.plans.rejected_gone.intersection(pod.uid for pod in planned)
         if uids := uids - self._rejected:
-            gone = self._rejected & self.cache.rejected_gone
+            gone = self._rejected & self.cache.plans.rejected_gone
             self._rejected = uids | gone | {uid for uid in self._rejected if uid in self.cache.by_uid}
             self.learn(gang, uids, now, REJECTED_S, faulty=True)
 

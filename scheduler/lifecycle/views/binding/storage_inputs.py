@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.objects import pods, volumes
 
 Key = tuple[str, str]
@@ -32,7 +32,7 @@ class Grounds:
     classes: Mapping[str | None, object]
     unmade: tuple[str, ...]
 
-    def have_changed(self, cache: world.World) -> bool:
+    def have_changed(self, cache: caches.ClusterCache) -> bool:
         """Return whether a claim, its volume, a storage class or the node's labels have changed since the refusal.
 
         Deleted claims are ignored, because many owners create a new claim for each pod.
@@ -45,7 +45,7 @@ class Grounds:
         )
 
 
-def of(refused: Sequence[pods.Pod], node: str, cache: world.World) -> Grounds | None:
+def of(refused: Sequence[pods.Pod], node: str, cache: caches.ClusterCache) -> Grounds | None:
     """Capture the current storage state of pods that were refused on `node`. Return None if they have no volumes."""
     used = {(pod.namespace, volume.claim): pod for pod in refused for volume in pod.volumes}
     there = {key: claim for key in sorted(used) if (claim := cache.store["volumeclaims"].get(key)) is not None}
@@ -61,14 +61,14 @@ def of(refused: Sequence[pods.Pod], node: str, cache: world.World) -> Grounds | 
     )
 
 
-def _labels(node: str, cache: world.World) -> object:
+def _labels(node: str, cache: caches.ClusterCache) -> object:
     there = cache.live.node(node)
     return there and there.labels
 
 
-def _binding(claim: volumes.VolumeClaim, cache: world.World) -> object:
+def _binding(claim: volumes.VolumeClaim, cache: caches.ClusterCache) -> object:
     return claim.volume, claim.storage_class, cache.store["volumes"].get(("", claim.volume))
 
 
-def _class(name: str | None, cache: world.World) -> object:
+def _class(name: str | None, cache: caches.ClusterCache) -> object:
     return volumes.storage_class(name, cache.store["storageclasses"])

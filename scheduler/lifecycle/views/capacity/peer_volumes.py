@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from scheduler.cluster import world
+from scheduler.cluster import caches
 from scheduler.model import levels, node_constraints
 from scheduler.node_rules import volume_binding
 from scheduler.objects import node_selection, nodes, pods, volumes
@@ -50,7 +50,7 @@ class _Nodes:
         return set().union(*(self.having(listing.key, value) for value in listing.values))
 
 
-def reached(pod: pods.Pod, peers: Iterable[pods.Pod], cache: world.World) -> tuple[tuple[str, ...], str] | None:
+def reached(pod: pods.Pod, peers: Iterable[pods.Pod], cache: caches.ClusterCache) -> tuple[tuple[str, ...], str] | None:
     """Return the nodes for `pod` at which the most peers can join it, and one such peer's name. None means any node.
 
     The nodes are empty if most peers have their volumes in a domain that currently has no node. A peer is ignored if it
@@ -86,12 +86,12 @@ def reached(pod: pods.Pod, peers: Iterable[pods.Pod], cache: world.World) -> tup
     return (tuple(sorted(best)), min(narrowing)) if narrowing and best != able else None
 
 
-def _present(cache: world.World) -> _Nodes:
+def _present(cache: caches.ClusterCache) -> _Nodes:
     there = ((name, node) for (_, name), node in cache.store["nodes"].items() if not cache.live.is_absent(name))
     return cache.once(_Nodes, lambda: _Nodes({name: dict(node.labels) for name, node in there}))
 
 
-def _can_mount(pod: pods.Pod, places: volumes.Terms, cache: world.World) -> bool:
+def _can_mount(pod: pods.Pod, places: volumes.Terms, cache: caches.ClusterCache) -> bool:
     """Return whether the pod's PersistentVolumeClaims are usable, and it tolerates the node of any node-local volumes."""
     claims = (cache.store["volumeclaims"].get((pod.namespace, volume.claim)) for volume in pod.volumes)
     if any(claim is not None and (claim.deleting or (claim.volume and not claim.bound)) for claim in claims):

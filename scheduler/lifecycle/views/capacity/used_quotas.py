@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
-from scheduler.cluster import fleet, world
+from scheduler.cluster import caches, fleet
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.lifecycle.views import gang_views, running_parts
 from scheduler.model import names, quantities
@@ -92,7 +92,7 @@ def lasting_shortage(view: gang_views.GangView, workload: observed_gangs.Observe
     return own and Cause.of("ResourceQuotaUsedAlone", causes=(own,))
 
 
-def bypassed(cache: world.World, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, Cause]]:
+def bypassed(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, Cause]]:
     """Yield each ResourceQuota that is meant to limit the gang's devices but does not count them, with a cause.
 
     A quota on an extended resource misses pods whose request the webhook has replaced with a claim.
@@ -160,7 +160,7 @@ def _no_capacity(name: str, what: str, resource: str, now: str, most: str) -> Ca
     return Cause.of("ResourceQuotaFull", quota=name, what=what, resource=resource, used=now, hard=most)
 
 
-def _of_namespace(cache: world.World, workload: observed_gangs.ObservedGang) -> list[JsonObject]:
+def _of_namespace(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> list[JsonObject]:
     space = workload.identity.namespace
     return [item for (own, _), item in cache.store["resourcequotas"].items() if own == space]
 

@@ -49,7 +49,9 @@ class VolumeHolders:
         pods = [member.pod for member in gang.workload.members if not member.pod.node]
         holders = {other.uid: other for pod in pods for _, name in claims for other in cache.sharing(pod, name)}
         if any(pod.deleting for pod in holders.values()):
-            self._keep([claim for claim in claims if cache.kept_volumes.get(claim, ("",))[0] == gang.key], gang, now)
+            self._keep(
+                [claim for claim in claims if cache.plans.kept_volumes.get(claim, ("",))[0] == gang.key], gang, now
+            )
             return []
         leaving = {self.members.get(uid, "") for uid in holders}
         able = bool(leaving) and leaving <= self.registry.gangs.keys()
@@ -61,19 +63,13 @@ class VolumeHolders:
     def forget(self, now: float) -> None:
         """Drop the volume reservations that have expired, or whose gangs have a plan or are gone."""
         cache, gangs = self.view.cache, self.registry.gangs
-        kept = {
-            claim: (key, until)
-            for claim, (key, until) in cache.kept_volumes.items()
-            if now < until and key in gangs and gangs[key].plan is None
-        }
-        if len(kept) < len(cache.kept_volumes):
-            cache.kept_volumes = kept
+        if cache.plans.expire_volumes(now, lambda key: key in gangs and gangs[key].plan is None):
             cache.gangs.announce(subscriptions.RESERVED_VOLUMES)
 
     def _keep(self, claims: list[ClaimKey], gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Reserve the volumes of `claims` for the gang for `KEPT_S`."""
         if claims:
-            self.view.cache.kept_volumes |= dict.fromkeys(claims, (gang.key, now + KEPT_S))
+            self.view.cache.plans.reserve_volumes(claims, gang.key, now + KEPT_S)
             self.registry.look_at(gang, now + KEPT_S / 2)
 
     def _for_one_pod(self, gang: tracked_gangs.TrackedGang) -> list[ClaimKey]:
@@ -99,9 +95,6 @@ class VolumeHolders:
     ) -> observed_gangs.ObservedGang | None:
         """Derive the gang as if the pods `holders` (UIDs) did not exist."""
         cache, identity = self.view.cache, gang.workload.identity
-        cache.thought_away = frozenset(holders)
-        try:
+        with cache.plans.ignoring_volumes_of(holders):
             stages = list(self.view.see(identities.base(identity), self.compiled))
-        finally:
-            cache.thought_away = frozenset()
         return next((self.priorities.apply(stage) for stage in stages if stage.identity == identity), None)

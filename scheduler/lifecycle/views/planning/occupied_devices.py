@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import caches, mirror
 from scheduler.common.apiserver import timestamps
 from scheduler.lifecycle.views.planning import plugin_capacity
 from scheduler.model import claims, devices, nodes
@@ -21,13 +21,13 @@ class Holder(NamedTuple):
     claim: Claim | None
 
 
-def holders(cache: world.World, new: plans.Plan) -> list[Holder]:
+def holders(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
     """Return the other claims, and the terminating device plugin pods, that still occupy devices which the plan needs."""
     ending = (pod for each in plugin_capacity.shortages(cache, new) if each.passing for pod in each.holders)
     return [*_claims(cache, new), *(Holder(pod.place, (pod.namespace, pod.name), None) for pod in ending)]
 
 
-def _claims(cache: world.World, new: plans.Plan) -> list[Holder]:
+def _claims(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
     own = {claim.uid for pod in new.pods for claim in pod.claims}
     wanted: dict[str, list[claims.Allocation]] = {}
     for pod in new.pods:
@@ -38,7 +38,11 @@ def _claims(cache: world.World, new: plans.Plan) -> list[Holder]:
         if machine is None or not machine.driver:
             continue
         mine = claims.held(machine.topology, allocations)
-        there = [Holder(node, key, claim) for key, claim in cache.on_pool.get(node, {}).items() if claim.uid not in own]
+        there = [
+            Holder(node, key, claim)
+            for key, claim in cache.claim_index.on_pool.get(node, {}).items()
+            if claim.uid not in own
+        ]
         crowding = _crowding(cache, allocations, there)
         for holder in there:
             if holder.key in crowding or overlap(mine, _held(_rows(holder), machine.topology)):
@@ -46,7 +50,7 @@ def _claims(cache: world.World, new: plans.Plan) -> list[Holder]:
     return others
 
 
-def _crowding(cache: world.World, wanted: list[claims.Allocation], there: list[Holder]) -> set[mirror.Key]:
+def _crowding(cache: caches.ClusterCache, wanted: list[claims.Allocation], there: list[Holder]) -> set[mirror.Key]:
     """Return the claims that must be deallocated before the `wanted` GPU shares fit.
 
     These are the claims of terminating pods if they free enough. Otherwise claims outside all plans are included,
@@ -63,7 +67,7 @@ def _crowding(cache: world.World, wanted: list[claims.Allocation], there: list[H
             own = users(cache, [holder])
             if all(pod.deleting or pod.finished for pod in own):
                 ending.add(holder.key)
-            elif not any(pod.uid in cache.holders for pod in own):
+            elif not any(pod.uid in cache.plans.holders for pod in own):
                 unplanned.add(holder.key)
         crowding |= ending if sum(taken[key] for key in ending) >= excess else ending | unplanned
     return crowding
@@ -78,7 +82,7 @@ def _milli(rows: Iterable[claims.Allocation], device: str) -> int:
     return sum(dict(row.consumed).get(claims.MILLI, 0) for row in rows if row.share_id and row.device == device)
 
 
-def users(cache: world.World, holding: list[Holder]) -> list[pods.Pod]:
+def users(cache: caches.ClusterCache, holding: list[Holder]) -> list[pods.Pod]:
     """Return the existing pods that use the given holders' devices."""
     several = (cache.gangs.users(holder.claim) if holder.claim else (holder.key,) for holder in holding)
     keys = dict.fromkeys(key for own in several for key in own)
@@ -104,7 +108,7 @@ def _held(allocated: tuple[claims.Allocation, ...], machine: nodes.NodeTopology)
     return claims.held(machine, [row for row in allocated if row.pool == machine.name and row.device in known])
 
 
-def free_at(cache: world.World, new: plans.Plan) -> float:
+def free_at(cache: caches.ClusterCache, new: plans.Plan) -> float:
     """Return the Unix time by which the pods that occupy the plan's devices should have terminated.
 
     The result is infinity if one of them is not terminating, or if there are none.

@@ -11,7 +11,7 @@ node.
 from collections.abc import Container
 from dataclasses import dataclass, replace
 
-from scheduler.cluster import unpinned_pods, world
+from scheduler.cluster import caches, unpinned_pods
 from scheduler.model import names
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, plans, well_known
@@ -27,7 +27,7 @@ kube-scheduler filters every node for an unpinned pod, and it filters this many 
 class Pins:
     """Decides which standalone pods are ungated without being pinned to their node."""
 
-    cache: world.World
+    cache: caches.ClusterCache
 
     def loosened(self, plan: plans.Plan, workload: observed_gangs.ObservedGang, full: Container[str]) -> plans.Plan:
         """Return the plan without the node pin if it is for a standalone pod that is better off unpinned.
@@ -50,7 +50,7 @@ class Pins:
         return (asks or (harms and cheap)) and unpinned_pods.is_led_by_claim(pod, self.cache)
 
 
-def is_displaced(pod: pods.Pod, cache: world.World) -> bool:
+def is_displaced(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether an ungated, unpinned pod is pending and its claim has lost the allocation that Muster wrote.
 
     A claim without Muster's annotation is allocated by kube-scheduler, or the mirror has not seen the writes yet. But a
@@ -60,4 +60,4 @@ def is_displaced(pod: pods.Pod, cache: world.World) -> bool:
     waits = not (pod.node or pod.gates or pod.gone) and (pod.loose or not pod.pinned)
     if not waits or claim is None or claim.rows is not None:
         return False
-    return names.TERM in (claim.annotations or {}) or (pod.loose and claim.uid not in cache.holders)
+    return names.TERM in (claim.annotations or {}) or (pod.loose and claim.uid not in cache.plans.holders)

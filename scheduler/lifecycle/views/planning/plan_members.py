@@ -2,12 +2,12 @@
 
 from collections.abc import Iterable, Iterator
 
-from scheduler.cluster import ownership, shared_claims, world
+from scheduler.cluster import caches, ownership, shared_claims
 from scheduler.objects import claims, pods
 from scheduler.workloads import observed_gangs, operators, plans
 
 
-def pods_of(cache: world.World, namespace: str, planned: Iterable[plans.PlannedPod]) -> Iterator[pods.Pod]:
+def pods_of(cache: caches.ClusterCache, namespace: str, planned: Iterable[plans.PlannedPod]) -> Iterator[pods.Pod]:
     """Yield the planned pods that still exist with the same UID, and the pods that share their claims."""
     for entry in planned:
         pod = cache.pod((namespace, entry.name))
@@ -16,7 +16,9 @@ def pods_of(cache: world.World, namespace: str, planned: Iterable[plans.PlannedP
             yield from shared_claims.sharing(pod, cache)
 
 
-def claims_of(cache: world.World, namespace: str, planned: Iterable[plans.PlannedPod]) -> Iterator[claims.Claim]:
+def claims_of(
+    cache: caches.ClusterCache, namespace: str, planned: Iterable[plans.PlannedPod]
+) -> Iterator[claims.Claim]:
     """Yield the claims of the planned pods that still exist with the same UID."""
     for own in (own for entry in planned for own in entry.claims):
         claim = cache.claim(namespace, own.name)
@@ -24,13 +26,13 @@ def claims_of(cache: world.World, namespace: str, planned: Iterable[plans.Planne
             yield claim
 
 
-def evicted_with(cache: world.World, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
+def evicted_with(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
     """Return all pods that are deleted when the gang is evicted, including pods outside its plan."""
     members = (member.pod for member in workload.members if not member.pod.gone)
     return list({pod.uid: pod for pod in (*members, *unplanned(cache, workload))}.values())
 
 
-def unplanned(cache: world.World, workload: observed_gangs.ObservedGang) -> Iterator[pods.Pod]:
+def unplanned(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> Iterator[pods.Pod]:
     """Yield the running pods outside the plan that are evicted with the gang. They use no devices, or another pod's."""
     planned = {member.pod.uid for member in workload.members}
     stay = operators.of(workload.identity).keeps_companions

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from scheduler.cluster import ownership, world
+from scheduler.cluster import caches, ownership
 from scheduler.objects import pods
 from scheduler.workloads import plans
 
@@ -29,19 +29,19 @@ class Shortage(NamedTuple):
     passing: bool
 
 
-def shortages(cache: world.World, plan: plans.Plan) -> Iterator[Shortage]:
+def shortages(cache: caches.ClusterCache, plan: plans.Plan) -> Iterator[Shortage]:
     """Yield the device plugin shortages that currently keep a plan's gated pods off their nodes."""
     for node, coming in _gated(cache, plan).items():
         yield from _shortages(cache, node, coming, _users(cache, node, coming))
 
 
-def shortage_of(cache: world.World, pod: pods.Pod) -> Shortage | None:
+def shortage_of(cache: caches.ClusterCache, pod: pods.Pod) -> Shortage | None:
     """Return a device plugin shortage on an ungated pod's node that terminating pods will not resolve, or None."""
     bound = [other for other in cache.live.plugins.pods_on(pod.place) if other.node]
     return next((each for each in _shortages(cache, pod.place, [pod], bound) if not each.passing), None)
 
 
-def has_competitor(cache: world.World, plan: plans.Plan) -> bool:
+def has_competitor(cache: caches.ClusterCache, plan: plans.Plan) -> bool:
     """Return whether a pod in kube-scheduler's queue could take free plugin devices on one of the plan's nodes."""
     waiting = {(pod.plugin_devices, pod.nodes): pod for pod in cache.live.plugins.competitors.values()}
     for node, coming in _gated(cache, plan).items() if waiting else ():
@@ -52,7 +52,7 @@ def has_competitor(cache: world.World, plan: plans.Plan) -> bool:
     return False
 
 
-def _gated(cache: world.World, plan: plans.Plan) -> dict[str, list[pods.Pod]]:
+def _gated(cache: caches.ClusterCache, plan: plans.Plan) -> dict[str, list[pods.Pod]]:
     """Group by planned node the plan's still gated pods that request device plugin resources."""
     by_node: dict[str, list[pods.Pod]] = {}
     for planned in plan.pods:
@@ -61,15 +61,17 @@ def _gated(cache: world.World, plan: plans.Plan) -> dict[str, list[pods.Pod]]:
     return by_node
 
 
-def _users(cache: world.World, node: str, coming: list[pods.Pod]) -> list[pods.Pod]:
+def _users(cache: caches.ClusterCache, node: str, coming: list[pods.Pod]) -> list[pods.Pod]:
     """Return the pods other than `coming` that use the node's plugin devices, or are being ungated for that node."""
     plugins, own = cache.live.plugins, {pod.uid for pod in coming}
-    there = {pod.uid: pod for pod in plugins.pods_on(node) if pod.node or pod.uid in cache.planned}
+    there = {pod.uid: pod for pod in plugins.pods_on(node) if pod.node or pod.uid in cache.plans.planned}
     begun = (cache.pod_of(uid) for uid in plugins.ungating.intersection(plugins.planned_on(node)) - own)
     return [*there.values(), *(pod for pod in begun if pod is not None and not (pod.place or pod.gone))]
 
 
-def _shortages(cache: world.World, node: str, coming: list[pods.Pod], users: list[pods.Pod]) -> Iterator[Shortage]:
+def _shortages(
+    cache: caches.ClusterCache, node: str, coming: list[pods.Pod], users: list[pods.Pod]
+) -> Iterator[Shortage]:
     wanted = _sum(coming)
     lacking = wanted + _sum(users) - _allocatable(cache, node)
     for resource in sorted(wanted.keys() & lacking.keys()):
@@ -78,17 +80,17 @@ def _shortages(cache: world.World, node: str, coming: list[pods.Pod], users: lis
         if _sum(leaving)[resource] >= lacking[resource]:
             yield Shortage(node, resource, leaving, passing=True)
         else:
-            foreign = [pod for pod in using if pod.uid not in cache.planned and not _is_leaving(cache, pod)]
+            foreign = [pod for pod in using if pod.uid not in cache.plans.planned and not _is_leaving(cache, pod)]
             yield Shortage(node, resource, foreign, passing=False)
 
 
-def _is_leaving(cache: world.World, pod: pods.Pod) -> bool:
+def _is_leaving(cache: caches.ClusterCache, pod: pods.Pod) -> bool:
     """Return whether a pod terminates, or is about to: the mirror sees an eviction only after the decision."""
-    dropped = pod.ungated and pod.uid not in cache.planned
-    return bool(pod.deleting or pod.evicted or dropped) or pod.uid in cache.leaving
+    dropped = pod.ungated and pod.uid not in cache.plans.planned
+    return bool(pod.deleting or pod.evicted or dropped) or pod.uid in cache.plans.leaving
 
 
-def _allocatable(cache: world.World, node: str) -> Counter[str]:
+def _allocatable(cache: caches.ClusterCache, node: str) -> Counter[str]:
     machine = cache.live.machine(node)
     return Counter(dict(machine.plugin_devices)) - Counter(dict(machine.unallocatable)) if machine else Counter()
 

@@ -68,7 +68,7 @@ def _outdated(view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compil
         except ValueError:
             return True
         uncounted = dict(asked.resources).keys() - dict(grant.resources).keys()
-        if identity.key in index.dirty and any(name.startswith(requests.VOLUMES) for name in uncounted):
+        if identity.key in view.cache.pending.gangs and any(name.startswith(requests.VOLUMES) for name in uncounted):
             return True
         choices = [choice.nodes for choice in (asked, *asked.alternatives)]
         able |= {nodes: node_masks.admitted(compiled.topology, nodes).both for nodes in choices if nodes not in able}

@@ -1,21 +1,24 @@
-"""The scheduler's cluster cache: mirrored API objects, the node inventory, the gang index and pending changes."""
+"""The scheduler's cluster cache: mirrored API objects, the node inventory and the indexes derived from them."""
 
-import asyncio
 import contextlib
+import copy
 import functools
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Any, TypeVar, cast
 
-from scheduler.claims import claim_drivers
 from scheduler.cluster import (
+    admission_facts,
+    claim_indexes,
     claimed_resources,
     fleet,
     gang_index,
     mirror,
     mirrored_objects,
     node_volumes,
+    pending_changes,
+    plan_indexes,
     plan_progress,
     subscriptions,
 )
@@ -23,7 +26,6 @@ from scheduler.cluster.indexes import pod_sets, pod_terms, pod_twins
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names, node_constraints, plugin_resources
-from scheduler.model.resource_slices import vendors
 from scheduler.objects import (
     claims,
     device_classes,
@@ -159,122 +161,92 @@ UNPUBLISHED = "pods use its devices, but none are published"
 
 
 @dataclass(slots=True, eq=False)
-class World:
-    """The cluster cache: the mirror of API objects, indexes derived from it, and changes that the control loop must process.
+class ClusterCache:
+    """The mirror of API objects and the indexes derived from it, which the mirror updates through `changed`.
+
+    Readers also reach `pending`, `plans` and `admission` here. These own the state that does not come from the mirror.
+
+    Parameters
+    ----------
+    is_background : callable, optional
+        For a listed cluster: returns whether an object is a pod that needs indexing only for label selectors.
 
     Attributes
     ----------
-    wake : Event
-        Set on every change, to wake the control loop.
-    moved_pods, moved_claims : dict of UID
-        Pods and claims with unprocessed changes. A deleted object appears in its last state.
     by_uid : dict of UID to key
         All existing pods.
-    rejected_gone : set of UID
-        Planned pods that their kubelet rejected and that have since been deleted.
-    moved_pools : set of str
-        Pools with unprocessed allocations or deallocations.
-    devices_changed : bool
-        Slices or taint rules changed since device taints were last processed.
-    on_pool : dict of node to claims
-        Allocated claims, by the pools of their devices.
+    indexed : PodSets
+        Pods by namespace, node and label.
     repelling : PodTerms
         Required anti-affinity terms, with the pods that declare them.
+    wishing : PodTerms
+        Preferred affinity and anti-affinity terms, with the pods that declare them.
+    stalled : dict of UID to set of key
+        Pods with a container that cannot be created, by controller.
     mounting : dict of key to set of key
         The pods that use each PersistentVolumeClaim or inline disk.
     meant : dict of str to set of key
         PersistentVolumes by their `claimRef`, as ``namespace/name``.
-    device_kinds : Counter of DeviceKind
-        The kinds of devices that claims and claim templates request.
-    foreign_claims : dict of key to Claim
-        Claims that have node-local devices of third-party drivers.
-    foreign_changed : bool
-        `device_kinds`, `foreign_claims` or the fleet changed since third-party devices were last reported.
-    standalone : dict of key to Claim
-        Allocated claims that no pod owns, or that are reserved for a consumer other than a pod.
-    unreleased : set of (pool, claim UID)
-        Claims that are overdue for deallocation: all their pods have terminated or should have.
     zone_labels : Counter of frozenset of str
         The number of nodes with each combination of `volumes.ZONE_LABELS` keys.
-    planned : Mapping of pod UID to node
-        The node of each pod in an active plan, even before the plan is written.
-    holders : Mapping of pod UID to str
-        The gang of each planned pod, by its name in the decision machine.
-    receivers : dict of claim UID to pod UID
-        The pod to which an active plan assigns each claim's devices.
-    leaving : dict of pod UID to Identity
-        Evicted pods that still exist, with the gang that preempted them.
-    kept_volumes : dict of key to (str, float)
-        PersistentVolumeClaims reserved for a gang that preempted their users, with the expiry time.
-    thought_away : frozenset of str
-        UIDs of pods whose volumes are ignored while their preemption is simulated.
-    stalled : dict of UID to set of key
-        Pods with a container that cannot be created, by controller.
-    with_quota : frozenset of str
-        The tenants that have a quota.
-    tenant_namespaces : dict of tenant to tuple of str
-        For each Tenant object, the namespaces whose pods may use it.
-    unmade : dict of key to str
-        The API server's error for each claim template that the leader failed to create.
-    wishing : PodTerms
-        Preferred affinity and anti-affinity terms, with the pods that declare them.
-    indexed : PodSets
-        Pods by namespace, node and label.
-    unsettled : set of key
-        Claims in `standalone` that may have lost the pod their devices are assigned to. The reader removes false
-        alarms.
-    adds_tolerations : bool
-        Whether the API server was found to run the ExtendedResourceToleration admission plugin.
     """
 
     api: client.Client
     options: fleet.Options = field(default_factory=fleet.Options)
-    wake: asyncio.Event = field(default_factory=asyncio.Event)
-    moved_pods: dict[str, pods.Pod] = field(default_factory=dict)
-    moved_claims: dict[str, claims.Claim] = field(default_factory=dict)
-    by_uid: dict[str, mirror.Key] = field(default_factory=dict)
-    moved_pools: set[str] = field(default_factory=set)
-    devices_changed: bool = True
-    fleet_changed: bool = True
-    on_pool: dict[str, dict[mirror.Key, claims.Claim]] = field(default_factory=dict)
-    repelling: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
-    mounting: dict[mirror.Key, set[mirror.Key]] = field(default_factory=dict)
     _: KW_ONLY
-    planned: Mapping[str, str] = field(default_factory=dict)
-    holders: Mapping[str, str] = field(default_factory=dict)
-    leaving: dict[str, observed_gangs.Identity] = field(default_factory=dict)
-    kept_volumes: dict[mirror.Key, tuple[str, float]] = field(default_factory=dict)
-    thought_away: frozenset[str] = frozenset()
+    is_background: Callable[[object], bool] | None = None
     listeners: list[Callable[[mirror.Change], None]] = field(default_factory=list)
+    pending: pending_changes.PendingChanges = field(init=False)
+    plans: plan_indexes.PlanIndex = field(init=False)
+    admission: admission_facts.AdmissionFacts = field(default_factory=admission_facts.AdmissionFacts, init=False)
     store: mirror.Mirror = field(init=False)
     live: fleet.Fleet = field(init=False)
     gangs: gang_index.GangIndex = field(default_factory=gang_index.GangIndex)
-    meant: dict[str, set[mirror.Key]] = field(default_factory=dict)
-    device_kinds: Counter[claim_drivers.DeviceKind] = field(default_factory=Counter)
-    foreign_claims: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
-    foreign_changed: bool = True
-    mounted: node_volumes.NodeVolumes = field(default_factory=node_volumes.NodeVolumes)
-    standalone: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
-    zone_labels: Counter[frozenset[str]] = field(default_factory=Counter)
-    unreleased: set[tuple[str, str]] = field(default_factory=set)
-    with_quota: frozenset[str] = frozenset()
-    tenant_namespaces: dict[str, tuple[str, ...]] = field(default_factory=dict, init=False)
-    receivers: dict[str, str] = field(default_factory=dict)
-    stalled: dict[str, set[mirror.Key]] = field(default_factory=dict)
-    unmade: dict[mirror.Key, str] = field(default_factory=dict)
-    wishing: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
-    unsettled: set[mirror.Key] = field(default_factory=set)
-    rejected_gone: set[str] = field(default_factory=set)
-    adds_tolerations: bool = False
+    claim_index: claim_indexes.ClaimIndex = field(init=False)
+    by_uid: dict[str, mirror.Key] = field(default_factory=dict)
     indexed: pod_sets.PodSets = field(init=False)
+    repelling: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
+    wishing: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
+    stalled: dict[str, set[mirror.Key]] = field(default_factory=dict)
+    mounting: dict[mirror.Key, set[mirror.Key]] = field(default_factory=dict)
+    mounted: node_volumes.NodeVolumes = field(default_factory=node_volumes.NodeVolumes)
+    meant: dict[str, set[mirror.Key]] = field(default_factory=dict)
+    zone_labels: Counter[frozenset[str]] = field(default_factory=Counter)
     _answers: dict[Hashable, Any] | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
-        self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)
-        self.store = mirror.Mirror(self.api, watched(), self.changed, serving=self._serving)
+        self.pending = self.gangs.pending
+        self.plans = plan_indexes.PlanIndex(self._replanned)
+        self.live = fleet.Fleet(
+            self.options, self.gangs.mark_waiting, allocated=lambda node: self.claim_index.devices_in_use(node)
+        )
+        self.claim_index = claim_indexes.ClaimIndex(self.live, self.pending)
+        listener = functools.partial(self._listed, self.is_background) if self.is_background else self.changed
+        self.store = mirror.Mirror(self.api, watched(), listener, serving=self._serving)
         self.gangs.objects = mirrored_objects.MirroredObjects(self)
-        self.gangs.progress = plan_progress.PlanProgress(lambda uid: uid in self.planned, self._reconcile, self.store)
+        self.gangs.progress = plan_progress.PlanProgress(
+            lambda uid: uid in self.plans.planned, self._reconcile, self.store
+        )
         self.indexed = pod_sets.PodSets(self.store)
+
+    def listen(self, *listeners: Callable[[mirror.Change], None]) -> None:
+        """Call these functions for every later change, after the indexes are updated."""
+        self.listeners += listeners
+
+    def drop_listeners(self) -> None:
+        """Remove all listeners, because their term has ended."""
+        self.listeners = []
+
+    def for_question(self, readable: Container[str] | None = None) -> "ClusterCache":
+        """Return a shallow copy for deriving hypothetical gangs, which has its own gang index and pending changes.
+
+        Its selectors match only pods in the `readable` namespaces (None for all). The fleet is shared, so the caller
+        must pass the copy's `pending.fleet_changed` on to the original.
+        """
+        supposed = copy.copy(self)
+        supposed.gangs, supposed.indexed = self.gangs.for_question(), self.indexed.for_question(readable)
+        supposed.pending = supposed.gangs.pending
+        return supposed
 
     @contextlib.contextmanager
     def unchanged(self) -> Iterator[None]:
@@ -303,31 +275,37 @@ class World:
 
     def _reconcile(self, gang: str) -> None:
         self.gangs.mark(gang)
-        self.wake.set()
+        self.pending.wake.set()
 
     def _serving(self, kind: str) -> None:
         self.gangs.served(kind)
-        self.wake.set()
+        self.pending.wake.set()
 
     def rewind(self, uncounted: dict[str, pods.Pod]) -> None:
         """Mark all cached state as unprocessed for a new control loop. Of the pods, only `uncounted` (by UID) are marked."""
-        self.moved_pods = uncounted
-        self.moved_claims = {claim.uid: claim for claim in self.store["claims"].values()}
-        self.moved_pools = set(self.on_pool)
-        self.unsettled, self.unreleased = set(self.standalone), set()
-        self.devices_changed = self.fleet_changed = self.foreign_changed = True
+        self.pending.reset(uncounted)
+        self.pending.add_claims({claim.uid: claim for claim in self.store["claims"].values()})
+        self.pending.add_pools(self.claim_index.on_pool)
+        self.pending.unsettle(self.claim_index.standalone)
+        for gang in self.gangs.heeded():
+            self.pending.requeue_gang(gang)
+        self.plans.set_unreleased(set())
         self.mounted.touch_all()
-        self.gangs.starting.clear()
-        self.gangs.dirty = {gang.key: gang for gang in self.gangs.heeded()}
 
     def count_largest_sums(self) -> None:
         """Account for in-place pod resizes as Kubernetes 1.37 and later do. Call this before the mirror runs."""
         read = functools.partial(pods.read, largest_sum=True)
-        self.store.kinds = tuple(replace(kind, read=read) if kind.name == "pods" else kind for kind in self.store.kinds)
+        self.store.set_kinds(replace(kind, read=read) if kind.name == "pods" else kind for kind in self.store.kinds)
+
+    def _listed(self, is_background: Callable[[object], bool], change: mirror.Change) -> None:
+        if change.after is not None and is_background(change.after) and self.gangs.gang_of(change.key) is None:
+            self.indexed.change(change)
+        else:
+            self.changed(change)
 
     def changed(self, change: mirror.Change) -> None:
         """Update all indexes for a watch event, notify listeners, and wake the control loop."""
-        self.wake.set()
+        self.pending.wake.set()
         if change.kind == "nodes":
             self._zoned(change)
         if change.kind in FLEET:
@@ -335,12 +313,12 @@ class World:
         elif change.kind == "pods":
             self._pod(change)
         elif change.kind == "claims":
-            self.moved_claims |= _by_uid(change)
-            self._allocated(change)
-            self._ask(*(claim and claim.spec for claim in (change.before, change.after)))
+            self.pending.add_claims(_by_uid(change))
+            self.claim_index.change(change)
+            self.claim_index.count_requests(*(claim and claim.spec for claim in (change.before, change.after)))
         elif change.kind == "templates":
-            self._ask(change.before, change.after)
-            self.unmade.pop(change.key, None)
+            self.claim_index.count_requests(change.before, change.after)
+            self.admission.clear_template_error(change.key)
         elif change.kind == "classes":
             self._fleet(change)
             self.gangs.mark_all()
@@ -368,23 +346,8 @@ class World:
         """Compile the current inventory, also listing as rejected the nodes that have allocated devices but publish none."""
         compiled = self.live.compile(chosen, expected)
         self.gangs.note_levels(compiled.spellings)
-        silent = dict.fromkeys(filter(self._is_silent, self.on_pool), UNPUBLISHED)
+        silent = dict.fromkeys(filter(self.claim_index.is_silent, self.claim_index.on_pool), UNPUBLISHED)
         return replace(compiled, rejected={**silent, **compiled.rejected}) if silent else compiled
-
-    def _devices_in_use(self, node: str) -> Iterator[tuple[str, str]]:
-        """Yield (claim UID, device name) for each allocated device of a supported GPU or NIC driver on a node."""
-        drivers = (*self.options.drivers, *vendors.NICS)
-        for claim in self.on_pool.get(node, {}).values():
-            own = (row for row in claim.rows or () if row.pool == node and row.driver in drivers)
-            yield from ((claim.uid, row.device) for row in own)
-
-    def _is_silent(self, node: str) -> bool:
-        """Return whether a node has allocated devices but has published none since this scheduler started."""
-        machine = self.live.machine(node)
-        if machine is None or machine.driver:
-            return False
-        rows = (row for claim in self.on_pool[node].values() for row in claim.rows or () if row.pool == node)
-        return any(self.options.plans(row) and not self.live.publishes(node, row.driver) for row in rows)
 
     def look_for(self, wanted: node_constraints.NodeConstraints) -> bool:
         """Start tracking the node labels and taints that a pod's constraints use.
@@ -392,13 +355,14 @@ class World:
         Return whether the fleet needs recompiling.
         """
         news = self.live.look_for(wanted)
-        self.fleet_changed |= news
+        if news:
+            self.pending.mark_fleet()
         return news
 
     def awaits_labels(self, wanted: node_constraints.NodeConstraints) -> bool:
         """Return whether the fleet must be recompiled before these node constraints can be evaluated. If so, wake the loop."""
-        if awaits := self.look_for(wanted) or self.fleet_changed:
-            self.wake.set()
+        if awaits := self.look_for(wanted) or self.pending.fleet_changed:
+            self.pending.wake.set()
         return awaits
 
     def look_for_labels(self, terms: Iterable[pod_spreading.AffinityTerm]) -> None:
@@ -409,7 +373,7 @@ class World:
     def _pod(self, change: mirror.Change) -> None:
         """Update the pod indexes. Most pods have no claims, volumes or affinity terms, and skip those indexes."""
         first, last, moved = change.before or change.after, change.after or change.before, _by_uid(change)
-        self.moved_pods |= moved
+        self.pending.add_pods(moved)
         self.indexed.change(change)
         self._named(change)
         if first.mounts or last.mounts:
@@ -421,7 +385,7 @@ class World:
         if first.extended or last.extended:
             self._refresh_nodes(self.live.plugins.change_pod(change.before, change.after))
         if first.has_devices or last.has_devices:
-            self.unsettle(change.key[0], (ref.claim for pod in moved.values() for ref in pod.claims))
+            self.claim_index.unsettle(change.key[0], (ref.claim for pod in moved.values() for ref in pod.claims))
             self._stall(change)
         if last.has_devices:
             self.look_for(last.nodes)
@@ -429,8 +393,8 @@ class World:
     def _refresh_nodes(self, changed: Iterable[str]) -> None:
         for node in changed:
             self.live.dirty.add(node)
-            self.fleet_changed = True
-            self.wake.set()
+            self.pending.mark_fleet()
+            self.pending.wake.set()
 
     def _repel(self, change: mirror.Change) -> None:
         """Index a changed pod's affinity terms, and subscribe the waiting gangs that any new term selects."""
@@ -459,10 +423,6 @@ class World:
 
     def namespace_labels(self, pod: pods.Pod) -> Mapping[str, str]:
         return self.store["namespaces"].get(("", pod.namespace)) or {}
-
-    def unsettle(self, namespace: str, named: Iterable[str]) -> None:
-        """Flag shared claims for a check of which pod holds their devices, because their pods or their plan changed."""
-        self.unsettled.update(key for name in named if (key := (namespace, name)) in self.standalone)
 
     def _stall(self, change: mirror.Change) -> None:
         """Index pods whose containers cannot be created by controller.
@@ -505,11 +465,7 @@ class World:
         if change.before is not None:
             self.by_uid.pop(change.before.uid, None)
             if change.after is None or change.after.uid != change.before.uid:
-                self.leaving.pop(change.before.uid, None)
-                if change.before.rejected:
-                    self.rejected_gone = {
-                        uid for uid in (*self.rejected_gone, change.before.uid) if uid in self.holders
-                    }
+                self.plans.pod_deleted(change.before)
         if change.after is not None:
             self.by_uid[change.after.uid] = change.key
 
@@ -520,79 +476,28 @@ class World:
                 pod_sets.enter(self.mounting, (change.key[0], name), change.key, there)
         self._place_volumes(change.key, change.after)
 
-    def replanned(self, uid: str) -> None:
-        """Update the dependent indexes after a pod's entry in `planned` was set, changed or removed."""
-        self._refresh_nodes(self.live.plugins.change_plan(uid, self.planned.get(uid, "")))
+    def _replanned(self, uid: str, namespace: str, claimed: Iterable[str]) -> None:
+        """Update the dependent indexes after a pod's entry in the plan index was set, changed or removed."""
+        self._refresh_nodes(self.live.plugins.change_plan(uid, self.plans.planned.get(uid, "")))
         if (pod := self.pod_of(uid)) is not None:
             self._place_volumes(self.by_uid[uid], pod)
             if not self.node_of(pod):  # the plan was never written, so no pod event reports its removal
                 self._mark_following(pod)
+        self.claim_index.unsettle(namespace, claimed)
 
     def _place_volumes(self, key: mirror.Key, pod: pods.Pod | None) -> None:
         """Record the node that a pod's volumes count against.
 
         A gated pod without a plan counts nowhere, even if it names a node, because it may never get that node.
         """
-        waits = pod is not None and pod.gates and pod.uid not in self.planned
+        waits = pod is not None and pod.gates and pod.uid not in self.plans.planned
         self.mounted.put(key, "" if pod is None or pod.finished or waits or not pod.mounts else self.node_of(pod))
 
-    def _allocated(self, change: mirror.Change) -> None:
-        """Update the indexes of allocated claims, and track the node labels that the allocation's node selector uses."""
-        key, before, after = change.key, change.before, change.after
-        if after is not None and after.reach:
-            self.look_for(node_constraints.NodeConstraints(terms=after.reach))
-        if before is not None and before.rows:
-            self._unindex_devices(key, before, after)
-        if after is not None and after.rows:
-            self._index_devices(key, after)
-        for claim, step in ((after, 1), (before, -1)):
-            if claim is not None and claim.rows:
-                self.fleet_changed |= self.live.count_use(claim.rows, step)
-
-        self.standalone.pop(key, None)
-        self.unsettled.discard(key)
-        self.foreign_changed |= self.foreign_claims.pop(key, None) is not None
-        if after is None:
-            return
-        has_other_consumer = any("/" in user for user in after.reserved)
-        if after.rows and (has_other_consumer or after.owner.kind != "Pod"):
-            self.standalone[key] = after
-            self.unsettled.add(key)
-        if after.node and not all(map(self.options.plans, after.rows)):
-            self.foreign_claims[key], self.foreign_changed = after, True
-
-    def _unindex_devices(self, key: mirror.Key, before: claims.Claim, after: claims.Claim | None) -> None:
-        """Remove a claim from the index of its previous pools, and forget its renamed GPUs if the allocation changed."""
-        for row in before.rows or ():
-            self.on_pool.get(row.pool, {}).pop(key, None)
-            if not self.on_pool.get(row.pool):
-                self.on_pool.pop(row.pool, None)
-            self.moved_pools.add(row.pool)
-            self.fleet_changed |= row.pool in self.live.renamed
-            if after is None or after.rows != before.rows:
-                self.live.renamed.get(row.pool, {}).pop((before.uid, row.device), None)
-
-    def _index_devices(self, key: mirror.Key, claim: claims.Claim) -> None:
-        """Index an allocated claim by its pools, and record any of its GPUs that were renamed since the allocation."""
-        for row in claim.rows or ():
-            self.on_pool.setdefault(row.pool, {})[key] = claim
-            self.moved_pools.add(row.pool)
-        for row, uuid in claim.planned_gpus():
-            self.live.note_gpu(claim.uid, row, uuid)
-            self.fleet_changed |= row.pool in self.live.renamed
-
-    def _ask(self, before: claims.Spec | None, after: claims.Spec | None) -> None:
-        """Update the counts in `device_kinds` after the spec of a claim or claim template changed."""
-        for spec, step in ((after, 1), (before, -1)) if before != after else ():
-            for kind in map(claim_drivers.kind_of, spec.requests if spec else ()):
-                self.foreign_changed |= kind not in self.device_kinds
-                self.device_kinds[kind] += step
-                if self.device_kinds[kind] <= 0:
-                    del self.device_kinds[kind]
-
     def _fleet(self, change: mirror.Change) -> None:
-        self.fleet_changed = self.foreign_changed = True
-        self.devices_changed |= change.kind in ("slices", "taintrules", "classes")
+        self.pending.mark_fleet()
+        self.pending.mark_foreign()
+        if change.kind in ("slices", "taintrules", "classes"):
+            self.pending.mark_devices()
         before, after, limited = change.before, change.after, self.live.limited_drivers
         if before is not None and (after is None or _moved(before, after)):
             self.live.remove(before)
@@ -609,7 +514,7 @@ class World:
         for key in sorted(keys):
             pod, gang = self.pod(key), self.gangs.gang_of(key)
             if pod is not None and gang is not None:
-                self.moved_pods.setdefault(pod.uid, pod)
+                self.pending.requeue_pod(pod)
                 self.gangs.mark(gang.key)
 
     def sharing(self, pod: pods.Pod, claim: str) -> Iterator[pods.Pod]:
@@ -621,7 +526,7 @@ class World:
 
     def node_of(self, pod: pods.Pod) -> str:
         """Return the node that a pod is bound, pinned or planned to, or "" if there is none yet."""
-        return pod.node or pod.pinned or self.planned.get(pod.uid, "")
+        return pod.node or pod.pinned or self.plans.planned.get(pod.uid, "")
 
     def pod(self, key: mirror.Key) -> pods.Pod | None:
         pod: pods.Pod | None = self.store["pods"].get(key)
@@ -641,10 +546,10 @@ class World:
 
     def refuse_template(self, key: mirror.Key, why: str) -> None:
         """Record why a claim template could not be created, and queue the gangs that wait for it."""
-        if key not in self.store["templates"] and self.unmade.get(key) != why:
-            self.unmade[key] = why
+        if key not in self.store["templates"] and self.admission.unmade.get(key) != why:
+            self.admission.set_template_error(key, why)
             self.gangs.change(mirror.Change("templates", key, None, None))
-            self.wake.set()
+            self.pending.wake.set()
 
     def claim(self, namespace: str, name: str) -> claims.Claim | None:
         claim: claims.Claim | None = self.store["claims"].get((namespace, name))
@@ -666,7 +571,7 @@ class World:
         return replace(
             pod_defaults.of(self.limit_ranges(namespace), runtimes),
             priorities=priorities,
-            adds_tolerations=self.adds_tolerations,
+            adds_tolerations=self.admission.adds_tolerations,
             claim_class=functools.partial(self._claim_class, namespace)
             if self.managed(namespace)
             else pod_defaults.unclaimed,
@@ -701,9 +606,9 @@ class World:
         A namespace whose default tenant has a Tenant object may not use an undefined tenant, which would escape its
         limits and get a separate fair share.
         """
-        allowed = self.tenant_namespaces.get(tenant)
+        allowed = self.admission.tenant_namespaces.get(tenant)
         if allowed is None:
-            return tenant in self.with_quota or self.tenant(namespace) not in self.tenant_namespaces
+            return tenant in self.admission.with_quota or self.tenant(namespace) not in self.admission.tenant_namespaces
         return namespace in allowed or "*" in allowed
 
 

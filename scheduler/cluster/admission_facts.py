@@ -1,0 +1,43 @@
+"""Facts that decide how pods are admitted, and that no watch reports."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+from scheduler.cluster import mirror
+
+
+@dataclass(slots=True, eq=False)
+class AdmissionFacts:
+    """What a replica has learned from its configuration and from its own requests to the API server.
+
+    Attributes
+    ----------
+    with_quota : frozenset of str
+        The tenants that have a quota.
+    tenant_namespaces : Mapping of tenant to tuple of str
+        For each Tenant object, the namespaces whose pods may use it.
+    adds_tolerations : bool
+        Whether the API server was found to run the ExtendedResourceToleration admission plugin.
+    unmade : dict of key to str
+        The API server's error for each claim template that the leader failed to create.
+    """
+
+    with_quota: frozenset[str] = frozenset()
+    tenant_namespaces: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    adds_tolerations: bool = False
+    unmade: dict[mirror.Key, str] = field(default_factory=dict)
+
+    def set_tenants(self, with_quota: Iterable[str], namespaces: Mapping[str, tuple[str, ...]]) -> bool:
+        """Store the tenants and their permitted namespaces, and return whether they changed."""
+        before = self.with_quota, self.tenant_namespaces
+        self.with_quota, self.tenant_namespaces = frozenset(with_quota), namespaces
+        return before != (self.with_quota, self.tenant_namespaces)
+
+    def set_adds_tolerations(self, enabled: bool) -> None:
+        self.adds_tolerations = enabled
+
+    def set_template_error(self, key: mirror.Key, why: str) -> None:
+        self.unmade[key] = why
+
+    def clear_template_error(self, key: mirror.Key) -> None:
+        self.unmade.pop(key, None)
