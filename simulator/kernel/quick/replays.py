@@ -1,4 +1,4 @@
-"""The loop of a replay with the queue ``quick``, compiled: twin of ``scheduling_pass``, ``reserved_nodes``, ``better_placements``."""
+"""The compiled replay of the queue ``quick``: twin of ``scheduling_pass``, ``reserved_nodes``, ``better_placements``."""
 
 import numpy as np
 
