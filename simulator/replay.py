@@ -529,7 +529,7 @@ class Replay:
         self._meter.use(eviction.placement, started, now)
         self._serve(eviction.placement.nodes)
         ran = now - started
-        worked, ends = max(0.0, ran - self._again_s(row)), eviction.reason is effects.Eviction.TIME_LIMIT
+        worked, ends = max(0.0, ran - self._again_s(row)), not eviction.reason.rule.requeues
         kept = worked if ends else self.broken.kept_s(worked)
         reason = eviction.reason.value
         self._evictions[reason] = self._evictions.get(reason, 0) + 1

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.lifecycle import adoptions, cooldowns, node_shortages, transitions, unschedulable_nodes
+from scheduler.lifecycle.detectors import unstartable_pods
 from scheduler.lifecycle.holds import (
     gated_members,
     group_minimum,
@@ -18,7 +19,6 @@ from scheduler.lifecycle.holds import (
 )
 from scheduler.lifecycle.phases import (
     bindings,
-    driverless_pods,
     gang_ends,
     incomplete_gangs,
     inherited_claims,
@@ -32,7 +32,7 @@ from scheduler.lifecycle.views.planning import occupied_devices, plan_members
 from scheduler.messages import gang_messages, missing_pod_messages, step_messages
 from scheduler.model import reasons
 from scheduler.model.causes import Cause
-from scheduler.service.loop import gang_updates, interpreter
+from scheduler.service.loop import gang_updates
 
 NOT_FOR_ROOM = frozenset({reasons.Reason.QUOTA, reasons.Reason.QUEUED})
 
@@ -104,7 +104,7 @@ def _check_missing(core: Any, gang: Any, now: float) -> Any:
 
 def _say_end(core: Any, gang: Any, overdue: str) -> None:
     stays = any(pod.node and not (pod.gone or pod.deleting) for pod in gang.pods)
-    say = core.executor.report_short if stays or overdue else core.executor.report_ending
+    say = core.executor.say_short if stays or overdue else core.executor.say_ending
     say(gang, missing_pod_messages.ending(core, gang) + overdue)
 
 
@@ -280,12 +280,12 @@ write, place_again = _run(transitions.write), _run(transitions.place_again)
 drop_plan, expected_s = _run(transitions.drop_plan), _run(transitions.expected_s)
 budgets_against_move = _run(stale_gangs.budgets_against_restart)
 untie, release = _run(self_affinity.restart_if_tied), _run(gated_members.ungate)
-replace_driverless = _run(driverless_pods.evict_after_timeout)
+replace_driverless = _run(unstartable_pods.evict_after_timeout)
 restore, say_followers = _run(pending_followers.reserve_again), _run(pending_followers.report)
 
 
 def retry_later(core: Any, gang: Any, now: float) -> None:
-    interpreter.perform(core, transitions.retry_later(gang, now), now)
+    core.interpreter.perform(transitions.retry_later(gang, now), now)
 
 
 def graced(core: Any, gang: Any, workload: Any, now: float) -> Any:
@@ -326,7 +326,7 @@ def leaving_with(executor: Any, workload: Any) -> Any:
 
 
 def say_lacks(executor: Any, gang: Any, why: str = "") -> None:
-    executor.report_short(gang, gang_messages.incomplete(gang, why))
+    executor.say_short(gang, gang_messages.incomplete(gang, why))
 
 
 def not_bound(refused: Any) -> str:

@@ -410,5 +410,5 @@ class DriverGates:
             self.core.registry.look_for(identity, held.recheck_at)
             if held.message and pod.uid not in self.core.reported_gates:
                 self.core.reported_gates.add(pod.uid)
-                self.core.executor.keep_gated(pod, held.message)
+                self.core.executor.pod_reports.keep_gated(pod, held.message)
         return held is not None

@@ -15,7 +15,7 @@ async def replace_missed(evictor: evictors.Evictor, known: caches.ClusterCache) 
 
         def evict(event: events.EvictionRequested) -> None:
             missed = list(filter(None, map(known.pod_of, event.pods or ())))
-            group.create_task(evictor.evict(missed, event.reason.value, evictors.MISSED))
+            group.create_task(evictor.evict(missed, event.reason.value, event.reason.rule.pod_condition))
 
         await missed_pods.MissedPods(known, evict).run()
 

@@ -4,6 +4,7 @@ import math
 from typing import Any
 
 from scheduler.lifecycle import gang_phases
+from scheduler.lifecycle.detectors import unstartable_pods
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.messages import step_messages, wording
 
@@ -28,6 +29,11 @@ def _field(part: str, name: str, default: Any = None, kind: type[Any] = object, 
     return property(read, write)
 
 
+def _set_driverless(gang: TrackedGang, at: float) -> None:
+    gang.since(unstartable_pods.TIMER, False, at)
+    gang.since(unstartable_pods.TIMER, at < math.inf, at)
+
+
 def _release(gang: TrackedGang, at: float | None) -> None:
     gang.binding = None if at is None else gang_phases.Binding(at)
 
@@ -41,7 +47,7 @@ stranded_since = _field("binding", "stranded_since", {}, gang_phases.Binding)
 unplaced_since = _field("recovery", "unplaced_since")
 stale_since = _field("recovery", "below_minimum_since")
 grace_until = _field("recovery", "grace_until")
-driverless_since = _field("startup", "driverless_since")
+driverless_since = property(lambda gang: gang._timers.get(unstartable_pods.TIMER, math.inf), _set_driverless)
 preparing_since = _field("startup", "preparing_since")
 said = _field("status", "message")
 said_of = _field("status", "message_pods")
@@ -95,8 +101,7 @@ def needs_no_grace(gang: TrackedGang) -> None:
 
 
 def lacks_driver(gang: TrackedGang, lacks: bool, now: float) -> float:
-    gang.startup.driverless_since = min(gang.startup.driverless_since, now) if lacks else math.inf
-    return gang.startup.driverless_since
+    return gang.since(unstartable_pods.TIMER, lacks, now)
 
 
 def prepares(gang: TrackedGang, now: float, patience_s: float) -> float:

@@ -96,7 +96,7 @@ class Future:
                 self.machine.handle(events.Bound(effect.gang.name), self.now)
                 self._expect(effect.gang, effect.decision, 0.0)
                 names.append(effect.gang.name)
-            elif isinstance(effect, effects.Evict) and effect.reason is effects.Eviction.TIME_LIMIT:
+            elif isinstance(effect, effects.Evict) and not effect.reason.rule.requeues:
                 self.machine.handle(events.GangCancelled(effect.gang.name), self.now)
         return self.now, names
 

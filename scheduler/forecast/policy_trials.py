@@ -166,7 +166,7 @@ class Side:
             if isinstance(effect, effects.Start):
                 self._started(effect, now)
                 self._decide(events.Bound(effect.gang.name), now)
-            elif isinstance(effect, effects.Evict) and effect.reason is effects.Eviction.TIME_LIMIT:
+            elif isinstance(effect, effects.Evict) and not effect.reason.rule.requeues:
                 self._decide(events.GangCancelled(effect.gang.name), now)
 
     def _started(self, start: effects.Start, now: float) -> None:

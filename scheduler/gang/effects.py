@@ -3,86 +3,193 @@
 from dataclasses import dataclass
 from enum import Enum
 
+from scheduler.gang.eviction_rules import EvictionRule
 from scheduler.model import gangs, reasons
 from scheduler.placement import placements
 
 
 class Eviction(Enum):
-    """Why a gang, or some of its pods, are evicted. The values are the reasons in the pods' conditions."""
+    """Why a gang, or some of its pods, are evicted.
 
-    PREEMPTED = "PreemptedByPriority"
+    Each member is a row: the code for the pods' conditions and the metric's label, which is the member's value, the
+    `rule`, and the text for the manual.
+    """
+
+    _value_: str
+    rule: EvictionRule
+
+    def __new__(cls, code: str, rule: EvictionRule) -> "Eviction":
+        reason = object.__new__(cls)
+        reason._value_, reason.rule = code, rule
+        return reason
+
+    PREEMPTED = (
+        "PreemptedByPriority",
+        EvictionRule("preempted by a higher-priority gang", chosen=True, preempts=True, for_capacity=True),
+    )
     """The gang was preempted by a higher-priority gang, and is queued again.
 
     Remedy: To protect a gang, raise its priority, set `muster.dev/preemptible: "false"`, or give its tenant a
         `minRuntime`.
     """
 
-    RECLAIMED = "QuotaReclaimed"
+    RECLAIMED = (
+        "QuotaReclaimed",
+        EvictionRule(
+            "another tenant reclaimed the quota that it had borrowed", chosen=True, preempts=True, for_capacity=True
+        ),
+    )
     """The gang ran on borrowed GPUs, and the tenant that owns the quota needed them back.
 
     Remedy: Raise the `nominal` quota of the gang's tenant if its gangs must not depend on borrowing.
     """
 
-    FAIR_SHARE = "FairSharing"
+    FAIR_SHARE = (
+        "FairSharing",
+        EvictionRule(
+            "its tenant borrows more than its fair share, and another tenant is waiting",
+            chosen=True,
+            preempts=True,
+            for_capacity=True,
+        ),
+    )
     """The gang's tenant was borrowing more than its fair share while another tenant was waiting.
 
     Remedy: Raise the tenant's `weight` or its `nominal` quota.
     """
 
-    NODE_FAILED = "NodeFailed"
+    NODE_FAILED = "NodeFailed", EvictionRule("one of its nodes failed", in_metric=False)
     """A node of the gang failed. You see this reason in the simulator; in a cluster, Kubernetes itself evicts the pods
     of a failed node.
 
     Remedy: None is needed. The gang is queued again.
     """
 
-    DEVICE_FAILED = "DeviceFailed"
+    DEVICE_FAILED = (
+        "DeviceFailed",
+        EvictionRule(
+            "one of its devices failed",
+            pod_condition="the driver on this pod's node is gone, so the pod can't start; its replacement gets other devices",
+            pods_message=(
+                "{some_deleted}, to be recreated: no driver publishes the devices of node {nodes}, "
+                "so no pod with claims can start there"
+            ),
+            in_metric=False,
+            uses_budget=False,
+        ),
+    )
     """A device of the gang failed, or its driver left the node before the pods had started.
 
     Remedy: Check the driver's pod and the Events of the node. The replacement pods get other devices.
     """
 
-    NODE_REMOVED = "NodeRemoved"
+    NODE_REMOVED = (
+        "NodeRemoved",
+        EvictionRule(
+            "one of its nodes or devices is no longer in the cluster",
+            pod_condition="the node of this pod left the cluster; Muster keeps the rest of its gang running",
+            pods_message="{some_deleted}: {nodes} {left_or_closed}; {new_place}",
+            uses_budget=False,
+        ),
+    )
     """A node or a device of the gang has left the cluster, or the node of a pod that had not started can no longer
     start pods.
 
     Remedy: None is needed if a controller recreates the pods. Otherwise, apply them again.
     """
 
-    MOVED = "MovedToMakeRoom"
+    MOVED = (
+        "MovedToMakeRoom",
+        EvictionRule(
+            "it is moved so that another gang fits, and its new devices are already reserved",
+            chosen=True,
+            for_capacity=True,
+            waits_for_budget=True,
+        ),
+    )
     """The gang was moved so that another gang fits. Devices are already reserved for it at its new place.
 
     Remedy: To keep a gang in place, set `muster.dev/preemptible: "false"`. Gangs are moved only with `--defragment
         execute`.
     """
 
-    MEMBER_LOST = "MemberNotReplaceable"
+    MEMBER_LOST = (
+        "MemberNotReplaceable",
+        EvictionRule("a pod was lost and its domain has no capacity for a replacement"),
+    )
     """The gang lost a pod, and its replacement does not fit into the domain in which the other pods run. The whole gang
     is placed again.
 
     Remedy: Keep spare capacity in each domain, or set `muster.dev/min-member` so that the gang can run with fewer pods.
     """
 
-    NOT_BOUND = "NotBound"
+    NOT_BOUND = (
+        "NotBound",
+        EvictionRule(
+            "some of its pods were not bound",
+            pod_condition="this pod was not bound to its planned node; Muster keeps the rest of its gang running",
+            gang_event="GangNotBound",
+            gang_message="{detail}; {given_up}",
+            pods_event="GangNotBound",
+            pods_message="{detail}; {given_up}",
+            status="NotBound",
+            uses_budget=False,
+            with_companions=False,
+        ),
+    )
     """The gang's pods were ungated, but were not bound to their nodes within `--bind-s` seconds.
 
     Remedy: Read the gang's `GangNotBound` Events, which quote why kube-scheduler refused the pods.
     """
 
-    CLAIM_REPLACED = "ClaimReplaced"
+    CLAIM_REPLACED = (
+        "ClaimReplaced",
+        EvictionRule(
+            "one of its claims was replaced",
+            pod_condition="a claim of this bound pod has no devices, so the pod can't start; its replacement gets devices",
+            pods_message="{claim_replaced}; {given_up}",
+            in_metric=False,
+            uses_budget=False,
+        ),
+    )
     """The ResourceClaim of a bound pod was replaced by one without devices, so the pod could never start.
 
     Remedy: None is needed if a controller recreates the pod. Find out what deleted the claim.
     """
 
-    STALE_SUBGROUP = "SubgroupBelowMinimum"
+    STALE_SUBGROUP = (
+        "SubgroupBelowMinimum",
+        EvictionRule(
+            "a subgroup is below its minimum while other gangs wait",
+            pod_condition="the subgroup of this pod is below its minimum; its gang continues without that subgroup",
+            pods_event="GangShrunk",
+            pods_message=(
+                "subgroup {detail} is below its minimum while other gangs wait, so its pods are deleted ({names}); "
+                "it rejoins the gang when its pods exist and fit"
+            ),
+            in_metric=False,
+        ),
+    )
     """A subgroup of the gang was below its minimum size while other gangs were waiting, so its remaining pods were
     deleted.
 
     Remedy: Find out why the subgroup lost pods. It rejoins the gang once all its pods exist and fit.
     """
 
-    WEBHOOK_MISSED = "WebhookMissed"
+    WEBHOOK_MISSED = (
+        "WebhookMissed",
+        EvictionRule(
+            "they were created without Muster's webhook",
+            pod_condition="this pod was created without Muster's webhook; its replacement gets its devices",
+            pods_message=(
+                "pending pods were created without Muster's webhook (it did not answer, or the namespace was "
+                "labelled or Muster upgraded later), so Muster deletes them to have them recreated: {names}"
+            ),
+            in_metric=False,
+            uses_budget=False,
+            untracked=True,
+        ),
+    )
     """The pods were created without passing Muster's webhook, so they had neither the scheduling gate nor claims.
     Muster deleted them so that their controller recreates them.
 
@@ -90,20 +197,37 @@ class Eviction(Enum):
         muster doctor`.
     """
 
-    TIME_LIMIT = "TimeLimitExceeded"
+    TIME_LIMIT = (
+        "TimeLimitExceeded",
+        EvictionRule(
+            "it has reached its time limit",
+            gang_message="the pods are deleted: {why} of {detail}; {requeued}",
+            requeues=False,
+        ),
+    )
     """The gang reached its hard time limit. A job does not start again by itself.
 
     Remedy: Recreate the workload, or raise the limit: `muster.dev/time-limit`, the tenant's `timeLimit`, or
         `--time-limit`.
     """
 
-    SOFT_LIMIT = "SoftTimeLimitExceeded"
+    SOFT_LIMIT = (
+        "SoftTimeLimitExceeded",
+        EvictionRule("it is past its soft time limit, and another gang waits", for_capacity=True),
+    )
     """The gang had run past its soft time limit, and another gang was waiting. It is queued again.
 
     Remedy: Raise the limit: `muster.dev/soft-time-limit`, the tenant's `softTimeLimit`, or `--soft-time-limit`.
     """
 
-    RESERVED = "NodesReserved"
+    RESERVED = (
+        "NodesReserved",
+        EvictionRule(
+            "its nodes are reserved",
+            gang_message="the pods are deleted: Reservation {detail} has started on its nodes; {requeued}",
+            for_capacity=True,
+        ),
+    )
     """A Reservation for maintenance or for another tenant started on the gang's nodes. The gang is queued again.
 
     Remedy: Set `muster.dev/expected-seconds` or `muster.dev/time-limit`, so that the gang starts only on nodes where it
@@ -115,7 +239,7 @@ class Eviction(Enum):
         return Eviction.PREEMPTED if victim.tenant == successor.tenant else self
 
 
-CHOSEN = (Eviction.PREEMPTED, Eviction.RECLAIMED, Eviction.FAIR_SHARE, Eviction.MOVED)
+CHOSEN = tuple(reason for reason in Eviction if reason.rule.chosen)
 """The eviction reasons for which the victim is selected among several candidates, by least lost work."""
 
 

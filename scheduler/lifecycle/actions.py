@@ -134,10 +134,11 @@ class EvictPods:
 
 
 @dataclass(slots=True)
-class ReplaceMissed:
-    """Delete pods that missed the admission webhook, so that they are recreated. Their gang need not be tracked."""
+class EvictUntracked:
+    """Delete pending pods whose gang need not be tracked, so that they are recreated."""
 
     pods: Sequence[Pod]
+    reason: effects.Eviction
 
 
 @dataclass(slots=True)
@@ -204,7 +205,7 @@ Action = (
     | CountForeignUsage
     | EvictGang
     | EvictPods
-    | ReplaceMissed
+    | EvictUntracked
     | GiveUp
     | Ungate
     | Unplan

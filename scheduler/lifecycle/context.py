@@ -41,9 +41,8 @@ class Writes(Protocol):
     def abandoned(self) -> Set[str]:
         """Return the UIDs of gated pods whose claims are being deallocated."""
 
-    @property
-    def staying(self) -> set[str]:
-        """Return the keys of gangs whose eviction was cancelled. The step that adopts such a gang again removes its key."""
+    def take_cancelled_eviction(self, key: str) -> bool:
+        """Return whether a gang's eviction was cancelled. It is True once, for the step that adopts the gang again."""
 
 
 @dataclass(eq=False)

@@ -121,8 +121,6 @@ class Startup:
 
     Attributes
     ----------
-    driverless_since : float
-        Since when some pods have lacked their DRA driver, or infinity.
     preparing_since : dict of UID to float
         Since when each pod has waited for its sandbox.
     partial_since : float
@@ -133,7 +131,6 @@ class Startup:
         When each pod in `planned` was bound.
     """
 
-    driverless_since: float = math.inf
     preparing_since: dict[str, float] = field(default_factory=dict)
     partial_since: float = math.inf
     planned: dict[str, Pod] = field(default_factory=dict)

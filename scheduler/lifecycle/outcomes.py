@@ -9,8 +9,8 @@ from scheduler.lifecycle.actions import (
     Decide,
     EvictGang,
     EvictPods,
+    EvictUntracked,
     IndexPlan,
-    ReplaceMissed,
     Requeue,
     Step,
     UnindexPlan,
@@ -31,8 +31,10 @@ from scheduler.workloads import interfaces, plans, replacements
 def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -> Step[None]:
     """Apply, in order, the effects that the decision machine returned for one event."""
     for turn, effect in enumerate(decided):
-        if isinstance(effect, effects.EvictPods) and effect.reason is effects.Eviction.WEBHOOK_MISSED:
-            yield ReplaceMissed([pod for pod in map(ctx.cache.pod_of, effect.pods) if pod and not pod.node])
+        if isinstance(effect, effects.EvictPods) and effect.reason.rule.untracked:
+            yield EvictUntracked(
+                [pod for pod in map(ctx.cache.pod_of, effect.pods) if pod and not pod.node], effect.reason
+            )
             continue
         gang = ctx.registry.gangs.get(effect.gang.name)
         if gang is None:
@@ -111,8 +113,8 @@ def _apply(ctx: Context, gang: TrackedGang, effect: effects.Effect, now: float) 
         case effects.EvictPods():
             by_uid = {pod.uid: pod for pod in (*ctx.members(gang.key), *gang.pods)}
             some = [by_uid[uid] for uid in effect.pods]
-            if effect.reason is effects.Eviction.STALE_SUBGROUP:
-                ctx.note_evicted(some)  # only these have run, and count for disruption budgets
+            if effect.reason.rule.uses_budget:
+                ctx.note_evicted(some)
             yield EvictPods(gang, some, effect.reason, effect.detail)
         case effects.Expire():
             gang.waits()
@@ -206,7 +208,7 @@ def _evict(ctx: Context, gang: TrackedGang, effect: effects.Evict, now: float) -
     if ends_anyway or (only_replacements and not displaced):
         yield Requeue(gang)
     else:
-        if effect.reason is effects.Eviction.TIME_LIMIT:
+        if not effect.reason.rule.requeues:
             exceeded_limits.note(ctx, gang, effect.gang)
         ctx.note_evicted(plan_members.evicted_with(ctx.cache, gang.workload))
         yield EvictGang(gang, effect)

@@ -28,9 +28,7 @@ kube-scheduler waits without limit for a victim on a usable node before it preem
 reboot.
 """
 
-FOR_CAPACITY = frozenset(
-    reason.value for reason in (*effects.CHOSEN, effects.Eviction.SOFT_LIMIT, effects.Eviction.RESERVED)
-)
+FOR_CAPACITY = frozenset(reason.value for reason in effects.Eviction if reason.rule.for_capacity)
 
 ALIKE_S = 2 * VICTIM_S
 """How long a gang or owner is exempt from preemption after its pods got stuck terminating on two or more Ready nodes.

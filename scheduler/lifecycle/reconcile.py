@@ -3,12 +3,11 @@
 from collections.abc import Callable
 from dataclasses import replace
 
-from scheduler.lifecycle import adoptions, gang_phases, holds, node_shortages, patience, transitions
+from scheduler.lifecycle import adoptions, detectors, gang_phases, holds, node_shortages, patience, transitions
 from scheduler.lifecycle.actions import AnnotateTerms, Do, Requeue, Step, Task, Ungate, Unplan, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import self_affinity
 from scheduler.lifecycle.phases import (
-    driverless_pods,
     gang_ends,
     incomplete_gangs,
     partial_starts,
@@ -33,6 +32,8 @@ STEPS: dict[type[gang_phases.Phase], Callable[[Context, TrackedGang, float], Ste
     gang_phases.Terminating: gang_ends.step_terminating,
     gang_phases.Vanished: gang_ends.step_vanished,
 }
+
+DETECTORS = detectors.load()
 
 
 def phase_of(ctx: Context, gang: TrackedGang, terminating: bool) -> type[gang_phases.Phase]:
@@ -72,7 +73,8 @@ def stages(ctx: Context, identity: Identity, seen: list[ObservedGang], now: floa
         if (gang := tracked.get(workload.identity.key)) is not None and not workload.evicted:
             yield from partial_starts.step(ctx, gang, now)
             yield from node_shortages.update_conditions(ctx, gang, now)
-            yield from driverless_pods.evict_after_timeout(ctx, gang, ctx.patience.bind_s, now)
+            for detect in DETECTORS:
+                yield from detect(ctx, gang, now)
     for workload in seen:  # once all stages are up to date
         if (gang := tracked.get(workload.identity.key)) is not None and workload.complete and not workload.evicted:
             yield from self_affinity.restart_if_tied(ctx, gang, now)
@@ -130,8 +132,7 @@ def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step
     if new_owner and not before.runs_in(workload):
         yield from gang_ends.end(ctx, before, now)  # the new workload must queue from scratch
         return False
-    if before.key in ctx.writes.staying and not workload.evicted:  # its eviction was revoked
-        ctx.writes.staying.discard(before.key)
+    if not workload.evicted and ctx.writes.take_cancelled_eviction(before.key):
         for pod in plan_members.evicted_with(ctx.cache, workload):
             ctx.victims.discard(pod.uid)
             ctx.cache.plans.remove_victim(pod.uid)

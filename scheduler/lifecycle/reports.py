@@ -10,7 +10,7 @@ from scheduler.objects.pods import Pod
 
 
 class Topic(Enum):
-    """The situation that a `Report` describes."""
+    """The situation that a `Report` describes. Each topic needs a row in `service.loop.report_topics`."""
 
     # Gangs without a plan.
     UNREAD_ANNOTATIONS = auto()

@@ -213,6 +213,7 @@ class TrackedGang:
     nodeless: frozenset[str] = frozenset()
     last_pod: Pod | None = None
     ran_together: frozenset[str] = frozenset()
+    _timers: dict[str, float] = field(default_factory=dict, init=False)
 
     @property
     def key(self) -> str:
@@ -284,6 +285,13 @@ class TrackedGang:
         if isinstance(before, gang_phases.Degraded) and isinstance(phase, gang_phases.Degraded):
             phase.incomplete_since = before.incomplete_since
         return phase
+
+    def since(self, timer: str, applies: bool, now: float) -> float:
+        """Return since when a condition has applied at every call for this `timer`, or infinity if it does not apply."""
+        if applies:
+            return self._timers.setdefault(timer, now)
+        self._timers.pop(timer, None)
+        return math.inf
 
     # Observations of the cluster.
 

@@ -17,24 +17,6 @@ from scheduler.placement.packing import separate_shares
 from scheduler.snapshot import node_masks
 from scheduler.workloads import operators, outlines
 
-EVICTIONS = {
-    effects.Eviction.PREEMPTED: "preempted by a higher-priority gang",
-    effects.Eviction.RECLAIMED: "another tenant reclaimed the quota that it had borrowed",
-    effects.Eviction.FAIR_SHARE: "its tenant borrows more than its fair share, and another tenant is waiting",
-    effects.Eviction.NODE_FAILED: "one of its nodes failed",
-    effects.Eviction.DEVICE_FAILED: "one of its devices failed",
-    effects.Eviction.NODE_REMOVED: "one of its nodes or devices is no longer in the cluster",
-    effects.Eviction.MOVED: "it is moved so that another gang fits, and its new devices are already reserved",
-    effects.Eviction.MEMBER_LOST: "a pod was lost and its domain has no capacity for a replacement",
-    effects.Eviction.NOT_BOUND: "some of its pods were not bound",
-    effects.Eviction.CLAIM_REPLACED: "one of its claims was replaced",
-    effects.Eviction.WEBHOOK_MISSED: "they were created without Muster's webhook",
-    effects.Eviction.STALE_SUBGROUP: "a subgroup is below its minimum while other gangs wait",
-    effects.Eviction.TIME_LIMIT: "it has reached its time limit",
-    effects.Eviction.SOFT_LIMIT: "it is past its soft time limit, and another gang waits",
-    effects.Eviction.RESERVED: "its nodes are reserved",
-}
-
 SPARED = {
     "": "it loses the least work",
     "budget": "cheaper victims are protected by a PodDisruptionBudget or an annotation",
@@ -98,12 +80,12 @@ def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
     if gang.left:
         ends = (
             f"the pod is terminating, and {ONE_NOT_REMADE}"
-            if _is_one_pod(gang)
+            if is_one_pod(gang)
             else f"its pods are terminating, and {NOT_REMADE}"
         )
         return f"evicted: {ends}{f'; {why}' if why else ''}"
     workload = gang.workload
-    if _is_one_pod(gang) and all(member.pod.deleting and member.pod.node for member in workload.members):
+    if is_one_pod(gang) and all(member.pod.deleting and member.pod.node for member in workload.members):
         return f"the pod is being deleted, and holds its devices until it has terminated{f'; {why}' if why else ''}"
     what = step_messages.awaited(gang)
     return f"not planned yet: waiting for {what}{f'; {why}' if why else ''}"
@@ -505,14 +487,6 @@ def vanished(kept_s: float) -> str:
     return f"no pod of the gang is left; its devices are reserved for replacements for up to {kept_s:.0f} s"
 
 
-def evicted(gang: tracked_gangs.TrackedGang, reason: effects.Eviction, lost_gpu_s: int = 0, spared: str = "") -> str:
-    """Format a gang's eviction message: the reason, and whether its pods will be recreated."""
-    why = why_evicted(reason, lost_gpu_s, spared)
-    if _is_one_pod(gang):
-        return f"the pod is deleted: {why}; {ONE_NOT_REMADE if gang.bare else 'its controller has to recreate it'}"
-    return f"the pods are deleted: {why}; {NOT_REMADE if gang.bare else 'the gang waits for its pods to be recreated'}"
-
-
 def deleted(gang: tracked_gangs.TrackedGang, some: Sequence[pods.Pod]) -> str:
     """Format "N of M pods are deleted"."""
     members = reasons.counted(len(gang.workload.members), "pod")
@@ -546,21 +520,21 @@ def staying(waiting: Sequence[pods.Pod], deleted_after_s: float | None) -> str:
     )
 
 
-def _is_one_pod(gang: tracked_gangs.TrackedGang) -> bool:
+def is_one_pod(gang: tracked_gangs.TrackedGang) -> bool:
     """Return whether the gang is a standalone pod. Other one-member gangs may also have device-less pods."""
     return gang.workload.identity.kind == "Pod"
 
 
 def shrunk(reason: effects.Eviction, pods: int) -> str:
     """Format why an elastic gang was shrunk, and that it continues with `pods` pods."""
-    return f"{EVICTIONS[reason]}; the gang continues with {reasons.counted(pods, 'pod')}, and grows again when it can"
+    return f"{reason.rule.why}; the gang continues with {reasons.counted(pods, 'pod')}, and grows again when it can"
 
 
 def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> str:
     """Describe an eviction reason. If work was lost, add how much, and why this victim was chosen."""
     if not lost_gpu_s:
-        return EVICTIONS[reason]
-    return f"{EVICTIONS[reason]}, and {SPARED[spared]}: {work(lost_gpu_s)} since its last checkpoint or start"
+        return reason.rule.why
+    return f"{reason.rule.why}, and {SPARED[spared]}: {work(lost_gpu_s)} since its last checkpoint or start"
 
 
 def asks(request: requests.PodRequest) -> str:

@@ -27,24 +27,14 @@ PAUSES = backoffs.Backoff(0.2, 30.0)
 WHOLE = f"{names.EVICTED_BY}the gang of this pod is evicted"
 """The condition message for the eviction of a whole gang. A new leader that finds it evicts the rest of the gang."""
 
-ALONE = "the node of this pod left the cluster; Muster keeps the rest of its gang running"
-"""The condition message for a pod whose node was removed. Like the following messages, it evicts only that pod."""
-
-DRIVERLESS = "the driver on this pod's node is gone, so the pod can't start; its replacement gets other devices"
-
-DEVICELESS = "a claim of this bound pod has no devices, so the pod can't start; its replacement gets devices"
-
-UNBOUND = "this pod was not bound to its planned node; Muster keeps the rest of its gang running"
 
 SPARE = "another gang needs the devices of this pod; its own gang continues with fewer pods"
+"""The condition message for a pod above its gang's minimum. Like any message but `WHOLE`, it evicts only that pod."""
 
-REST = "the subgroup of this pod is below its minimum; its gang continues without that subgroup"
-
-MISSED = "this pod was created without Muster's webhook; its replacement gets its devices"
 
 SPARED = "the pod keeps running: it could not be deleted, and no other gang needs its devices any more"
 
-FOR_OTHERS = (effects.Eviction.PREEMPTED.value, effects.Eviction.RECLAIMED.value, effects.Eviction.FAIR_SHARE.value)
+FOR_OTHERS = tuple(reason.value for reason in effects.Eviction if reason.rule.preempts)
 """The eviction reasons that mean preemption for another gang."""
 
 Condition = dict[str, str]

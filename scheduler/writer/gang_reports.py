@@ -5,14 +5,13 @@ import contextlib
 import functools
 import re
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any
 
 import structlog
 
 from scheduler.cluster import caches, shared_claims
-from scheduler.common.apiserver import errors, timestamps
+from scheduler.common.apiserver import timestamps
 from scheduler.forecast import start_times
 from scheduler.gang import capacity_search
 from scheduler.lifecycle import tracked_gangs
@@ -20,15 +19,19 @@ from scheduler.lifecycle.tracked_gangs import NO_FACTS, MessageFacts
 from scheduler.messages import (
     annotation_advice,
     gang_messages,
+    job_advice,
     level_advice,
     refusal_messages,
+    resource_quotas,
+    share_advice,
     standalone_advice,
     step_messages,
 )
 from scheduler.model import names, reasons
+from scheduler.workloads import identities, operators
 from scheduler.writer import (
+    background_writes,
     event_recorder,
-    fenced_client,
     gang_placement,
     gang_statuses,
     inference_pools,
@@ -37,12 +40,11 @@ from scheduler.writer import (
     plan_writer,
     status_reasons,
 )
+from scheduler.writer.report_channels import Channel, Limit
 
 PODS_WITH_EVENTS = 8
 """The maximum number of a gang's pods that get its Events. The owner gets them too."""
 
-AGAIN_S = 5.0
-"""The delay before a write is retried after a transient error."""
 
 QUIET_S = 60.0
 """The minimum interval between Events about a gang's missing or unplaced pods, whose message changes with every pod."""
@@ -84,12 +86,87 @@ class GangReports:
     _quiet: dict[tuple[str, str], tuple[tracked_gangs.TrackedGang, kubernetes_events.Reason, str, bool] | None] = field(
         default_factory=dict, kw_only=True
     )
-    _tasks: set[asyncio.Task[None]] = field(default_factory=set, kw_only=True)
+    tasks: background_writes.BackgroundWrites = field(default_factory=background_writes.BackgroundWrites, kw_only=True)
+    tracked: Mapping[str, tracked_gangs.TrackedGang] = field(default_factory=dict, kw_only=True)
     _missed: dict[str, dict[str, list[str]]] = field(default_factory=dict, kw_only=True)
     refresh: placement_refresh.PlacementRefresh = field(init=False)
 
     def __post_init__(self) -> None:
-        self.refresh = placement_refresh.PlacementRefresh(self.cache, self.writer, self.recorder, self._until_written)
+        self.refresh = placement_refresh.PlacementRefresh(
+            self.cache, self.writer, self.recorder, self.tasks.until_written, self.tracked
+        )
+
+    def close(self) -> None:
+        """Drop the deferred Events and refreshes."""
+        self._quiet.clear()
+        self.refresh.close()
+
+    def publish(
+        self, gang: tracked_gangs.TrackedGang, channel: Channel, text: str, about: MessageFacts = NO_FACTS
+    ) -> None:
+        """Write a message to the gang's status, and to an Event within the channel's limit, unless it is unchanged."""
+        event, word, limit, lacks_pods = channel
+        if lacks_pods:
+            self.lacking.add(gang.key)
+        if limit is Limit.NEWS and not _is_news(gang, text):
+            event = None
+        if not gang.set_message(text, about):
+            return
+        if event is not None:
+            if limit is Limit.INTERVAL:
+                self._record_seldom(gang, event, word, text)
+            elif event is kubernetes_events.Reason.GANG_WAITING and self._inherit_status(gang, word):
+                return
+            else:
+                self.record(gang, event, text)
+        self._write_status(gang, word, text)
+
+    def mark_changed(self, key: str) -> None:
+        """Wake the control loop to update the conditions of a gang's pods."""
+        self.retold.add(key)
+        self.cache.pending.wake.set()
+
+    def take_changed(self) -> set[str]:
+        """Return the keys of the gangs whose message has changed since the last call."""
+        changed, self.retold = self.retold, set()
+        return changed
+
+    def keep_lacking(self, keys: Iterable[str]) -> None:
+        """Reduce `lacking` to the gangs that still hold idle devices."""
+        self.lacking = set(keys)
+
+    def report_planned(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Record where the gang's pods were placed, unless the gang has only shrunk."""
+        at_once = not gang.status.wait_event_pods  # no pod has an earlier Event that this one has to supersede
+        if gang.announce():
+            sharing = len(shared_claims.all_followers(gang.workload, self.cache))
+            identity = gang.workload.identity
+            grouped = operators.of(identity).has_minimum or identity.kind == identities.ANNOTATED
+            late = gang_messages.after_others(self.cache.gangs.members(gang.workload.identity.key)) if grouped else ""
+            text = gang_messages.where(gang, sharing) + late
+            self.record(gang, kubernetes_events.Reason.GANG_PLANNED, text, routine=at_once)
+            self._advise(gang)
+
+    def _advise(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Record Events about likely misconfigurations of a gang that has just been planned.
+
+        They name the immutable fields that its Jobs need to survive an eviction and that its claims need to get a GPU
+        share, and ResourceQuotas that fail to count its devices.
+        """
+        for text in share_advice.whole_gpus(self.cache, gang.workload):
+            self.record(gang, kubernetes_events.Reason.WHOLE_GPU_ASKED, text)
+        for job, text in job_advice.lacking(self.cache, gang.pods):
+            subject = kubernetes_events.Subject.owner(gang.workload.identity.namespace, job)
+            self.recorder.record(subject, kubernetes_events.Reason.EVICTIONS_COUNT, text)
+        for quota, text in resource_quotas.passed_by(self.cache, gang.workload):
+            space, metadata = gang.workload.identity.namespace, quota["metadata"]
+            subject = kubernetes_events.Subject("v1", "ResourceQuota", space, metadata["name"], metadata["uid"])
+            self.recorder.record(subject, kubernetes_events.Reason.QUOTA_NOT_APPLIED, text)
+
+    def report_adopted(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Update the status of an adopted gang, in the GangPlacement of the previous leader if there is one."""
+        gang.gets_record()
+        self.report_bound(gang)
 
     def report_missing_volumes(self, key: str) -> None:
         """Report missing PersistentVolumeClaims in the condition of a gang's gated StatefulSet pods.
@@ -109,7 +186,7 @@ class GangReports:
                         f"at {timestamps.timestamp(time.time())} it lacked PersistentVolumeClaim {', '.join(missing)}"
                     )
                     write = functools.partial(self.writer.pods.set_gated, pod, text)
-                    self._until_written(f"show {pod.key}", write, lambda: key in self._missed)
+                    self.tasks.until_written(f"show {pod.key}", write, lambda: key in self._missed)
 
     def report_incomplete(self, gang: tracked_gangs.TrackedGang) -> None:
         """Clear the message of a gang that is still forming, or replace an outdated `Ending` status with `Incomplete`."""
@@ -118,30 +195,19 @@ class GangReports:
         else:
             gang.set_message("")
 
-    def report_held(self, gang: tracked_gangs.TrackedGang, why: str) -> None:
-        """Report that the gang's pods await admission by Kueue, with a Normal Event instead of a warning."""
-        self._report_throttled(
-            gang, kubernetes_events.Reason.GANG_WAITING, status_reasons.INCOMPLETE, gang_messages.incomplete(gang, why)
-        )
-
-    def report_ending(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
-        """Report in the status, without an Event, that the gang's pods are terminating normally."""
-        if gang.set_message(text):
-            self._write_status(gang, status_reasons.ENDING, text)
-
     def report_unread(self, gang: tracked_gangs.TrackedGang) -> None:
         """Record warnings about annotations and topology rules without effect, and about a pod that should be in a gang."""
         if text := standalone_advice.no_gang(self.cache, gang.workload):
-            self._record(gang, kubernetes_events.Reason.NO_GANG, text)
+            self.record(gang, kubernetes_events.Reason.NO_GANG, text)
         for text in annotation_advice.unread(self.cache, gang.workload):
-            self._record(gang, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
+            self.record(gang, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
         for text in level_advice.needed(self.cache.live, gang.workload):
-            self._record(gang, kubernetes_events.Reason.LEVEL_MISSING, text)
+            self.record(gang, kubernetes_events.Reason.LEVEL_MISSING, text)
 
     def report_no_time(self, gang: tracked_gangs.TrackedGang, key: str, text: str) -> None:
         """Record a warning that the annotation `key` has the value `text`, which is not a valid timestamp."""
         advice = f"annotation {key} {text[:80]!r} is not a valid time: use the format 2026-12-01T08:30:00Z"
-        self._record(gang, kubernetes_events.Reason.ANNOTATION_NOT_READ, advice)
+        self.record(gang, kubernetes_events.Reason.ANNOTATION_NOT_READ, advice)
 
     def report_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str = "") -> None:
         """Report in the status, and in an Event if that is news, why a gang or its remaining pods wait for capacity."""
@@ -160,7 +226,7 @@ class GangReports:
         elif _lacks_a_part(gang) or again or (same and gang.plan is not None):
             self.renew_waiting(gang, rejection, closed)
         else:
-            (self._report if gang.plan is None else self._report_throttled)(gang, reason, word, text, about)
+            self.publish(gang, Channel(reason, word, Limit.NONE if gang.plan is None else Limit.INTERVAL), text, about)
 
     def renew_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> None:
         """Refresh the wait reason in a gang's status without recording an Event.
@@ -172,7 +238,7 @@ class GangReports:
         text, about = _waiting(gang, rejection, closed)
         word, reason = rejection.reason.value, kubernetes_events.Reason.GANG_WAITING
         if gang.lone and gang.plan is None and not gang.has_old_pods and _is_news(gang, text):
-            self._report_throttled(gang, reason, word, text, about)
+            self.publish(gang, Channel(reason, word, Limit.INTERVAL), text, about)
         elif gang.set_message(text, about):
             self._write_status(gang, word, text)
             if self._quiet.get((gang.key, word)):  # update the message of the deferred Event
@@ -195,7 +261,7 @@ class GangReports:
         text, about = _waiting(gang, rejection, f"; {gang_messages.offered(offer)}{closed}")
         about = replace(about, offer=gang_placement.offer(offer))
         if not quiet and gang.status.about.offer is None:
-            self._report(gang, kubernetes_events.Reason.ROOM_OFFERED, rejection.reason.value, text, about)
+            self.publish(gang, Channel(kubernetes_events.Reason.ROOM_OFFERED, rejection.reason.value), text, about)
         elif gang.set_message(text, about):
             self._write_status(gang, rejection.reason.value, text)
 
@@ -204,33 +270,34 @@ class GangReports:
     ) -> None:
         """Report a gang's new estimated start time in its status and, unless `quiet`, in an Event."""
         if not quiet:
-            self._record(gang, kubernetes_events.Reason.START_EXPECTED, expected.in_words(now))
+            self.record(gang, kubernetes_events.Reason.START_EXPECTED, expected.in_words(now))
         if gang.status.recorded:
             times = gang_placement.expected_start(expected, now)
-            self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, times))
+            self.tasks.later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, times))
 
     def report_unexpected(self, gang: tracked_gangs.TrackedGang, quiet: bool = True) -> None:
         """Remove the estimated start time from a gang's status and, unless `quiet`, retract it in an Event."""
         if not quiet:
-            self._record(gang, kubernetes_events.Reason.START_EXPECTED, UNEXPECTED)
+            self.record(gang, kubernetes_events.Reason.START_EXPECTED, UNEXPECTED)
         if gang.status.recorded:
-            self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, None))
+            self.tasks.later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, None))
 
     def report_rejected(
         self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = ""
     ) -> None:
         """Report that the gang can never fit the cluster or its quota. `left_out` describes currently unusable nodes."""
         after = f"{gang_messages.remedy(rejection, gang)}{left_out}{gang_messages.older_pods(gang)}"
-        self._report_if_changed(
-            gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, *_refused(rejection, "", after)
+        self.publish(
+            gang,
+            Channel(kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, Limit.NEWS),
+            *_refused(rejection, "", after),
         )
 
     def report_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """Report that the gang's spec is invalid. Its running pods are unaffected."""
-        self._report(
+        self.publish(
             gang,
-            kubernetes_events.Reason.GANG_INVALID,
-            status_reasons.INVALID,
+            Channel(kubernetes_events.Reason.GANG_INVALID, status_reasons.INVALID),
             f"{problem}{gang_messages.older_pods(gang)}",
         )
 
@@ -238,18 +305,16 @@ class GangReports:
         """Report that no node publishes devices of the gang's DeviceClasses yet, as in a cluster that scales from zero."""
         why = "no node publishes any yet; if nodes have such devices, check that their driver is running"
         text = f"waiting for devices of DeviceClass {' or '.join(gang.workload.unpublished)}: {why}{beside}"
-        self._report_if_changed(gang, kubernetes_events.Reason.GANG_WAITING, status_reasons.WAITS_FOR_DEVICES, text)
+        self.publish(
+            gang, Channel(kubernetes_events.Reason.GANG_WAITING, status_reasons.WAITS_FOR_DEVICES, Limit.NEWS), text
+        )
 
     def report_conflict(self, gang: tracked_gangs.TrackedGang, detail: str) -> None:
         """Report and log that other claims hold some of the gang's devices."""
         nodes = ", ".join(sorted({member.pod.node for member in gang.workload.members if member.pod.node}))
         log.warning("devices are not free", gang=gang.key, what=detail)
         text = f"other claims hold some of this gang's devices{f' on {nodes}' if nodes else ''}"
-        self._report(gang, kubernetes_events.Reason.DEVICE_CONFLICT, status_reasons.DEVICE_CONFLICT, text)
-
-    def report_not_bound_yet(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
-        """Report that the gang's ungated pods are not bound yet, with `problem` as the reason."""
-        self._report(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND, problem)
+        self.publish(gang, Channel(kubernetes_events.Reason.DEVICE_CONFLICT, status_reasons.DEVICE_CONFLICT), text)
 
     def report_bound(self, gang: tracked_gangs.TrackedGang) -> None:
         """Clear the gang's status message, because all its pods are bound."""
@@ -262,29 +327,7 @@ class GangReports:
         """Write the gang's GangPlacement again after a change of owner, because it is garbage-collected with the old owner."""
         if gang.status.recorded:
             plan = gang.plan
-            self._until_written(f"record {gang.key}", lambda: self._restore(gang), lambda: gang.plan is plan)
-
-    def report_short(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
-        """Report that the gang lacks pods: at once in its status, and in an Event at most every `QUIET_S`."""
-        self.lacking.add(gang.key)
-        self._report_throttled(gang, kubernetes_events.Reason.GANG_INCOMPLETE, status_reasons.INCOMPLETE, text)
-
-    def report_not_started(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
-        """Report that the gang's pods are bound, but none of them can start."""
-        self._report_throttled(gang, kubernetes_events.Reason.GANG_INCOMPLETE, status_reasons.NOT_STARTED, text)
-
-    def _report_throttled(
-        self,
-        gang: tracked_gangs.TrackedGang,
-        reason: kubernetes_events.Reason,
-        word: str,
-        text: str,
-        about: MessageFacts = NO_FACTS,
-    ) -> None:
-        """Write a new message to the status at once, and to an Event at most every `QUIET_S` for each status reason `word`."""
-        if gang.set_message(text, about):
-            self._record_seldom(gang, reason, word, text)
-            self._write_status(gang, word, text)
+            self.tasks.until_written(f"record {gang.key}", lambda: self._restore(gang), lambda: gang.plan is plan)
 
     def _record_seldom(
         self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, word: str, text: str
@@ -293,7 +336,7 @@ class GangReports:
         if (gang.key, word) in self._quiet:
             self._quiet[gang.key, word] = gang, reason, text, _runs(gang)
             return
-        self._record(gang, reason, text)
+        self.record(gang, reason, text)
         self._quiet[gang.key, word] = None
         asyncio.get_running_loop().call_later(QUIET_S, self._end_quiet, gang.key, word)
 
@@ -314,9 +357,9 @@ class GangReports:
         if refusal is not None:
             gang.lacks = True
             about = MessageFacts(status=gang_messages.grows(gang, more, refusal, named=False))
-            self._report(gang, kubernetes_events.Reason.GANG_WAITING, refusal.reason.value, text, about)
+            self.publish(gang, Channel(kubernetes_events.Reason.GANG_WAITING, refusal.reason.value), text, about)
         else:
-            self._record(gang, kubernetes_events.Reason.GANG_PLANNED, text)
+            self.record(gang, kubernetes_events.Reason.GANG_PLANNED, text)
 
     def report_hidden(self, gang: tracked_gangs.TrackedGang, node: str) -> None:
         """Report that the gang can't be adopted until `node` publishes its devices. The previous leader's plan is preserved."""
@@ -325,7 +368,7 @@ class GangReports:
         if not gang.set_message(text):
             return
         log.warning("a gang is not adopted yet: some of its devices are not published", gang=gang.key, node=node)
-        self._record(gang, kubernetes_events.Reason.GANG_INCOMPLETE, text)
+        self.record(gang, kubernetes_events.Reason.GANG_INCOMPLETE, text)
         gang.gets_record()
         self._remark(gang, status_reasons.DEVICES_NOT_PUBLISHED, text)
 
@@ -338,13 +381,9 @@ class GangReports:
             if not quiet:
                 self.record_reserved(gang, obstacle)
 
-    def report_followed(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
-        """Report that nodes are reserved for follower pods which the running gang's owner creates later."""
-        self._report_if_changed(gang, kubernetes_events.Reason.GANG_WAITING, status_reasons.RESERVED, text)
-
     def record_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str) -> None:
         """Record an Event about the obstacle that keeps the gang's pods from using their reserved devices."""
-        self._record(gang, kubernetes_events.Reason.GANG_WAITING, f"{KEPT}{obstacle}")
+        self.record(gang, kubernetes_events.Reason.GANG_WAITING, f"{KEPT}{obstacle}")
 
     def report_unasked(self, gang: tracked_gangs.TrackedGang) -> None:
         """Report in the status that Kueue has not retried since the gang's admission check was declined."""
@@ -363,7 +402,7 @@ class GangReports:
         if not gang.set_message(text):
             return
         if not quiet:
-            self._record(gang, kubernetes_events.Reason.GANG_WAITING, text)
+            self.record(gang, kubernetes_events.Reason.GANG_WAITING, text)
         if gang.lone:
             return
         records, phase = self.writer.records, gang_placement.Phase
@@ -373,30 +412,6 @@ class GangReports:
             else:
                 gang.gets_record()
                 await records.write_unplanned(gang.workload, phase.ALLOCATING, status_reasons.DEVICES_IN_USE, text)
-
-    def report_unbound(self, gang: tracked_gangs.TrackedGang, problem: str, follows: str = "") -> None:
-        """Report that ungated pods are still unbound, and are not evicted because no controller would recreate them."""
-        text = f"{problem}; {follows}" if follows else problem
-        self._report_if_changed(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND, text)
-
-    def report_not_ungated(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
-        """Report that the gang has its devices, but not all its pods could be ungated."""
-        self._report(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_UNGATED, problem)
-
-    def _report(
-        self,
-        gang: tracked_gangs.TrackedGang,
-        reason: kubernetes_events.Reason,
-        word: str,
-        text: str,
-        about: MessageFacts = NO_FACTS,
-    ) -> None:
-        """Record an Event and write the GangPlacement's status, unless the message is unchanged."""
-        if not gang.set_message(text, about):
-            return
-        if reason is not kubernetes_events.Reason.GANG_WAITING or not self._inherit_status(gang, word):
-            self._record(gang, reason, text)
-            self._write_status(gang, word, text)
 
     def _inherit_status(self, gang: tracked_gangs.TrackedGang, word: str) -> bool:
         """Return whether a previous leader already wrote this waiting gang's exact status, and if so treat it as written."""
@@ -408,23 +423,6 @@ class GangReports:
         gang.gets_record()
         gang.status.reason, gang.status.offer, gang.status.wait_event_pods = word, None, frozenset(gang.uids)
         return True
-
-    def _report_if_changed(
-        self,
-        gang: tracked_gangs.TrackedGang,
-        reason: kubernetes_events.Reason,
-        word: str,
-        text: str,
-        about: MessageFacts = NO_FACTS,
-    ) -> None:
-        """Report a message in the status, and in an Event only if more than its numbers have changed.
-
-        The numbers change with time and with every node.
-        """
-        if _is_news(gang, text):
-            self._report(gang, reason, word, text, about)
-        elif gang.set_message(text, about):
-            self._write_status(gang, word, text)
 
     def _write_status(self, gang: tracked_gangs.TrackedGang, word: str, text: str) -> None:
         self.retold.add(gang.key)
@@ -438,7 +436,7 @@ class GangReports:
         message, offer = gang_statuses.message(gang), gang.status.about.offer
         gang.status.reason, gang.status.offer = word, offer
         phase = gang_statuses.phase(gang)
-        self._until_written(
+        self.tasks.until_written(
             f"say {gang.key}",
             lambda: self.writer.records.write_unplanned(gang.workload, phase, word, message, offer),
             lambda: gang.status.message == text and gang.plan is None,
@@ -457,14 +455,14 @@ class GangReports:
                 if not await self.writer.records.remark(gang.workload.identity, phase, word, message) and holds():
                     await self._restore(gang)
 
-            self._until_written(f"say {gang.key}", remark, holds)
+            self.tasks.until_written(f"say {gang.key}", remark, holds)
 
     async def _restore(self, gang: tracked_gangs.TrackedGang) -> None:
         """Recreate the GangPlacement of a gang with a plan, as after it was garbage-collected with its owner."""
         if gang.plan is not None:
             await gang_statuses.write_again(self.writer.records, gang)
 
-    def _record(
+    def record(
         self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, text: str, routine: bool = False
     ) -> None:
         """Record an Event on the gang's owner, its first pods, and the InferencePools that those pods serve.
@@ -488,51 +486,6 @@ class GangReports:
             self.recorder.record(kubernetes_events.Subject.pod(pod), reason, text)
         for pool, pod in inference_pools.serving(self.cache, members[:PODS_WITH_EVENTS]):
             self.recorder.record(pool, reason, f"pod {pod.name}: {text}")
-
-    def _until_written(
-        self, name: str, job: Callable[[], Coroutine[Any, Any, None]], holds: Callable[[], bool]
-    ) -> None:
-        """Run a write in the background, retrying transient errors while `holds` returns True."""
-        self._later(name, insist(name, job, holds))
-
-    def _later(self, name: str, job: Coroutine[Any, Any, None]) -> None:
-        """Run a write once in the background, and log a failure."""
-
-        async def run() -> None:
-            try:
-                await job
-            except (*errors.FAILED, fenced_client.Refused, fenced_client.Fenced) as error:
-                log.warning("not written", what=name, problem=f"{type(error).__name__}: {error}")
-
-        self._keep(asyncio.create_task(run(), name=name))
-
-    def _keep(self, task: asyncio.Task[None]) -> None:
-        self._tasks.add(task)
-        task.add_done_callback(self._drop)
-
-    def _drop(self, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
-        error = None if task.cancelled() else task.exception()
-        if isinstance(error, fenced_client.Fenced):
-            log.info("a write is left to the next leader", task=task.get_name(), because=str(error))
-        elif error is not None:
-            log.error("a write failed with an internal error", task=task.get_name(), exc_info=error)
-            raise error
-
-
-async def insist(name: str, job: Callable[[], Coroutine[Any, Any, None]], holds: Callable[[], bool]) -> None:
-    """Run `job`, retrying transient API errors and write conflicts every `AGAIN_S` while `holds` returns True."""
-    while True:
-        try:
-            await job()
-            return
-        except (*errors.FAILED, fenced_client.Contended) as error:
-            if fenced_client.refused(error):
-                raise
-            log.warning("not written yet", what=name, problem=f"{type(error).__name__}: {error}")
-        await asyncio.sleep(AGAIN_S)
-        if not holds():
-            return
 
 
 def _runs(gang: tracked_gangs.TrackedGang) -> bool:

@@ -27,9 +27,6 @@ class PlacementRefresh:
     ----------
     until_written : callable
         Runs a named write in the background, and retries it while a condition holds.
-
-    Attributes
-    ----------
     tracked : mapping of gang key to TrackedGang
         The control loop's gangs.
     """
@@ -38,12 +35,9 @@ class PlacementRefresh:
     writer: plan_writer.PlanWriter
     recorder: event_recorder.EventRecorder
     until_written: Callable[[str, Callable[[], Coroutine[Any, Any, None]], Callable[[], bool]], None]
-    tracked: Mapping[str, tracked_gangs.TrackedGang] = field(default_factory=dict, init=False)
+    tracked: Mapping[str, tracked_gangs.TrackedGang]
     _timers: dict[str, asyncio.TimerHandle] = field(default_factory=dict, init=False)
     _events: dict[str, dict[Reason, str]] = field(default_factory=dict, init=False)
-
-    def __post_init__(self) -> None:
-        self.writer.records.counts = self._counts
 
     def schedule(self, gang: tracked_gangs.TrackedGang) -> None:
         """Schedule a refresh of the gang's GangPlacement in `DELAY_S`, unless one is pending."""
@@ -68,7 +62,8 @@ class PlacementRefresh:
             timer.cancel()
         self._timers.clear()
 
-    def _counts(self, key: str) -> gang_placement.PodCounts | None:
+    def counts(self, key: str) -> gang_placement.PodCounts | None:
+        """Return the current pod counts of a gang, or None if it is not tracked."""
         gang = self.tracked.get(key)
         return None if gang is None else gang_statuses.pod_counts(gang, self.cache)
 
@@ -89,5 +84,5 @@ class PlacementRefresh:
         for reason, text in self._events.pop(key, {}).items():
             gang.status.has_own_events = True
             self.recorder.record(subject, reason, text)
-        if shown.counts != self._counts(key):
+        if shown.counts != self.counts(key):
             self.until_written(f"count {key}", lambda: records.update_counts(identity), lambda: key in self.tracked)

@@ -67,6 +67,15 @@ class PlacementWriter:
     _statuses: dict[str, bytes] = field(default_factory=dict, init=False)
     _waiting: dict[str, bytes] = field(default_factory=dict, init=False)
 
+    def follow(
+        self,
+        queued_s: Callable[[str], float],
+        lasts_s: Callable[[str], float | None],
+        counts: Callable[[str], gang_placement.PodCounts | None],
+    ) -> None:
+        """Take queue positions and pod counts from the control loop from now on. Recovery writes before a loop exists."""
+        self.queued_s, self.lasts_s, self.counts = queued_s, lasts_s, counts
+
     def note_statuses(self, listed: Iterable[JsonDict]) -> None:
         """Store fingerprints of a previous leader's GangPlacements without a plan, to avoid rewriting them unchanged."""
         for item in listed:

@@ -116,7 +116,7 @@ def test_no_code_reads_a_sentence() -> None:
 
 WITHOUT_PROSE = ("scheduler/lifecycle/", "scheduler/service/loop/")
 
-NAMING_TASKS = {"_later", "_until_written", "insist"}
+NAMING_TASKS = {"later", "until_written", "insist"}
 """The first argument of these names a task, for the log."""
 
 PROSE = {
@@ -160,8 +160,8 @@ def prose(node: ast.AST) -> Iterator[ast.Constant]:
     ("code", "is_prose"),
     [
         ('holds.wait(workload, f"its {role}")', True),
-        ('self._later(f"show {key}", write(pod, "no room"))', True),
-        ('self._later(f"show {key}", write(pod, Cause("NoRoom")))', False),
+        ('tasks.later(f"show {key}", write(pod, "no room"))', True),
+        ('tasks.later(f"show {key}", write(pod, Cause("NoRoom")))', False),
     ],
 )
 def test_prose_is_recognized(code: str, is_prose: bool) -> None:

@@ -29,7 +29,9 @@ LIMITS = patience.Patience(bind_s=300.0, incomplete_s=30.0, respawn_s=120.0)
 @pytest.fixture
 def ctx():
     cache, machine = caches.ClusterCache(None), small_core.core()
-    writes = SimpleNamespace(unbegun={}, late=set(), late_since={}, abandoned=set(), staying=set())
+    writes = SimpleNamespace(
+        unbegun={}, late=set(), late_since={}, abandoned=set(), take_cancelled_eviction=lambda _: False
+    )
     compiled = fleet.Compiled(machine.scoring, {}, {}, (), (), {})
     signs = scheduler_signs.SchedulerSigns(lambda: 0.0, LIMITS.bind_s)
     registry = gang_registry.GangRegistry(lambda _: None)

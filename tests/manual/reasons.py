@@ -9,9 +9,7 @@ SOURCE = "the docstrings in the files that tests/manual/reasons.py lists"
 STATUS = "scheduler/writer/status_reasons.py"
 CONDITIONS = "scheduler/documents/condition_reasons.py"
 WRITING_A_STATUS = {
-    "_report",
-    "_report_if_changed",
-    "_report_throttled",
+    "Channel",
     "_write_status",
     "_remark",
     "write_unplanned",

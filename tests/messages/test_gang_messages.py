@@ -6,7 +6,7 @@ import pytest
 
 from scheduler.gang import effects
 from scheduler.lifecycle import tracked_gangs
-from scheduler.messages import gang_messages, refusal_messages, reservation_answer
+from scheduler.messages import eviction_messages, gang_messages, refusal_messages, reservation_answer
 from scheduler.model import reasons, requests
 from scheduler.objects import kueue, pods
 from scheduler.workloads import observed_gangs, plans
@@ -90,7 +90,7 @@ def test_only_pods_of_a_controller_are_reported_to_be_made_anew() -> None:
         gang = tracked_gangs.TrackedGang(observed_gangs.ObservedGang(IDENTITY, pods.Owner(), None, (worker,)))
         gang.keeps(plan)
         gang.evicted(1.0)
-        text = gang_messages.evicted(gang, effects.Eviction.PREEMPTED)
+        text = eviction_messages.of_gang(eviction_messages.EvictionFacts(gang, effects.Eviction.PREEMPTED))
         assert ("apply them again" in text, "waits for its pods" in text, gang.left) == (bare, not bare, bare)
         gang.see(replace(gang.workload, members=(member(0, "again"),)))
         assert not gang.left, "somebody has applied it again"
@@ -114,7 +114,7 @@ def test_what_lacks_is_reported_in_the_words_of_users(missing: int, resource: st
 def test_a_pod_by_itself_is_evicted_as_one() -> None:
     identity = observed_gangs.Identity("ml", "pod-w-0", "Pod")
     gang = tracked_gangs.TrackedGang(observed_gangs.ObservedGang(identity, pods.Owner(), None, (member(0, "a"),)))
-    text = gang_messages.evicted(gang, effects.Eviction.PREEMPTED)
+    text = eviction_messages.of_gang(eviction_messages.EvictionFacts(gang, effects.Eviction.PREEMPTED))
     assert text.startswith("the pod is deleted: ") and "pods" not in text and "them" not in text
 
 

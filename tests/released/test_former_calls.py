@@ -3,6 +3,7 @@
 import dataclasses
 import inspect
 from typing import Any, cast
+from unittest import mock
 
 import pytest
 
@@ -54,13 +55,11 @@ def test_no_claims_close_no_nodes() -> None:
 
 
 def test_pods_are_marked_with_a_reason_or_without() -> None:
-    class Shown(list[str]):
-        def _show(self, pod: pods.Pod, reason: str, text: str) -> None:
-            self.append(text)
-
-    shown: Any = Shown()
-    executors.Executor.mark_unschedulable(shown, [POD])
-    executors.Executor.mark_unschedulable(shown, [POD], why="No GPUs")
+    executor = executors.Executor(*(mock.Mock() for _ in range(5)))
+    with mock.patch.object(type(executor.pod_reports), "_show") as show:
+        executor.mark_unschedulable([POD])
+        executor.mark_unschedulable([POD], why="No GPUs")
+    shown = [call.args[-1] for call in show.call_args_list]
     assert shown == [scheduler_signs.NO_NODES, f"{scheduler_signs.NO_NODES}. No GPUs"]
 
 

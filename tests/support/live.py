@@ -20,7 +20,7 @@ from scheduler.model import names
 from scheduler.service import app, config
 from scheduler.service.loop import control_loop
 from scheduler.workloads import derivations, recognition
-from scheduler.writer import gang_reports
+from scheduler.writer import background_writes
 from tests.patience import patient
 from tests.testbed import embedded
 from tests.testbed.fleet import nodes, presets
@@ -282,7 +282,7 @@ def busy(monkeypatch: pytest.MonkeyPatch, writer: type, method: str, times: int)
             raise errors.ApiError(429, "TooManyRequests", "please try again later")
         await original(self, *what)
 
-    monkeypatch.setattr(gang_reports, "AGAIN_S", 0.1)
+    monkeypatch.setattr(background_writes, "AGAIN_S", 0.1)
     monkeypatch.setattr(writer, method, write)
     return refused
 

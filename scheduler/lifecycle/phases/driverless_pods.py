@@ -1,19 +1,15 @@
-"""Reports bound pods that do not start, and evicts those whose driver or claim is gone: the kubelet would retry forever."""
+"""Reports bound pods that do not start."""
 
-import dataclasses
 import math
 
-from scheduler.gang import effects
-from scheduler.lifecycle import actions, patience
+from scheduler.lifecycle import patience
 from scheduler.lifecycle.actions import Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import pending_followers
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import held_devices
 from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.objects import pods
-from scheduler.workloads import observed_gangs
 
 
 def report_startup(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
@@ -52,23 +48,6 @@ def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:
     return Report(gang, Topic.COMPANIONS_REFUSED, refused) if refused else None
 
 
-def evict_after_timeout(ctx: Context, gang: TrackedGang, patience_s: float, now: float) -> Step[None]:
-    """Evict pods that have been unable to start for `patience_s` because their DRA driver or allocated claim is gone.
-
-    A pod without a controller is not evicted for a missing driver, because the driver may return.
-    """
-    starting = (member for member in gang.workload.members if member.pod.unprepared and member.pod.replaceable)
-    stuck = [member.pod for member in starting if _lacks_driver(ctx, gang.workload, member)]
-    lost, startup = without_devices(ctx, gang), gang.startup
-    startup.driverless_since = min(startup.driverless_since, now) if stuck or lost else math.inf
-    if now < startup.driverless_since + patience_s:
-        yield WakeAt(gang, startup.driverless_since + patience_s)
-        return
-    startup.driverless_since = math.inf
-    reason = effects.Eviction.DEVICE_FAILED if stuck else effects.Eviction.CLAIM_REPLACED
-    yield actions.request_eviction(gang, reason, only=stuck or lost)
-
-
 def without_devices(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
     """Return the bound pods whose claim was replaced by an unallocated one. Nothing allocates claims for a bound pod."""
 
@@ -77,11 +56,3 @@ def without_devices(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
         return any(claim and claim.rows is None and claim.uid not in ctx.cache.plans.holders for claim in own)
 
     return [pod for pod in gang.pods if pod.unprepared and pod.ungated and has_empty_claim(pod)]
-
-
-def _lacks_driver(ctx: Context, workload: observed_gangs.ObservedGang, member: observed_gangs.Member) -> bool:
-    """Return whether the node of a pod has withdrawn its devices, under this leader or before."""
-    withdrawn = member.pod.node in ctx.compiled.withdrawn
-    return withdrawn or bool(
-        held_devices.hidden(ctx.cache, dataclasses.replace(workload, members=(member,)), ctx.compiled)
-    )

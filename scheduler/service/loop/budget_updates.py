@@ -1,17 +1,14 @@
 """Reports to the decision machine which gangs PodDisruptionBudgets protect, so that it prefers unprotected victims."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from scheduler.cluster import mirror
 from scheduler.gang import events
-from scheduler.lifecycle import patience, tracked_gangs
+from scheduler.lifecycle import context, patience, tracked_gangs
 from scheduler.lifecycle.views.eviction import disruption_budgets
 from scheduler.lifecycle.views.planning import plan_members
-
-if TYPE_CHECKING:
-    from scheduler.service.loop import decisions
 
 BUDGETS = "budgets"
 """The name of the mirror's store of PodDisruptionBudgets."""
@@ -25,7 +22,8 @@ class BudgetUpdates:
     counted them.
     """
 
-    core: "decisions.Decisions"
+    core: context.Context
+    decide: Callable[[events.Event, float], None] = field(kw_only=True)
     _budgets: dict[str, dict[str, Mapping[str, Any]]] = field(default_factory=dict)
     _moved: set[str] = field(default_factory=set)
     _leaving: dict[str, set[str]] = field(default_factory=dict)
@@ -85,11 +83,11 @@ class BudgetUpdates:
         pods = ((key, disruption_budgets.counted(budget, members)) for key, budget in sorted(covering.items()))
         cover = tuple((key, count) for key, count in pods if count)
         if broken != machine.budgets.get(gang.key, 0) or cover != had:
-            self.core.decide(events.BudgetsChanged(gang.key, broken, cover), now)
+            self.decide(events.BudgetsChanged(gang.key, broken, cover), now)
         for key, _ in cover:
             allowed = disruption_budgets.allowed(covering[key])
             if machine.common_budgets.allowed.get(key) != allowed:
-                self.core.decide(events.BudgetAllows(key, allowed), now)
+                self.decide(events.BudgetAllows(key, allowed), now)
 
     def _correct(self, namespace: str) -> None:
         """Subtract recent evictions from a namespace's budgets, until their status reflects those evictions."""

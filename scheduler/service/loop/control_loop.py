@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from scheduler.cluster import caches, fleet, foreign_usage, mirror
+from scheduler.common.apiserver import timestamps
 from scheduler.documents import in_force
 from scheduler.forecast import start_times
 from scheduler.gang import decision_machine, events, foreign_pods, run_times
@@ -133,7 +134,7 @@ class ControlLoop:
     expected: dict[str, start_times.Expected] = field(default_factory=dict)
     documents: in_force.Documents = field(default_factory=in_force.Documents, kw_only=True)
     counted: foreign_usage.ForeignUsage | None = field(default=None, kw_only=True)
-    past_use: tuple[fair_shares.PastUse, ...] = field(default=(), init=False)
+    past_use: tuple[fair_shares.PastUse, ...] = field(default=(), kw_only=True)
     packed: journals.PackedFleet | None = field(default=None, init=False)
     verifier: verifiers.Verifier = field(init=False)
     core: decisions.Decisions = field(init=False)
@@ -352,26 +353,41 @@ class ControlLoop:
         self.cache.pending.take_fleet_change()
         registry = gang_registry.GangRegistry(self._mark, self.tracked)
         journal = self.make(compiled)
-        self.core = decisions.Decisions(self.cache, self.view, self.executor, registry, journal, compiled)
-        self.executor.refresh.tracked = self.tracked
+        machine = journal.machine if isinstance(journal, journals.Journal) else journal
         records = self.executor.writer.records
+        core = self.core = decisions.Decisions(
+            cache=self.cache,
+            view=self.view,
+            writes=self.executor,
+            registry=registry,
+            machine=machine,
+            compiled=compiled,
+            wall_clock=timestamps.now,
+            signs=scheduler_signs.SchedulerSigns(self.clock, settings.bind_s),
+            patience=patience.Patience(settings.bind_s, PATIENCE_S, RESPAWN_S, machine.config.reservation_s),
+            leads=self.leads,
+            foreign=self.foreign,
+            exceeded=records.exceeded,
+            executor=self.executor,
+            journal=journal,
+            epoch_s=timestamps.now() - self.clock(),
+            count_foreign_usage=self._count_foreign_usage,
+        )
         self.core.places.restore(records.inherited, self.clock() + patience.OWNER_S)
-        records.queued_s, records.lasts_s = self.core.places.since_s, self.core.lasts_s
+        records.follow(core.places.since_s, core.lasts_s, self.executor.reports.refresh.counts)
         self._usage = usage_updates.UsageUpdates(
             self.cache, self.core, self.foreign, self.verifier, settings.policy, settings.target
         )
         self._closed = unschedulable_nodes.UnschedulableNodes(self.core)
-        core = self.core
-        core.leads, core.foreign, core.exceeded = self.leads, self.foreign, records.exceeded
-        core.epoch_s = core.wall_clock() - self.clock()
-        core.signs = scheduler_signs.SchedulerSigns(self.clock, settings.bind_s)
-        core.patience = patience.Patience(settings.bind_s, PATIENCE_S, RESPAWN_S, self.machine.config.reservation_s)
         self.cache.listen(core.budgets.take, core.priorities.take, core.signs.take)
         self._gangs, self._preparation = gang_updates.GangSync(core), standbys.Preparation(core)
         self._reservations = reservation_requests.ReservationRequests(self.core, self._gangs, self._asked)
         self._podless = podless_groups.PodlessGroups(self.cache, self.executor.recorder.record, PATIENCE_S)
         if self.leads:
             self.cache.listen(self._reservations.changed, self._podless.take, self._note_holders)
+
+    def _count_foreign_usage(self, now: float) -> None:
+        self._usage.update_foreign_usage(now)
 
     def _note_holders(self, change: mirror.Change) -> None:
         """Flag wait messages for a refresh if an allocated claim that they may name changes its users or is being deleted."""
@@ -431,10 +447,8 @@ class ControlLoop:
     def _search_capacity(self, now: float) -> None:
         """Refresh the status of waiting gangs with their current wait reason, and any preemption or move that would help."""
         before, compiled = self._announced_fleet, self.core.compiled
-        for key in [key for key in self.executor.kept_until if not self.core.keeps_for_kueue(key)]:
-            del self.executor.kept_until[key]
-            self._holders_changed = True
-        self._holders_changed |= self.core.update_idle()
+        self._holders_changed |= self.executor.drop_deadlines(self.core.reporter.keeps_for_kueue)
+        self._holders_changed |= self.core.reporter.update_idle()
         if compiled is not before or self._holders_changed:  # these affect messages even if capacity is unchanged
             self._announced_fleet, self._holders_changed = compiled, False
             self.offer_search.forget()
@@ -446,14 +460,14 @@ class ControlLoop:
             if gang is None or refusal is None:
                 continue
             if offer is not None:
-                self.executor.report_offered(gang, refusal, offer, self.core.beside(gang, refusal))
+                self.executor.reports.report_offered(gang, refusal, offer, self.core.reporter.beside(gang, refusal))
             else:
-                self.executor.renew_waiting(gang, refusal, self.core.beside(gang, refusal))
+                self.executor.reports.renew_waiting(gang, refusal, self.core.reporter.beside(gang, refusal))
 
     def _show_again(self, now: float) -> None:
         """Update the PodScheduled conditions for the gangs whose status message changed in this iteration."""
-        retold, self.executor.retold = self.executor.retold, set()
-        for gang in (self.tracked[key] for key in sorted(retold) if key in self.tracked):
+        changed = self.executor.reports.take_changed()
+        for gang in (self.tracked[key] for key in sorted(changed) if key in self.tracked):
             if not gang.workload.evicted:
                 self.core.run(node_shortages.update_conditions(self.core, gang, now), now)
 

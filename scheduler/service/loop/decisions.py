@@ -2,42 +2,23 @@
 
 import math
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
+from dataclasses import dataclass
 
-from scheduler.cluster import caches, fleet, shared_claims
-from scheduler.common.apiserver import timestamps
 from scheduler.gang import deadlines, decision_machine, effects, events
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import (
     actions,
     context,
-    cooldowns,
-    gang_registry,
     outcomes,
     patience,
     queue_places,
-    tracked_gangs,
     transitions,
 )
-from scheduler.lifecycle.holds import stale_gangs
-from scheduler.lifecycle.views import gang_views
-from scheduler.lifecycle.views.binding import scheduler_signs
-from scheduler.lifecycle.views.planning import plan_members
-from scheduler.messages import (
-    cause_finders,
-    gang_messages,
-    overdue_messages,
-    refusal_messages,
-    reservation_answer,
-    waits,
-    wording,
-)
-from scheduler.model import gangs, reasons
+from scheduler.model import gangs
 from scheduler.objects import pods
 from scheduler.record import journals
-from scheduler.service.loop import budget_updates, executors, interpreter
-from scheduler.snapshot import snapshots
-from scheduler.workloads import plans
+from scheduler.service.loop import budget_updates, executors, interpreter, reporters
 
 ADDS_CAPACITY = events.Vacated | events.NodeUncordoned | events.TopologyChanged
 """Events that may free capacity for the unplaced pods of running gangs."""
@@ -49,41 +30,30 @@ TAKES_CAPACITY = events.Occupied | events.NodeCordoned
 """Events that reduce capacity, and so may change why the unplaced pods of running gangs wait."""
 
 
+@dataclass(eq=False, kw_only=True)
 class Decisions(context.Context):
     """The life cycle's `Context`, extended with the journal and the executor, which only the control loop may use.
 
     Attributes
     ----------
-    answers : dict of gang key to Answer
-        The refusals to send to Kueue's admission check at the end of the iteration.
-    idle : dict of gang key to tuple of Grant
-        The grants that gangs hold for missing pods, as of the last `update_idle`.
     epoch_s : float
         The Unix time at which the loop's clock was 0.
     count_foreign_usage : callable
-        Carries out `CountForeignUsage`. `UsageUpdates` sets it.
+        Carries out `CountForeignUsage`.
     """
 
-    def __init__(
-        self,
-        cache: caches.ClusterCache,
-        view: gang_views.GangView,
-        executor: executors.Executor,
-        registry: gang_registry.GangRegistry,
-        journal: journals.Journal | decision_machine.Machine,
-        compiled: fleet.Compiled,
-    ) -> None:
-        machine = journal.machine if isinstance(journal, journals.Journal) else journal
-        waits = patience.Patience(patience.BIND_S, patience.INCOMPLETE_S, patience.RESPAWN_S)
-        signs = scheduler_signs.SchedulerSigns(time.monotonic, waits.bind_s)
-        super().__init__(cache, view, executor, registry, machine, compiled, timestamps.now, signs, waits)
-        self.executor, self.journal = executor, journal
-        self.epoch_s = 0.0
-        self.answers: dict[str, reservation_answer.Answer] = {}
-        self.idle: dict[str, tuple[snapshots.Grant, ...]] = {}
-        self.budgets = budget_updates.BudgetUpdates(self)
-        self.count_foreign_usage: Callable[[float], None] = lambda _: None
-        executor.overdue = lambda holders: overdue_messages.describe(self.overdue, holders)
+    executor: executors.Executor
+    journal: journals.Journal | decision_machine.Machine
+    epoch_s: float
+    count_foreign_usage: Callable[[float], None]
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self.budgets = budget_updates.BudgetUpdates(self, decide=self.decide)
+        self.reporter = reporters.Reporter(self, self.executor, self.executor.reports, self.epoch_s)
+        self.interpreter = interpreter.Interpreter(
+            self, self.executor, self.reporter, self.budgets, self.decide, self.count_foreign_usage
+        )
 
     def run(self, step: actions.Step[actions.Result], now: float) -> actions.Result:
         """Carry out the actions of a step, each before the step goes on, and return its result."""
@@ -93,7 +63,7 @@ class Decisions(context.Context):
             except StopIteration as done:
                 result: actions.Result = done.value
                 return result
-            interpreter.perform(self, action, now)
+            self.interpreter.perform(action, now)
 
     def lasts_s(self, key: str) -> float | None:
         """Return the expected run time that determines a gang's queue deadline, for storing in its GangPlacement."""
@@ -151,81 +121,4 @@ class Decisions(context.Context):
             holding = self.holding(gang)
             if holding is not None and gang.placement is not None:
                 gang.placement = holding.placement
-        self.update_idle()
-
-    def recount(self, namespace: str, planned: Iterable[plans.PlannedPod]) -> None:
-        """Mark planned pods and their claims for re-evaluation in the next update of foreign usage."""
-        entries = list(planned)
-        for pod in plan_members.pods_of(self.cache, namespace, entries):
-            self.cache.pending.requeue_pod(pod)
-        for claim in plan_members.claims_of(self.cache, namespace, entries):
-            self.cache.pending.requeue_claim(claim)
-
-    def report_why(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Diagnose and report why a gang waits, if it does."""
-        refusal = diagnoses.why(self.machine, gang.key)
-        if refusal is not None:
-            self.executor.report_waiting(gang, refusal, self.beside(gang, refusal))
-
-    def beside(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> str:
-        """Return a message suffix with the causes, other than `refusal`, that keep the gang waiting."""
-        return wording.suffix(cause_finders.find(self._circumstances(gang, refusal), cause_finders.WAITING))
-
-    def _circumstances(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> waits.Wait:
-        return waits.Wait(
-            cache=self.cache,
-            machine=self.machine,
-            compiled=self.compiled,
-            objects=self.view.objects,
-            workload=gang.workload,
-            refusal=refusal,
-            planned=gang.plan is not None,
-            for_kueue=bool(gang.reserver),
-            avoids_nodes=bool(gang.status.avoided),
-            companions=self.view.companions(gang.workload),
-            budgets=stale_gangs.budgets_against_restart(self, gang, gang.workload),
-            reserved_until={key: at for key, at in self.executor.kept_until.items() if self.keeps_for_kueue(key)},
-            idle=self.idle,
-            cooldown_end=self._cooldown_end,
-            epoch_s=self.epoch_s,
-            overdue=lambda asked: overdue_messages.in_the_way(self.overdue, asked, self.compiled.topology),
-        )
-
-    def update_idle(self) -> bool:
-        """Recompute the grants that gangs hold for missing pods, and return whether they changed."""
-        before, lacking = self.idle, filter(None, map(self.registry.gangs.get, self.executor.lacking))
-        self.idle = {gang.key: grants for gang in lacking if (grants := gang.idle(self.running(gang)))}
-        self.executor.lacking = set(self.idle)
-        return self.idle != before
-
-    def _cooldown_end(self, key: str) -> float:
-        gang = self.registry.gangs.get(key)
-        return 0.0 if gang is None else cooldowns.ends_at(gang.workload)
-
-    def keeps_for_kueue(self, key: str) -> bool:
-        """Return whether the gang holds a Kueue reservation and has no plan yet."""
-        gang = self.registry.gangs.get(key)
-        return gang is not None and bool(gang.reserver) and gang.plan is None and key in self.machine.held
-
-    def report_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
-        """Report why a gang can never start, in its status and to Kueue's admission check."""
-        left_out = "" if rejection.reason is reasons.Reason.QUOTA else gang_messages.unread(self.compiled)
-        rejection = shared_claims.restated(rejection, [each.pod for each in gang.workload.members], self.cache)
-        advice = wording.suffix(cause_finders.find(self._circumstances(gang, rejection), cause_finders.REJECTED))
-        self.executor.report_rejected(gang, rejection, left_out + advice)
-        text = refusal_messages.text(rejection) + advice
-        self.answer(gang, reservation_answer.Wait(text))  # it may fit after the cluster changes
-
-    def report_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
-        """Report why a gang must wait, in its status and to Kueue's admission check."""
-        beside = self.beside(gang, rejection)
-        if not gang.left:
-            self.executor.report_waiting(gang, rejection, beside)
-        self.answer(gang, reservation_answer.Wait(refusal_messages.text(rejection) + beside, soon=rejection.ends_soon))
-
-    def answer(self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer) -> None:
-        """Queue a refusal for the gang's Kueue admission check, or update the message of a check that has already passed."""
-        if gang.reserver:
-            self.answers[gang.key] = answer
-        elif gang.promised and gang.key not in self.machine.held:
-            self.executor.reword(gang.promised, reservation_answer.NOTHING_KEPT)
+        self.reporter.update_idle()

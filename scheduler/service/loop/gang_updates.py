@@ -133,9 +133,9 @@ class GangSync:
         core.run(self._subgroups.step(identity, now), now)
         core.run(reconcile.update_terms(core, seen), now)
         self._report_unranked(identity, seen, now)
-        core.executor.report_missing_volumes(identity.key)
+        core.executor.reports.report_missing_volumes(identity.key)
         for gang in core.registry.stages(identity.key):
-            core.executor.refresh.schedule(gang)
+            core.executor.reports.refresh.schedule(gang)
         if not seen and identity.kind != "Pod":
             self._report_without_level(identity)
         if identity.kind != "Pod" and all(each.gang is None for each in seen):
@@ -175,7 +175,7 @@ class GangSync:
             self._without_level.discard(identity.key)
         elif identity.key not in self._without_level:
             self._without_level.add(identity.key)
-            self.core.executor.report_without_level(*affected)
+            self.core.executor.pod_reports.report_without_level(*affected)
 
     def _report_not_planned(self, identity: observed_gangs.Identity) -> None:
         """Report once that kube-scheduler starts a gang pod by pod, because Muster manages none of its devices."""
@@ -185,7 +185,7 @@ class GangSync:
             self._not_planned.discard(identity.key)
         elif identity.key not in self._not_planned:
             self._not_planned.add(identity.key)
-            self.core.executor.report_not_planned(*found)
+            self.core.executor.pod_reports.report_not_planned(*found)
 
     def _report_unranked(
         self, identity: observed_gangs.Identity, seen: list[observed_gangs.ObservedGang], now: float
@@ -196,7 +196,7 @@ class GangSync:
             report_at = before.get(pod.uid, now + patience.REPORT_S)
             if now >= report_at:
                 problem = core.view.group_problem(pod, core.compiled)
-                core.executor.report_unranked(
+                core.executor.pod_reports.report_unranked(
                     pod, identity, problem or operators.of(identity).obstacle(identity, core.view.objects)
                 )
                 report_at = math.inf

@@ -117,7 +117,7 @@ class ReservationRequests:
 
         This runs at the end of an iteration, because a gang that was refused at first may still get capacity.
         """
-        answers, self.core.answers = self.core.answers, {}
+        answers = self.core.reporter.take_answers()
         for key, answer in answers.items():
             gang = self.core.registry.gangs.get(key)
             if gang is not None and gang.reserver and key not in self.core.machine.held:
@@ -129,7 +129,7 @@ class ReservationRequests:
         self._report_unasked(now)
         self._forget_ended()
         self._report_reserved(now)
-        if self.core.answers:  # the freed capacity has caused further refusals
+        if self.core.reporter.answers:  # the freed capacity has caused further refusals
             self.core.cache.pending.wake.set()
 
     def _with_offer(
@@ -142,9 +142,11 @@ class ReservationRequests:
         refusal = diagnoses.why(self.core.machine, gang.key) if offer is not None else None
         if offer is None or refusal is None:
             return answer
-        beside = self.core.beside(gang, refusal)
+        beside = self.core.reporter.beside(gang, refusal)
         gist = offer.way, offer.placement.where, *sorted(entry.gang.name for entry in offer.gone)
-        self.core.executor.report_offered(gang, refusal, offer, beside, quiet=self._offered.get(gang.reserver) == gist)
+        self.core.executor.reports.report_offered(
+            gang, refusal, offer, beside, quiet=self._offered.get(gang.reserver) == gist
+        )
         self._offered[gang.reserver] = gist
         return replace(answer, message=f"{refusal_messages.text(refusal)}; {gang_messages.offered(offer)}{beside}")
 
@@ -175,7 +177,7 @@ class ReservationRequests:
             if self._is_deserted(gang, reserver):
                 self._ended.add(reserver)
             elif tracked is None or self.core.is_answered(tracked):
-                self.core.executor.report_unasked(gang)
+                self.core.executor.reports.report_unasked(gang)
 
     def _is_deserted(self, gang: tracked_gangs.TrackedGang, reserver: str) -> bool:
         """Return whether only the Workload of a plain pod group remains. It has no live pods, and Kueue creates none."""
@@ -225,13 +227,13 @@ class ReservationRequests:
             if gang.key in self._obstacles:
                 self._unrecorded[gang.key] = now + patience.REPORT_S
             self._obstacles[gang.key] = obstacle
-            self.core.executor.report_reserved(gang, obstacle, quiet=True)
+            self.core.executor.reports.report_reserved(gang, obstacle, quiet=True)
         due = self._unrecorded.get(gang.key, math.inf)
         if now < due:
             self.core.registry.look_at(gang, due)
         else:
             del self._unrecorded[gang.key]
-            self.core.executor.record_reserved(gang, obstacle)
+            self.core.executor.reports.record_reserved(gang, obstacle)
 
     def _reserve(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
         """Handle one request from Kueue: reserve devices for a gang without pods, or check whether a running gang can grow."""
@@ -244,7 +246,7 @@ class ReservationRequests:
         more = kueue_reservations.count_growth(self.core, gang, workload)
         if more:
             refusal = kueue_reservations.refusal_to_grow(self.core, gang, workload)
-            self.core.executor.report_growth(gang, more, refusal)
+            self.core.executor.reports.report_growth(gang, more, refusal)
             if refusal is not None:
                 self._growing[gang.key] = reserver
                 self.core.executor.answer(reserver, reservation_answer.Wait(gang.status.growth, soon=refusal.ends_soon))
@@ -255,8 +257,8 @@ class ReservationRequests:
         if gang.placement is not None:
             self.core.executor.reserved(gang, more)
         elif refusal is not None:
-            text = refusal_messages.text(refusal) + self.core.beside(gang, refusal)
-            self.core.answers[gang.key] = reservation_answer.Wait(text, soon=refusal.ends_soon)
+            text = refusal_messages.text(refusal) + self.core.reporter.beside(gang, refusal)
+            self.core.reporter.refuse(gang.key, reservation_answer.Wait(text, soon=refusal.ends_soon))
         elif not self.core.machine.knows(gang.key) and workload.gang is not None:
             gang.see(workload)
             prebuilt = self._prebuilt(workload, reserver)
@@ -270,11 +272,11 @@ class ReservationRequests:
         """
         members = self.core.cache.gangs.members(identities.base(gang.workload.identity).key)
         let_in = any(set(pod.gates) == {names.GATE} and not (pod.gone or pod.deleting) for pod in members)
-        if gang.key not in self.core.answers or not let_in:
+        if gang.key not in self.core.reporter.answers or not let_in:
             return
         workloads = self.core.cache.store[kueue.WORKLOADS].values()
         if any(each.uid == gang.reserver and not each.admitted for each in workloads):
-            self.core.executor.answer(gang.reserver, self.core.answers[gang.key])
+            self.core.executor.answer(gang.reserver, self.core.reporter.answers[gang.key])
 
 
 def _is_other_job(gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:

@@ -43,9 +43,6 @@ class UsageUpdates:
     # already reported, and independent of the topology
     _settled: dict[str, pods.Pod] = field(default_factory=dict, init=False)
 
-    def __post_init__(self) -> None:
-        self.core.count_foreign_usage = self.update_foreign_usage
-
     def begin(self, now: float) -> None:
         """Report unschedulable nodes and unallocated tainted devices to the decision machine, before any gang is handled.
 

@@ -28,15 +28,7 @@ OUTCOMES = {
 
 NOTHING = "nothing"
 
-EVICTIONS = (
-    *effects.CHOSEN,
-    effects.Eviction.TIME_LIMIT,
-    effects.Eviction.SOFT_LIMIT,
-    effects.Eviction.RESERVED,
-    effects.Eviction.NODE_REMOVED,
-    effects.Eviction.MEMBER_LOST,
-    effects.Eviction.NOT_BOUND,
-)
+EVICTIONS = tuple(reason for reason in effects.Eviction if reason.rule.in_metric)
 """The reasons for which Muster evicts whole gangs. Kubernetes itself evicts pods on a failed node or device."""
 
 STAGES = ("free", "record", "claims", "release", "status", "rollback", "write")

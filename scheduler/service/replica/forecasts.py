@@ -183,7 +183,7 @@ class Forecasts(observers.Listener):
         gang, (recorded, recorded_at) = self.loop.tracked.get(name), self._recorded.get(name, (None, -math.inf))
         if gang is not None and name not in self.loop.machine.held:
             self._recorded[name] = None, recorded_at
-            self.loop.executor.report_unexpected(gang, quiet=recorded is None)
+            self.loop.executor.reports.report_unexpected(gang, quiet=recorded is None)
 
     def _write_news(self) -> None:
         """Publish significantly changed forecasts in statuses and Events, and withdraw those that no longer apply."""
@@ -201,7 +201,7 @@ class Forecasts(observers.Listener):
                 self._reported[name] = start
                 if is_reported:
                     self._recorded[name] = start, now
-                self.loop.executor.report_expected(gang, start, now, quiet=not is_reported)
+                self.loop.executor.reports.report_expected(gang, start, now, quiet=not is_reported)
 
 
 def _gone_in_s(members: Iterable[pods.Pod]) -> float:

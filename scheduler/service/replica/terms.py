@@ -18,6 +18,7 @@ from scheduler.documents import files, in_force, statuses
 from scheduler.documents.kinds import fabric, quotas, scoring
 from scheduler.gang import decision_machine, queue_config
 from scheduler.kueue import check_controller, inadmissible_workloads, reservations
+from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import gang_views
 from scheduler.record import journals
 from scheduler.service.config import Config
@@ -146,30 +147,40 @@ class Term:
     @contextlib.asynccontextmanager
     async def _controlled(self, writer: plan_writer.PlanWriter) -> AsyncIterator[control_loop.ControlLoop]:
         recorder = event_recorder.EventRecorder(self.api, self.identity)
-        planner = reservations.Reservations(self.cache)
         hasty = fenced_client.FencedClient(
             self.api, self.number, writer.leads, patience_s=0.0, fenced=self.observer.fenced
         )
-        check = check_controller.Controller(hasty, self.cache.store.served, planner)
+        runs, past_use = await run_time_records.restore(hasty, self.config.namespace) if self.number else ((), ())
+        tracked: dict[str, tracked_gangs.TrackedGang] = {}
+        check: check_controller.Controller  # it asks the loop, whose executor answers it, so it is created last
         executor = executors.Executor(
             self.cache,
             writer,
             recorder,
             evictors.Evictor(writer.fenced, record=recorder.record),
-            check.answer,
-            check.pods_came,
+            lambda uid, answer: check.answer(uid, answer),
+            lambda uid: check.pods_came(uid),
             self.observer,
             plan_index=self.cache.plans,
-            reword=check.reword,
-            deadline=check.workloads.kept_until,
+            reword=lambda uid, message: check.reword(uid, message),
+            deadline=lambda uid: check.workloads.kept_until(uid),
+            tracked=tracked,
         )
         make = self._journal if self.number else self._machine  # a standby's decisions are not logged
         loop = control_loop.ControlLoop(
-            self.cache, gang_views.GangView(self.cache), self._settings(), make, executor, leads=self.number > 0
+            self.cache,
+            gang_views.GangView(self.cache),
+            self._settings(),
+            make,
+            executor,
+            leads=self.number > 0,
+            tracked=tracked,
+            documents=self.documents,
+            counted=self.standby.foreign if self.standby else None,
+            past_use=past_use,
         )
-        planner.loop, loop.documents = loop, self.documents
-        loop.counted = self.standby.foreign if self.standby else None
-        runs, loop.past_use = await run_time_records.restore(hasty, self.config.namespace) if self.number else ((), ())
+        planner = reservations.Reservations(self.cache, loop)
+        check = check_controller.Controller(hasty, self.cache.store.served, planner)
         await loop.begin_in_steps(runs)
         if self.number:
             planner.listen(check)

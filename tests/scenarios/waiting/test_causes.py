@@ -332,7 +332,7 @@ def test_a_lone_pod_gets_no_event_where_only_a_number_of_its_refusal_changes(liv
         loop = cluster.home.scheduler.loop  # type: ignore[union-attr]
         refusal = loop.why("default/pod-waits")
         for missing in range(2, 6):
-            loop.executor.report_waiting(loop.tracked[refusal.gang], replace(refusal, missing=missing))
+            loop.executor.reports.report_waiting(loop.tracked[refusal.gang], replace(refusal, missing=missing))
             await asyncio.sleep(5)
         assert sum(event["reason"] == "GangWaiting" for event in cluster.of("events")) <= 2
 

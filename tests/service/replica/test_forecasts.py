@@ -92,7 +92,9 @@ async def test_no_forecast_is_over_while_the_gang_still_waits() -> None:
     machine.handle(events.GangSubmitted(gang("long", 6, expected_s=7200.0)), 0)
     machine.handle(events.GangSubmitted(gang("next", 6)), 0)
     now, said = 0.0, []
-    executor = types.SimpleNamespace(report_expected=lambda _, start, at, quiet: said.append(start.median - at))
+    executor = types.SimpleNamespace(
+        reports=types.SimpleNamespace(report_expected=lambda _, start, at, quiet: said.append(start.median - at))
+    )
     loop = types.SimpleNamespace(
         machine=machine,
         foreign=foreign_usage.ForeignUsage(),
@@ -124,7 +126,9 @@ async def test_a_forecast_that_swings_is_in_the_status_at_once_and_in_an_event_a
         clock=lambda: now,
         expected={},
         tracked={"next": ""},
-        executor=types.SimpleNamespace(report_expected=lambda *_, quiet: said.append((now, not quiet))),
+        executor=types.SimpleNamespace(
+            reports=types.SimpleNamespace(report_expected=lambda *_, quiet: said.append((now, not quiet)))
+        ),
     )
     told_by = forecasts.Forecasts(loop, Swinging())  # type: ignore[arg-type]
     for now, median in ((15.0, 900.0), (30.0, 5000.0), (45.0, 20_000.0), (60.0, 20_000.0), (700.0, 20_000.0)):
@@ -189,7 +193,7 @@ async def test_a_slow_forecast_is_not_reported_of_a_gang_for_which_it_does_not_h
         clock=lambda: 0.0,
         expected={},
         tracked={"next": tracked},
-        executor=types.SimpleNamespace(report_expected=lambda *_, quiet: None),
+        executor=types.SimpleNamespace(reports=types.SimpleNamespace(report_expected=lambda *_, quiet: None)),
     )
     await forecasts.Forecasts(loop, Slow()).renew()  # type: ignore[arg-type]
     assert not loop.expected

@@ -1,0 +1,43 @@
+"""Evicts bound pods whose driver or claim is gone: the kubelet would retry forever."""
+
+import dataclasses
+
+from scheduler.gang import effects
+from scheduler.lifecycle import actions
+from scheduler.lifecycle.actions import Step, WakeAt
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.phases import driverless_pods
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import held_devices
+from scheduler.workloads import observed_gangs
+
+TIMER = "unstartable"
+
+
+def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    yield from evict_after_timeout(ctx, gang, ctx.patience.bind_s, now)
+
+
+def evict_after_timeout(ctx: Context, gang: TrackedGang, patience_s: float, now: float) -> Step[None]:
+    """Evict pods that have been unable to start for `patience_s` because their DRA driver or allocated claim is gone.
+
+    A pod without a controller is not evicted for a missing driver, because the driver may return.
+    """
+    starting = (member for member in gang.workload.members if member.pod.unprepared and member.pod.replaceable)
+    stuck = [member.pod for member in starting if _lacks_driver(ctx, gang.workload, member)]
+    lost = driverless_pods.without_devices(ctx, gang)
+    due = gang.since(TIMER, bool(stuck or lost), now) + patience_s
+    if now < due:
+        yield WakeAt(gang, due)
+        return
+    gang.since(TIMER, False, now)
+    reason = effects.Eviction.DEVICE_FAILED if stuck else effects.Eviction.CLAIM_REPLACED
+    yield actions.request_eviction(gang, reason, only=stuck or lost)
+
+
+def _lacks_driver(ctx: Context, workload: observed_gangs.ObservedGang, member: observed_gangs.Member) -> bool:
+    """Return whether the node of a pod has withdrawn its devices, under this leader or before."""
+    withdrawn = member.pod.node in ctx.compiled.withdrawn
+    return withdrawn or bool(
+        held_devices.hidden(ctx.cache, dataclasses.replace(workload, members=(member,)), ctx.compiled)
+    )

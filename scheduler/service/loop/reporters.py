@@ -1,0 +1,158 @@
+"""Makes the reports that need a diagnosis from the decision machine, or that also go to Kueue or to the observer."""
+
+from dataclasses import dataclass, field
+
+from scheduler.claims import needs
+from scheduler.cluster import shared_claims
+from scheduler.gang.diagnosis import diagnoses
+from scheduler.lifecycle import context, cooldowns, tracked_gangs
+from scheduler.lifecycle.holds import stale_gangs
+from scheduler.messages import (
+    cause_finders,
+    gang_messages,
+    overdue_messages,
+    refusal_messages,
+    reservation_answer,
+    waits,
+    wording,
+)
+from scheduler.model import reasons
+from scheduler.service.loop import executors
+from scheduler.snapshot import snapshots
+from scheduler.writer import gang_reports, report_channels
+
+
+@dataclass(slots=True, eq=False)
+class Reporter:
+    """Explains the state of gangs to users and to Kueue's admission check.
+
+    Attributes
+    ----------
+    epoch_s : float
+        The Unix time at which the loop's clock was 0.
+    answers : dict of gang key to Answer
+        The refusals to send to Kueue's admission check at the end of the iteration.
+    idle : dict of gang key to tuple of Grant
+        The grants that gangs hold for missing pods, as of the last `update_idle`.
+    """
+
+    ctx: context.Context
+    executor: executors.Executor
+    reports: gang_reports.GangReports
+    epoch_s: float
+    answers: dict[str, reservation_answer.Answer] = field(default_factory=dict, init=False)
+    idle: dict[str, tuple[snapshots.Grant, ...]] = field(default_factory=dict, init=False)
+
+    def report_ungated(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Report that all pods of the gang were ungated. No Event is recorded if the gang has only shrunk."""
+        gang.set_message("")
+        self.executor.observer.written(gang)
+        if gang.promised:
+            self.executor.reword(gang.promised, gang_messages.promised(gang))
+        self.reports.report_planned(gang)
+
+    def report_failed(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
+        """Report that the gang's plan could not be written, and was rolled back or left pods gated."""
+        self.executor.observer.failed(gang, problem)
+        stands = gang.state is tracked_gangs.State.WRITING
+        self.reports.publish(gang, report_channels.NOT_UNGATED if stands else report_channels.ROLLED_BACK, problem)
+
+    def report_invalid(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+        """Report that the gang's spec is invalid, and reject its admission check."""
+        unsuited = isinstance(error := gang.workload.error, needs.RequestError) and error.unsuited
+        self.reports.report_problem(gang, text + (gang_messages.unread(self.ctx.compiled) if unsuited else ""))
+        if gang.reserver:
+            self.answer(gang, reservation_answer.Reject(text))
+
+    def report_unpublished(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+        """Report that no node publishes the gang's devices yet, in its status and to its admission check."""
+        self.reports.report_unpublished(gang, text)
+        if gang.reserver:
+            self.answer(gang, reservation_answer.Wait(gang.status.message))
+
+    def report_conflict(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+        """Report that other claims hold the gang's devices, and wake the loop to count them."""
+        self.ctx.cache.pending.wake.set()
+        self.reports.report_conflict(gang, text)
+
+    def report_why(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Diagnose and report why a gang waits, if it does."""
+        refusal = diagnoses.why(self.ctx.machine, gang.key)
+        if refusal is not None:
+            self.reports.report_waiting(gang, refusal, self.beside(gang, refusal))
+
+    def beside(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> str:
+        """Return a message suffix with the causes, other than `refusal`, that keep the gang waiting."""
+        return wording.suffix(cause_finders.find(self._circumstances(gang, refusal), cause_finders.WAITING))
+
+    def _circumstances(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> waits.Wait:
+        return waits.Wait(
+            cache=self.ctx.cache,
+            machine=self.ctx.machine,
+            compiled=self.ctx.compiled,
+            objects=self.ctx.view.objects,
+            workload=gang.workload,
+            refusal=refusal,
+            planned=gang.plan is not None,
+            for_kueue=bool(gang.reserver),
+            avoids_nodes=bool(gang.status.avoided),
+            companions=self.ctx.view.companions(gang.workload),
+            budgets=stale_gangs.budgets_against_restart(self.ctx, gang, gang.workload),
+            reserved_until={key: at for key, at in self.executor.kept_until.items() if self.keeps_for_kueue(key)},
+            idle=self.idle,
+            cooldown_end=self._cooldown_end,
+            epoch_s=self.epoch_s,
+            overdue=lambda asked: overdue_messages.in_the_way(self.ctx.overdue, asked, self.ctx.compiled.topology),
+        )
+
+    def update_idle(self) -> bool:
+        """Recompute the grants that gangs hold for missing pods, and return whether they changed."""
+        before, lacking = self.idle, filter(None, map(self.ctx.registry.gangs.get, self.reports.lacking))
+        self.idle = {gang.key: grants for gang in lacking if (grants := gang.idle(self.ctx.running(gang)))}
+        self.reports.keep_lacking(self.idle)
+        return self.idle != before
+
+    def _cooldown_end(self, key: str) -> float:
+        gang = self.ctx.registry.gangs.get(key)
+        return 0.0 if gang is None else cooldowns.ends_at(gang.workload)
+
+    def keeps_for_kueue(self, key: str) -> bool:
+        """Return whether the gang holds a Kueue reservation and has no plan yet."""
+        gang = self.ctx.registry.gangs.get(key)
+        return gang is not None and bool(gang.reserver) and gang.plan is None and key in self.ctx.machine.held
+
+    def report_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
+        """Report why a gang can never start, in its status and to Kueue's admission check."""
+        left_out = "" if rejection.reason is reasons.Reason.QUOTA else gang_messages.unread(self.ctx.compiled)
+        rejection = shared_claims.restated(rejection, [each.pod for each in gang.workload.members], self.ctx.cache)
+        advice = wording.suffix(cause_finders.find(self._circumstances(gang, rejection), cause_finders.REJECTED))
+        self.reports.report_rejected(gang, rejection, left_out + advice)
+        text = refusal_messages.text(rejection) + advice
+        self.answer(gang, reservation_answer.Wait(text))  # it may fit after the cluster changes
+
+    def report_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
+        """Report why a gang must wait, in its status and to Kueue's admission check."""
+        beside = self.beside(gang, rejection)
+        if not gang.left:
+            self.reports.report_waiting(gang, rejection, beside)
+        self.answer(gang, reservation_answer.Wait(refusal_messages.text(rejection) + beside, soon=rejection.ends_soon))
+
+    def answer(self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer) -> None:
+        """Queue a refusal for the gang's Kueue admission check, or update the message of a check that has already passed."""
+        if gang.reserver:
+            self.refuse(gang.key, answer)
+        elif gang.promised and gang.key not in self.ctx.machine.held:
+            self.executor.reword(gang.promised, reservation_answer.NOTHING_KEPT)
+
+    def refuse(self, key: str, answer: reservation_answer.Answer) -> None:
+        """Queue a refusal for a gang's admission check, in place of any earlier one."""
+        self.answers[key] = answer
+
+    def drop_answer(self, key: str) -> None:
+        """Discard a gang's queued refusal."""
+        self.answers.pop(key, None)
+
+    def take_answers(self) -> dict[str, reservation_answer.Answer]:
+        """Return the refusals that were queued since the last call."""
+        answers, self.answers = self.answers, {}
+        return answers

@@ -1,0 +1,120 @@
+"""Carries out and reports evictions, each as its row in `effects.Eviction` says."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+
+from scheduler.cluster import caches
+from scheduler.gang import effects
+from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle.views.planning import plan_members
+from scheduler.messages import (
+    event_messages,
+    eviction_messages,
+)
+from scheduler.messages.eviction_messages import EvictionFacts
+from scheduler.model import names
+from scheduler.objects import pods
+from scheduler.workloads import observed_gangs
+from scheduler.writer import (
+    background_writes,
+    evictors,
+    gang_reports,
+    kubernetes_events,
+)
+from scheduler.writer.report_channels import Channel
+
+EVENTS = {reason.word: reason for reason in kubernetes_events.Reason}
+
+WAITING_FOR_BUDGETS = frozenset(reason.value for reason in effects.Eviction if reason.rule.waits_for_budget)
+
+
+@dataclass(slots=True, eq=False)
+class GangEvictions:
+    """Starts evictions in the background.
+
+    Attributes
+    ----------
+    staying : set of gang key
+        Gangs whose eviction is being cancelled.
+    """
+
+    cache: caches.ClusterCache
+    evictor: evictors.Evictor
+    reports: gang_reports.GangReports
+    tasks: background_writes.BackgroundWrites
+    staying: set[str] = field(default_factory=set, init=False)
+
+    def evict_gang(self, facts: EvictionFacts, may_stay: Callable[[], bool] = lambda: False) -> None:
+        """Evict all pods of a gang. While no pod could be deleted, this is cancelled as soon as `may_stay` returns True."""
+        gang, rule = facts.gang, facts.reason.rule
+
+        def is_spared() -> bool:
+            if stays := may_stay():
+                self.staying.add(gang.key)
+            return stays
+
+        self._report(gang, rule.gang_event, rule.status, eviction_messages.of_gang(facts))
+        eviction = self.evictor.evict(facts.pods, facts.reason.value, evictors.WHOLE, rule.waits_for_budget, is_spared)
+        self.tasks.later(f"evict {gang.key}", eviction)
+
+    def victims(self, gang: tracked_gangs.TrackedGang, reason: effects.Eviction) -> Sequence[pods.Pod]:
+        """Return the pods to delete when the whole gang is evicted."""
+        if reason.rule.with_companions:
+            return plan_members.evicted_with(self.cache, gang.workload)
+        return [pod for pod in gang.pods if not pod.gone]
+
+    def evict_pods(
+        self, gang: tracked_gangs.TrackedGang, some: Sequence[pods.Pod], reason: effects.Eviction, detail: str = ""
+    ) -> None:
+        """Evict some pods of a gang, while its other pods keep running."""
+        nodes_gone = all(self.cache.live.node(pod.place) is None for pod in some)
+        text = eviction_messages.of_pods(EvictionFacts(gang, reason, some, detail, nodes_gone=nodes_gone))
+        self._report(gang, reason.rule.pods_event, reason.rule.status, text)
+        self._evict_alone(gang.key, some, reason)
+
+    def evict_untracked(self, some: Sequence[pods.Pod], reason: effects.Eviction) -> None:
+        """Evict pods that belong to no tracked gang, and record an Event on their controllers."""
+        for owner in dict.fromkeys(pod.owner for pod in some):
+            own = [pod for pod in some if pod.owner == owner]
+            subject = kubernetes_events.Subject.owner(own[0].namespace, owner)
+            text = eviction_messages.of_untracked(reason, own)
+            self.reports.recorder.record(subject, EVENTS[reason.rule.pods_event], text)
+            self._evict_alone(f"{owner.kind} {owner.name}", own, reason)
+
+    def shrink(self, gang: tracked_gangs.TrackedGang, spare: Sequence[pods.Pod], reason: effects.Eviction) -> None:
+        """Preempt the `spare` pods of a gang, while its other pods keep running."""
+        text = event_messages.shrunk(gang, spare, reason)
+        self.reports.record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
+        self.tasks.later(f"shrink {gang.key}", self.evictor.evict(spare, reason.value, evictors.SPARE))
+
+    def resume(self, workload: observed_gangs.ObservedGang) -> None:
+        """Resume a gang's interrupted eviction, sparing replacement pods that are still gated.
+
+        An eviction that waits for disruption budgets does so as long as no pod has been evicted.
+        """
+        alive = [member.pod for member in workload.members if not (member.pod.finished or member.pod.deleting)]
+        beside = plan_members.unplanned(self.cache, workload)
+        alive += [pod for pod in beside if pod.evicted and not pod.deleting]
+        left = [pod for pod in alive if pod.evicted or names.GATE not in pod.gates]
+        if left and workload.identity.key not in self.staying:
+            unfinished = {member.pod.uid for member in workload.members if not member.pod.finished}
+            whole = not workload.missing and unfinished <= {pod.uid for pod in left}
+            politely = whole and workload.evicted in WAITING_FOR_BUDGETS
+            rest = self.evictor.evict(left, workload.evicted, politely=politely)
+            self.tasks.later(f"evict the rest of {workload.identity.key}", rest)
+
+    def take_cancelled(self, key: str) -> bool:
+        """Return whether a gang's eviction was cancelled, and forget that."""
+        cancelled = key in self.staying
+        self.staying.discard(key)
+        return cancelled
+
+    def _evict_alone(self, owner: str, some: Sequence[pods.Pod], reason: effects.Eviction) -> None:
+        eviction = self.evictor.evict(some, reason.value, reason.rule.pod_condition, reason.rule.waits_for_budget)
+        self.tasks.later(f"evict pods of {owner}", eviction)
+
+    def _report(self, gang: tracked_gangs.TrackedGang, event: str, status: str, text: str) -> None:
+        if status:
+            self.reports.publish(gang, Channel(EVENTS[event], status), text)
+        else:
+            self.reports.record(gang, EVENTS[event], text)

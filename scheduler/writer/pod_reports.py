@@ -1,0 +1,80 @@
+"""Reports on single pods: their PodScheduled condition, and Events that no gang's status covers."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from scheduler.cluster import caches
+from scheduler.lifecycle.views.binding import scheduler_signs
+from scheduler.messages import (
+    event_messages,
+)
+from scheduler.objects import pods
+from scheduler.workloads import observed_gangs, operators
+from scheduler.workloads.groups import group_objects
+from scheduler.writer import (
+    background_writes,
+    event_recorder,
+    kubernetes_events,
+    plan_writer,
+)
+
+
+@dataclass(slots=True, eq=False)
+class PodReports:
+    """Writes the conditions and Events of pods."""
+
+    cache: caches.ClusterCache
+    writer: plan_writer.PlanWriter
+    recorder: event_recorder.EventRecorder
+    tasks: background_writes.BackgroundWrites
+
+    def report_without_level(self, group: group_objects.PodGroup, pod: pods.Pod) -> None:
+        """Record an Event, on an untracked PodGroup and one of its pods, that its topology requirement is ignored."""
+        text = event_messages.without_level(group, pod)
+        own = group.reference
+        for subject in (kubernetes_events.Subject.owner(group.namespace, own), kubernetes_events.Subject.pod(pod)):
+            self.recorder.record(subject, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
+
+    def report_not_planned(self, pod: pods.Pod, text: str) -> None:
+        """Record an Event, on a pod and its controller, that Muster does not schedule these pods as a gang."""
+        owners = [kubernetes_events.Subject.owner(pod.namespace, pod.owner)] if pod.owner.uid else []
+        for subject in (*owners, kubernetes_events.Subject.pod(pod)):
+            self.recorder.record(subject, kubernetes_events.Reason.GANG_NOT_PLANNED, text)
+
+    def report_unranked(self, pod: pods.Pod, identity: observed_gangs.Identity, problem: str = "") -> None:
+        """Record an Event on a pod that has no rank in its gang and so is never planned. The gang is unaffected.
+
+        `problem` explains why its PodGroup can't be planned, or why its LeaderWorkerSet has a pod too many.
+        """
+        text, is_fault = operators.of(identity).unranked(identity, pod, problem)
+        reason = kubernetes_events.Reason.GANG_INVALID if is_fault else kubernetes_events.Reason.GANG_INCOMPLETE
+        self.recorder.record(kubernetes_events.Subject.pod(pod), reason, text)
+
+    def mark_unschedulable(self, waiting: Sequence[pods.Pod], why: str = "", alone: bool = False) -> None:
+        """Set the PodScheduled reason of gated pods to Unschedulable, so that autoscalers react to them."""
+        for pod in waiting:
+            self._show(pod, "Unschedulable", scheduler_signs.no_nodes(why, alone))
+
+    def mark_gated(self, waiting: Sequence[pods.Pod]) -> None:
+        """Reset the PodScheduled condition of pods to the API server's original SchedulingGated."""
+        for pod in waiting:
+            self._show(pod, "SchedulingGated", event_messages.GATED)
+
+    def keep_gated(self, pod: pods.Pod, why: str) -> None:
+        """Report in a condition and an Event why a pod stays gated, for pods that no gang status covers."""
+        self._show(pod, "SchedulingGated", why)
+        self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_WAITING, why)
+
+    def ask_again(self, pod: pods.Pod) -> None:
+        """Append a marker to an ungated pod's Unschedulable message, to detect when kube-scheduler refuses it again."""
+        text = pod.unbound + scheduler_signs.ASKED_AGAIN
+        self.tasks.later(f"ask about {pod.key}", self.writer.pods.reword_refusal(pod, text))
+
+    def _show(self, pod: pods.Pod, reason: str, text: str) -> None:
+        """Write a gated pod's PodScheduled condition, retrying while its gates and its condition are unchanged."""
+
+        def holds() -> bool:
+            now = self.cache.pod((pod.namespace, pod.name))
+            return now is not None and (now.uid, now.gates, now.unbound) == (pod.uid, pod.gates, pod.unbound)
+
+        self.tasks.until_written(f"show {pod.key}", lambda: self.writer.pods.set_scheduled(pod, reason, text), holds)

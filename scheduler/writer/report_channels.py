@@ -1,0 +1,40 @@
+"""The ways in which a message about a gang is published: its Event, its status reason, and the Event's rate limit."""
+
+from enum import Enum, auto
+from typing import NamedTuple
+
+from scheduler.writer import status_reasons
+from scheduler.writer.kubernetes_events import Reason
+
+
+class Limit(Enum):
+    """Which new messages get an Event. All of them go to the status at once."""
+
+    NONE = auto()
+    """Each one."""
+
+    NEWS = auto()
+    """Those in which more than the numbers have changed. The numbers change with time and with every node."""
+
+    INTERVAL = auto()
+    """One in `gang_reports.QUIET_S` for each status reason."""
+
+
+class Channel(NamedTuple):
+    """Where a message goes. `lacks_pods` means that the gang may hold devices for pods that do not exist."""
+
+    event: Reason | None
+    status: str
+    limit: Limit = Limit.NONE
+    lacks_pods: bool = False
+
+
+INCOMPLETE = Channel(Reason.GANG_INCOMPLETE, status_reasons.INCOMPLETE, Limit.INTERVAL, lacks_pods=True)
+HELD = Channel(Reason.GANG_WAITING, status_reasons.INCOMPLETE, Limit.INTERVAL)
+ROLLED_BACK = Channel(Reason.GANG_ROLLED_BACK, status_reasons.ROLLED_BACK)
+NOT_UNGATED = Channel(Reason.GANG_NOT_BOUND, status_reasons.NOT_UNGATED)
+NOT_BOUND = Channel(Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND)
+STILL_NOT_BOUND = Channel(Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND, Limit.NEWS)
+NOT_STARTED = Channel(Reason.GANG_INCOMPLETE, status_reasons.NOT_STARTED, Limit.INTERVAL)
+FOLLOWED = Channel(Reason.GANG_WAITING, status_reasons.RESERVED, Limit.NEWS)
+ENDING = Channel(None, status_reasons.ENDING)
