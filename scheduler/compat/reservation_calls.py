@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.gang import holdings, machine_state, queues
+from scheduler.gang.queries import exclusions, queue_order
 from scheduler.gang.reservations import reserved_capacity, reserved_nodes, reserved_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs, reasons, requests
@@ -109,7 +110,7 @@ kept_quotas = _view(Purpose.QUOTA, _kept, _of_kept)
 def is_kept_out(self: State, gang: gangs.Gang, key: queues.Key, lasts_s: int | None) -> bool:
     """Return whether a gang may not use the nodes that are reserved for a starving one."""
     each = self.reservations.starving
-    return each is not None and each.excludes(gang, self.standing(gang, key), lasts_s, self.now)
+    return each is not None and each.excludes(gang, queue_order.standing(self, gang, key), lasts_s, self.now)
 
 
 def keeps_out(self: State, key: queues.Key, lasts_s: int | None) -> bool:
@@ -120,16 +121,16 @@ def keeps_out(self: State, key: queues.Key, lasts_s: int | None) -> bool:
 
 def keeping_for_followers(self: State, gang: gangs.Gang, key: queues.Key) -> list[ShortGang]:
     """Return the node reservations for later stages of running gangs that this gang may not use."""
-    return [_short(each) for each in self.nodes_against(gang, key) if each.purpose is Purpose.FOLLOWERS]
+    return [_short(each) for each in exclusions.nodes_against(self, gang, key) if each.purpose is Purpose.FOLLOWERS]
 
 
 def quota_kept_from(self: State, entry: queues.Waiting) -> Kept | None:
-    each = self.quota_against(entry)
+    each = exclusions.quota_against(self, entry)
     return _kept(each) if each else None
 
 
 def quota_kept_before(self: State, gang: gangs.Gang) -> list[Kept]:
-    return [_kept(each) for each in self.quota_against_growth(gang)]
+    return [_kept(each) for each in exclusions.quota_against_growth(self, gang)]
 
 
 def needed_quotas(state: State) -> dict[str, Kept]:
@@ -158,7 +159,7 @@ def drain(
 
 def first_due(state: State, now: float) -> queues.Waiting | None:
     """Return the first gang that is past its deadline and lacks capacity."""
-    late = state.in_turn(state.queue.past_deadline(now))
+    late = queue_order.in_turn(state, state.queue.past_deadline(now))
     return next((entry for entry in late if reserved_nodes.lacks_capacity(state, entry)), None)
 
 

@@ -17,6 +17,7 @@ from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.common.http import extender_messages, problems
 from scheduler.explain import answer_types, history, loop_views
 from scheduler.gang import replacements
+from scheduler.gang.queries import gang_times
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import held_devices
@@ -424,7 +425,7 @@ def reserved_nodes(key: str, loop: loop_views.LoopView, offset_s: float) -> list
     nodes = []
     for node in sorted(reserved.nodes & rows.keys()):
         users = machine.held.on_node(rows[node])
-        free_at = max((machine.expected_end(holding, now) for holding in users), default=now)
+        free_at = max((gang_times.expected_end(machine, holding, now) for holding in users), default=now)
         names = [holding.gang.name for holding in users]
         nodes.append(answer_types.KeptNode(node=node, free_at=timestamp(free_at + offset_s), used_by=names))
     return nodes

@@ -22,7 +22,7 @@ def read(body: bytes) -> list[document.Document]:
     return document.parse_objects(FILE, body.decode("utf-8-sig", errors="replace"), policies.PolicyError)
 
 
-def proposal(sources: list[document.Document], machine: decision_machine.Machine) -> proposals.Proposal:
+def proposal(sources: list[document.Document], machine: decision_machine.MachineView) -> proposals.Proposal:
     """Validate ScoringPolicy documents and build a proposal on top of the machine's policies. Raises `PolicyError`."""
     return proposals.Proposal.of(proposals.checked(sources, FILE), machine.scoring.assignment.named)
 

@@ -14,6 +14,8 @@ from scheduler.cluster import fleet, taken_accelerators
 from scheduler.common.http import problems
 from scheduler.explain import answer_types, explain_gangs, explain_policies, manifest
 from scheduler.gang import capacity_search, decision_machine, effects, events
+from scheduler.gang.handlers import gang_starts
+from scheduler.gang.queries import placing
 from scheduler.gang.reservations import followed_gangs, reserved_capacity, reserved_nodes
 from scheduler.messages import gang_messages, refusal_messages
 from scheduler.model import gangs, node_constraints, reasons
@@ -87,7 +89,7 @@ class Trial:
         self._allowed = [core.ledger.startable(gang_of(asked)) for asked in self.wanted]
         if self.machine is None:
             alone = self.machine = core.copy(self.explainer.loop.clock())
-            alone.snapshot, alone.scoring = self.snapshot, self.score
+            alone.capacity, alone.scoring = replace(alone.capacity, snapshot=self.snapshot), self.score
             alone.reservations = reserved_capacity.Reservations()
             for name in list(alone.queue.waiting):
                 alone.queue.remove(name)
@@ -147,7 +149,7 @@ class Trial:
     def _opened(self, machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:
         """Find the cheapest preemption that lets a gang fit: among lower-priority gangs first, then among all gangs."""
         highest = max((gang.gang.priority for gang in self.running), default=gang.priority)
-        search = machine.search_for(gang)
+        search = placing.search_for(machine, gang)
         for priority in dict.fromkeys((gang.priority, max(gang.priority, highest + 1))):
             asked = partial(_asked, machine, replace(gang, priority=priority))
             weaker = [each for each in self.running if each.gang.priority < priority]
@@ -216,7 +218,7 @@ def _outcome_text(placement: placements.Placement | None, rejection: reasons.Rej
 
 def _asked(machine: decision_machine.Machine, gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
     """Return a gang with its followers and the constraints that would apply after evicting the gangs in `gone`."""
-    return followed_gangs.with_followers(machine.asked(gang, gone=gone), machine.snapshot.topology)
+    return followed_gangs.with_followers(placing.asked(machine, gang, gone=gone), machine.snapshot.topology)
 
 
 def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:
@@ -244,19 +246,25 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
     entry = machine.queue.add(gang, sys.maxsize, machine.now, *machine.deadline(gang, machine.now))
     if any(machine.queue.past_priority_deadline(machine.now, gang.priority)):
         reserved_nodes.update(machine, machine.now)  # as its submission would
-    machine.preemptor = ""
-    decision = machine.never(gang) or machine.place(entry)
-    if isinstance(decision, reasons.Rejection) and not decision.permanent and machine.assume_preemption(gang):
-        assumed = machine.place(entry)
+    machine.capacity.assumed.end()
+    decision = machine.never(gang) or placing.place(machine, entry)
+    if (
+        isinstance(decision, reasons.Rejection)
+        and not decision.permanent
+        and machine.capacity.assume_preemption(gang, machine.held)
+    ):
+        assumed = placing.place(machine, entry)
         decision = assumed if isinstance(assumed, placements.Placement) else decision
-    story = explanations.explain(machine.open_to(gang), machine.asked_whole(entry), machine.scoring, machine.tiers)
+    story = explanations.explain(
+        machine.capacity.open_to(gang), placing.asked_whole(machine, entry), machine.scoring, machine.tiers
+    )
     engines, own = (
         each.nodes if isinstance(each, placements.Placement) else None for each in (story.decision, decision)
     )
     if engines != own:  # constraints outside the engine changed the result
         story = replace(story, compared=(), passed_over=())
     if starts and isinstance(decision, placements.Placement):
-        machine.start(entry, decision, machine.now)
+        gang_starts.start(machine, entry, decision, machine.now)
     else:
         machine.queue.remove(gang.name)
     return replace(story, decision=decision)

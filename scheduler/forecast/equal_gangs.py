@@ -11,6 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import deadlines, decision_machine
+from scheduler.gang.queries import exclusions, placing, queue_order
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs
@@ -20,7 +21,7 @@ from scheduler.placement.packing import role_choice
 from scheduler.snapshot import snapshots
 
 
-def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> int | None:
+def count(machine: decision_machine.MachineView, gang: gangs.Gang, most: int) -> int | None:
     """Return how many copies of a gang would start now, up to `most`, or None if counting alone cannot decide.
 
     The gang's name must be new to the machine.
@@ -31,7 +32,7 @@ def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> int
     return None if certain is None else allowed(machine, certain, most)
 
 
-def allowed(machine: decision_machine.Machine, certain: "Copies", most: int) -> int | None:
+def allowed(machine: decision_machine.MachineView, certain: "Copies", most: int) -> int | None:
     """Limit the number of fitting copies by `most` and by the tenant's quota.
 
     Returns None if some copies would borrow while nodes are reserved, since the reservation may exclude only those.
@@ -44,7 +45,7 @@ def allowed(machine: decision_machine.Machine, certain: "Copies", most: int) -> 
     return None if differ and not machine.ledger.entitled(joined(certain.asked, number)) else number
 
 
-def find(machine: decision_machine.Machine, gang: gangs.Gang) -> "Copies | None":
+def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> "Copies | None":
     """Count how many copies of a gang fit now and on which nodes, or return None if counting alone cannot decide.
 
     The gang must be able to fit in an empty cluster.
@@ -59,14 +60,14 @@ def find(machine: decision_machine.Machine, gang: gangs.Gang) -> "Copies | None"
         return None  # Submitting the gang could trigger a reservation.
     deadline, lasts_s = machine.now, 0
     if config.mode == "quick":
-        own_s = machine.expected_s(gang)
+        own_s = machine.runs.own_s(gang)
         deadline, lasts_s = deadlines.deadline(machine.now, gang, own_s, config), deadlines.step_s(own_s or expected_s)
     key = -gang.priority, deadline if config.mode == "quick" else 0.0, sys.maxsize
     starving = machine.reservations.starving
-    ahead = starving is not None and machine.standing(gang, key) < starving.key
+    ahead = starving is not None and queue_order.standing(machine, gang, key) < starving.key
     if ahead or (config.mode == "quick" and deadline <= machine.now):
         return None
-    asked, refused = machine.asked(gang, key, lasts_s), machine.queue.alike(gang, lasts_s)
+    asked, refused = placing.asked(machine, gang, key, lasts_s), machine.queue.alike(gang, lasts_s)
     return _copies(machine, asked, none=refused is not None and refused.closed(machine.snapshot.free_gpus))
 
 
@@ -115,9 +116,9 @@ class Copies:
         return device_choice.grants_of_role(self.free, pod, nodes.tolist(), self.pods[nodes].tolist(), rule)
 
 
-def _copies(machine: decision_machine.Machine, asked: gangs.Gang, none: bool) -> Copies:
+def _copies(machine: decision_machine.MachineView, asked: gangs.Gang, none: bool) -> Copies:
     """Count the copies of a gang that fit in the capacity available to it. With `none`, report zero copies."""
-    [role], tree, free = asked.roles, machine.scoring.topology.tree, machine.open_to(asked)
+    [role], tree, free = asked.roles, machine.scoring.topology.tree, machine.capacity.open_to(asked)
     held = capacity(free, asked, machine.scoring)
     domain = tree.ancestor[held.bounds.required]
     filled = held.whole // role.count * role.count + held.before[tree.first_node]
@@ -142,7 +143,7 @@ def is_plain(gang: gangs.Gang) -> bool:
     return len(gang.roles) == 1 and gang.minimum == gang.size and not any((*bound, *others))
 
 
-def _rests(machine: decision_machine.Machine) -> bool:
+def _rests(machine: decision_machine.MachineView) -> bool:
     """Return whether the machine is settled: another scheduling pass would start, evict and reserve nothing."""
     config, queue, now = machine.config, machine.queue, machine.now
     if config.mode not in ("skip", "quick") or config.preempt or config.defragment:
@@ -155,4 +156,4 @@ def _rests(machine: decision_machine.Machine) -> bool:
     if not reserved_nodes.is_current(machine, now) or quota != reserved_quotas.needed(machine):
         return False
     open_ = (shape.head() for _, _, shape in queue.heads(machine.snapshot.free_gpus))
-    return not any(entry is not None and machine.quota_allows(entry) for entry in open_)
+    return not any(entry is not None and exclusions.quota_allows(machine, entry) for entry in open_)

@@ -1,4 +1,4 @@
-"""Estimates the end times of thousands of running gangs at once, like `MachineState.expected_end` without time limits."""
+"""Estimates the end times of thousands of running gangs at once, like `gang_times.expected_end` without time limits."""
 
 import itertools
 from collections.abc import Iterator, Sequence
@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import deadlines, holdings, machine_state
+from scheduler.gang import deadlines, holdings, state_views
 
 Floats = NDArray[np.float64]
 
 
-def of(state: machine_state.MachineState, held: Sequence[holdings.Holding]) -> Floats:
+def of(state: state_views.StateView, held: Sequence[holdings.Holding]) -> Floats:
     """Return the expected end time of each gang in `held`, from the run times of similar gangs."""
     table, rows = state.read_holdings.read(held)
     ran_s, alike = table.earlier_s[rows] + state.now - table.since[rows], table.alike[rows]

@@ -10,6 +10,7 @@ import numpy as np
 
 from scheduler.forecast import equal_gangs, expected_ends
 from scheduler.gang import backfill, decision_machine
+from scheduler.gang.queries import placing
 from scheduler.model import gangs
 from scheduler.placement import engine, placements
 from scheduler.placement.feasibility import domain_capacity, leavers
@@ -42,7 +43,7 @@ class Opening:
         return left
 
 
-def find(machine: decision_machine.Machine, copies: equal_gangs.Copies) -> Opening | None:
+def find(machine: decision_machine.MachineView, copies: equal_gangs.Copies) -> Opening | None:
     """Find the earliest time at which finishing gangs free enough capacity for one more copy, or return None."""
     held, asked, scoring = list(machine.held), copies.asked, machine.scoring
     if not held:
@@ -71,7 +72,7 @@ def find(machine: decision_machine.Machine, copies: equal_gangs.Copies) -> Openi
     return None
 
 
-def is_contested(machine: decision_machine.Machine, opening: Opening) -> bool:
+def is_contested(machine: decision_machine.MachineView, opening: Opening) -> bool:
     """Return whether a waiting gang could take the forecast capacity first, by fitting or by getting nodes reserved."""
     config, waiting = machine.config, machine.queue.waiting.values()
     if config.mode == "quick":
@@ -85,14 +86,14 @@ def is_contested(machine: decision_machine.Machine, opening: Opening) -> bool:
     return any(_could_start(machine, left, gang) for gang in able.values())
 
 
-def _could_start(machine: decision_machine.Machine, free: snapshots.Snapshot, gang: gangs.Gang) -> bool:
+def _could_start(machine: decision_machine.MachineView, free: snapshots.Snapshot, gang: gangs.Gang) -> bool:
     """Return whether a waiting gang may fit in `free`. Always True if it can use capacity that other gangs cannot."""
-    if machine.open_to(gang) is not machine.snapshot:
+    if machine.capacity.open_to(gang) is not machine.snapshot:
         return True
-    return engine.fits(free, machine.asked(gang), machine.scoring, machine.tiers)
+    return engine.fits(free, placing.asked(machine, gang), machine.scoring, machine.tiers)
 
 
-def users(machine: decision_machine.Machine, opening: Opening) -> tuple[str, ...]:
+def users(machine: decision_machine.MachineView, opening: Opening) -> tuple[str, ...]:
     """Return the names of the gangs that now run on the nodes which the next copy is forecast to get.
 
     The engine is only called if its choice of nodes could change the result.

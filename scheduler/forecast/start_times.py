@@ -80,7 +80,7 @@ class Expected:
 
 
 def look_ahead(
-    machine: decision_machine.Machine, past: past_gangs.PastGangs, number: int, steps: int = STEPS
+    machine: decision_machine.MachineView, past: past_gangs.PastGangs, number: int, steps: int = STEPS
 ) -> dict[str, float]:
     """Run one simulation with the seed `number`, and return each waiting gang's start time.
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from scheduler.gang import deadlines, machine_state, queues
 from scheduler.gang.constraints import separate_roles
+from scheduler.gang.queries import gang_times, placing
 from scheduler.model.causes import Cause
 from scheduler.placement import bandwidths, placements
 from scheduler.snapshot import bulk
@@ -73,11 +74,13 @@ def _longer_s(expected_s: float, best_mb_s: int, free_mb_s: int) -> float:
 
 def _placement_at(state: machine_state.MachineState, entry: queues.Waiting, time: float) -> placements.Placement | None:
     """Return the placement that a waiting gang would get at `time`, after the gangs expected to finish by then are gone."""
-    free = state.open_to(entry.gang).copy()
-    soon = (holding for holding in state.held if state.expected_end(holding) <= time)
+    free = state.capacity.open_to(entry.gang).copy()
+    soon = (holding for holding in state.held if gang_times.expected_end(state, holding) <= time)
     ended = {holding.gang.name: holding for holding in soon if state.runs.expected_s(holding.gang) is not None}
     bulk.release_all(free, [grant for holding in ended.values() for grant in holding.placement.grants])
     # Calling the engine directly would ignore local volumes, topology spread and anti-affinity between roles.
     staying = (holding for holding in state.held if holding.gang.name not in ended)
-    answer = separate_roles.place(state.search.on(free), state.asked(entry.gang, entry.key, gone=ended), staying)
+    answer = separate_roles.place(
+        state.search.on(free), placing.asked(state, entry.gang, entry.key, gone=ended), staying
+    )
     return answer if isinstance(answer, placements.Placement) else None

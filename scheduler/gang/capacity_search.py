@@ -92,7 +92,9 @@ class Holders:
     scope : Excess
         See `Ledger.scope`.
     overran : collection of str
-        See `MachineState.overran`.
+        See `DisruptionLimits.overran`.
+    claimed_share : collection of str
+        The gangs that have preempted for fair sharing, and may not do so again.
     """
 
     held: holdings.Holdings
@@ -104,6 +106,7 @@ class Holders:
     shared: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
     held_back: gangs.Gang | None = None
     overran: Collection[str] = ()
+    claimed_share: Collection[str] = ()
     scope: accounts.Excess = field(init=False, default=accounts.NONE)
 
     def __post_init__(self) -> None:
@@ -251,7 +254,9 @@ def victim_sets(
     if ledger.entitled(gang):
         for some in candidates.reclaim_sets(ledger, leaving, lower, widely):
             yield effects.Eviction.RECLAIMED, some
-    elif not by_own_limit and gang.name not in holders.held and borrowers.may_claim(ledger, gang):
+    elif (
+        not by_own_limit and gang.name not in holders.held and borrowers.may_claim(ledger, gang, holders.claimed_share)
+    ):
         for some in candidates.fair_share_sets(ledger, shrink):
             yield effects.Eviction.FAIR_SHARE, some
 

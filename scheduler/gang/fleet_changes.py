@@ -4,8 +4,9 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from scheduler.gang import holdings, machine_state
-from scheduler.snapshot import bulk, topologies
+from scheduler.gang import holdings
+from scheduler.gang.parts import cluster_capacity
+from scheduler.snapshot import topologies
 
 
 @dataclass(frozen=True, slots=True)
@@ -13,29 +14,32 @@ class Displaced:
     """The gangs and nodes whose allocations must be applied again after a topology change.
 
     `gangs` are in start order, still have the old node indexes, and are absent from the new snapshot. `nodes` were
-    added, removed, changed or overcommitted by foreign pods, and are entirely free in the new snapshot.
+    added, removed, changed or overcommitted by foreign pods, and have nothing allocated in the new snapshot.
     """
 
     gangs: list[holdings.Holding]
     nodes: set[str]
 
 
-def carry_over(state: machine_state.MachineState, fleet: topologies.Topology) -> Displaced:
+def carry_over(
+    capacity: cluster_capacity.ClusterCapacity, held: holdings.Holdings, fleet: topologies.Topology
+) -> Displaced:
     """Rebuild the machine's snapshot for a new topology, keeping the allocations on unchanged nodes.
 
     Returns the gangs and nodes that the caller must allocate again.
     """
-    before = state.snapshot.topology
+    before = capacity.snapshot.topology
     source = topologies.unchanged_rows(before, fleet.nodes)
-    source[[fleet.row[node] for node in state.foreign.short if node in fleet.row]] = -1
+    source[[fleet.row[node] for node in capacity.foreign.short if node in fleet.row]] = -1
     target = np.full(len(before.nodes), -1)
     target[source[source >= 0]] = np.flatnonzero(source >= 0)
     left = np.flatnonzero(target < 0).tolist()
-    names = {holding.gang.name for row in left for holding in state.held.on_node(row)}
-    displaced = [holding for holding in state.held if holding.gang.name in names]
+    names = {holding.gang.name for row in left for holding in held.on_node(row)}
+    displaced = [holding for holding in held if holding.gang.name in names]
     for holding in displaced:
-        bulk.release_all(state.snapshot, [grant for grant in holding.placement.grants if target[grant.node] >= 0])
-    state.snapshot = bulk.carry_over(state.snapshot, fleet, source)
-    state.held.renumber(target.tolist(), but=names)
+        capacity.release([grant for grant in holding.placement.grants if target[grant.node] >= 0])
+    held.renumber(target.tolist(), but=names)
     came = (fleet.nodes[row].name for row in np.flatnonzero(source < 0).tolist())
-    return Displaced(displaced, {*came, *(before.nodes[row].name for row in left)})
+    nodes = {*came, *(before.nodes[row].name for row in left)}
+    capacity.begin_topology_change(fleet, source, nodes)
+    return Displaced(displaced, nodes)

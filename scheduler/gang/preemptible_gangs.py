@@ -8,7 +8,7 @@ from scheduler.placement import engine
 from scheduler.snapshot import node_masks, snapshots
 
 
-def names(machine: decision_machine.Machine, gang: gangs.Gang, partly: bool = False) -> set[str]:
+def names(machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool = False) -> set[str]:
     """Return the running gangs that `gang` could preempt by priority or by reclaiming quota, plus terminating gangs.
 
     With `partly`, include gangs of which only some pods are preemptible.
@@ -29,7 +29,7 @@ def names(machine: decision_machine.Machine, gang: gangs.Gang, partly: bool = Fa
 
 
 def snapshot_without(
-    machine: decision_machine.Machine, gang: gangs.Gang, priority: int, holders: Set[str] = frozenset()
+    machine: decision_machine.MachineView, gang: gangs.Gang, priority: int, holders: Set[str] = frozenset()
 ) -> snapshots.Snapshot:
     """Return the capacity that would be free if everything that `gang` can preempt, and `holders`, were gone.
 
@@ -43,7 +43,7 @@ def snapshot_without(
     return foreign.without(machine.snapshot, gone, grants)
 
 
-def gains(machine: decision_machine.Machine, gang: gangs.Gang, victim: gangs.Gang) -> bool:
+def gains(machine: decision_machine.MachineView, gang: gangs.Gang, victim: gangs.Gang) -> bool:
     """Return whether a waiting gang could get quota and capacity by preempting `victim` and every other candidate."""
     ledger = machine.ledger
     if not (gang.tenant == victim.tenant or ledger.allows(gang) or ledger.entitled(gang)):
@@ -51,7 +51,7 @@ def gains(machine: decision_machine.Machine, gang: gangs.Gang, victim: gangs.Gan
     return engine.fits(snapshot_without(machine, gang, gang.kube_priority), gang, machine.scoring, machine.tiers)
 
 
-def selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: frozenset[str]) -> bool:
+def selects_any(machine: decision_machine.MachineView, gang: gangs.Gang, nodes: frozenset[str]) -> bool:
     """Return whether the selectors and tolerations of any pod of the gang allow one of `nodes`."""
     fleet = machine.scoring.topology
     rows = [fleet.row[name] for name in nodes if name in fleet.row]

@@ -23,10 +23,13 @@ from scheduler.gang import (
     effects,
     machine_state,
     queues,
+    state_views,
     timetables,
     victims,
 )
 from scheduler.gang.constraints import separate_roles
+from scheduler.gang.handlers import gang_starts
+from scheduler.gang.queries import exclusions, placing, queue_order
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.gang.tenants import prospects
@@ -73,7 +76,7 @@ class SchedulingPass:
         reservations are not recomputed when a state repeats.
         """
         state, before = self.state, set()
-        state.reserve_for_missing_pods(self.now)
+        gang_starts.reserve_for_missing_pods(state, self.now)
         self._reserve()
         self._serve()
         while self._is_open_again():
@@ -126,19 +129,19 @@ class SchedulingPass:
 
     def _serve_shapes(self) -> None:
         """Start every gang that fits, in queue order and without preemption. One rejection skips all identical gangs."""
-        snapshot = self.state.snapshot
+        snapshot, by_share = self.state.snapshot, self.state.ledger.tree.fair
         heads = self.state.queue.heads(snapshot.free_gpus)
         while heads:
-            if self.state.ledger.tree.fair and heads[0][0][1] > machine_state.AFTER_OWNERS_S / 2:
+            if by_share and heads[0][0][1] > queue_order.AFTER_OWNERS_S / 2:
                 self._serve_borrowers(heads)
                 continue
             key, turn, shape = heapq.heappop(heads)
             entry = shape.head()
             if entry is None or shape.closed(snapshot.free_gpus):
                 continue
-            standing = self.state.standing(entry.gang, entry.key)
+            standing = queue_order.standing(self.state, entry.gang, entry.key)
             # With many tenants, capacity runs out before most borrowers get their turn, so defer their quota check.
-            if not (standing > key and self.state.ledger.tree.fair) and self._held_back(entry):
+            if not (standing > key and by_share) and self._held_back(entry):
                 continue
             if standing > key:
                 heapq.heappush(heads, (standing, turn, shape))
@@ -161,7 +164,7 @@ class SchedulingPass:
             while own:
                 _, _, shape = heapq.heappop(own)
                 entry = shape.head()
-                if entry is not None and not shape.closed(state.snapshot.free_gpus):
+                if entry is not None and not shape.closed(state.capacity.snapshot.free_gpus):
                     yield entry
                     if entry.gone and (following := shape.head()) is not None:
                         place = following.key, following.turn, shape
@@ -182,7 +185,7 @@ class SchedulingPass:
         """Try to start the waiting gangs one by one, preempting or moving others if `may_evict`; return whether it did so."""
         evicted, mode = False, self.state.config.mode
         searched: set[tuple[int, int, str]] = set()  # A failed victim search is not repeated for identical gangs.
-        in_turn = self.state.in_turn(self.state.queue.in_order())
+        in_turn = queue_order.in_turn(self.state, self.state.queue.in_order())
         for entry in in_turn:
             same = id(entry.shape), entry.gang.priority, entry.gang.tenant
             evicts = may_evict and not entry.absent
@@ -232,7 +235,7 @@ class SchedulingPass:
             candidate.harmless = backfill.beside(ahead, candidate.placement, state.scoring, state.tiers)
         if stays and not candidate.harmless:
             return False
-        state.start(entry, replace(candidate.placement, gang=entry.gang), now)
+        gang_starts.start(state, entry, replace(candidate.placement, gang=entry.gang), now)
         if stays:
             bulk.take_all(ahead.at_start, candidate.placement.grants)
         return True
@@ -260,7 +263,7 @@ class SchedulingPass:
             self._decisions = state.decisions
             if not state.reservations.of(Purpose.QUOTA).keys() <= state.queue.waiting.keys():
                 reserved_quotas.update(state)
-        reserved = state.quota_against(entry)
+        reserved = exclusions.quota_against(state, entry)
         if reserved is not None:
             self.left_quota_to.add(reserved.owner.name)
         return reserved is not None
@@ -269,7 +272,7 @@ class SchedulingPass:
         """Start a gang if it fits, and return whether it did. `gone` names the gangs just evicted for it."""
         placement = self._fit(entry, gone)
         if placement is not None:
-            self.state.start(entry, placement, self.now)
+            gang_starts.start(self.state, entry, placement, self.now)
         return placement is not None
 
     def _fit(self, entry: queues.Waiting, gone: Collection[str] = ()) -> placements.Placement | None:
@@ -278,12 +281,14 @@ class SchedulingPass:
         A new rejection is reported and blocks identical gangs. A permanent one removes the gang from the queue.
         """
         state = self.state
-        state.preemptor = ""
-        if entry.shape.closed(state.snapshot.free_gpus):
+        state.capacity.assumed.end()
+        if entry.shape.closed(state.capacity.snapshot.free_gpus):
             return None
         answer = self._ask(entry, gone)
-        if not isinstance(answer, placements.Placement) and state.assume_preemption(entry.gang, everywhere=bool(gone)):
-            other = state.place(entry, gone)
+        if not isinstance(answer, placements.Placement) and state.capacity.assume_preemption(
+            entry.gang, state.held, everywhere=bool(gone)
+        ):
+            other = placing.place(state, entry, gone)
             answer = other if isinstance(other, placements.Placement) else answer
         if isinstance(answer, placements.Placement):
             slow = self._too_slow(entry, answer)
@@ -294,7 +299,7 @@ class SchedulingPass:
             state.drop(entry, answer)
         else:
             answer = with_ending_pods(state, entry, answer)
-            entry.shape.block(answer, state.snapshot.version, state.starving_nodes_against(entry))
+            entry.shape.block(answer, state.snapshot.version, exclusions.starving_nodes_against(state, entry))
             state.report_refusal(entry, answer)
         return None
 
@@ -302,11 +307,11 @@ class SchedulingPass:
         """Compute a waiting gang's placement, sharing rejections between gangs that differ only in expected run time."""
         state, shape = self.state, entry.shape
         if not shape.lasts_s or gone:
-            return state.place(entry, gone)
-        reserved = tuple(each.nodes for each in state.nodes_against(entry.gang, entry.key))
+            return placing.place(state, entry, gone)
+        reserved = tuple(each.nodes for each in exclusions.nodes_against(state, entry.gang, entry.key))
         alike = state.snapshot.version, reserved, entry.gang.priority, *shape.key[:-1]
         if alike not in self.refused:
-            answer = state.place(entry)
+            answer = placing.place(state, entry)
             if isinstance(answer, placements.Placement):
                 return answer
             self.refused[alike] = answer
@@ -340,14 +345,11 @@ class SchedulingPass:
     def _preempt_or_move(self, entry: queues.Waiting) -> bool:
         """Try to start a gang by preempting, reclaiming from or moving other gangs; return whether it started."""
         state = self.state
-        state.preemptor = ""
+        state.capacity.assumed.end()
         refusal = entry.shape.refusal
         if not entry.gang.preempts or (refusal is not None and refusal.reason is reasons.Reason.SLOW):
             return False
-        if state.ledger.tree.fair and self._is_hopeless(entry):
-            return False
-        if state.ledger.tree.fair and self.preemptors >= PREEMPTORS:
-            self.search_again_at = min(self.search_again_at, self.now + capacity_search.SETTLED_S)
+        if state.ledger.tree.fair and not self._may_search(entry):
             return False
         search = victims.Preemptor(state, entry, self.now, self._try)
         if (started := search.preempt()) is not None:
@@ -360,6 +362,14 @@ class SchedulingPass:
         moved = state.config.defragment and not (search.followed or search.holders.held_back) and self._move(entry)
         return moved or (state.config.preempt and search.preempt_with_pods())
 
+    def _may_search(self, entry: queues.Waiting) -> bool:
+        """Return whether a victim search may succeed and is within `PREEMPTORS`. Beyond that, schedule another pass."""
+        if self._is_hopeless(entry):
+            return False
+        if self.preemptors >= PREEMPTORS:
+            self.search_again_at = min(self.search_again_at, self.now + capacity_search.SETTLED_S)
+        return self.preemptors < PREEMPTORS
+
     def _is_hopeless(self, entry: queues.Waiting) -> bool:
         """Return True if a cheap check proves that no preemption or move is possible for a waiting gang."""
         state, gang = self.state, entry.gang
@@ -370,7 +380,7 @@ class SchedulingPass:
             return False
         version = state.decisions, len(state.held)
         if self._prospects is None or self._prospects[0] != version:
-            self._prospects = version, prospects.of(state.ledger, state.held, self.now)
+            self._prospects = version, prospects.of(state.ledger, state.held, self.now, state.records.claimed_share)
         found = self._prospects[1]
         if state.foreign.ending:  # The gang may claim terminating pods' capacity ahead of lower priorities.
             last = state.queue.last()
@@ -388,14 +398,16 @@ class SchedulingPass:
         if state.foreign.short or now < entry.search_after or self.moves_sought >= capacity_search.SEARCHES:
             return False
         self.moves_sought += 1
-        asked = state.asked(entry.gang, entry.key)
-        plan = capacity_search.find_moves(state.search_for(asked), asked, state.holders(now))
+        asked = placing.asked(state, entry.gang, entry.key)
+        plan = capacity_search.find_moves(placing.search_for(state, asked), asked, state.holders(now))
         fleet = state.snapshot.topology
-        if plan is not None and state.tainted_nodes():  # A tainted GPU becomes unusable once its gang moves away.
-            free = state.open_to(asked, [grant for move in plan.moves for grant in move.running.grants])
+        if (
+            plan is not None and state.capacity.health.tainted_nodes()
+        ):  # A tainted GPU becomes unusable once its gang moves away.
+            free = state.capacity.open_to(asked, [grant for move in plan.moves for grant in move.running.grants])
             taken = [*plan.placement.grants, *(grant for move in plan.moves for grant in move.placement.grants)]
             plan = plan if capacity_search.is_free(free, taken) else None
-        if plan is not None and any(state.is_reserved_against(move.placement) for move in plan.moves):
+        if plan is not None and any(exclusions.is_reserved_against(state, move.placement) for move in plan.moves):
             plan = None
         if plan is None or separate_roles.is_broken(fleet, entry.gang, plan.placement, state.held):
             entry.search_after = now + capacity_search.SEARCH_REST_S
@@ -403,29 +415,29 @@ class SchedulingPass:
             return False
         for move in plan.moves:
             state.evict(state.held[move.running.gang.name], effects.Eviction.MOVED, now)
-        state.start(entry, replace(plan.placement, gang=entry.gang), now)
+        gang_starts.start(state, entry, replace(plan.placement, gang=entry.gang), now)
         for move in plan.moves:
             moved = state.queue.waiting[move.running.gang.name]
-            state.start(moved, replace(move.placement, gang=moved.gang), now)
+            gang_starts.start(state, moved, replace(move.placement, gang=moved.gang), now)
         return True
 
 
 def with_ending_pods(
-    state: machine_state.MachineState, entry: queues.Waiting, refusal: reasons.Rejection
+    state: state_views.StateView, entry: queues.Waiting, refusal: reasons.Rejection
 ) -> reasons.Rejection:
     """Add `causes.PODS_TERMINATING` to a rejection if the gang will fit once the terminating pods are gone."""
     return refusal.followed_by(causes.PODS_TERMINATING) if starts_soon(state, entry) else refusal
 
 
-def starts_soon(state: machine_state.MachineState, entry: queues.Waiting, but: Set[str] = frozenset()) -> bool:
+def starts_soon(state: state_views.StateView, entry: queues.Waiting, but: Set[str] = frozenset()) -> bool:
     """Return whether a waiting gang, including its followers, will fit once the terminating pods are gone.
 
     The holders in `but` are assumed to stay. Returns False if nothing is terminating.
     """
     if not state.foreign.ending:
         return False
-    gang = state.asked_whole(entry)
-    free = state.open_soon(gang, but=but)
+    gang = placing.asked_whole(state, entry)
+    free = state.capacity.open_soon(gang, but=but)
     if not engine.fits(free, gang, state.scoring, state.tiers):
         return False
     if not gang.has_pod_rules:

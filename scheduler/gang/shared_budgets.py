@@ -1,7 +1,7 @@
 """PodDisruptionBudgets that cover several gangs, which may allow evicting each gang but not all of them together."""
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 Cover = tuple[tuple[str, int], ...]
@@ -12,17 +12,8 @@ Cover = tuple[tuple[str, int], ...]
 class SharedBudgets:
     """The disruptions that each PodDisruptionBudget allows (`allowed`), and the budgets of each gang (`covers`)."""
 
-    allowed: dict[str, int] = field(default_factory=dict)
-    covers: dict[str, Cover] = field(default_factory=dict)
-
-    def copy(self) -> "SharedBudgets":
-        return SharedBudgets(dict(self.allowed), dict(self.covers))
-
-    def cover(self, gang: str, cover: Cover) -> None:
-        """Replace the list of disruption budgets that cover a gang."""
-        self.covers.pop(gang, None)
-        if cover:
-            self.covers[gang] = cover
+    allowed: Mapping[str, int] = field(default_factory=dict)
+    covers: Mapping[str, Cover] = field(default_factory=dict)
 
     def excess(self, leaving: Iterable[str]) -> int:
         """Return by how many pods the eviction of the gangs in `leaving` would exceed the budgets, in total."""

@@ -9,6 +9,8 @@ from functools import partial
 
 from scheduler.gang import capacity_search, effects, machine_state, queues
 from scheduler.gang.constraints import separate_roles
+from scheduler.gang.handlers import gang_starts
+from scheduler.gang.queries import placing
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import preemption, victim_search
@@ -52,7 +54,7 @@ class Preemptor:
     only_ending: bool = field(init=False, default=False)
 
     def __post_init__(self) -> None:
-        whole = self.state.asked_whole(self.entry)
+        whole = placing.asked_whole(self.state, self.entry)
         self.followed = whole.size > self.entry.gang.size
         self.gang = self.state.ledger.startable(whole, own=True)
         self.holders = self.state.holders(self.now, self.entry.gang)
@@ -60,13 +62,13 @@ class Preemptor:
     def preempt(self, assuming: bool = False) -> bool | None:
         """Choose and evict victims, then start the gang; return whether it started, or None if no victims would help.
 
-        `assuming` is whether `MachineState.assume_preemption` is in force.
+        `assuming` is whether `ClusterCapacity.assume_preemption` is in force.
         """
         state, gang, held_back = self.state, self.gang, self.holders.held_back
         if self._fits_soon():
             return not (assuming or self.followed or held_back) and self._take_terminating()
         ending = [grant for holding in state.held if holding.ending for grant in holding.placement.grants]
-        self.only_ending = bool(ending) and held_back is None and self._fits(state.open_soon(gang, ending))
+        self.only_ending = bool(ending) and held_back is None and self._fits(state.capacity.open_soon(gang, ending))
         sets = capacity_search.victim_sets(gang, self.holders, widely=True, shrink=state.config.shrink)
         if not state.config.preempt:  # Gangs past a soft time limit can be preempted regardless.
             sets = itertools.islice(sets, 1 if self.holders.past_soft_limit(gang) else 0)
@@ -93,22 +95,24 @@ class Preemptor:
         finally those of any candidate.
         """
         state = self.state
-        if state.assume_preemption(self.gang, everywhere=True) and self._again():
+        if state.capacity.assume_preemption(self.gang, state.held, everywhere=True) and self._again():
             return True
         if self.followed or not state.foreign.members:
             return False
         sets = capacity_search.victim_sets(self.gang, self.holders, widely=True)
         weaker = {each.gang.name for _, able in sets for each in able}
-        state.assume_preemption(self.gang, everywhere=True)
+        state.capacity.assume_preemption(self.gang, state.held, everywhere=True)
         every = state.foreign.members.items()
-        self.members = {holder: name for holder, name in every if name in weaker and holder not in state.assumed_gone}
+        self.members = {
+            holder: name for holder, name in every if name in weaker and holder not in state.capacity.assumed.gone
+        }
         if not self.members:
             return False
-        state.assumed_gone |= self.members.keys()
+        state.capacity.assumed.add(self.members.keys())
         started = self._again()
-        state.assumed_gone -= self.members.keys()
+        state.capacity.assumed.remove(self.members.keys())
         started = started or self._again(for_members=True)
-        state.assumed_gone -= self.members.keys()
+        state.capacity.assumed.remove(self.members.keys())
         return started
 
     def _again(self, for_members: bool = False) -> bool:
@@ -120,12 +124,12 @@ class Preemptor:
         state, top = self.state, max((each.gang.victim_priority for each in plan.victims), default=-math.inf)
         if state.foreign.least >= top:
             return False
-        state.assume_preemption(self.gang, everywhere=True)
-        state.assumed_gone &= state.foreign.preemptible(state.scoring.topology.row, int(top))
-        other = self._choose(weaker) if state.assumed_gone else None
+        state.capacity.assume_preemption(self.gang, state.held, everywhere=True)
+        state.capacity.assumed.keep_only(state.foreign.preemptible(state.scoring.topology.row, int(top)))
+        other = self._choose(weaker) if state.capacity.assumed.gone else None
         if other and other.victims and all(each.gang.victim_priority < top for each in other.victims) and self._again():
             return True
-        state.preemptor = ""
+        state.capacity.assumed.end()
         return False
 
     # Terminating pods.
@@ -136,9 +140,9 @@ class Preemptor:
     def _fits_soon(self) -> bool:
         """Return whether the gang will fit once the terminating pods are gone. False if it fits now and only lacks quota."""
         state = self.state
-        if not state.foreign.ending or (self.holders.held_back and self._fits(state.open_to(self.gang))):
+        if not state.foreign.ending or (self.holders.held_back and self._fits(state.capacity.open_to(self.gang))):
             return False
-        return self._fits(state.open_soon(self.gang))
+        return self._fits(state.capacity.open_soon(self.gang))
 
     def _take_terminating(self) -> bool:
         """Start the gang on the capacity of terminating pods if lower-priority gangs compete; return whether it started.
@@ -157,12 +161,14 @@ class Preemptor:
         return isinstance(answer, placements.Placement)
 
     def _place_soon(self, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
-        return separate_roles.place(self.state.search.on(self.state.open_soon(self.gang)), gang, self.state.held)
+        return separate_roles.place(
+            self.state.search.on(self.state.capacity.open_soon(self.gang)), gang, self.state.held
+        )
 
     def _start(self, answer: placements.Placement) -> None:
         """Start the gang where others were just evicted, or where pods are still terminating."""
         placement = separate_shares.preferred(self._place_soon, self.gang, answer)
-        self.state.start(self.entry, replace(placement, gang=self.entry.gang), self.now)
+        gang_starts.start(self.state, self.entry, replace(placement, gang=self.entry.gang), self.now)
 
     # The choice of victims.
 
@@ -175,10 +181,10 @@ class Preemptor:
         state, gang, holders, excluded = self.state, self.gang, self.holders, set[str]()
         for _ in range(CONTESTED_SEARCHES):
             first = self._with_members(gang, weaker) if self.for_members else None
-            search = state.search_for(gang) if self.followed else self._search_soon(gang)
+            search = placing.search_for(state, gang) if self.followed else self._search_soon(gang)
             first = first or capacity_search.preempt(search, gang, weaker, holders)
             if capacity_search.is_uneven(search, gang, first, holders):
-                first = capacity_search.preempt_evenly(state.search_for(gang), gang, weaker, holders)
+                first = capacity_search.preempt_evenly(placing.search_for(state, gang), gang, weaker, holders)
             plan = first if excluded else self._or_opening_nodes(weaker, first)
             opens = plan is not first
             if not isinstance(plan, Plan):
@@ -194,7 +200,7 @@ class Preemptor:
             if not self._is_contested(plan) or self._fits_after(plan):
                 return plan
             nodes = {state.snapshot.topology.nodes[row].name for row in plan.placement.nodes}
-            contested = nodes & (state.foreign.short | state.tainted_nodes())
+            contested = nodes & (state.foreign.short | state.capacity.health.tainted_nodes())
             if contested <= excluded:
                 break
             excluded |= contested
@@ -203,10 +209,10 @@ class Preemptor:
 
     def _search_soon(self, gang: gangs.Gang) -> searches.Search:
         """Return the context for a victim search. Unless the gang already fits, terminating pods count as gone."""
-        state, search = self.state, self.state.search_for(gang)
+        state, search = self.state, placing.search_for(self.state, gang)
         if not state.foreign.ending or engine.fits(search.snapshot, gang, state.scoring, state.tiers):
             return search
-        return search.on(state.open_soon(gang))
+        return search.on(state.capacity.open_soon(gang))
 
     def _or_opening_nodes(self, weaker: Candidates, plan: Plan | reasons.Rejection) -> Plan | reasons.Rejection:
         """Return the cheaper of `plan` and a preemption of the gangs that block nodes by anti-affinity or spread."""
@@ -215,7 +221,7 @@ class Preemptor:
         def loss(each: Plan) -> tuple[float, int]:
             return max((state.held[victim.gang.name].importance for victim in each.victims), default=0), each.cost
 
-        search, asked = state.search_for(self.entry.gang), partial(state.asked_whole, self.entry)
+        search, asked = placing.search_for(state, self.entry.gang), partial(placing.asked_whole, state, self.entry)
         other = capacity_search.open_nodes(search, asked, weaker, self.holders)
         return plan if other is None or (isinstance(plan, Plan) and loss(plan) <= loss(other)) else other
 
@@ -224,17 +230,18 @@ class Preemptor:
         state = self.state
         if state.foreign.short and (self.followed or not state.foreign.ending):
             return True
-        return bool(state.foreign.short or state.tainted_nodes()) and not self._is_free_soon(self.entry.gang, plan)
+        contested = state.foreign.short or state.capacity.health.tainted_nodes()
+        return bool(contested) and not self._is_free_soon(self.entry.gang, plan)
 
     def _is_free_soon(self, gang: gangs.Gang, plan: Plan) -> bool:
         """Return whether a plan's grants will be free once its victims and the terminating pods are gone."""
-        return capacity_search.is_free(self.state.open_soon(gang, _grants(plan)), plan.placement.grants)
+        return capacity_search.is_free(self.state.capacity.open_soon(gang, _grants(plan)), plan.placement.grants)
 
     def _fits_after(self, plan: Plan) -> bool:
         """Return whether the gang fits anywhere after the plan's evictions, allowing for foreign pods and tainted GPUs."""
         state = self.state
-        gang = state.asked_whole(self.entry, {victim.gang.name for victim in plan.victims})
-        return engine.fits(state.open_to(self.entry.gang, _grants(plan)), gang, state.scoring, state.tiers)
+        gang = placing.asked_whole(state, self.entry, {victim.gang.name for victim in plan.victims})
+        return engine.fits(state.capacity.open_to(self.entry.gang, _grants(plan)), gang, state.scoring, state.tiers)
 
     def _evict(self, plan: Plan, reason: effects.Eviction, weaker: Candidates) -> set[str]:
         """Evict or shrink the plan's victims, and return the names of those evicted entirely."""
@@ -243,7 +250,7 @@ class Preemptor:
         rivals = capacity_search.in_the_way(state.snapshot.topology, self.gang, weaker)
         why = {name: capacity_search.spared(name, left, rivals, self.holders) for name in left}
         if reason is effects.Eviction.FAIR_SHARE:
-            state.ledger.shares.preemptors.add(self.gang.name)
+            state.records.set_claimed_share(self.gang.name)
         for name, pods in left.items():
             holding = state.held[name]
             state.preempt(holding, pods, reason.between(holding.gang, self.gang), self.now, why[name])
@@ -254,7 +261,7 @@ class Preemptor:
     def _with_members(self, gang: gangs.Gang, weaker: Candidates) -> Plan | reasons.Rejection:
         """Choose victims, counting the CPU and memory of their pods without devices, and add those pods to `assumed_gone`."""
         state, theirs = self.state, defaultdict(list)
-        state.assumed_gone -= self.members.keys()
+        state.capacity.assumed.remove(self.members.keys())
         for holder, name in self.members.items():
             if holder not in state.foreign.ending and (taken := state.foreign.taken(holder)):
                 theirs[name].append(taken)
@@ -264,7 +271,7 @@ class Preemptor:
         if isinstance(plan, reasons.Rejection):
             return plan
         names = [each.gang.name for each in plan.victims]
-        state.assumed_gone |= {holder for holder, name in self.members.items() if name in names}
+        state.capacity.assumed.add({holder for holder, name in self.members.items() if name in names})
         return replace(plan, victims=tuple(whole[name] for name in names))
 
     def _with_whole_owners(self, plan: Plan, less: Plan) -> Plan:
@@ -280,11 +287,11 @@ class Preemptor:
         Those pods are removed from `assumed_gone` for the next search.
         """
         state, whole = self.state, self._whole(plan.victims)
-        staying = {holder for holder, name in self.members.items() if name not in whole} & state.assumed_gone
-        state.assumed_gone -= staying
+        staying = {holder for holder, name in self.members.items() if name not in whole} & state.capacity.assumed.gone
+        state.capacity.assumed.remove(staying)
         if not staying or self._is_free_soon(gang, plan):
             return False
-        state.assumed_gone |= {holder for holder in staying if not self._is_on(holder, plan)}
+        state.capacity.assumed.add({holder for holder in staying if not self._is_on(holder, plan)})
         return True
 
     def _whole(self, victims: Candidates) -> dict[str, victim_search.Running]:

@@ -34,7 +34,7 @@ def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
             yield from _wait_for(ctx, gang, node)
             return True
         ctx.registry.hidden.discard(gang.key)
-        if gang.key in ctx.machine.hidden:
+        if gang.key in ctx.machine.records.hidden:
             yield Decide(events.GangCancelled(gang.key))
         running = running_parts.remaining(view, running, compiled) or running
         grants = held_devices.grants(view.cache, running, compiled) if running is not gang.workload else None
@@ -216,7 +216,7 @@ def _wait_for(ctx: Context, gang: TrackedGang, node: str) -> Step[None]:
         machine, pods = ctx.machine, [member.pod for member in running.members]
         own = (claim for pod in pods for claim in held_devices.claims_of(ctx.cache, pod).values())
         held_as = foreign_usage.holders(pods, own)
-        if machine.hidden.get(gang.key) != running.gang or machine.hidden_as[gang.key][0] != held_as:
+        if machine.records.hidden_gang(gang.key) != running.gang or machine.records.hidden[gang.key].holders != held_as:
             yield Decide(events.GangHidden(running.gang, held_as, _ran_s(ctx, running)))
     ctx.registry.hidden.add(gang.key)
     yield Report(gang, Topic.DEVICES_UNPUBLISHED, detail=node)

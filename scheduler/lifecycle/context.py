@@ -82,7 +82,7 @@ class Context:
     view: gang_views.GangView
     writes: Writes
     registry: gang_registry.GangRegistry
-    machine: decision_machine.Machine
+    machine: decision_machine.MachineView
     compiled: fleet.Compiled
     wall_clock: Callable[[], float]
     signs: scheduler_signs.SchedulerSigns

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from scheduler.gang import events, replacements
 from scheduler.gang.constraints import growing_gangs
+from scheduler.gang.queries import exclusions, placing, refilling
 from scheduler.lifecycle import transitions
 from scheduler.lifecycle.actions import Decide, Do, Requeue, Step, Task
 from scheduler.lifecycle.context import Context
@@ -43,7 +44,7 @@ def _moves(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool:
     holding = ctx.holding(gang)
     if holding is None or any(ctx.cache.live.node(pod.node) is None for pod in gang.plan.pods):
         return True
-    return not _suits(holding.placement, workload.gang, ctx.machine.open_to(workload.gang))
+    return not _suits(holding.placement, workload.gang, ctx.machine.capacity.open_to(workload.gang))
 
 
 def count_growth(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> int:
@@ -58,13 +59,13 @@ def refusal_to_grow(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> 
     """Return why a running gang can't grow to the size of `workload`, or None if it can. Nothing is reserved."""
     machine, asked = ctx.machine, workload.gang
     assert asked is not None
-    beyond = machine.beyond_quota(asked)
+    beyond = exclusions.beyond_quota(machine, asked)
     if beyond is not None:
         return beyond
     before = machine.held[gang.key].placement
     kept = dict(enumerate(before.grants))
     chosen = replacements.choices(before, kept)
-    answer = machine.fill(machine.open_to(asked), machine.asked(asked), kept, chosen)
+    answer = refilling.fill(machine, machine.capacity.open_to(asked), placing.asked(machine, asked), kept, chosen)
     if not isinstance(answer, reasons.Rejection):
         return None
     if machine.foreign.ending and growing_gangs.Growth(machine, asked, tuple(kept)).is_possible_soon():

@@ -54,7 +54,7 @@ def expected_s(ctx: Context, workload: ObservedGang, now: float) -> float | None
         return None
     ctx.places.meet(workload, now)
     recorded_s = ctx.places.lasts_s(workload.identity.key)
-    return ctx.machine.expected_s(workload.gang) if recorded_s is None else recorded_s
+    return ctx.machine.runs.own_s(workload.gang) if recorded_s is None else recorded_s
 
 
 def _lacks_its_nodes(ctx: Context, key: str) -> bool:

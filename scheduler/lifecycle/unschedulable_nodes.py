@@ -4,7 +4,8 @@ from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
 from scheduler.cluster import fleet, ownership, subscriptions
-from scheduler.gang import events, machine_state
+from scheduler.gang import events
+from scheduler.gang.parts import cluster_capacity
 from scheduler.lifecycle import tracked_gangs, transitions
 from scheduler.lifecycle.actions import (
     Decide,
@@ -140,7 +141,7 @@ class UnschedulableNodes:
             return True
         planned = {(row.pool, row.device) for pod in fresh for claim in pod.claims for row in claim.rows}
         tainted = planned & {(node, device) for node, device, _ in self.ctx.compiled.tainted}
-        tolerated = node_constraints.NodeConstraints(tolerations=machine_state.tolerated_by_all(holding.gang))
+        tolerated = node_constraints.NodeConstraints(tolerations=cluster_capacity.tolerated_by_all(holding.gang))
         taints = (self.ctx.cache.live.device_taints(*device) for device in tainted)
         # A device without listed taints is unusable for every pod.
         return not all(several and tolerated.tolerates(several) for several in taints)

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Literal
 
-from scheduler.gang import machine_state
+from scheduler.gang import state_views
 from scheduler.gang.reservations import calendars, reserved_capacity
 from scheduler.messages import calendar_messages, wording
 from scheduler.model import reasons
@@ -43,7 +43,7 @@ class State:
         return "; ".join(filter(None, (self.refusal, blocked and f"gangs on its nodes may not be evicted: {blocked}")))
 
 
-def of(state: machine_state.MachineState, entry: reserved_capacity.Entry, now: float) -> State:
+def of(state: state_views.StateView, entry: reserved_capacity.Entry, now: float) -> State:
     """Return the state of a reservation; `now` is the machine's time."""
     name, booking, today = entry.wanted.name, entry.booking, now + state.calendar.epoch_s
     terms, fleet, nodes = booking or entry.wanted, state.scoring.topology, booking.nodes if booking else ()
@@ -73,6 +73,6 @@ def of(state: machine_state.MachineState, entry: reserved_capacity.Entry, now: f
     )
 
 
-def every(state: machine_state.MachineState, now: float) -> list[State]:
+def every(state: state_views.StateView, now: float) -> list[State]:
     """Return the states of all reservations, sorted by start time."""
     return sorted((of(state, each, now) for each in state.calendar.entries.values()), key=lambda each: each.start)

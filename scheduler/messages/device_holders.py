@@ -174,7 +174,7 @@ def own_pods(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 def _holding(
-    machine: decision_machine.Machine, gang: gangs.Gang, held: Mapping[str, Grants], until: Mapping[str, float]
+    machine: decision_machine.MachineView, gang: gangs.Gang, held: Mapping[str, Grants], until: Mapping[str, float]
 ) -> Iterator[Cause]:
     """Yield a `ReservedGPUs` cause for each other gang in `held` with GPUs that `gang` could use."""
     suiting = _suiting(machine, gang) if held else ()
@@ -184,7 +184,7 @@ def _holding(
             yield Cause.of("ReservedGPUs", count=count, gang=key, until=until.get(key))
 
 
-def _suiting(machine: decision_machine.Machine, gang: gangs.Gang) -> NDArray[np.uint32]:
+def _suiting(machine: decision_machine.MachineView, gang: gangs.Gang) -> NDArray[np.uint32]:
     """Return, for each node, the bitmask of GPUs that match any of the gang's requests, free or not."""
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
     suiting: NDArray[np.uint32] = np.bitwise_or.reduce([machine.scoring.demand(each).eligible for each in asked])

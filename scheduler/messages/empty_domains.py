@@ -73,7 +73,7 @@ def of_rejection(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
 
 def emptiest(
     cache: caches.ClusterCache,
-    machine: decision_machine.Machine,
+    machine: decision_machine.MachineView,
     gang: gangs.Gang,
     refusal: reasons.Rejection,
     waiting: Container[str],
@@ -112,7 +112,7 @@ def emptiest(
     return _of_label(machine, gang, refusal)
 
 
-def _too_few(cache: caches.ClusterCache, machine: decision_machine.Machine, gang: gangs.Gang) -> Cause | None:
+def _too_few(cache: caches.ClusterCache, machine: decision_machine.MachineView, gang: gangs.Gang) -> Cause | None:
     """Return a cause if one of the gang's topology spreads has fewer domains than its `minDomains`."""
     fleet, members = machine.snapshot.topology, cache.gangs.members(gang.name)
     # For a pinned pod, a hostname spread is represented only as a per-node limit.
@@ -126,7 +126,7 @@ def _too_few(cache: caches.ClusterCache, machine: decision_machine.Machine, gang
     return None
 
 
-def _of_label(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> Cause | None:
+def _of_label(machine: decision_machine.MachineView, gang: gangs.Gang, refusal: reasons.Rejection) -> Cause | None:
     """If a spread over a label that is not a topology level blocks a gang, return a cause naming the full values."""
     for rule in (
         rule for rule in gang.label_rules if rule.kind == "even" and rule.label == refusal.fact("LabelRule", "label")
@@ -139,7 +139,7 @@ def _of_label(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reas
 
 
 def _own_nodes(
-    cache: caches.ClusterCache, machine: decision_machine.Machine, gang: gangs.Gang, rule: gangs.Balance
+    cache: caches.ClusterCache, machine: decision_machine.MachineView, gang: gangs.Gang, rule: gangs.Balance
 ) -> list[str]:
     """Return the node of each of the gang's running device pods, or nothing if `rule` covers only some roles."""
     members = cache.gangs.members(gang.name) if gang.name in machine.held and not rule.for_roles else ()
@@ -147,7 +147,7 @@ def _own_nodes(
     return [pod.node for pod in running if pod.node in machine.snapshot.topology.row]
 
 
-def pinned(machine: decision_machine.Machine, gang: gangs.Gang) -> Cause | None:
+def pinned(machine: decision_machine.MachineView, gang: gangs.Gang) -> Cause | None:
     """Return a cause if the gang cannot fit under the per-node limit that `minDomains` implies for pinned pods."""
     for rule in (rule for rule in gang.balances if rule.skew and rule.most):
         counts = domain_counts.counter(gang, rule, machine.held, machine.snapshot.topology).pods
@@ -157,24 +157,24 @@ def pinned(machine: decision_machine.Machine, gang: gangs.Gang) -> Cause | None:
     return None
 
 
-def _full(machine: decision_machine.Machine, gang: gangs.Gang, counts: Mapping[int, int], least: int) -> list[int]:
+def _full(machine: decision_machine.MachineView, gang: gangs.Gang, counts: Mapping[int, int], least: int) -> list[int]:
     """Return up to `NAMED` domains that have `least` matching pods and no capacity for any pod of the gang."""
     held = machine.snapshot.topology.tree.sums(_fitting(machine, gang))
     return [vertex for vertex, pods in counts.items() if pods == least and not held[vertex]][:NAMED]
 
 
-def _fitting(machine: decision_machine.Machine, gang: gangs.Gang) -> NDArray[np.int64]:
+def _fitting(machine: decision_machine.MachineView, gang: gangs.Gang) -> NDArray[np.int64]:
     """Return by node how many pods of each role and alternative would fit, summed."""
-    snapshot = machine.open_to(gang)
+    snapshot = machine.capacity.open_to(gang)
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
     return np.asarray(
         sum(node_capacity.pods_that_fit(snapshot, machine.scoring.demand(each)).astype(np.int64) for each in asked)
     )
 
 
-def _obstacles(machine: decision_machine.Machine, gang: gangs.Gang, row: int) -> Iterator[str]:
+def _obstacles(machine: decision_machine.MachineView, gang: gangs.Gang, row: int) -> Iterator[str]:
     """Yield phrases on why the gang's pods cannot use a node: unmet node requirements, or else missing resources."""
-    fleet, snapshot = machine.snapshot.topology, machine.open_to(gang)
+    fleet, snapshot = machine.snapshot.topology, machine.capacity.open_to(gang)
     node = fleet.nodes[row]
     labels = dict(node.labels)
 
@@ -193,7 +193,7 @@ def _obstacles(machine: decision_machine.Machine, gang: gangs.Gang, row: int) ->
 
 
 def _barriers(
-    cache: caches.ClusterCache, machine: decision_machine.Machine, gang: gangs.Gang, nodes: NDArray[np.bool_]
+    cache: caches.ClusterCache, machine: decision_machine.MachineView, gang: gangs.Gang, nodes: NDArray[np.bool_]
 ) -> list[node_constraints.Taint | None]:
     """For each node in the mask, return the taint that excludes the gang, or None if the node has no GPUs.
 

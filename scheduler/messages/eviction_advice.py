@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import decision_machine, holdings, preemptible_gangs, run_times
+from scheduler.gang.queries import gang_times, refilling
 from scheduler.messages import waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
@@ -79,7 +80,7 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
 @waits.when()
 def protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the whole gang would fit after a restart, but a PodDisruptionBudget forbids restarting it."""
-    if wait.budgets and wait.machine.fits_without(gang, (), (gang.name,)):
+    if wait.budgets and refilling.fits_without(wait.machine, gang, (), (gang.name,)):
         yield Cause.of("RestartForbidden", budget=wait.budgets[0])
 
 
@@ -108,7 +109,7 @@ def _overtaken(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return
     deadline, lower = entry.first_deadline, (each for each in machine.held if each.gang.priority < gang.priority)
     if wait.refusal.reason in LACKS_CAPACITY and machine.now < deadline and _on_its_nodes(machine, gang, lower):
-        yield Cause.of("Overtaken", wait_s=deadline - machine.submitted.get(gang.name, entry.since))
+        yield Cause.of("Overtaken", wait_s=deadline - machine.records.submitted(gang.name, entry.since))
 
 
 def _futile(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
@@ -204,7 +205,8 @@ def _cooling(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     ends = sorted((each.name, at) for each in near if (at := wait.cooldown_end(each.name)) > time.time())
     young = (machine.held[each.name] for each in near if machine.held[each.name].protected)
     until = sorted(
-        (each.gang.name, wait.epoch_s + each.started_at + machine.limits(each.gang).min_runtime_s) for each in young
+        (each.gang.name, wait.epoch_s + each.started_at + gang_times.limits(machine, each.gang).min_runtime_s)
+        for each in young
     )
     if (ends or until) and _fits_without(machine, gang, names):
         if ends:
@@ -214,7 +216,7 @@ def _cooling(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 def _on_its_nodes(
-    machine: decision_machine.Machine, gang: gangs.Gang, others: Iterable[holdings.Holding], up: bool = False
+    machine: decision_machine.MachineView, gang: gangs.Gang, others: Iterable[holdings.Holding], up: bool = False
 ) -> list[gangs.Gang]:
     """Return the gangs in `others` with a pod on a node that `gang` may use. With `up`, only schedulable nodes count."""
     if not (others := list(others)):
@@ -232,8 +234,8 @@ def _lacks_capacity(wait: waits.Wait, gang: gangs.Gang) -> bool:
     )
 
 
-def _fits_without(machine: decision_machine.Machine, gang: gangs.Gang, names: Set[str]) -> bool:
+def _fits_without(machine: decision_machine.MachineView, gang: gangs.Gang, names: Set[str]) -> bool:
     """Return whether a gang would fit if its own allocations and those of the gangs in `names` were freed."""
     gone = (machine.held[name] for name in sorted({*names, gang.name}) if name in machine.held)
-    free = machine.open_to(gang, [grant for each in gone for grant in each.placement.grants])
+    free = machine.capacity.open_to(gang, [grant for each in gone for grant in each.placement.grants])
     return engine.fits(free, gang, machine.scoring, machine.tiers)

@@ -5,12 +5,12 @@ from collections.abc import Iterable, Mapping
 
 import numpy as np
 
-from scheduler.gang import machine_state
+from scheduler.gang import state_views
 from scheduler.model import node_constraints
 from scheduler.snapshot import node_masks
 
 
-def founded(state: machine_state.MachineState, waiting: Iterable[str], ending: Mapping[str, float]) -> set[str]:
+def founded(state: state_views.StateView, waiting: Iterable[str], ending: Mapping[str, float]) -> set[str]:
     """Return the waiting gangs for which at least half of the pods on their eligible nodes have run time estimates.
 
     `ending` is `PastGangs.ending`. Gangs that never end are not counted.

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from scheduler.gang import preemptible_gangs
+from scheduler.gang.queries import exclusions
 from scheduler.gang.reservations import reserved_capacity
 from scheduler.messages import gang_messages, waits, wording
 from scheduler.model import reasons
@@ -31,11 +32,13 @@ def reserved(wait: waits.Wait) -> Iterator[Cause]:
     if starving is not None and starving.nodes:
         excluded = refusal.reason is reasons.Reason.CLOSED
         if entry is not None:
-            excluded = preemptible_gangs.selects_any(machine, entry.gang, machine.starving_nodes_against(entry))
+            excluded = preemptible_gangs.selects_any(
+                machine, entry.gang, exclusions.starving_nodes_against(machine, entry)
+            )
         if excluded:
             yield Cause.of("ReservedForGang", gang=starving.owner.name, nodes=tuple(sorted(starving.nodes)))
     if entry is not None:
-        against = machine.nodes_against(entry.gang, entry.key)
+        against = exclusions.nodes_against(machine, entry.gang, entry.key)
         leaders = (each for each in against if each.purpose is reserved_capacity.Purpose.FOLLOWERS)
         if names := sorted(
             each.owner.name for each in leaders if preemptible_gangs.selects_any(machine, entry.gang, each.nodes)

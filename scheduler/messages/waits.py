@@ -42,7 +42,7 @@ class Wait:
     """
 
     cache: caches.ClusterCache
-    machine: decision_machine.Machine
+    machine: decision_machine.MachineView
     compiled: fleet.Compiled
     objects: outlines.Objects
     workload: observed_gangs.ObservedGang

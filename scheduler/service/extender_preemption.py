@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from scheduler.common.apiserver import timestamps
 from scheduler.gang.constraints import pool_replicas
+from scheduler.gang.queries import gang_times
 from scheduler.lifecycle import cooldowns
 from scheduler.objects import pods
 from scheduler.service.loop import control_loop
@@ -64,7 +65,10 @@ class HoldersByPod(Mapping[str, answers.Holder]):
                 if workload.gang is None or not workload.gang.preemptible or cooldowns.ends_at(workload) > time.time():
                     raise KeyError(pod.uid)
                 starts = (timestamps.seconds(each.started) for each in alive if each.started)
-                if time.time() < min(starts, default=0.0) + self.loop.machine.limits(workload.gang).min_runtime_s:
+                if (
+                    time.time()
+                    < min(starts, default=0.0) + gang_times.limits(self.loop.machine, workload.gang).min_runtime_s
+                ):
                     raise KeyError(pod.uid)
                 grants = tuple(grant for entry in alive for grant in self._grants(entry))
                 return answers.Holder(tuple(entry.uid for entry in alive), grants)

@@ -21,7 +21,7 @@ class ClusterView(Protocol):
     """The read-only view of the cluster and the scheduler that is passed to holds (PreEnqueue-style checks)."""
 
     @property
-    def machine(self) -> decision_machine.Machine:
+    def machine(self) -> decision_machine.MachineView:
         """Return the decision machine, for read-only queries."""
 
     @property

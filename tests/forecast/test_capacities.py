@@ -10,6 +10,7 @@ from hypothesis import given, settings, strategies
 
 from scheduler.forecast import capacities, expected_ends, futures
 from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang.queries import gang_times
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine
 from scheduler.placement.evictions import victim_search
@@ -53,7 +54,7 @@ def busy(data: strategies.DataObject, **config: Any) -> decision_machine.Machine
         )
         machine.handle(event, step * 3.0)
         held = list(machine.held)  # asked in each state: what was read before must not be out of date
-        assert list(expected_ends.of(machine, held)) == list(map(machine.expected_end, held))
+        assert list(expected_ends.of(machine, held)) == [gang_times.expected_end(machine, each) for each in held]
         assert len(machine.read_holdings.table.rows) <= len(held) + len(held) / 8, "gangs that are gone are forgotten"
     return machine
 

@@ -8,6 +8,7 @@ from hypothesis import HealthCheck, settings, strategies
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang.parts import gang_memory
 from scheduler.messages import refusal_messages
 from scheduler.model import gangs, node_constraints, nodes, reasons, requests
 from scheduler.snapshot import snapshots
@@ -41,7 +42,7 @@ def test_a_gang_on_devices_that_are_not_published_counts_until_it_is_adopted_or_
             only(machine.handle(events.GangFinished("hidden"), 2), effects.Start)
         else:
             assert not machine.handle(events.Adopted(hidden, (gpus(0b1111), replace(gpus(0b1111), node=1))), 2)
-        assert machine.ledger.used == {"ours": 4000 if ends else 8000} and not machine.hidden
+        assert machine.ledger.used == {"ours": 4000 if ends else 8000} and not machine.records.hidden
         machine.check_invariants()
 
 
@@ -697,6 +698,6 @@ def test_a_gang_whose_plan_can_not_be_written_for_days_is_still_tried() -> None:
     for _ in range(1100):
         assert "g" in machine.held
         machine.handle(events.BindFailed("g"), now)
-        now += decision_machine.RETRY_MAX_S
+        now += gang_memory.RETRY_MAX_S
         machine.handle(events.Tick(), now)
     assert "g" in machine.held

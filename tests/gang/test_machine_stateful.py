@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, settings, strategies
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from scheduler.gang import decision_machine, effects, events, queue_config, queues
+from scheduler.gang.queries import exclusions, queue_order
 from scheduler.model import gangs, nodes, reasons, requests
 from scheduler.model.machine_models import gpu_models
 from scheduler.placement import engine, placements, scoring_policies, scorings
@@ -240,7 +241,7 @@ class Fleet(RuleBasedStateMachine):
         assert not self.tell_nothing(events.Tick())
 
     def wake(self) -> None:
-        for name, (until, _, _) in self.core._resting.items():
+        for name, (until, _, _) in self.core.records.back_offs.items():
             if until <= self.now:
                 self.book.state[name] = "waiting"
 
@@ -343,7 +344,7 @@ class Fleet(RuleBasedStateMachine):
         places = {where: {n for n, at in self.book.state.items() if at == where} for where in ALIVE}
         assert set(self.core.queue.waiting) == places["waiting"]
         assert {holder.gang.name for holder in self.core.held} == places["running"] == set(self.book.pods)
-        assert set(self.core._resting) == places["resting"]
+        assert set(self.core.records.back_offs) == places["resting"]
         self.core.check_invariants()
         used = {tenant: milli for tenant, milli in self.core.ledger.used.items() if milli}
         assert used == {tenant: milli for tenant, milli in self.book.used().items() if milli}
@@ -352,7 +353,7 @@ class Fleet(RuleBasedStateMachine):
     def who_waits_has_to(self) -> None:
         """S7, S11: a reason for everybody, and true: by quota, by the engine and, for whole gangs, by the solver."""
         blocked = False
-        for entry in self.core.in_turn(self.core.queue.in_order()):
+        for entry in queue_order.in_turn(self.core, self.core.queue.in_order()):
             ahead = [other.gang for other in self.core.queue.in_order() if other.key < entry.key]
             waiting_gang = entry.gang
             why = self.core.why(waiting_gang.name)
@@ -395,7 +396,7 @@ class Fleet(RuleBasedStateMachine):
 
     def kept_from(self, entry: queues.Waiting) -> frozenset[str]:
         """Return the nodes that are kept for a gang ahead, which has waited too long."""
-        return self.core.starving_nodes_against(entry)
+        return exclusions.starving_nodes_against(self.core, entry)
 
     def open_to(self, request: requests.PodRequest, kept: Collection[str]) -> snapshots.Snapshot:
         """Return the snapshot without the nodes that the solver, which reads no labels and taints, must not use."""

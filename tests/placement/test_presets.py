@@ -6,7 +6,7 @@ import pytest
 from scheduler import policies
 from scheduler.common import document
 from scheduler.documents import definitions
-from scheduler.gang import machine_state
+from scheduler.gang.handlers import gang_starts
 from scheduler.placement import scoring_policies
 from scheduler.policies import presets, proposals, scoring_documents
 from tests.simulator import command_line
@@ -39,7 +39,7 @@ spec:
 
 def replayed(folder, preset):
     """Return means over the starts: GB/s of jobs of several GPUs, wholly free nodes, GB/s of standalone pods."""
-    start, speeds, free, replicas = machine_state.MachineState.start, [], [], []
+    start, speeds, free, replicas = gang_starts.start, [], [], []
 
     def noted(machine, entry, placement, now):
         start(machine, entry, placement, now)
@@ -48,7 +48,7 @@ def replayed(folder, preset):
         speeds.extend([placement.bandwidth_mb_s / 1000] * (entry.gang.gpus > 1))
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(machine_state.MachineState, "start", noted)
+        patch.setattr(gang_starts, "start", noted)
         options = ("--fleet", folder / "fleet.yaml", "--target", "none", "--runtime", "none", "--json")
         code, _, err = command_line.call("replay", folder / "workload.yaml", *options, "--policy", f"preset:{preset}")
     assert code == 0, err

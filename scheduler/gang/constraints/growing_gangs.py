@@ -4,7 +4,8 @@ import bisect
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.gang import capacity_search, effects, machine_state
+from scheduler.gang import capacity_search, effects, state_views
+from scheduler.gang.queries import exclusions, placing, refilling
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.placement.evictions import spare_pods, victim_search
@@ -29,7 +30,7 @@ class Growth:
     `gang` has the new size, and `stays` is as in `events.GangChanged`.
     """
 
-    state: machine_state.MachineState
+    state: state_views.StateView
     gang: gangs.Gang
     stays: tuple[int, ...]
 
@@ -37,7 +38,8 @@ class Growth:
         """Return whether the larger gang is within quota, and will fit once the terminating pods are gone."""
         state = self.state
         return (
-            state.beyond_quota(self.gang) is None and self._fill(state.open_soon(self.gang, self._spare())) is not None
+            exclusions.beyond_quota(state, self.gang) is None
+            and self._fill(state.capacity.open_soon(self.gang, self._spare())) is not None
         )
 
     def leaving(self, now: float) -> list[Leaving]:
@@ -45,13 +47,13 @@ class Growth:
         state, whole = self.state, replace(self.gang, min_member=0)
         if not (state.config.preempt and whole.preempts) or any(role.followers for role in whole.roles):
             return []
-        if state.quota_against_growth(self.gang):
+        if exclusions.quota_against_growth(state, self.gang):
             return []
         ledger = state.ledger.copy()
         ledger.charge(state.held[whole.name].counted(), -1)
-        if state.beyond_quota(whole) is not None and ledger.beyond_guarantee(whole):
+        if exclusions.beyond_quota(state, whole) is not None and ledger.beyond_guarantee(whole):
             return []
-        held_back = None if state.beyond_quota(whole) is None else whole
+        held_back = None if exclusions.beyond_quota(state, whole) is None else whole
         holders = replace(state.holders(now), ledger=ledger, held_back=held_back)
         for reason, weaker in capacity_search.victim_sets(whole, holders, widely=True, shrink=state.config.shrink):
             victims = self._choose([each for each in weaker if each.gang.name != whole.name], holders)
@@ -107,12 +109,12 @@ class Growth:
         given_back = [*self._spare(), *(grant for victim in victims for grant in victim.grants)]
         held = self.state.held
         gone = {each.gang.name for each in victims if len(each.grants) == len(held[each.gang.name].placement.grants)}
-        return self._fill(self.state.open_to(self.gang, given_back), gone)
+        return self._fill(self.state.capacity.open_to(self.gang, given_back), gone)
 
     def _fill(self, free: snapshots.Snapshot, gone: Collection[str] = ()) -> placements.Placement | None:
         state = self.state
-        asked = state.asked(self.gang, gone=gone)
-        answer = state.fill(free, asked, state.staying(self.gang, self.stays), gone=gone)
+        asked = placing.asked(state, self.gang, gone=gone)
+        answer = refilling.fill(state, free, asked, refilling.staying(state, self.gang, self.stays), gone=gone)
         return answer if isinstance(answer, placements.Placement) else None
 
 

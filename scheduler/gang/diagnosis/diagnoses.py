@@ -88,7 +88,7 @@ OF_REJECTION: tuple[Step[probes.Probe], ...] = (
 )
 
 
-def diagnose(machine: decision_machine.Machine, refusal: Rejection) -> Rejection:
+def diagnose(machine: decision_machine.MachineView, refusal: Rejection) -> Rejection:
     """Refine a waiting gang's rejection with the precise reason and causes that block it."""
     entry = machine.queue.waiting.get(refusal.gang)
     steps = OF_TOPOLOGY if refusal.reason in BY_LEADERS else OF_CAPACITY
@@ -102,7 +102,7 @@ def diagnose(machine: decision_machine.Machine, refusal: Rejection) -> Rejection
     return _run(probe, refusal, ((ANY, _of_holders), *steps, (ANY, written_rules.of_skew)))
 
 
-def why(machine: decision_machine.Machine, name: str) -> Rejection | None:
+def why(machine: decision_machine.MachineView, name: str) -> Rejection | None:
     """Return the diagnosed reason why the named gang is waiting now, or None if it is not waiting."""
     refusal = machine.why(name)
     if refusal is None:
@@ -114,7 +114,7 @@ def why(machine: decision_machine.Machine, name: str) -> Rejection | None:
 
 
 def of_effect(
-    machine: decision_machine.Machine, effect: effects.Effect, event: events.Event | None = None
+    machine: decision_machine.MachineView, effect: effects.Effect, event: events.Event | None = None
 ) -> effects.Effect:
     """Return a `Wait` or `Reject` effect with its rejection diagnosed, and any other effect unchanged.
 

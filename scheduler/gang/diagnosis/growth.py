@@ -8,6 +8,7 @@ import numpy as np
 
 from scheduler.gang import replacements
 from scheduler.gang.diagnosis import probes, relaxations, shortfalls
+from scheduler.gang.queries import placing, refilling
 from scheduler.model import gangs
 from scheduler.model.causes import Cause
 from scheduler.model.reasons import Reason, Rejection
@@ -25,18 +26,20 @@ class GrowthProbe(probes.Probe):
     @cached_property
     def running(self) -> replacements.Kept:
         """The grants of the pods that keep running, by rank."""
-        return self.machine.staying(self.gang, self.stays)
+        return refilling.staying(self.machine, self.gang, self.stays)
 
     @cached_property
     def asked(self) -> gangs.Gang:
         """The gang with exclusions added for the domains that it may not use."""
-        return self.machine.asked(self.gang)
+        return placing.asked(self.machine, self.gang)
 
     @cached_property
     def free(self) -> snapshots.Snapshot:
         """The capacity available to the new pods, including the grants of the gang's lost pods."""
         grants = self.machine.held[self.gang.name].placement.grants
-        return self.machine.open_to(self.gang, [grant for old, grant in enumerate(grants) if old not in self.stays])
+        return self.machine.capacity.open_to(
+            self.gang, [grant for old, grant in enumerate(grants) if old not in self.stays]
+        )
 
     @cached_property
     def new(self) -> gangs.Gang:

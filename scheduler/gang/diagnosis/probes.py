@@ -7,6 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import decision_machine, queues
+from scheduler.gang.queries import placing
 from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine
@@ -21,7 +22,7 @@ class Probe:
     Without a queue `entry`, the gang holds devices and all its pods are being recreated.
     """
 
-    machine: decision_machine.Machine
+    machine: decision_machine.MachineView
     gang: gangs.Gang
     entry: queues.Waiting | None = None
 
@@ -33,18 +34,20 @@ class Probe:
     def asked(self) -> gangs.Gang:
         """The gang as the engine receives it, with follower pods and domain exclusions added."""
         if self.entry is None:
-            return followed_gangs.with_followers(self.machine.asked(self.gang), self.fleet)
-        return self.machine.asked_whole(self.entry)
+            return followed_gangs.with_followers(placing.asked(self.machine, self.gang), self.fleet)
+        return placing.asked_whole(self.machine, self.entry)
 
     @cached_property
     def free(self) -> snapshots.Snapshot:
         """Return the capacity that the gang may use now."""
-        return self.machine.open_to(self.gang, () if self.entry else self.machine.held[self.gang.name].placement.grants)
+        return self.machine.capacity.open_to(
+            self.gang, () if self.entry else self.machine.held[self.gang.name].placement.grants
+        )
 
     @property
     def idle(self) -> snapshots.Snapshot:
         """The capacity that the gang could use if nothing were running."""
-        return self.machine.idle_for(self.gang) or node_capacity.empty_fleet(self.fleet)
+        return self.machine.capacity.idle_for(self.gang) or node_capacity.empty_fleet(self.fleet)
 
     def fits(self, gang: gangs.Gang) -> bool:
         """Return whether `gang`, a variant of the probed gang, fits now."""

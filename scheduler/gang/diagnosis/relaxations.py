@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from scheduler.gang.constraints import excluded_domains
 from scheduler.gang.diagnosis import probes
+from scheduler.gang.queries import placing
 from scheduler.model import causes, gangs, node_constraints, reasons, requests
 from scheduler.model.causes import Cause, Source
 from scheduler.model.reasons import Reason, Rejection
@@ -64,7 +65,7 @@ def by_spread(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
     def fits(gang: gangs.Gang) -> bool:
         assert probe.entry is not None
-        return probe.fits(probe.machine.asked_whole(replace(probe.entry, gang=gang)))
+        return probe.fits(placing.asked_whole(probe.machine, replace(probe.entry, gang=gang)))
 
     return replace(refusal, reason=Reason.SPREAD) if blocking(probe.gang, fits, _without_spread) else refusal
 
@@ -75,7 +76,9 @@ def by_unschedulable_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection
     Otherwise the reason stays a shortage, because tainted nodes are usually meant for other users.
     """
     gang = probe.gang
-    if alternatives.exist(gang) or (probe.machine.idle_for(gang) is None and not node_masks.tainted(probe.fleet)):
+    if alternatives.exist(gang) or (
+        probe.machine.capacity.idle_for(gang) is None and not node_masks.tainted(probe.fleet)
+    ):
         return refusal
 
     def may_fit(variant: gangs.Gang) -> bool:

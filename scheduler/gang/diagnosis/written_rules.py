@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from scheduler.gang.constraints import spread_placement
 from scheduler.gang.diagnosis import probes
+from scheduler.gang.queries import placing
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.model.reasons import Reason, Rejection
@@ -42,10 +43,10 @@ def of_leaders(probe: probes.Probe, refusal: Rejection) -> Rejection:
     )
     if gang.size > 1 or gang.within or role.places or role.request.alternatives:
         return refusal
-    [asked] = probe.machine.asked(gang).roles
+    [asked] = placing.asked(probe.machine, gang).roles
     group = gangs.Role(role.name, size, replace(asked.request, caps=()))
     whole = gangs.Gang(gang.name, (group,), constraint=gangs.TopologyConstraint(level))
-    own = probe.refuse(whole, probe.machine.open_to(gang))
+    own = probe.refuse(whole, probe.machine.capacity.open_to(gang))
     if own.reason is not Reason.DOMAIN or own.permanent != refusal.permanent:
         return refusal
     return replace(refusal.lacking_as(own), level=level)

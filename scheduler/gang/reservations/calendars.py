@@ -4,12 +4,12 @@ A booking is a `Reservation` with `Purpose.CALENDAR`. It excludes gangs from the
 only needed for gangs that were there before, or run longer than expected.
 """
 
-import copy
 import math
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 
-from scheduler.gang import effects, holdings, machine_state
+from scheduler.gang import effects, events, holdings, machine_state, state_views
+from scheduler.gang.queries import gang_times
 from scheduler.gang.reservations import calendar_nodes, reserved_capacity
 from scheduler.gang.reservations.reserved_capacity import Entry, Purpose, Reservation
 from scheduler.model import gangs, requests
@@ -18,6 +18,11 @@ from scheduler.model.causes import Cause
 
 LASTING = ("NotPreemptible", "DisruptionBudget")
 """The results of `protection` that do not expire with time."""
+
+LIFTS_PROTECTION = (
+    events.Adopted | events.GangChanged | events.GangHangs | events.BudgetsChanged | events.TenantsChanged
+)
+"""Events after which there may be a gang to evict from the nodes of an advance reservation."""
 
 
 def update(state: machine_state.MachineState, wanted: tuple[AdvanceReservation, ...], epoch_s: float) -> None:
@@ -43,29 +48,24 @@ def review(state: machine_state.MachineState, restored: Collection[str] = ()) ->
     # Booked reservations go first, because they may free nodes.
     for name in sorted(entries, key=lambda name: entries[name].booking is None):
         others = [each for each in entries.values() if each is not entries[name]]
-        entries[name] = _booked(state, entries[name], others, restored=name in restored)
+        entries[name] = _booked(state, entries[name], others, calendar.epoch_s, restored=name in restored)
     state.calendar = replace(calendar, entries=entries, check_at=state.now if entries else math.inf)
     made = (_reservation(state, entry, entry.booking) for entry in entries.values() if entry.booking)
     state.reservations.reset(Purpose.CALENDAR, {each.owner.name: each for each in made if each.until > state.now})
     state.queue.follow_calendar(bool(state.reservations.of(Purpose.CALENDAR)))
 
 
-def use_idle_nodes(state: machine_state.MachineState) -> None:
-    """Rebook active reservations that are short of nodes, so that they get newly idle nodes before any gang does."""
-    if any(each.refusal and each.refusal.reason == "NoIdleNodes" for each in state.calendar.entries.values()):
-        review(state)
-
-
-def try_out(state: machine_state.MachineState, wanted: AdvanceReservation, epoch_s: float) -> Entry:
+def try_out(state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float) -> Entry:
     """Dry-run the booking of a new or edited advance reservation, and return the resulting calendar entry."""
-    state, others = copy.copy(state), dict(state.calendar.entries)
-    state.calendar = replace(state.calendar, epoch_s=epoch_s)
+    others = dict(state.calendar.entries)
     before = others.pop(wanted.name, None)
-    return _booked(state, Entry(wanted, before.booking if before else None), list(others.values()))
+    return _booked(state, Entry(wanted, before.booking if before else None), list(others.values()), epoch_s)
 
 
-def _booked(state: machine_state.MachineState, entry: Entry, others: list[Entry], restored: bool = False) -> Entry:
-    wanted, had, today = entry.wanted, entry.booking, state.now + state.calendar.epoch_s
+def _booked(
+    state: state_views.StateView, entry: Entry, others: list[Entry], epoch_s: float, restored: bool = False
+) -> Entry:
+    wanted, had, today = entry.wanted, entry.booking, state.now + epoch_s
     if wanted.end <= today:
         return Entry(wanted, had and Booking(wanted.start, wanted.end, wanted.tenant, had.nodes))
     taken = {
@@ -79,7 +79,9 @@ def _booked(state: machine_state.MachineState, entry: Entry, others: list[Entry]
     nodes = calendar_nodes.choose(wanted, state.snapshot, given)
     # Only scan the running gangs if new nodes are needed.
     if wanted.gpus and not isinstance(nodes, Cause) and not given.own.issuperset(nodes):
-        busy = dict.fromkeys(state.scoring.topology.row.values(), 1) if restored and had else _busy(state, wanted)
+        busy = (
+            dict.fromkeys(state.scoring.topology.row.values(), 1) if restored and had else _busy(state, wanted, epoch_s)
+        )
         nodes = calendar_nodes.choose(wanted, state.snapshot, replace(given, busy=busy))
     if isinstance(nodes, Cause):
         return Entry(wanted, had, nodes)
@@ -91,9 +93,9 @@ def _conflicts(wanted: AdvanceReservation, other: Booking, today: float) -> bool
     return bool(wanted.tenant or other.tenant) and max(wanted.start, other.start, today) < min(wanted.end, other.end)
 
 
-def _busy(state: machine_state.MachineState, wanted: AdvanceReservation) -> dict[int, int]:
+def _busy(state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float) -> dict[int, int]:
     """Return the nodes that others will still use when a reservation starts: 1 if they can be evicted, 2 if not."""
-    start, busy = wanted.start - state.calendar.epoch_s, dict[int, int]()
+    start, busy = wanted.start - epoch_s, dict[int, int]()
     for holding in state.held:
         if wanted.tenant not in state.lineage(holding.gang.tenant) and not _ends_by(state, holding, start, state.now):
             cost = 2 if protection(state, holding) in LASTING else 1
@@ -104,19 +106,19 @@ def _busy(state: machine_state.MachineState, wanted: AdvanceReservation) -> dict
     return busy | {rows[node]: 2 for node in others}
 
 
-def _ends_by(state: machine_state.MachineState, holding: holdings.Holding, time: float, now: float) -> bool:
-    ends = (state.known_run_s(holding.gang), state.limits(holding.gang).limit_s)
+def _ends_by(state: state_views.StateView, holding: holdings.Holding, time: float, now: float) -> bool:
+    ends = (gang_times.known_run_s(state, holding.gang), gang_times.limits(state, holding.gang).limit_s)
     return any(now < holding.started_at + run_s <= time for run_s in ends)
 
 
-def _reservation(state: machine_state.MachineState, entry: Entry, booking: Booking) -> Reservation:
+def _reservation(state: state_views.StateView, entry: Entry, booking: Booking) -> Reservation:
     owner = gangs.single(entry.wanted.name, requests.PodRequest(), tenant=booking.tenant)
     start, end = booking.start - state.calendar.epoch_s, booking.end - state.calendar.epoch_s
     key, nodes = reserved_capacity.AHEAD_OF_ALL, frozenset(booking.nodes)
     return Reservation(Purpose.CALENDAR, owner, key, nodes, needed_at=start, until=end, drain_s=entry.wanted.drain_s)
 
 
-def intruders(state: machine_state.MachineState, reserved: Reservation) -> Iterator[holdings.Holding]:
+def intruders(state: state_views.StateView, reserved: Reservation) -> Iterator[holdings.Holding]:
     """Yield the gangs that run on a reservation's nodes but do not belong to its tenant, oldest first."""
     rows = state.scoring.topology.row
     there = {each for node in reserved.nodes if node in rows for each in state.held.on_node(rows[node])}
@@ -125,18 +127,18 @@ def intruders(state: machine_state.MachineState, reserved: Reservation) -> Itera
             yield holding
 
 
-def protection(state: machine_state.MachineState, holding: holdings.Holding) -> str:
+def protection(state: state_views.StateView, holding: holdings.Holding) -> str:
     """Return why a gang may not be evicted for a reservation, as a code; "" if it may."""
     if not (holding.gang.preemptible or holding.past_soft_limit):
         return "NotPreemptible"
-    if holding.gang.name in state.budgets:
+    if holding.gang.name in state.records.broken_budgets:
         return "DisruptionBudget"
     if holding.protected:
         return "MinRuntime"
     return "CooldownOrTerminating" if holding.hangs else ""
 
 
-def staying(state: machine_state.MachineState, reserved: Reservation, now: float) -> Iterator[tuple[str, str]]:
+def staying(state: state_views.StateView, reserved: Reservation, now: float) -> Iterator[tuple[str, str]]:
     """Yield the name and `protection` code of each unevictable gang that blocks a reservation now or at its start."""
     for holding in intruders(state, reserved):
         why = protection(state, holding)
@@ -145,14 +147,14 @@ def staying(state: machine_state.MachineState, reserved: Reservation, now: float
             yield holding.gang.name, why
 
 
-def in_use(state: machine_state.MachineState, nodes: Iterable[str]) -> list[str]:
+def in_use(state: state_views.StateView, nodes: Iterable[str]) -> list[str]:
     """Return the `nodes` that run a gang, or whose GPUs are used by terminating or foreign pods."""
     rows = state.scoring.topology.row
     there = (node for node in nodes if node in rows)
     return [node for node in there if state.held.on_node(rows[node]) or state.foreign.gpus_on(node, in_use=True)]
 
 
-def enforce(state: machine_state.MachineState, now: float) -> bool:
+def _enforce(state: machine_state.MachineState, now: float) -> bool:
     """Evict unprotected gangs of other tenants from active advance reservations; return whether any were evicted."""
     booked, evicted = state.reservations.of(Purpose.CALENDAR).values(), False
     for reserved in (each for each in booked if each.needed_at <= now):
@@ -165,10 +167,66 @@ def enforce(state: machine_state.MachineState, now: float) -> bool:
     return evicted
 
 
-def check_again(state: machine_state.MachineState) -> None:
+def _check_again(state: machine_state.MachineState) -> None:
     """If an advance reservation is active, make the next tick check its nodes for gangs to evict.
 
     The check is deferred because a new leader learns a gang's disruption budgets only after adopting it.
     """
     if any(each.needed_at <= state.now for each in state.reservations.of(Purpose.CALENDAR).values()):
         state.calendar = replace(state.calendar, check_at=state.now)
+
+
+# What the machine tells the calendar. It does so whether or not anything is booked.
+
+
+def before_event(state: state_views.StateView) -> float:
+    """Return the number of free GPUs above which `after_event` looks for newly idle nodes."""
+    return state.snapshot.free_gpus if state.calendar.entries else math.inf
+
+
+def after_event(state: machine_state.MachineState, event: events.Event, free_gpus: float) -> None:
+    """Follow up on an event before the scheduling pass, so that reservations get newly idle nodes before any gang does."""
+    if not state.calendar.entries:
+        return
+    if isinstance(event, LIFTS_PROTECTION):
+        _check_again(state)
+    short = (each.refusal and each.refusal.reason == "NoIdleNodes" for each in state.calendar.entries.values())
+    if state.snapshot.free_gpus > free_gpus and any(short):
+        review(state)
+
+
+def next_check(state: state_views.StateView) -> float:
+    """Return when gangs may next have to be evicted or a booking ends, or infinity."""
+    return min([state.calendar.check_at, *(each.until for each in state.reservations.of(Purpose.CALENDAR).values())])
+
+
+def on_tick(state: machine_state.MachineState, limits_reached: bool) -> bool:
+    """Enforce the bookings if a check is due or a gang may have lost its protection; return whether any was evicted."""
+    return (limits_reached or state.calendar.check_at <= state.now) and _enforce(state, state.now)
+
+
+def expire_reservations(state: machine_state.MachineState) -> bool:
+    """End the expired reservations of all purposes, and rebook if a booking is among them; return whether any ended."""
+    booked = len(state.reservations.of(Purpose.CALENDAR))
+    expired = state.reservations.expire(state.now)
+    if expired and len(state.reservations.of(Purpose.CALENDAR)) < booked:
+        review(state)
+    return expired
+
+
+def on_node_down(state: machine_state.MachineState, node: str) -> None:
+    """Replace the node in the reservations that ask for a number of GPUs."""
+    entries = state.calendar.entries.values()
+    if any(each.wanted.gpus and each.booking and node in each.booking.nodes for each in entries):
+        review(state)
+
+
+def on_node_up(state: machine_state.MachineState) -> None:
+    """Retry the reservations that could not be booked."""
+    if any(each.refusal for each in state.calendar.entries.values()):
+        review(state)
+
+
+def on_topology_change(state: machine_state.MachineState) -> None:
+    if state.calendar.entries:
+        review(state)

@@ -11,8 +11,9 @@ import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from scheduler.gang import backfill, machine_state, queues
+from scheduler.gang import backfill, machine_state, queues, state_views
 from scheduler.gang.constraints import label_values, separate_roles
+from scheduler.gang.queries import exclusions, gang_times, placing, queue_order
 from scheduler.gang.reservations import followed_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs, reasons
@@ -39,7 +40,11 @@ def update(state: machine_state.MachineState, now: float) -> None:
     for entry in _starving(state, now):
         nodes, needed_at = _choose(state, _whole(state, entry), now)
         if nodes or state.config.mode == "quick":
-            key = entry.behind_equals if entry.is_between_deadlines(now) else state.standing(entry.gang, entry.key)
+            key = (
+                entry.behind_equals
+                if entry.is_between_deadlines(now)
+                else queue_order.standing(state, entry.gang, entry.key)
+            )
             state.reservations.add(Reservation(Purpose.STARVING, entry.gang, key, nodes, needed_at=needed_at))
             return
 
@@ -51,7 +56,7 @@ def release(state: machine_state.MachineState) -> None:
         state.queue.unblock(state.snapshot.free_gpus)  # Gangs may have been rejected only because of it.
 
 
-def is_current(state: machine_state.MachineState, now: float) -> bool:
+def is_current(state: state_views.StateView, now: float) -> bool:
     """Return whether the starving gang's node reservation, or the absence of one, is still correct."""
     reserved = state.reservations.starving
     if reserved is None:
@@ -65,12 +70,12 @@ def is_current(state: machine_state.MachineState, now: float) -> bool:
     return same and now < reserved.needed_at and not in_vain(state)
 
 
-def _starving(state: machine_state.MachineState, now: float) -> Iterator[queues.Waiting]:
+def _starving(state: state_views.StateView, now: float) -> Iterator[queues.Waiting]:
     """Yield the gangs that are past their starvation deadline and lack capacity, in scheduling order."""
     quick, patience_s = state.config.mode == "quick", state.config.patience_s
     entries = _past_deadline(state.queue, now) if quick else state.queue.in_order()
     booked_out: dict[queues.Shape, bool] = {}
-    for entry in state.in_turn(entries) if quick or patience_s else ():
+    for entry in queue_order.in_turn(state, entries) if quick or patience_s else ():
         if (quick or now - entry.since >= patience_s) and lacks_capacity(state, entry):
             if entry.shape not in booked_out:
                 booked_out[entry.shape] = _waits_for_calendar(state, entry.gang)
@@ -84,24 +89,24 @@ def _past_deadline(queue: queues.Queue, now: float) -> Iterable[queues.Waiting]:
     return heapq.merge(*both, key=lambda entry: entry.key[0])
 
 
-def _waits_for_calendar(state: machine_state.MachineState, gang: gangs.Gang) -> bool:
+def _waits_for_calendar(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether advance reservations leave too few nodes for a gang, even in an otherwise empty cluster.
 
     Such a gang gets no nodes reserved, so that others do not starve behind it.
     """
-    nodes = {node for each in state.calendar_against(gang) for node in each.nodes}
+    nodes = {node for each in exclusions.calendar_against(state, gang) for node in each.nodes}
     if not nodes:
         return False
     idle = node_capacity.empty_fleet(state.scoring.topology)
     return not engine.fits(idle, gangs.closed_to(gang, nodes), state.scoring, state.tiers)
 
 
-def lacks_capacity(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
+def lacks_capacity(state: state_views.StateView, entry: queues.Waiting) -> bool:
     """Return whether a waiting gang is within quota but failed its last placement attempt."""
-    return entry.shape.refusal is not None and state.quota_allows(entry)
+    return entry.shape.refusal is not None and exclusions.quota_allows(state, entry)
 
 
-def in_vain(state: machine_state.MachineState) -> bool:
+def in_vain(state: state_views.StateView) -> bool:
     """Return whether the starving gang's reserved nodes can no longer let it start.
 
     Either one of them is down or in an advance reservation, or no gang runs on them and it still does not fit, because
@@ -113,34 +118,46 @@ def in_vain(state: machine_state.MachineState) -> bool:
     rows = [fleet.row.get(name, -1) for name in reserved.nodes]
     if any(row < 0 or not state.snapshot.up[row] for row in rows):
         return True
-    if any(not each.nodes.isdisjoint(reserved.nodes) for each in state.calendar_against(reserved.owner)):
+    if any(not each.nodes.isdisjoint(reserved.nodes) for each in exclusions.calendar_against(state, reserved.owner)):
         return True
     entry = state.queue.waiting.get(reserved.owner.name)
     if entry is None or not entry.shape.blocked or any(map(state.held.on_node, rows)):
         return False
-    return not any(grant.node in rows for _, grants in state.hidden_grants() for grant in grants)
+    return not any(grant.node in rows for _, grants in hidden_grants(state) for grant in grants)
 
 
-def _whole(state: machine_state.MachineState, entry: queues.Waiting) -> gangs.Gang:
+def hidden_grants(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
+    """Yield each running gang that could not be adopted with the grants that its end will free, if any."""
+    counted: set[str] = set()
+    for gang, holders, _ in state.records.hidden.values():
+        taken = [state.foreign.taken(holder) for holder in holders if holder not in counted]
+        counted.update(holders)
+        if grants := tuple(grant for grant in taken if grant is not None):
+            yield gang, grants
+
+
+def _whole(state: state_views.StateView, entry: queues.Waiting) -> gangs.Gang:
     """Return the gang to reserve nodes for: trimmed to its quota, and including the followers that its leaders need."""
-    asked = state.asked(state.ledger.startable(entry.gang))
+    asked = placing.asked(state, state.ledger.startable(entry.gang))
     whole = entry.gang.minimum == entry.gang.size
     return followed_gangs.with_followers(asked, state.scoring.topology) if whole else asked
 
 
-def _choose(state: machine_state.MachineState, gang: gangs.Gang, now: float) -> tuple[frozenset[str], float]:
+def _choose(state: state_views.StateView, gang: gangs.Gang, now: float) -> tuple[frozenset[str], float]:
     """Choose the nodes to reserve for a starving gang; return them with its expected start, or -inf outside ``quick``."""
     if state.config.mode == "quick":
-        ends = [(state.expected_end(holding), holding.placement.grants) for holding in state.held]
-        for other, grants in state.hidden_grants():
-            ends.append((now + state.left_s(other, now - state.hidden_as[other.name][1]), grants))
+        ends = [(gang_times.expected_end(state, holding), holding.placement.grants) for holding in state.held]
+        for other, grants in hidden_grants(state):
+            ends.append(
+                (now + gang_times.left_s(state, other, now - state.records.hidden[other.name].started_at), grants)
+            )
         return earliest(state.search, gang, ends, now)
     # Nodes with terminating pods become free first, and would go to later gangs. Holders that represent a hidden gang
     # only go when that gang does.
-    hidden = {holder for holders, _ in state.hidden_as.values() for holder in holders}
-    search = state.search.on(state.open_soon(gang, but=hidden)) if state.foreign.ending else state.search
+    hidden = {holder for each in state.records.hidden.values() for holder in each.holders}
+    search = state.search.on(state.capacity.open_soon(gang, but=hidden)) if state.foreign.ending else state.search
     running = [(holding.gang, holding.placement.grants) for holding in state.held]
-    return least_used(search, gang, [*running, *state.hidden_grants()]), -math.inf
+    return least_used(search, gang, [*running, *hidden_grants(state)]), -math.inf
 
 
 def earliest(

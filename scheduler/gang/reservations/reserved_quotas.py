@@ -7,7 +7,8 @@ import functools
 import math
 from collections.abc import Callable, Iterable, Iterator
 
-from scheduler.gang import machine_state, queues
+from scheduler.gang import machine_state, queues, state_views
+from scheduler.gang.queries import gang_times
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.gang.tenants import tenant_trees
 from scheduler.model import gangs
@@ -21,7 +22,7 @@ def update(state: machine_state.MachineState) -> None:
     state.reservations.reset(Purpose.QUOTA, needed(state))
 
 
-def needed(state: machine_state.MachineState) -> dict[str, Reservation]:
+def needed(state: state_views.StateView) -> dict[str, Reservation]:
     """Compute the quota reservations for gangs past their starvation deadline, by gang name.
 
     Each tenant gets at most two: for its first quota-blocked gang, and for the first earlier one that lacks capacity.
@@ -40,7 +41,7 @@ def needed(state: machine_state.MachineState) -> dict[str, Reservation]:
     return {entry.gang.name: _reservation(state, entry, ends) for entry in chosen}
 
 
-def is_past_deadline(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
+def is_past_deadline(state: state_views.StateView, entry: queues.Waiting) -> bool:
     """Return whether a gang may no longer be overtaken, at least not by a waiting gang of lower priority."""
     config = state.config
     if config.mode == "quick":
@@ -48,7 +49,7 @@ def is_past_deadline(state: machine_state.MachineState, entry: queues.Waiting) -
     return config.mode == "fifo" or (config.patience_s > 0 and state.now - entry.since >= config.patience_s)
 
 
-def _first(state: machine_state.MachineState, entries: Iterable[queues.Waiting]) -> Iterator[queues.Waiting]:
+def _first(state: state_views.StateView, entries: Iterable[queues.Waiting]) -> Iterator[queues.Waiting]:
     """Yield the gangs of one tenant that get quota reserved.
 
     These are the first quota-blocked gang and the first earlier one that only lacks capacity. In ``fifo`` it is the
@@ -78,19 +79,19 @@ def _first(state: machine_state.MachineState, entries: Iterable[queues.Waiting])
                 yield entry
 
 
-def _is_within_quota(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
+def _is_within_quota(state: state_views.StateView, entry: queues.Waiting) -> bool:
     """Return whether quota allows a waiting gang's minimum size, using its cached cost unless quotas are by model."""
     if state.ledger.tree.by_model:
         return state.ledger.allows(entry.gang)
     return state.ledger.allows_more(entry.gang.tenant, entry.shape.least_milli)
 
 
-def _own_nodes(state: machine_state.MachineState, entry: queues.Waiting) -> Reservation | None:
+def _own_nodes(state: state_views.StateView, entry: queues.Waiting) -> Reservation | None:
     own = state.reservations.of(Purpose.STARVING).get(entry.gang.name)
     return own if own is not None and own.nodes else None
 
 
-def _reservation(state: machine_state.MachineState, entry: queues.Waiting, ends: Callable[[], Ends]) -> Reservation:
+def _reservation(state: state_views.StateView, entry: queues.Waiting, ends: Callable[[], Ends]) -> Reservation:
     gang, before = entry.gang, state.reservations.of(Purpose.QUOTA).get(entry.gang.name)
     if state.config.mode != "quick":
         needed_at = -math.inf
@@ -103,9 +104,10 @@ def _reservation(state: machine_state.MachineState, entry: queues.Waiting, ends:
     return Reservation(Purpose.QUOTA, gang, key, quota=quota, borrows=borrows, needed_at=needed_at)
 
 
-def _ends(state: machine_state.MachineState) -> Ends:
+def _ends(state: state_views.StateView) -> Ends:
     ends = sorted(
-        (state.expected_end(holding), holding.decision, row, holding) for row, holding in enumerate(state.held)
+        (gang_times.expected_end(state, holding), holding.decision, row, holding)
+        for row, holding in enumerate(state.held)
     )
     below: Ends = {}
     for end, _, _, holding in ends:
@@ -115,7 +117,7 @@ def _ends(state: machine_state.MachineState) -> Ends:
     return below
 
 
-def _free_at(state: machine_state.MachineState, entry: queues.Waiting, ends: Ends) -> float:
+def _free_at(state: state_views.StateView, entry: queues.Waiting, ends: Ends) -> float:
     """Estimate when enough running gangs will have finished for the quota to allow a waiting gang, or return -inf.
 
     This counts the gangs of its tenant, and of borrowing tenants under the same limit.

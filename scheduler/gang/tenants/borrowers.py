@@ -6,7 +6,7 @@ so history can forbid a preemption but never cause one. Tenants without a Tenant
 parent within its nominal quota can reclaim from any tenant.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from scheduler.gang import quotas
@@ -68,9 +68,9 @@ class Claim:
         return self.ledger.shares.as_if(self._trial.use, name, self.now)
 
 
-def may_claim(ledger: quotas.Ledger, gang: gangs.Gang) -> bool:
+def may_claim(ledger: quotas.Ledger, gang: gangs.Gang, claimed_share: Collection[str]) -> bool:
     """Return whether a gang may preempt for fair sharing: it has a Tenant object, is not guaranteed, and has not yet."""
-    return ledger.tree[gang.tenant].is_object and gang.name not in ledger.shares.preemptors and not gang.guaranteed
+    return ledger.tree[gang.tenant].is_object and gang.name not in claimed_share and not gang.guaranteed
 
 
 Offer = tuple[gangs.Gang, gangs.Gang | None]

@@ -39,16 +39,12 @@ class PastUse:
 
 @dataclass(slots=True, eq=False)
 class Shares:
-    """The tenants' borrowing history for fair sharing. An entry is updated only when the tenant's borrowing changes.
-
-    `preemptors` names the gangs that have preempted for fair sharing. Each may do so once, to prevent eviction loops.
-    """
+    """The tenants' borrowing history for fair sharing. An entry is updated only when the tenant's borrowing changes."""
 
     past: dict[str, Past] = field(default_factory=dict)
-    preemptors: set[str] = field(default_factory=set)
 
     def copy(self) -> "Shares":
-        return Shares(dict(self.past), set(self.preemptors))
+        return Shares(dict(self.past))
 
     def update(self, use: accounts.Accounts, name: str, now: float) -> None:
         """Record a change in a tenant's borrowing, folding the previous period into its moving average."""

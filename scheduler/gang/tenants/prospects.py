@@ -4,6 +4,7 @@ A victim search reads all running gangs. With a thousand waiting tenants, nearly
 """
 
 import math
+from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from scheduler.gang import holdings, quotas
@@ -27,6 +28,7 @@ class Prospects:
 
     ledger: quotas.Ledger
     now: float
+    claimed_share: Collection[str]
     lowest: dict[str, int] = field(default_factory=dict)
     lowest_elastic: float = math.inf
     shares: dict[str, dict[int, tuple[float, float]]] = field(default_factory=dict)
@@ -41,7 +43,7 @@ class Prospects:
             gang.roles,
             gang.min_member,
             gang.guaranteed,
-            gang.name in self.ledger.shares.preemptors,
+            gang.name in self.claimed_share,
         )
         answer = self._answers.get(alike)
         if answer is None:
@@ -54,7 +56,7 @@ class Prospects:
             return True
         if ledger.entitled(gang):
             return any(priority <= gang.priority for priority in self.shares.get(ROOT, ())) or ledger.tree.by_model
-        if not node.is_object or gang.name in ledger.shares.preemptors:
+        if not node.is_object or gang.name in self.claimed_share:
             return False
         with_gang = ledger.trial()
         with_gang.charge(quotas.minimum(gang), +1)
@@ -97,9 +99,9 @@ class Prospects:
         return self.ledger.shares.as_if(trial.use, name, self.now)
 
 
-def of(ledger: quotas.Ledger, held: holdings.Holdings, now: float) -> Prospects:
+def of(ledger: quotas.Ledger, held: holdings.Holdings, now: float, claimed_share: Collection[str]) -> Prospects:
     """Build the summary of preemption candidates from all running gangs."""
-    found = Prospects(ledger, now)
+    found = Prospects(ledger, now, claimed_share)
     for holding in held:
         found.add(holding)
     return found

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from scheduler.gang import machine_state
+from scheduler.gang import state_views
 from scheduler.gang.tenants import tenant_trees
 from scheduler.gang.tenants.tenant_trees import WHOLE
 
@@ -23,7 +23,7 @@ class Summary:
     share: float
 
 
-def of(state: machine_state.MachineState, tenant: str, now: float) -> Summary:
+def of(state: state_views.StateView, tenant: str, now: float) -> Summary:
     """Summarize a tenant's quota, usage and fair share. Call this only if quotas are configured."""
     use, shares = state.ledger.use, state.ledger.shares
     return Summary(

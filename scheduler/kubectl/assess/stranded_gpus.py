@@ -21,7 +21,7 @@ def free_milli(snapshot: snapshots.Snapshot) -> NDArray[np.int64]:
 
 
 def by_obstacle(
-    machine: decision_machine.Machine, free: NDArray[np.int64]
+    machine: decision_machine.MachineView, free: NDArray[np.int64]
 ) -> Iterator[tuple[int, report_types.Stranded]]:
     """Group the GPUs that remain free by the reason why no queued gang can use them, as (milli-GPUs, details).
 

@@ -1,5 +1,6 @@
 """Prevents a job from restarting after eviction at its time limit. Its controller would recreate the pods forever."""
 
+from scheduler.gang.queries import gang_times
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import gangs
@@ -21,7 +22,7 @@ def note(ctx: Context, gang: TrackedGang, ran: gangs.Gang) -> None:
     # `ran.serves` is not set for a partially adopted gang.
     serves = ran.serves or operators.of(gang.workload.identity).serves
     if owner.uid and owner.kind != "Pod" and not gang.bare and not serves:
-        ctx.exceeded[gang.key] = owner.uid, ctx.machine.limits(ran).limit_s
+        ctx.exceeded[gang.key] = owner.uid, gang_times.limits(ctx.machine, ran).limit_s
         if len(ctx.exceeded) > REMEMBERED:
             del ctx.exceeded[next(iter(ctx.exceeded))]
 
@@ -31,7 +32,7 @@ def hold_until_limit_is_raised(ctx: Context, gang: TrackedGang, workload: Observ
     if gang.key not in ctx.exceeded or workload.gang is None:
         return None
     owner, limit_s = ctx.exceeded[gang.key]
-    if owner != workload.owner.uid or ctx.machine.limits(workload.gang).limit_s > limit_s:
+    if owner != workload.owner.uid or gang_times.limits(ctx.machine, workload.gang).limit_s > limit_s:
         del ctx.exceeded[gang.key]
         return None
     own = workload.gang.time_limit_s == limit_s

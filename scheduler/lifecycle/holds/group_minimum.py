@@ -115,7 +115,9 @@ def _takes_in_vain(ctx: Context, workload: ObservedGang, others: list[pods.Pod],
     own, machine = workload.gang, ctx.machine
     if own is None or own.name in machine.held or not _is_behind(ctx, workload, others):
         return False
-    if not (machine.ledger.allows(own) and engine.fits(machine.open_to(own), own, machine.scoring, machine.tiers)):
+    if not (
+        machine.ledger.allows(own) and engine.fits(machine.capacity.open_to(own), own, machine.scoring, machine.tiers)
+    ):
         return False  # let it queue, so that its status reports what it lacks
     waiting = [pod for pod in others if not _has_capacity(ctx, pod)]
     return _lacks_capacity(ctx, own, waiting, lacks, _victims(ctx, own, waiting, now))
@@ -145,7 +147,7 @@ def _lacks_capacity(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], lack
     if needed <= 0 or own.minimum < own.size or (needed < len(asked) and len(set(asked)) > 1):
         return False  # other pods than the smallest might fit
     whole = _sum(own, [*(role.request for _, role, _ in own.ranks()), *asked[:needed]])
-    available = machine.open_to(whole).copy()
+    available = machine.capacity.open_to(whole).copy()
     bulk.release_all(available, [grant for key in sorted(victims) for grant in machine.held[key].placement.grants])
     return not engine.fits(available, whole, machine.scoring, machine.tiers)
 

@@ -61,7 +61,7 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
 
 
 def _has_capacity(
-    machine: decision_machine.Machine, member: pods.Pod, leaving: set[str], least: int
+    machine: decision_machine.MachineView, member: pods.Pod, leaving: set[str], least: int
 ) -> node_masks.Mask:
     """Return a mask of the nodes where `member` fits without the `leaving` gangs and all pods below priority `least`.
 

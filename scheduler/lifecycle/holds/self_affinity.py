@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from scheduler.cluster import caches
 from scheduler.gang import effects
 from scheduler.gang.diagnosis import diagnoses
+from scheduler.gang.queries import placing, refilling
 from scheduler.lifecycle import actions, patience
 from scheduler.lifecycle.actions import (
     Step,
@@ -67,7 +68,9 @@ def restart_if_tied(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if refusal is not None and refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
         return
     stays = gang.stays(gang.uids)
-    if machine.fits_without(inter_pod_affinity.without_affinity(asked), stays, [other.key for other in tying]):
+    if refilling.fits_without(
+        machine, inter_pod_affinity.without_affinity(asked), stays, [other.key for other in tying]
+    ):
         for other in tying:
             yield actions.request_eviction(other, effects.Eviction.MEMBER_LOST)
 
@@ -275,14 +278,14 @@ def _with_most_capacity(
 ) -> tuple[str, ...]:
     """Return the nodes on which `pod` can be co-located with the most peers, or nothing if no peer fits with it."""
     machine, fleet = ctx.machine, ctx.compiled.topology
-    available = machine.open_to(gang, _kept_for(ctx, [pod, *peers]))
+    available = machine.capacity.open_to(gang, _kept_for(ctx, [pod, *peers]))
 
     [first] = gang.roles
 
     def beside(some: list[requests.PodRequest], tie: Tie) -> gangs.Gang:
         counts = enumerate(Counter([first.request, *some]).items())
         roles = tuple(replace(first, name=f"pod-{n}", request=request, count=count) for n, (request, count) in counts)
-        return machine.asked(inter_pod_affinity.without_affinity(tie.applied(replace(gang, roles=roles))))
+        return placing.asked(machine, inter_pod_affinity.without_affinity(tie.applied(replace(gang, roles=roles))))
 
     def fit(some: list[requests.PodRequest], tie: Tie) -> bool:
         return engine.fits(available, beside(some, tie), machine.scoring, machine.tiers)

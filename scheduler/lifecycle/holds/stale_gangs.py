@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.cluster import caches
 from scheduler.gang import effects
+from scheduler.gang.queries import refilling
 from scheduler.lifecycle import actions, patience
 from scheduler.lifecycle.actions import (
     Step,
@@ -92,7 +93,12 @@ class SubgroupEvictions:
     def _spare(self, gang: TrackedGang, rest: list[pods.Pod]) -> list[snapshots.Grant]:
         """Return the grants of a subgroup's remaining pods `rest`, or nothing if they may not be evicted."""
         holding = self.ctx.holding(gang)
-        if holding is None or not gang.settled or not holding.may_leave or self.ctx.machine.budgets.get(gang.key):
+        if (
+            holding is None
+            or not gang.settled
+            or not holding.may_leave
+            or self.ctx.machine.records.broken_budgets.get(gang.key)
+        ):
             return []
         uids = {pod.uid for pod in rest} if all(pod.replaceable for pod in rest) else set()
         return [grant for uid, grant in zip(gang.ranked, holding.placement.grants, strict=False) if uid in uids]
@@ -128,7 +134,7 @@ def hold_in_place_if_restart_is_futile(
     if yields_soon(ctx, gang, workload) or budgets_against_restart(ctx, gang, workload):
         return Verdict(replace(workload, gang=replace(asked, waits_in_place=True)))
     anew = _made_anew(workload, asked, ctx.cache)
-    if anew is None or ctx.machine.fits_without(inter_pod_affinity.without_affinity(anew), (), (gang.key,)):
+    if anew is None or refilling.fits_without(ctx.machine, inter_pod_affinity.without_affinity(anew), (), (gang.key,)):
         return None
     return Verdict(replace(workload, gang=replace(asked, restart_is_futile=True)))
 

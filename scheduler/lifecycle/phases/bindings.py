@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.cluster import ownership
 from scheduler.gang import events
+from scheduler.gang.queries import placing, refilling
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import gang_phases, patience, transitions
 from scheduler.lifecycle.actions import Condition, Decide, Do, GiveUp, Requeue, SetCondition, Step, Task, Ungate, WakeAt
@@ -201,7 +202,12 @@ class _Unbound:
         kept = {rank: grant for rank, (uid, grant) in grants if uid not in slow}
         followers = machine.reservations.of(Purpose.FOLLOWERS).values()
         closed = {*slow.values(), *(node for leader in followers for node in leader.nodes)}
-        answer = machine.fill(machine.open_to(holding.gang), gangs.closed_to(machine.asked(holding.gang), closed), kept)
+        answer = refilling.fill(
+            machine,
+            machine.capacity.open_to(holding.gang),
+            gangs.closed_to(placing.asked(machine, holding.gang), closed),
+            kept,
+        )
         if not isinstance(answer, placements.Placement) or len(answer.grants) < len(holding.placement.grants):
             return set()
         nodes = frozenset(machine.scoring.topology.nodes[row].name for row in answer.nodes)

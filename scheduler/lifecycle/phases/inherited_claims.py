@@ -59,7 +59,7 @@ class ClaimInheritance:
         self._seen |= self.ctx.cache.pending.unsettled
         counted = {gang.name: gang for gang in self._orphans()}
         for name, gang in counted.items():
-            if self.ctx.machine.hidden.get(name) != gang:
+            if self.ctx.machine.records.hidden_gang(name) != gang:
                 yield Decide(events.GangHidden(gang))
         for name in sorted(self._counted - counted.keys()):
             yield Decide(events.GangCancelled(name))
@@ -82,7 +82,7 @@ class ClaimInheritance:
     def pass_on(self, name: str, gang: TrackedGang) -> Step[None]:
         """Drop an inheriting gang's plan and merge the claim's placeholder `name` into it. The caller must adopt it at once."""
         held = self.ctx.machine.held[gang.key].gang
-        both = replace(held, roles=(*held.roles, *self.ctx.machine.hidden[name].roles))
+        both = replace(held, roles=(*held.roles, *self.ctx.machine.records.hidden[name].gang.roles))
         # This order keeps the tenant's usage the same in every scheduling pass.
         yield Decide(events.GangHidden(replace(both, name=name)))
         yield from transitions.drop_plan(self.ctx, gang)
@@ -112,7 +112,7 @@ class ClaimInheritance:
     def _counted_for(self, claim: claims.Claim) -> tuple[pods.Pod | None, str]:
         """Return the remaining pod and the tenant that a shared claim is charged to, or (None, "")."""
         cache = self.ctx.cache
-        if (orphan := self.ctx.machine.hidden.get(_name(claim))) is not None:
+        if (orphan := self.ctx.machine.records.hidden_gang(_name(claim))) is not None:
             return shared_claims.heir(claim, cache), orphan.tenant
         pod, tenant = cache.pod_of(cache.plans.receivers.get(claim.uid, "")), self._planned_for(claim)
         return (pod, tenant) if pod is not None and tenant is not None and shared_claims.stays(pod) else (None, "")
@@ -128,7 +128,11 @@ class ClaimInheritance:
         The ledger counts a claim twice while its original pod terminates, if the heir has the same tenant.
         """
         machine = self.ctx.machine
-        own = (machine.hidden.get(_name(claim)) for claim in self._unsettled() if self._planned_for(claim) == tenant)
+        own = (
+            machine.records.hidden_gang(_name(claim))
+            for claim in self._unsettled()
+            if self._planned_for(claim) == tenant
+        )
         twice = sum(machine.ledger.need(orphan) for orphan in own if orphan is not None and orphan.tenant == tenant)
         return (machine.ledger.used.get(tenant, 0) - twice) / devices.WHOLE_GPU_MILLI
 

@@ -9,6 +9,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
+from scheduler.gang.queries import placing, refilling
 from scheduler.lifecycle.actions import GiveUp, Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
@@ -142,6 +143,6 @@ def _fit_elsewhere(ctx: Context, gang: TrackedGang, lost: list[Pod]) -> bool:
     machine, holding, uids = ctx.machine, ctx.machine.held[gang.key], {pod.uid for pod in lost}
     grants = enumerate(zip(gang.ranked, holding.placement.grants, strict=False))
     kept = {rank: grant for rank, (uid, grant) in grants if uid not in uids}
-    asked = gangs.closed_to(machine.asked(holding.gang), {pod.place for pod in lost})
-    answer = machine.fill(machine.open_to(holding.gang), asked, kept)
+    asked = gangs.closed_to(placing.asked(machine, holding.gang), {pod.place for pod in lost})
+    answer = refilling.fill(machine, machine.capacity.open_to(holding.gang), asked, kept)
     return isinstance(answer, placements.Placement) and len(answer.grants) >= holding.gang.minimum

@@ -72,21 +72,21 @@ class BudgetUpdates:
         machine = self.core.machine
         namespace = gang.workload.identity.namespace
         budgets = self._corrected.get(namespace) or list(self._budgets.get(namespace, {}).values())
-        had = machine.common_budgets.covers.get(gang.key, ())
+        had = machine.records.covers.get(gang.key, ())
         if gang.key not in machine.held:
             return
         members = plan_members.evicted_with(self.core.cache, gang.workload)
         broken = disruption_budgets.broken(budgets, members)
-        if not (broken or budgets or had or gang.key in machine.budgets):
+        if not (broken or budgets or had or gang.key in machine.records.broken_budgets):
             return
         covering = {f"{namespace}/{budget['metadata']['name']}": budget for budget in budgets}
         pods = ((key, disruption_budgets.counted(budget, members)) for key, budget in sorted(covering.items()))
         cover = tuple((key, count) for key, count in pods if count)
-        if broken != machine.budgets.get(gang.key, 0) or cover != had:
+        if broken != machine.records.broken_budgets.get(gang.key, 0) or cover != had:
             self.decide(events.BudgetsChanged(gang.key, broken, cover), now)
         for key, _ in cover:
             allowed = disruption_budgets.allowed(covering[key])
-            if machine.common_budgets.allowed.get(key) != allowed:
+            if machine.disruptions.allowed.get(key) != allowed:
                 self.decide(events.BudgetAllows(key, allowed), now)
 
     def _correct(self, namespace: str) -> None:

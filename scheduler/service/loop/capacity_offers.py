@@ -46,13 +46,15 @@ class OfferSearch:
     _announced_fleet: int = -1
     _next_at: float = -math.inf
 
-    def due(self, core: decision_machine.Machine) -> float:
+    def due(self, core: decision_machine.MachineView) -> float:
         """Return the time of the next search or status refresh, or infinity."""
         first = max(self._free_at, min((at for _, at in self._waiting(core)), default=math.inf))
         news = len(core.queue.waiting) > LOOKED and self._announced_fleet != _fleet(core)
         return min(first, self._next_at) if news or self._behind else first
 
-    def turn(self, core: decision_machine.Machine, now: float) -> Iterator[tuple[str, capacity_search.Offer | None]]:
+    def turn(
+        self, core: decision_machine.MachineView, now: float
+    ) -> Iterator[tuple[str, capacity_search.Offer | None]]:
         """Run at most one search if the rate limit allows, and yield (gang name, offer) for each status to refresh.
 
         The offer is None if no preemption or move helps, or if the gang is too far back to get a search.
@@ -74,7 +76,7 @@ class OfferSearch:
             self.standing[name] = offer
         yield name, offer
 
-    def _next_behind(self, core: decision_machine.Machine, now: float) -> str:
+    def _next_behind(self, core: decision_machine.MachineView, now: float) -> str:
         """Return the next gang beyond the head of the queue whose wait reason needs a refresh, or ""."""
         if now < self._next_at:
             return ""
@@ -97,7 +99,7 @@ class OfferSearch:
         self._announced_fleet = -1
         self._asked = {name: (-1, at) for name, (_, at) in self._asked.items()}
 
-    def _waiting(self, core: decision_machine.Machine) -> Iterator[tuple[str, float]]:
+    def _waiting(self, core: decision_machine.MachineView) -> Iterator[tuple[str, float]]:
         """Yield the gangs at the head of the queue whose last search is outdated, each with the earliest time for the next."""
         for _, entry in zip(range(LOOKED), core.queue.in_order(), strict=False):
             asked, at = self._asked.get(entry.gang.name, (-1, -math.inf))
@@ -115,7 +117,7 @@ class ImmediateSearch:
     clock: Callable[[], float] = time.perf_counter
     _free_at: float = -math.inf
 
-    def offer(self, core: decision_machine.Machine, name: str, now: float) -> capacity_search.Offer | None:
+    def offer(self, core: decision_machine.MachineView, name: str, now: float) -> capacity_search.Offer | None:
         """Return a preemption or move that would let the gang start, or None if there is none or the time budget is spent."""
         if not core.config.offers or self._free_at > now + AGAIN_S:
             return None
@@ -125,25 +127,34 @@ class ImmediateSearch:
         return offer
 
 
-def _first(core: decision_machine.Machine) -> str:
+def _first(core: decision_machine.MachineView) -> str:
     """Return the name of the gang that blocks the head of the queue, or "" in queue modes that allow overtaking."""
     head = core.queue.head() if core.config.mode in ("fifo", "easy") else None
     return head.gang.name if head else ""
 
 
-def _rivals(core: decision_machine.Machine) -> int:
+def _rivals(core: decision_machine.MachineView) -> int:
     """Return the number of tenants with waiting gangs if fair sharing is on, otherwise 0."""
     return len(core.queue.of_tenant) if core.ledger.tree.fair else 0
 
 
-def _fleet(core: decision_machine.Machine) -> int:
+def _fleet(core: decision_machine.MachineView) -> int:
     """Return a hash that changes with the free capacity and with the head of the queue."""
     return hash((core.snapshot.version, _first(core), _rivals(core)))
 
 
-def _state(core: decision_machine.Machine) -> int:
+def _state(core: decision_machine.MachineView) -> int:
     """Return a hash of the inputs of an offer: free capacity, reservations, the head of the queue and possible victims."""
     starving = core.reservations.starving
     kept = starving and (starving.owner.name, starving.nodes), frozenset(core.reservations.of(Purpose.QUOTA))
     timed = core.next_deadline() if core.calendar.entries else 0.0, len(core.held.past_soft_limit)
-    return hash((core.snapshot.version, core.decisions, frozenset(core.budgets.items()), kept, timed, _fleet(core)))
+    return hash(
+        (
+            core.snapshot.version,
+            core.decisions,
+            frozenset(core.records.broken_budgets.items()),
+            kept,
+            timed,
+            _fleet(core),
+        )
+    )

@@ -166,7 +166,7 @@ class ControlLoop:
         return self.core.journal
 
     @property
-    def machine(self) -> decision_machine.Machine:
+    def machine(self) -> decision_machine.MachineView:
         """Return the decision machine. Only this loop may send it events."""
         return self.core.machine
 
@@ -222,7 +222,8 @@ class ControlLoop:
 
         It has reference cycles, which are not collected once `heap` has frozen them.
         """
-        self.machine.foreign = foreign_pods.ForeignPods()
+        machine = self.journal.machine if isinstance(self.journal, journals.Journal) else self.journal
+        machine.foreign = foreign_pods.ForeignPods()
         self.foreign.forget()
         self.packed = None
 

@@ -67,7 +67,8 @@ class Decisions(context.Context):
 
     def lasts_s(self, key: str) -> float | None:
         """Return the expected run time that determines a gang's queue deadline, for storing in its GangPlacement."""
-        return self.machine.lasts_s.get(key, self.places.lasts_s(key))
+        lasts_s = self.machine.records.of(key).lasts_s
+        return self.places.lasts_s(key) if lasts_s is None else lasts_s
 
     def turn_s(self, key: str, now: float, equal: gangs.Gang | None = None) -> float:
         """Return the sort key among gangs of equal priority: the gang's queue time, or infinity for a new gang.

@@ -22,7 +22,7 @@ OTHER = "other"
 _STATISTICS = (("min", min), ("median", statistics.median), ("max", max))
 
 
-def tenants(core: decision_machine.Machine) -> Mapping[str, str]:
+def tenants(core: decision_machine.MachineView) -> Mapping[str, str]:
     """Map each tenant to its metric label, which is its name, or `OTHER` beyond `MAX_TENANTS`."""
     waiting = Counter(entry.gang.tenant for entry in core.queue.waiting.values())
     used = core.ledger.used
@@ -32,7 +32,7 @@ def tenants(core: decision_machine.Machine) -> Mapping[str, str]:
 
 
 def families(
-    core: decision_machine.Machine, tracked: Iterable[tracked_gangs.TrackedGang], now: float
+    core: decision_machine.MachineView, tracked: Iterable[tracked_gangs.TrackedGang], now: float
 ) -> Iterator[metrics_core.Metric]:
     """Yield the gauges of gangs and tenants; `now` is on the machine's clock."""
     called = tenants(core)
@@ -93,7 +93,7 @@ def _running(held: Iterable[holdings.Holding]) -> Iterator[metrics_core.Metric]:
     )
 
 
-def _shares(core: decision_machine.Machine, called: Mapping[str, str]) -> Iterator[metrics_core.Metric]:
+def _shares(core: decision_machine.MachineView, called: Mapping[str, str]) -> Iterator[metrics_core.Metric]:
     used: Counter[str] = Counter()
     for tenant, milli in core.ledger.used.items():
         if tenant in called:
@@ -118,7 +118,9 @@ def _shares(core: decision_machine.Machine, called: Mapping[str, str]) -> Iterat
     yield gauge("muster_tenant_quota_gpus", "The nominal GPU quota of a tenant that has one.", ["tenant"], nominal)
 
 
-def _borrowing(core: decision_machine.Machine, called: Mapping[str, str], now: float) -> Iterator[metrics_core.Metric]:
+def _borrowing(
+    core: decision_machine.MachineView, called: Mapping[str, str], now: float
+) -> Iterator[metrics_core.Metric]:
     named = sorted(tenant for tenant, label in called.items() if label != OTHER and core.ledger.quotas)
     rows = [(tenant, summaries.of(core, tenant, now)) for tenant in named]
     borrowed = ((tenant, own.borrowed) for tenant, own in rows)

@@ -28,7 +28,7 @@ class Waste:
     _version: int = -1
     _gpus: float = 0.0
 
-    def families(self, core: decision_machine.Machine) -> Iterator[metrics_core.Metric]:
+    def families(self, core: decision_machine.MachineView) -> Iterator[metrics_core.Metric]:
         """Yield the fragmentation gauges. They have no samples if there is no target mix of pod requests."""
         gpus = self.gpus(core)
         yield metrics_core.GaugeMetricFamily(
@@ -48,7 +48,7 @@ class Waste:
             ratio,
         )
 
-    def gpus(self, core: decision_machine.Machine) -> float | None:
+    def gpus(self, core: decision_machine.MachineView) -> float | None:
         """Return the number of free GPUs that the average pod can't use, or None if there is no target mix of pod requests."""
         measure = self._compiled(core)
         if not measure.total:
@@ -60,7 +60,7 @@ class Waste:
             self._gpus, self._version = float(wasted.sum()) / measure.total / snapshots.FULL, snapshot.version
         return self._gpus
 
-    def _compiled(self, core: decision_machine.Machine) -> fragmentation.Fragmentation:
+    def _compiled(self, core: decision_machine.MachineView) -> fragmentation.Fragmentation:
         """Return the fragmentation measure for the policy's target workload, or else for the current gangs."""
         if core.scoring.target.items:
             return core.scoring.tables.whole
@@ -71,7 +71,7 @@ class Waste:
         return self._measure
 
 
-def observed(core: decision_machine.Machine) -> targets.TargetWorkload:
+def observed(core: decision_machine.MachineView) -> targets.TargetWorkload:
     """Return the `MAX_ITEMS` most frequent GPU pod requests of the running and waiting gangs, with their counts."""
     roles = [role for gang in core.held for role in gang.gang.roles]
     roles += [role for entry in core.queue.waiting.values() for role in entry.gang.roles]

@@ -46,7 +46,7 @@ class Worker:
     _process: asyncio.subprocess.Process | None = None
     _sent: topologies.Topology | None = None
 
-    async def ask(self, machine: decision_machine.Machine, past: past_gangs.PastGangs) -> Expectations:
+    async def ask(self, machine: decision_machine.MachineView, past: past_gangs.PastGangs) -> Expectations:
         """Have the subprocess forecast the start times of the waiting gangs. `machine` must be a copy.
 
         Raises
@@ -151,7 +151,7 @@ def main() -> None:
         heap.trim()
 
 
-def looked(machine: decision_machine.Machine, past: past_gangs.PastGangs) -> Expectations:
+def looked(machine: decision_machine.MachineView, past: past_gangs.PastGangs) -> Expectations:
     """Estimate start times from up to `start_times.FUTURES` simulations: as many as fit in `LONGEST_S`, and at least one."""
     end = time.monotonic() + LONGEST_S
     looks: list[Mapping[str, float]] = []

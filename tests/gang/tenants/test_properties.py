@@ -75,7 +75,7 @@ def check_limits(teams, tree, idle):
 
 def check_prospects(machine):
     """The shortcut that spares a search for victims never hides one."""
-    found = prospects.of(machine.ledger, machine.held, machine.now)
+    found = prospects.of(machine.ledger, machine.held, machine.now, machine.records.claimed_share)
     for entry in machine.queue.waiting.values():
         gang, holders = machine.ledger.startable(entry.gang, own=True), machine.holders(machine.now, entry.gang)
         if not found.may_have_victims(entry.gang):

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import yaml
 
+from scheduler.gang.queries import gang_times
 from scheduler.model import names
 from scheduler.service import extender_preemption
 from tests.support import scenarios
@@ -123,6 +124,6 @@ def test_the_job_of_the_manual_has_its_limits(tmp_path, monkeypatch):
         cluster.control()
         await asyncio.sleep(5)
         [holding] = scenarios.machine(cluster).held
-        assert scenarios.machine(cluster).limits(holding.gang) == (0, 2 * 3600, 8 * 3600)
+        assert gang_times.limits(scenarios.machine(cluster), holding.gang) == (0, 2 * 3600, 8 * 3600)
 
     scenarios.run(tmp_path, monkeypatch, play)

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.gang import effects, events, machine_state, queue_config
+from scheduler.gang import effects, events, queue_config
 from scheduler.gang.diagnosis import diagnoses
+from scheduler.gang.parts import cluster_capacity
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle.views.capacity import node_demand
 from scheduler.messages import gang_messages, refusal_messages
@@ -559,7 +560,7 @@ def test_roles_tolerate_a_device_taint_however_each_reports_it() -> None:
     wide, narrow = node_constraints.Toleration("xid", "Exists"), node_constraints.Toleration("xid", value="79")
     asked = (requests.PodRequest(gpus=1, device_tolerations=(each,)) for each in (wide, narrow))
     both = gangs.Gang("g", tuple(gangs.Role(name, 1, each) for name, each in zip("ab", asked, strict=True)))
-    assert machine_state.tolerated_by_all(both) == (narrow,)
+    assert cluster_capacity.tolerated_by_all(both) == (narrow,)
 
 
 def _either(name: str, count: int, first: gangs.Role, second: gangs.Role) -> gangs.Role:

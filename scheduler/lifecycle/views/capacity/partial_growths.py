@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from scheduler.gang import decision_machine
 from scheduler.gang.constraints import growing_gangs
+from scheduler.gang.queries import exclusions, placing, refilling
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import running_parts
 from scheduler.model import gangs
@@ -20,7 +21,7 @@ Members = tuple[observed_gangs.Member, ...]
 
 
 def find(
-    machine: decision_machine.Machine, gang: tracked_gangs.TrackedGang, seen: observed_gangs.ObservedGang
+    machine: decision_machine.MachineView, gang: tracked_gangs.TrackedGang, seen: observed_gangs.ObservedGang
 ) -> observed_gangs.ObservedGang | None:
     """Return the running gang plus a subset of its new pods that fits, or None. Larger subsets are preferred.
 
@@ -39,7 +40,7 @@ def find(
 
 
 def contested(
-    machine: decision_machine.Machine,
+    machine: decision_machine.MachineView,
     gang: tracked_gangs.TrackedGang,
     seen: observed_gangs.ObservedGang,
     now: float,
@@ -91,18 +92,18 @@ def _whole_roles(gang: gangs.Gang) -> dict[str, int]:
 
 
 def _fits(
-    machine: decision_machine.Machine, gang: tracked_gangs.TrackedGang, part: observed_gangs.ObservedGang
+    machine: decision_machine.MachineView, gang: tracked_gangs.TrackedGang, part: observed_gangs.ObservedGang
 ) -> bool:
     """Return whether `part` fits the free capacity and the tenant's quota while its running pods stay in place."""
     held, asked = machine.held[gang.key].placement.grants, part.gang
     assert asked is not None
-    if machine.beyond_quota(asked) is not None:
+    if exclusions.beyond_quota(machine, asked) is not None:
         return False
     stays = gang.stays(tuple(member.pod.uid for member in part.members))
     kept = {rank: held[old] for rank, old in enumerate(stays) if 0 <= old < len(held)}
-    available = machine.open_to(asked).copy()
+    available = machine.capacity.open_to(asked).copy()
     bulk.release_all(available, [grant for old, grant in enumerate(held) if old not in stays])
-    answer = machine.fill(available, machine.asked(asked), kept)
+    answer = refilling.fill(machine, available, placing.asked(machine, asked), kept)
     return isinstance(answer, placements.Placement)
 
 

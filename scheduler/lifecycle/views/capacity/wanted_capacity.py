@@ -5,6 +5,7 @@ import math
 from collections.abc import Iterator, Sequence
 
 from scheduler.gang import decision_machine, preemptible_gangs, replacements
+from scheduler.gang.queries import placing, refilling
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs
 from scheduler.placement import placements
@@ -14,12 +15,12 @@ TRIED = 32
 """The maximum number of waiting gangs to try, smallest first. The searches block the control loop."""
 
 
-def is_selected(machine: decision_machine.Machine, holder: str, node: str) -> bool:
+def is_selected(machine: decision_machine.MachineView, holder: str, node: str) -> bool:
     """Return whether a gang with at least the priority of gang `holder` waits for capacity and may run on `node`."""
     return is_any_selected(machine, holder, frozenset({node}))
 
 
-def is_any_selected(machine: decision_machine.Machine, holder: str, nodes: frozenset[str]) -> bool:
+def is_any_selected(machine: decision_machine.MachineView, holder: str, nodes: frozenset[str]) -> bool:
     """Return whether a gang with at least the priority of gang `holder` waits for capacity and may run on any of `nodes`."""
     least = machine.held[holder].gang.victim_priority if holder in machine.held else math.inf
     rivals = (gang for gang, _ in _lacking(machine, holder) if gang.priority >= least)
@@ -27,7 +28,7 @@ def is_any_selected(machine: decision_machine.Machine, holder: str, nodes: froze
 
 
 def is_needed(
-    machine: decision_machine.Machine,
+    machine: decision_machine.MachineView,
     holder: gangs.Gang,
     own: Sequence[snapshots.Grant],
     idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
@@ -41,7 +42,7 @@ def is_needed(
 
 
 def needed_nodes(
-    machine: decision_machine.Machine,
+    machine: decision_machine.MachineView,
     holder: gangs.Gang,
     own: Sequence[snapshots.Grant],
     idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
@@ -50,8 +51,8 @@ def needed_nodes(
 
     def nodes(gang: gangs.Gang, kept: replacements.Kept, freed: Sequence[snapshots.Grant]) -> set[int]:
         entry = machine.queue.waiting.get(gang.name)
-        asked = machine.asked_whole(entry) if entry else machine.asked(gang)
-        answer = machine.fill(machine.open_soon(gang, freed), asked, kept)
+        asked = placing.asked_whole(machine, entry) if entry else placing.asked(machine, gang)
+        answer = refilling.fill(machine, machine.capacity.open_soon(gang, freed), asked, kept)
         grants = answer.grants if isinstance(answer, placements.Placement) else ()
         return {grant.node for rank, grant in enumerate(grants) if rank not in kept}
 
@@ -73,9 +74,9 @@ def _may_evict(gang: gangs.Gang, holder: gangs.Gang) -> bool:
     return gang.preempts and gang.priority >= holder.victim_priority and gang.name != holder.name
 
 
-def _lacking(machine: decision_machine.Machine, holder: str) -> Iterator[tuple[gangs.Gang, replacements.Kept]]:
+def _lacking(machine: decision_machine.MachineView, holder: str) -> Iterator[tuple[gangs.Gang, replacements.Kept]]:
     """Yield the other gangs that have quota but wait for capacity, each with the grants of its running pods."""
     yield from ((entry.gang, {}) for entry in machine.queue.waiting.values() if machine.ledger.allows(entry.gang))
     for name, short in machine.reservations.of(Purpose.MISSING_PODS).items():
         if name != holder and name in machine.held:
-            yield short.owner, machine.staying(short.owner, short.stays)
+            yield short.owner, refilling.staying(machine, short.owner, short.stays)

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from scheduler.cluster import fleet, subscriptions
 from scheduler.gang import capacity_search, decision_machine
+from scheduler.gang.queries import refilling
 from scheduler.lifecycle import gang_registry, tracked_gangs
 from scheduler.lifecycle.views import gang_views, workload_priorities
 from scheduler.objects import volumes
@@ -34,7 +35,7 @@ class VolumeHolders:
     view: gang_views.GangView
     compiled: fleet.Compiled
     registry: gang_registry.GangRegistry
-    machine: decision_machine.Machine
+    machine: decision_machine.MachineView
     members: Mapping[str, str]
     priorities: workload_priorities.WorkloadPriorities
 
@@ -88,7 +89,7 @@ class VolumeHolders:
         sets = capacity_search.victim_sets(seen.gang, machine.holders(now))
         if not leaving <= {victim.gang.name for _, weaker in sets for victim in weaker}:
             return False
-        return machine.fits_without(seen.gang, (), sorted({*leaving, gang.key}))
+        return refilling.fits_without(machine, seen.gang, (), sorted({*leaving, gang.key}))
 
     def _as_if_gone(
         self, gang: tracked_gangs.TrackedGang, holders: Collection[str]

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 
 from scheduler.gang import capacity_search, decision_machine
+from scheduler.gang.queries import placing, refilling
 from scheduler.lifecycle import tracked_gangs
 from scheduler.placement import placements
 from scheduler.snapshot import bulk, snapshots
@@ -18,7 +19,7 @@ New nodes seldom arrive sooner.
 
 
 def find(
-    machine: decision_machine.Machine,
+    machine: decision_machine.MachineView,
     gang: tracked_gangs.TrackedGang,
     stands: plans.Plan | None,
     occupied: Collection[str],
@@ -44,7 +45,7 @@ def find(
     if gang.plan is None or gang.key not in machine.held:
         return None
     holding = machine.held[gang.key]
-    planned, available = holding.placement, machine.open_to(holding.gang).copy()
+    planned, available = holding.placement, machine.capacity.open_to(holding.gang).copy()
     written = {pod.uid for pod in stands.pods} if stands is not None else set()
     kept = {rank: grant for rank, grant in enumerate(planned.grants) if gang.ranked[rank] in written}
     if stands is None:  # the gang may reuse its grants on nodes that are not occupied
@@ -54,7 +55,7 @@ def find(
     widest = levels.index(planned.level) if gang.stays_near else 0
 
     def fits(available: snapshots.Snapshot) -> bool:
-        answer = machine.fill(available, machine.asked(holding.gang), kept)
+        answer = refilling.fill(machine, available, placing.asked(machine, holding.gang), kept)
         return isinstance(answer, placements.Placement) and levels.index(answer.level) >= widest
 
     if fits(available):
@@ -72,7 +73,7 @@ def find(
 
 
 def _reservations(
-    machine: decision_machine.Machine, gang: tracked_gangs.TrackedGang, unused: Collection[str]
+    machine: decision_machine.MachineView, gang: tracked_gangs.TrackedGang, unused: Collection[str]
 ) -> Iterator[Names]:
     """Yield candidate sets of preemptible `unused` gangs: each alone, lowest priority first, and then all together."""
     if not (machine.config.preempt and unused):

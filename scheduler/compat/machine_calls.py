@@ -1,0 +1,100 @@
+"""The members that the decision machine had in release f5088670, and that belong to its parts today."""
+
+import functools
+import operator
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from scheduler.gang import machine_state, shared_budgets
+from scheduler.gang.parts import cluster_capacity, gang_memory, node_health
+from scheduler.model import gangs
+
+State = machine_state.MachineState
+
+
+def _method(part: str, method: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(method)
+    def call(self: State, *args: Any, **kwargs: Any) -> Any:
+        return method(operator.attrgetter(part)(self), *args, **kwargs)
+
+    return call
+
+
+def _attribute(part: str, name: str) -> property:
+    owner = operator.attrgetter(part)
+    return property(lambda state: getattr(owner(state), name), lambda state, value: setattr(owner(state), name, value))
+
+
+def _by_gang(
+    read: Callable[[gang_memory.Record], Any], write: Callable[[gang_memory.GangMemory, str, Any], None]
+) -> property:
+    """Return a property that presents one fact of all records as a dictionary. None stands for no entry."""
+
+    def get(state: State) -> dict[str, Any]:
+        return {name: value for name in state.records if (value := read(state.records.of(name))) is not None}
+
+    def assign(state: State, values: Mapping[str, Any]) -> None:
+        for name in {**get(state), **values}:
+            write(state.records, name, values.get(name))
+
+    return property(get, assign)
+
+
+def _set_broken(records: gang_memory.GangMemory, name: str, broken: int | None) -> None:
+    records.set_budgets(name, broken or 0, records.of(name).cover)
+
+
+def _set_hidden(records: gang_memory.GangMemory, name: str, gang: gangs.Gang | None) -> None:
+    _, holders, started_at = records.of(name).hidden or (None, (), 0.0)
+    records.set_hidden(name, gang_memory.Hidden(gang, holders, started_at) if gang else None)
+
+
+def _set_hidden_as(records: gang_memory.GangMemory, name: str, held_as: tuple[tuple[str, ...], float] | None) -> None:
+    if gang := records.hidden_gang(name):
+        holders, started_at = held_as or ((), 0.0)
+        records.set_hidden(name, gang_memory.Hidden(gang, holders, started_at))
+
+
+def _set_common_budgets(state: State, shared: shared_budgets.SharedBudgets) -> None:
+    state.disruptions.allowed = dict(shared.allowed)
+    for name in {**state.records.covers, **shared.covers}:
+        state.records.set_budgets(name, state.records.of(name).broken_budgets, shared.covers.get(name, ()))
+
+
+give_back = _method("capacity", cluster_capacity.ClusterCapacity.give_back)
+hold_again = _method("capacity", cluster_capacity.ClusterCapacity.hold_again)
+idle_for = _method("capacity", cluster_capacity.ClusterCapacity.idle_for)
+open_soon = _method("capacity", cluster_capacity.ClusterCapacity.open_soon)
+open_to = _method("capacity", cluster_capacity.ClusterCapacity.open_to)
+set_gpu_failed = _method("capacity", cluster_capacity.ClusterCapacity.set_gpu_failed)
+settle = _method("capacity", cluster_capacity.ClusterCapacity.settle)
+taint = _method("capacity", cluster_capacity.ClusterCapacity.taint)
+take = _method("capacity", cluster_capacity.ClusterCapacity.take)
+take_down = _method("capacity.health", node_health.NodeHealth.take_down)
+
+entrances = _attribute("capacity.health", "entrances")
+pressing = _attribute("capacity.assumed", "preemptor")
+pressed = _attribute("capacity.assumed", "gone")
+
+submitted = _by_gang(lambda record: record.submitted, gang_memory.GangMemory.set_submitted)
+lasts_s = _by_gang(lambda record: record.lasts_s, gang_memory.GangMemory.set_estimate)
+budgets = _by_gang(lambda record: record.broken_budgets or None, _set_broken)
+hidden = _by_gang(lambda record: record.hidden and record.hidden.gang, _set_hidden)
+hidden_as = _by_gang(lambda record: record.hidden and record.hidden[1:], _set_hidden_as)
+common_budgets = property(lambda state: state.holders(state.now).shared, _set_common_budgets)
+
+
+def expected_s(self: State, gang: gangs.Gang) -> float:
+    return self.runs.own_s(gang)
+
+
+def press(self: State, gang: gangs.Gang, everywhere: bool = False) -> bool:
+    return self.capacity.assume_preemption(gang, self.held, everywhere)
+
+
+def copy_budgets(self: shared_budgets.SharedBudgets) -> shared_budgets.SharedBudgets:
+    return shared_budgets.SharedBudgets(dict(self.allowed), dict(self.covers))
+
+
+def set_cover(self: shared_budgets.SharedBudgets, gang: str, cover: shared_budgets.Cover) -> None:
+    self.covers = {name: each for name, each in {**self.covers, gang: cover}.items() if each}

@@ -1,0 +1,82 @@
+"""Handles events about nodes and devices. Each handler returns whether a scheduling pass is needed."""
+
+from dataclasses import replace
+
+from scheduler.gang import effects, fleet_changes, holdings, machine_state
+from scheduler.gang.handlers import gang_repairs
+from scheduler.gang.parts import node_health
+from scheduler.gang.reservations import calendars
+from scheduler.placement import scorings
+
+
+def mark_down(state: machine_state.MachineState, node: str, why: node_health.Outage, now: float) -> bool:
+    row = state.scoring.topology.row.get(node)
+    if row is None or state.capacity.health.is_down(node, why):
+        return False
+    if why == "failed":
+        for holding in state.held.on_node(row):
+            state.evict(holding, effects.Eviction.NODE_FAILED, now)
+    state.capacity.set_down(node, why)
+    calendars.on_node_down(state, node)
+    return True
+
+
+def mark_up(state: machine_state.MachineState, node: str, why: node_health.Outage) -> bool:
+    back = state.capacity.set_up(node, why)
+    if back:
+        calendars.on_node_up(state)
+    return back
+
+
+def device_failed(state: machine_state.MachineState, node: str, gpu: int, evict: bool, now: float) -> bool:
+    row = state.scoring.topology.row.get(node)
+    if row is None or gpu >= int(state.scoring.topology.gpus[row]):
+        return False
+    if not evict:
+        state.capacity.taint(node, gpu)
+        return False
+    state.capacity.health.untaint(node, gpu)
+    if (node, gpu) in state.capacity.health.failed_gpus:
+        return False
+    for holding in state.held.on_gpu(row, gpu):
+        state.evict(holding, effects.Eviction.DEVICE_FAILED, now)
+    state.capacity.set_gpu_failed(node, gpu, True)
+    return True
+
+
+def device_repaired(state: machine_state.MachineState, node: str, gpu: int) -> bool:
+    state.capacity.health.untaint(node, gpu)
+    if (node, gpu) not in state.capacity.health.failed_gpus:
+        return False
+    state.capacity.set_gpu_failed(node, gpu, False)
+    return True
+
+
+def topology_changed(state: machine_state.MachineState, compiled: scorings.Scoring, now: float) -> bool:
+    """Switch to a new cluster topology, carrying allocations over by node name.
+
+    Gangs that lost devices are repaired or evicted, and waiting gangs that can no longer ever fit are rejected.
+    """
+    before = state.scoring.topology
+    displaced = fleet_changes.carry_over(state.capacity, state.held, compiled.topology)
+    state.set_topology(compiled)
+    broken = []
+    for holding in displaced.gangs:
+        left = holdings.left(holding, before, compiled.topology)
+        kept = {} if state.capacity.hold_first(tuple(left.values()), ()) else left
+        if len(kept) == len(holding.placement.grants):
+            state.held.replace(holding, replace(holding.placement, grants=tuple(kept.values())))
+        else:
+            broken.append((holding, kept))
+    state.capacity.finish_topology_change(displaced.nodes)
+    calendars.on_topology_change(state)
+    for holding, kept in broken:  # Only after all other gangs have their devices again.
+        gang_repairs.mend(state, holding, kept, now)
+    possible = set()
+    for entry in state.queue.in_order():
+        if entry.shape not in possible:
+            if (never := state.never(entry.gang)) is None:
+                possible.add(entry.shape)
+            else:
+                state.drop(entry, never)
+    return True

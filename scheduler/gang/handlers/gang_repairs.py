@@ -1,0 +1,287 @@
+"""Handles changes in a gang's pods: resizes running gangs, and replaces the pods and devices that they lose."""
+
+import bisect
+import math
+from dataclasses import replace
+
+from scheduler.gang import capacity_search, effects, events, holdings, machine_state, replacements
+from scheduler.gang.constraints import growing_gangs
+from scheduler.gang.handlers import gang_starts
+from scheduler.gang.queries import exclusions, placing, refilling
+from scheduler.gang.replacements import Kept
+from scheduler.gang.reservations import reserved_capacity
+from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.model import gangs, reasons
+from scheduler.placement import placements
+from scheduler.placement.evictions import victim_search
+from scheduler.snapshot import snapshots
+
+VICTIMS = 32
+"""How many gangs, lowest priority first, are tried as the single victim for a running gang's missing pods."""
+
+
+def change(state: machine_state.MachineState, event: events.GangChanged, now: float) -> bool:
+    """Apply a change in a gang's pods: update a waiting gang, or resize a running one if capacity and quota allow."""
+    gang, stays = event.gang, event.stays
+    entry = state.queue.waiting.get(gang.name)
+    if entry is not None:
+        returns, entry.absent = entry.absent and state.config.preempt, False
+        has_estimate = state.records.of(gang.name).lasts_s is not None
+        if has_estimate and entry.gang.expected_s != gang.expected_s:  # The user changed the estimate.
+            state.records.set_estimate(gang.name, state.runs.own_s(gang))
+        if entry.gang != gang:
+            state.queue.remove(gang.name)
+            state.admit(gang, entry.number, entry.since)
+        return returns or entry.gang != gang
+    state.records.update_back_off(gang)
+    if gang.name not in state.held:
+        return False
+    if not stays and _got_its_id(state.held[gang.name], gang):
+        stays = tuple(range(gang.size))
+        event = replace(event, stays=stays)
+    resized = _resize(state, event)
+    holding = state.held[gang.name]
+    grants = holding.placement.grants
+    before, kept = state.reservations.remove(Purpose.MISSING_PODS, gang.name), refilling.staying(state, gang, stays)
+    opened = resized or (before is not None and bool(before.nodes))
+    if holding.gang == gang and stays == tuple(range(len(grants))):
+        return opened
+    if event.evicts:
+        opened |= _clear_for(state, event, now)
+    beyond = exclusions.beyond_quota(state, gang)
+    if beyond is not None and not stays:
+        # No pod runs yet, so requeue the gang. It starts with as many pods as its quota allows, or waits.
+        state.release(gang.name)
+        state.admit(gang, holding.number, now)
+        return True
+    if beyond is not None:
+        state.outbox.emit(effects.Wait(gang, beyond, state.outbox.because))
+        return opened
+    if _refill(state, holding, event, kept, now):
+        return True
+    if len(kept) < gang.minimum:
+        key = reserved_capacity.ahead_of_equals(gang)
+        state.reservations.add(Reservation(Purpose.MISSING_PODS, gang, key, stays=stays))
+        return _end_standstill(state, gang.name, now) or opened
+    return opened
+
+
+def _clear_for(state: machine_state.MachineState, event: events.GangChanged, now: float) -> bool:
+    """Preempt other gangs so that a running gang's new pods fit; return whether any were preempted."""
+    leaving = growing_gangs.Growth(state, event.gang, event.stays).leaving(now)
+    for other in leaving:
+        state.preempt(state.held[other.name], other.pods, other.reason, now)
+    return bool(leaving)
+
+
+def _resize(state: machine_state.MachineState, event: events.GangChanged) -> bool:
+    """Update the remaining pods' grants to their current CPU, memory and other requests; return whether any changed."""
+    holding = state.held[event.gang.name]
+    before = holding.placement.grants
+    grants = list(before)
+    for old, (_, role, _) in zip(event.stays, event.gang.ranks(), strict=False):
+        if 0 <= old < len(grants):
+            asked = role.request
+            grants[old] = replace(
+                grants[old], cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=asked.resources
+            )
+    changed = [rank for rank, grant in enumerate(before) if grant != grants[rank]]
+    if not changed:
+        return False
+    had, has = [before[rank] for rank in changed], [grants[rank] for rank in changed]
+    state.capacity.release(had)
+    state.capacity.hold_again(has)  # The pods are running, so this may overcommit the node.
+    state.held.replace(holding, replace(holding.placement, grants=tuple(grants)))
+    state.capacity.settle(has)
+    return True
+
+
+def _end_standstill(state: machine_state.MachineState, name: str, now: float) -> bool:
+    """Break a deadlock between two gangs that both miss pods, by evicting one if that lets the other become complete.
+
+    The survivor is chosen by priority, then by disruption budget, then by submission order. Returns whether a gang
+    was evicted.
+    """
+    short = state.reservations.of(Purpose.MISSING_PODS)
+
+    def order(holding: holdings.Holding) -> tuple[int, bool, int]:
+        key = holding.gang.name
+        guarded = key in state.records.broken_budgets and short[key].owner.waits_in_place
+        return -holding.gang.priority, not guarded, holding.number
+
+    for other in [other for other in short if other != name]:
+        both = state.held[name], state.held[other]
+        stays, leaves = sorted(both, key=order)
+        # The holding has the settings from the gang's last allocation. The reservation has the current ones.
+        if not (leaves.gang.movable and leaves.may_leave) or short[leaves.gang.name].owner.waits_in_place:
+            continue
+        asks = short[stays.gang.name]
+        kept = refilling.staying(state, asks.owner, asks.stays)
+        if refilling.fits_now(state, stays, asks.owner, kept):
+            continue  # Capacity has appeared, and the gang has not retried yet.
+        free = state.capacity.open_to(asks.owner, leaves.placement.grants)
+        asked = placing.asked(state, asks.owner, gone=(leaves.gang.name,))
+        if isinstance(refilling.fill_in(state, free, asked, kept, gone=(leaves.gang.name,)), placements.Placement):
+            state.evict(leaves, effects.Eviction.MEMBER_LOST, now)
+            return True
+    return False
+
+
+def _refill(
+    state: machine_state.MachineState, holding: holdings.Holding, event: events.GangChanged, kept: Kept, now: float
+) -> bool:
+    """Allocate devices for a running gang's missing pods next to those in `kept`; return whether its allocation changed.
+
+    Without capacity, a gang that still has its minimum size keeps running. A smaller one is evicted if it fits
+    elsewhere as a whole. Otherwise it keeps its allocation, including nodes that may come back.
+    """
+    gang, before = event.gang, holding.placement
+    gone = refilling.not_kept(before, kept)
+    state.capacity.give_back(gone)  # A device that was tainted meanwhile must not go to the replacement.
+    answer = refilling.fill_beside(state, before, event, kept) or refilling.place_missing(
+        state, gang, kept, replacements.choices(before, kept)
+    )
+    if isinstance(answer, reasons.Rejection):
+        answer = refilling.fill_as_before(state, before, gang, kept, gone) or answer
+    stands = isinstance(answer, reasons.Rejection) and len(kept) < gang.minimum
+    if stands and not refilling.should_move(state, gang, kept) and _preempt_one(state, event, kept, now):
+        answer = refilling.place_missing(state, gang, kept, replacements.choices(before, kept))
+    if isinstance(answer, placements.Placement):
+        _exchange(state, holding, answer, kept, now)
+        return True
+    lacks = len(kept) < gang.minimum and (holding.crippled or len(kept) < len(before.grants))
+    if lacks and refilling.should_move(state, gang, kept):
+        state.forget_holding(gang.name)
+        state.capacity.give_back(tuple(kept.values()))
+        state.capacity.settle(gone)
+        state.requeue(replace(holding, gang=gang), effects.Eviction.MEMBER_LOST, now)
+        return True
+    state.capacity.hold_again(gone)
+    if not kept and holding.expires < math.inf:
+        # No pod has used the reserved devices, so free them and queue the changed gang.
+        state.release(gang.name)
+        state.admit(gang, holding.number, now)
+        return True
+    state.outbox.emit(effects.Wait(gang, answer, state.outbox.because))
+    return False
+
+
+def _preempt_one(state: machine_state.MachineState, event: events.GangChanged, kept: Kept, now: float) -> bool:
+    """Preempt a single gang so that a gang below its minimum size gets its missing pods; return whether one was found."""
+    if not (state.config.preempt and event.gang.preempts):
+        return False
+    for reason, weaker in capacity_search.victim_sets(event.gang, state.holders(now), shrink=state.config.shrink):
+        others = [victim for victim in weaker if victim.gang.name != event.gang.name]
+        others.sort(key=lambda other: (not state.held[other.gang.name].ending, other.gang.priority, other.burden))
+        for victim in others[:VICTIMS]:
+            holding = state.held[victim.gang.name]
+            gone = (victim.gang.name,) if holding.gang.preemptible else ()
+            free, asked = state.capacity.open_to(event.gang, victim.grants), placing.asked(state, event.gang, gone=gone)
+            answer = refilling.fill_in(state, free, asked, kept, gone=gone)
+            if isinstance(answer, placements.Placement):
+                state.preempt(holding, _may_keep(state, victim, event.gang, kept, now), reason, now)
+                return True
+    return False
+
+
+def _may_keep(
+    state: machine_state.MachineState, victim: victim_search.Running, gang: gangs.Gang, kept: Kept, now: float
+) -> int:
+    """Return how many pods an elastic victim can keep while the missing pods of `gang` still fit; 0 for a full eviction."""
+    elastic = state.holders(now).elastic(victim) if state.config.shrink else None
+    sizes = elastic.sizes if elastic else ()
+
+    def is_too_many(pods: int) -> bool:
+        free = state.capacity.open_to(gang, state.held[victim.gang.name].placement.grants[pods:])
+        return isinstance(refilling.fill_in(state, free, placing.asked(state, gang), kept), reasons.Rejection)
+
+    able = bisect.bisect(sizes, False, key=is_too_many)
+    return sizes[able - 1] if able else 0
+
+
+def _exchange(
+    state: machine_state.MachineState,
+    holding: holdings.Holding,
+    placement: placements.Placement,
+    kept: Kept,
+    now: float,
+    keeps: tuple[int, ...] = (),
+) -> None:
+    """Switch a running gang to `placement`: allocate the grants that are not in `kept`, and emit `Refill`.
+
+    For `keeps`, see `effects.Refill`.
+    """
+    new = tuple(rank for rank in range(len(placement.grants)) if rank not in kept)
+    state.capacity.take(placement.gang, [placement.grants[rank] for rank in new])
+    followed = state.reservations.of(Purpose.FOLLOWERS).get(holding.gang.name)
+    state.forget_holding(holding.gang.name)
+    state.count_decision()
+    ran_s = holding.ran_s(now)
+    changed = holdings.Holding(
+        placement.gang,
+        placement,
+        holding.number,
+        state.decisions,
+        now,
+        crippled=bool(keeps),
+        earlier_s=ran_s,
+        saved_at=holding.saved_at,
+        hangs=holding.hangs,
+    )
+    state.keep(changed, confirmed=True)  # The gang is running, so its allocation must not expire.
+    if new:
+        gang_starts.recount_followers(state, placement.gang)
+        gang_starts.reserve_for_followers(state, placement.gang, placement.grants, now)
+    elif followed is not None and _followers(holding.gang) == _followers(placement.gang):
+        key = reserved_capacity.ahead_of_equals(placement.gang)
+        state.reservations.add(replace(followed, owner=placement.gang, key=key))
+    state.outbox.emit(effects.Refill(placement.gang, placement, new, state.decisions, state.outbox.because, keeps))
+
+
+def mend(
+    state: machine_state.MachineState, holding: holdings.Holding, kept: dict[int, snapshots.Grant], now: float
+) -> None:
+    """Replace the devices that a running gang lost in a topology change.
+
+    If that fails, the gang is evicted when it is below its minimum size and fits elsewhere as a whole. Otherwise
+    its remaining pods keep running.
+    """
+    if kept and holding.expires == math.inf:
+        gang, before = holding.counted(), dict(enumerate(holding.placement.choices))
+        answer = refilling.place_missing(
+            state, gang, kept, {rank: pick for rank, pick in before.items() if rank in kept}
+        )
+        if isinstance(answer, placements.Placement):
+            _exchange(state, holding, replace(answer, gang=holding.gang), kept, now)
+            return
+        # Whether a budget allows evicting the rest is only decided when the replacement pods arrive.
+        stays = len(kept) >= gang.minimum or gang.name in state.records.broken_budgets
+        if stays or not refilling.fits_elsewhere(state, gang, kept):
+            _run_on(state, holding, kept, now)
+            return
+    state.capacity.give_back(tuple(kept.values()))
+    state.forget_holding(holding.gang.name)
+    state.requeue(holding, effects.Eviction.NODE_REMOVED, now)
+
+
+def _run_on(
+    state: machine_state.MachineState, holding: holdings.Holding, kept: dict[int, snapshots.Grant], now: float
+) -> None:
+    """Shrink a gang to its surviving pods in `kept`, renumbering their ranks, until replacements are requested."""
+    keeps = tuple(sorted(kept))
+    grants, picks = tuple(kept[rank] for rank in keeps), holding.placement.choices
+    gang = gangs.left(holding.gang, keeps)
+    rest = replacements.located(state.snapshot.topology, gang, grants, state.scoring, state.tiers)
+    rest = replace(rest, choices=tuple(picks[rank] for rank in keeps) if picks else ())
+    _exchange(state, holding, rest, dict(enumerate(grants)), now, keeps)
+
+
+def _got_its_id(holding: holdings.Holding, gang: gangs.Gang) -> bool:
+    """Return whether `gang` differs from the fully allocated gang in `holding` only by having gained a decision ID."""
+    whole = len(holding.placement.grants) == gang.size
+    return whole and bool(gang.decision_id) and holding.gang == replace(gang, decision_id="")
+
+
+def _followers(gang: gangs.Gang) -> list[tuple[int, gangs.Followers | None]]:
+    """Return each role's pod count and its followers."""
+    return [(role.count, role.followers) for role in gang.roles]

@@ -1,0 +1,106 @@
+"""Starts a gang, and reserves nodes for the pods that running gangs still expect."""
+
+import functools
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+
+from scheduler.gang import effects, holdings, machine_state, queues
+from scheduler.gang.constraints import spread_placement
+from scheduler.gang.queries import placing, refilling
+from scheduler.gang.reservations import followed_gangs, reserved_capacity, short_gangs
+from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.model import gangs
+from scheduler.placement import placements
+from scheduler.snapshot import snapshots
+
+
+def start(
+    state: machine_state.MachineState, entry: queues.Waiting, placement: placements.Placement, now: float
+) -> None:
+    """Dequeue a gang, allocate its placement, emit `Start`, and reserve nodes for its followers."""
+    gang = entry.gang
+    if gang.stateful:
+        placement = spread_placement.in_turns(state.scoring.topology, gang, placement)
+    placement = replace(placement, policy=state.scoring.for_gang(gang).policy.metadata.name)
+    state.queue.remove(gang.name)
+    state.capacity.take(gang, placement.grants)
+    state.count_decision()
+    state.keep(holdings.Holding(gang, placement, entry.number, state.decisions, now), confirmed=False)
+    state.outbox.emit(effects.Start(gang, placement, state.decisions, state.outbox.because))
+    for each in _of_leaders(state, gang):  # Nodes stay reserved only for followers that have not started yet.
+        _await(state, replace(each, until=now + short_gangs.LEADER_S), each.pods - gang.size)
+    reserve_for_followers(state, gang, placement.grants, now)
+
+
+def reserve_for_missing_pods(state: machine_state.MachineState, now: float) -> None:
+    """Reserve the nodes on which the missing pods of running gangs would fit now."""
+    if not (by_owner := state.reservations.of(Purpose.MISSING_PODS)):
+        return
+    short = sorted(by_owner.values(), key=lambda each: (each.key, state.held[each.owner.name].number))
+    asked = [(placing.asked(state, each.owner), refilling.staying(state, each.owner, each.stays)) for each in short]
+    fill = functools.partial(refilling.fill, state)
+    for each, nodes in zip(short, short_gangs.nodes_for(state.search, asked, fill), strict=True):
+        until = min(each.until, now + short_gangs.MISSING_PODS_S) if nodes else math.inf
+        state.reservations.add(replace(each, nodes=nodes, until=until))
+
+
+def reserve_for_followers(
+    state: machine_state.MachineState, gang: gangs.Gang, grants: Sequence[snapshots.Grant], now: float
+) -> None:
+    """Reserve nodes for the follower pods of newly placed leaders, avoiding other followers' reservations if possible."""
+    whole = followed_gangs.with_followers(gang, state.scoring.topology)
+    if whole.size == gang.size or whole.size <= len(by_rank := _grants_by_rank(state, gang, whole, grants)):
+        return
+    asked, others = placing.asked(state, whole), state.reservations.of(Purpose.FOLLOWERS)
+    taken = {node for name, other in others.items() if name != gang.name for node in other.nodes}
+    [nodes] = short_gangs.nodes_for(state.search, [(gangs.closed_to(asked, taken), by_rank)])
+    if taken and not nodes:
+        [nodes] = short_gangs.nodes_for(state.search, [(asked, by_rank)])
+    key, until = reserved_capacity.ahead_of_equals(gang), now + short_gangs.LEADER_S
+    _await(state, Reservation(Purpose.FOLLOWERS, gang, key, nodes, until=until), whole.size - len(by_rank))
+
+
+def await_followers(state: machine_state.MachineState, name: str, now: float) -> None:
+    """Reserve nodes for the missing followers of an adopted gang, for the remainder of the reservation timeout."""
+    reserved = state.reservations.of(Purpose.FOLLOWERS)
+    if name not in state.held or name in reserved or state.held[name].ran_s(now) >= short_gangs.LEADER_S:
+        return
+    holding = state.held[name]
+    whole = followed_gangs.with_followers(holding.gang, state.scoring.topology)
+    missing = whole.size - holding.gang.size - len(refilling.held_by_followers(state, holding.gang))
+    if missing > 0:
+        reserve_for_followers(state, holding.gang, holding.placement.grants, now - holding.ran_s(now))
+        _await(state, reserved[name], missing)
+
+
+def recount_followers(state: machine_state.MachineState, gang: gangs.Gang) -> None:
+    """Shrink or end the reservations held for `gang` as followers, after it has got devices next to its leaders."""
+    for each in _of_leaders(state, gang):
+        leaders = state.held[each.owner.name]
+        whole = followed_gangs.with_followers(leaders.gang, state.scoring.topology)
+        _await(
+            state,
+            each,
+            min(each.pods, whole.size - len(_grants_by_rank(state, leaders.gang, whole, leaders.placement.grants))),
+        )
+
+
+def _grants_by_rank(
+    state: machine_state.MachineState, gang: gangs.Gang, whole: gangs.Gang, grants: Sequence[snapshots.Grant]
+) -> dict[int, snapshots.Grant]:
+    return followed_gangs.grants_by_rank(
+        gang, whole, grants, refilling.held_by_followers(state, gang), state.scoring.topology.tree
+    )
+
+
+def _of_leaders(state: machine_state.MachineState, gang: gangs.Gang) -> list[Reservation]:
+    return [each for each in state.reservations.of(Purpose.FOLLOWERS).values() if each.is_for(gang)]
+
+
+def _await(state: machine_state.MachineState, reservation: Reservation, pods: int) -> None:
+    """Update how many follower pods a reservation still expects, and remove it at zero."""
+    if pods > 0:
+        state.reservations.add(replace(reservation, pods=pods))
+    else:
+        state.reservations.remove(Purpose.FOLLOWERS, reservation.owner.name)

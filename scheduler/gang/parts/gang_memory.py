@@ -1,0 +1,189 @@
+"""One record for each gang, with all that must outlast its moves between the queue, its devices and a back-off."""
+
+import math
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from scheduler.gang import holdings, shared_budgets
+from scheduler.model import gangs
+
+RETRY_S = 1.0
+"""The initial back-off after a failed binding. As in kube-scheduler it doubles each time, up to `RETRY_MAX_S`."""
+
+RETRY_MAX_S = 64.0
+
+DOUBLINGS = 16
+"""The cap on the back-off exponent. More has no effect, and about a thousand would overflow a float."""
+
+
+class BackOff(NamedTuple):
+    """A gang that returns to the queue at `until`, with its former sequence `number`."""
+
+    until: float
+    gang: gangs.Gang
+    number: int
+
+
+class Hidden(NamedTuple):
+    """A running gang whose devices are not published. It counts for quota, and foreign `holders` stand for its pods."""
+
+    gang: gangs.Gang
+    holders: tuple[str, ...]
+    started_at: float
+
+
+class Record(NamedTuple):
+    """What the machine remembers about a gang until it finishes or is cancelled. Copies of a machine share records.
+
+    Attributes
+    ----------
+    submitted : float or None
+        The time of its first submission, in mode ``quick`` only.
+    lasts_s : float or None
+        The run time estimate that came with its submission and fixes its starvation deadline.
+    failures : int
+        The number of its exponential back-offs so far.
+    broken_budgets : int
+        The number of disruption budgets that its eviction would violate.
+    claimed_share : bool
+        Whether it has preempted for fair sharing. It may do so once, to prevent eviction loops.
+    """
+
+    submitted: float | None = None
+    lasts_s: float | None = None
+    failures: int = 0
+    back_off: BackOff | None = None
+    hidden: Hidden | None = None
+    broken_budgets: int = 0
+    cover: shared_budgets.Cover = ()
+    claimed_share: bool = False
+
+
+EMPTY = Record()
+
+INDEXED = ("back_off", "hidden", "broken_budgets", "cover", "claimed_share")
+"""The fields that few gangs have. An index finds those gangs without a scan, in the order in which they got a value."""
+
+
+@dataclass(slots=True, eq=False)
+class GangMemory:
+    """The records of all gangs, by name. Empty records are not stored."""
+
+    _records: dict[str, Record] = field(default_factory=dict)
+    _indexes: dict[str, dict[str, Any]] = field(default_factory=lambda: {key: {} for key in INDEXED})
+    _last_number: int = 0
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._records)
+
+    def copy(self) -> "GangMemory":
+        indexes = {key: dict(index) for key, index in self._indexes.items()}
+        return GangMemory(dict(self._records), indexes, self._last_number)
+
+    def of(self, name: str) -> Record:
+        """Return a gang's record, which is empty if the gang is unknown."""
+        return self._records.get(name, EMPTY)
+
+    def forget(self, name: str) -> None:
+        """Drop all that is remembered about a gang."""
+        if self._records.pop(name, None) is not None:
+            for index in self._indexes.values():
+                index.pop(name, None)
+
+    def _set(self, name: str, key: str, value: Any) -> None:
+        """Change one field of a record, and that field's index."""
+        record = self._records[name] = self.of(name)._replace(**{key: value})
+        if record == EMPTY:
+            del self._records[name]
+        if (index := self._indexes.get(key)) is None:
+            return
+        if value:
+            index[name] = value
+        else:
+            index.pop(name, None)
+
+    # The position in the queue.
+
+    def take_number(self, queued_us: int) -> int:
+        """Return a gang's sequence number in the queue: `queued_us` if set, otherwise one above the highest so far."""
+        number = queued_us or self._last_number + 1
+        self._last_number = max(self._last_number, number)
+        return number
+
+    def submitted(self, name: str, default: float) -> float:
+        """Return the time of a gang's first submission, or `default` if none is recorded."""
+        at = self.of(name).submitted
+        return default if at is None else at
+
+    def set_submitted(self, name: str, at: float | None) -> None:
+        self._set(name, "submitted", at)
+
+    def set_estimate(self, name: str, lasts_s: float | None) -> None:
+        self._set(name, "lasts_s", lasts_s)
+
+    # Back-off.
+
+    @property
+    def back_offs(self) -> Mapping[str, BackOff]:
+        return self._indexes["back_off"]
+
+    def next_retry(self) -> float:
+        """Return when the next back-off ends, or infinity."""
+        return min((each.until for each in self.back_offs.values()), default=math.inf)
+
+    def back_off(self, holding: holdings.Holding, now: float) -> None:
+        """Count a failure of a gang that has lost its devices, and start its exponential back-off."""
+        failures = self.of(holding.gang.name).failures
+        self._set(holding.gang.name, "failures", failures + 1)
+        self.back_off_until(holding, now + min(RETRY_MAX_S, RETRY_S * 2 ** min(failures, DOUBLINGS)))
+
+    def back_off_until(self, holding: holdings.Holding, until: float) -> None:
+        """Start a back-off that does not count as a failure."""
+        self._set(holding.gang.name, "back_off", BackOff(until, holding.gang, holding.number))
+
+    def update_back_off(self, gang: gangs.Gang) -> None:
+        """If a changed gang is in back-off, let it return to the queue in its new form."""
+        if back_off := self.back_offs.get(gang.name):
+            self._set(gang.name, "back_off", back_off._replace(gang=gang))
+
+    def end_back_off(self, name: str) -> None:
+        self._set(name, "back_off", None)
+
+    # Running gangs that could not be adopted.
+
+    @property
+    def hidden(self) -> Mapping[str, Hidden]:
+        return self._indexes["hidden"]
+
+    def hidden_gang(self, name: str) -> gangs.Gang | None:
+        """Return the named gang if it is hidden, otherwise None."""
+        hidden = self.of(name).hidden
+        return hidden.gang if hidden else None
+
+    def set_hidden(self, name: str, hidden: Hidden | None) -> None:
+        self._set(name, "hidden", hidden)
+
+    # Preemption.
+
+    @property
+    def broken_budgets(self) -> Mapping[str, int]:
+        """`Record.broken_budgets` by gang. Zeros are omitted."""
+        return self._indexes["broken_budgets"]
+
+    @property
+    def covers(self) -> Mapping[str, shared_budgets.Cover]:
+        """The disruption budgets that cover each gang, if any do."""
+        return self._indexes["cover"]
+
+    def set_budgets(self, name: str, broken: int, cover: shared_budgets.Cover) -> None:
+        self._set(name, "broken_budgets", max(0, broken))
+        self._set(name, "cover", cover)
+
+    @property
+    def claimed_share(self) -> Collection[str]:
+        """The gangs that have preempted for fair sharing."""
+        return self._indexes["claimed_share"]
+
+    def set_claimed_share(self, name: str) -> None:
+        self._set(name, "claimed_share", True)

@@ -1,0 +1,126 @@
+"""Prepares a gang for the engine, and computes the placement of a waiting gang. Nothing is allocated."""
+
+from collections.abc import Collection
+from dataclasses import replace
+
+from scheduler.gang import queues, state_views
+from scheduler.gang.constraints import (
+    blocking_gangs,
+    excluded_domains,
+    plain_gpus,
+    pool_replicas,
+    separate_roles,
+    soft_constraints,
+)
+from scheduler.gang.queries import exclusions, queue_order
+from scheduler.gang.reservations import followed_gangs
+from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.model import gangs, reasons
+from scheduler.model.causes import Cause
+from scheduler.placement import placements, searches
+from scheduler.placement.packing import separate_shares
+
+
+def asked(
+    state: state_views.StateView,
+    gang: gangs.Gang,
+    key: queues.Key | None = None,
+    lasts_s: int | None = None,
+    gone: Collection[str] = (),
+) -> gangs.Gang:
+    """Prepare a gang for the engine by excluding the nodes that anti-affinity, spread or reservations deny it now.
+
+    A waiting gang is also cut down to as many pods as its tenant's quota allows.
+
+    Parameters
+    ----------
+    key : tuple, optional
+        The queue position of a waiting gang. For a running gang, nodes reserved for waiting gangs are excluded only
+        when it grows beyond its minimum.
+    lasts_s : int, optional
+        `Shape.lasts_s`. By default it is looked up in the queue.
+    gone : collection of str
+        Gangs to treat as evicted, so that they exclude nothing.
+    """
+    fleet, held = state.scoring.topology, state.held
+    staying = [holding for holding in held if holding.gang.name not in gone] if gone else held
+    closed = {
+        *excluded_domains.of_others(gang, staying, fleet.tree),
+        *excluded_domains.overfull(gang, staying, fleet),
+    }
+    gang = blocking_gangs.opened(gang, gone) if gone else gang
+    if key is None:  # For a waiting gang, the search enforces these rules itself.
+        gang = excluded_domains.exclude_by_role(gang, staying, fleet)
+        reserved = [*exclusions.against_growth(state, gang), *exclusions.calendar_against(state, gang)]
+        if state.ledger.tree.by_model and gang.name in held:
+            gang = state.ledger.restricted_running(gang, held[gang.name].counted())
+    else:
+        reserved = exclusions.nodes_against(state, gang, key, lasts_s)
+        gang = state.ledger.startable(gang, own=bool(gone) or queue_order.owners_wait(state, gang))
+    for each in reserved:
+        closed |= each.nodes
+    return gangs.closed_to(gang, closed)
+
+
+def asked_whole(state: state_views.StateView, entry: queues.Waiting, gone: Collection[str] = ()) -> gangs.Gang:
+    """Prepare a waiting gang for the engine as `asked` does, and add its future follower pods unless it is elastic."""
+    gang = asked(state, entry.gang, entry.key, gone=gone)
+    elastic = entry.gang.minimum < entry.gang.size
+    return gang if elastic else followed_gangs.with_followers(gang, state.scoring.topology)
+
+
+def search_for(state: state_views.StateView, gang: gangs.Gang) -> searches.Search:
+    """Return the engine's search context for the capacity that this gang may use now."""
+    return state.search.on(state.capacity.open_to(gang))
+
+
+def place(
+    state: state_views.StateView, entry: queues.Waiting, gone: Collection[str] = ()
+) -> placements.Placement | reasons.Rejection:
+    """Compute a placement for a waiting gang without allocating it. `gone` names the gangs that were evicted for it."""
+    gang = asked_whole(state, entry, gone)
+    if not state.ledger.tree.by_model:
+        return _place(state, entry, gang)
+    own = state.ledger.restricted(gang, own=True)
+    answer = _place(state, entry, own)
+    # Borrow another GPU model only if the models in its own quota are full.
+    if isinstance(answer, reasons.Rejection) and own is not gang:
+        answer = _place(state, entry, gang)
+    if isinstance(answer, placements.Placement) or state.ledger.restricted(entry.gang) is entry.gang:
+        return answer
+    models = tuple(sorted(state.ledger.models(state.ledger.startable(entry.gang))))
+    cause = Cause.of("ModelsWithQuota", tenant=gang.tenant, models=models)
+    return replace(answer.followed_by(cause), permanent=False)
+
+
+def _place(
+    state: state_views.StateView, entry: queues.Waiting, gang: gangs.Gang
+) -> placements.Placement | reasons.Rejection:
+    search = search_for(state, entry.gang)
+    gang, answer = _on_booked_nodes(state, search, gang) or (gang, separate_roles.place(search, gang, state.held))
+    if isinstance(answer, placements.Placement):
+        gang, answer = soft_constraints.preferred(search, gang, entry.gang, answer, state.held)
+        past = state.past_replicas.of(gang.replica, state.now) if gang.replica else ()
+        answer = pool_replicas.preferred(search, gang, answer, state.held, past)
+        answer = plain_gpus.preferred(search, gang, answer, state.held)
+        answer = separate_shares.preferred(lambda own: separate_roles.place(search, own, state.held), gang, answer)
+    if isinstance(answer, reasons.Rejection):
+        return answer
+    return followed_gangs.leaders(entry.gang, answer, state.scoring, state.tiers)
+
+
+def _on_booked_nodes(
+    state: state_views.StateView, search: searches.Search, gang: gangs.Gang
+) -> tuple[gangs.Gang, placements.Placement | reasons.Rejection] | None:
+    """Try to place the whole gang on its tenant's active advance reservations.
+
+    Returns the gang restricted to those nodes and its placement, or None.
+    """
+    booked = state.reservations.of(Purpose.CALENDAR).values()
+    own = [each for each in booked if each.needed_at <= state.now and each.owner.tenant in state.lineage(gang.tenant)]
+    if not own:
+        return None
+    confined = gangs.closed_to(gang, set(state.scoring.topology.row).difference(*(each.nodes for each in own)))
+    answer = separate_roles.place(search, confined, state.held)
+    whole = isinstance(answer, placements.Placement) and len(answer.grants) == gang.size
+    return (confined, answer) if whole else None

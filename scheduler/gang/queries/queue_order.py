@@ -1,0 +1,69 @@
+"""The order in which waiting gangs are served, once quotas and fair shares are taken into account."""
+
+import math
+from collections.abc import Iterable, Iterator, Sequence
+
+from scheduler.gang import queues, state_views
+from scheduler.model import gangs
+
+AFTER_OWNERS_S = 1e12
+"""Added to the deadline of a gang that must borrow quota, so that it sorts last within its priority."""
+
+
+def standing(state: state_views.StateView, gang: gangs.Gang, key: queues.Key) -> queues.Key:
+    """Return a gang's effective queue key: `key`, moved to the end of its priority if the gang must borrow quota."""
+    if not state.ledger.quotas or state.ledger.entitled(gang):
+        return key
+    priority, deadline, number = key
+    return priority, deadline + AFTER_OWNERS_S, number
+
+
+def in_turn(state: state_views.StateView, entries: Iterable[queues.Waiting]) -> Iterator[queues.Waiting]:
+    """Reorder queue entries so that, within each priority, gangs that must borrow quota come last, by fair share."""
+    borrowers: list[queues.Waiting] = []
+    for entry in entries:
+        if borrowers and borrowers[0].key[0] < entry.key[0]:
+            yield from _by_share(state, borrowers)
+            borrowers = []
+        if standing(state, entry.gang, entry.key) > entry.key:
+            borrowers.append(entry)
+        else:
+            yield entry
+    yield from _by_share(state, borrowers)
+
+
+def _by_share(state: state_views.StateView, borrowers: Sequence[queues.Waiting]) -> Iterator[queues.Waiting]:
+    """Order borrowing gangs of one priority by their tenants' fair shares. Without Tenant objects, keep the order."""
+    if not state.ledger.tree.fair:
+        return iter(borrowers)
+    by_tenant: dict[str, list[queues.Waiting]] = {}
+    for entry in borrowers:
+        by_tenant.setdefault(entry.gang.tenant, []).append(entry)
+    lines = {tenant: (own[0].key, iter(own)) for tenant, own in by_tenant.items()}
+    return state.ledger.shares.in_turn(state.ledger.use, lines, state.now)
+
+
+def beside_starving(state: state_views.StateView, gang: gangs.Gang, key: queues.Key) -> queues.Key:
+    """Return a gang's effective queue key for comparison with the starving gang's reservation.
+
+    If both borrow, fair share decides which is ahead. Otherwise the tenant with the oldest gangs would reserve
+    every node that becomes free.
+    """
+    own, starving = standing(state, gang, key), state.reservations.starving
+    if starving is None or own == key or not state.ledger.tree.fair:
+        return own
+    if state.ledger.goes_before(gang, starving.owner, state.now):
+        return key[0], AFTER_OWNERS_S / 2, key[2]
+    return (key[0], math.inf, key[2]) if state.ledger.goes_before(starving.owner, gang, state.now) else own
+
+
+def owners_wait(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether an elastic gang should start without borrowing quota for its optional pods.
+
+    That is the case while another tenant's gang of at least the same priority waits within its own quota.
+    """
+    if not state.ledger.quotas or gang.minimum == gang.size:
+        return False
+    waiting = (shape.head() for shape in state.queue.shapes.values())
+    others = (entry.gang for entry in waiting if entry is not None and entry.gang.tenant != gang.tenant)
+    return any(other.priority >= gang.priority and state.ledger.entitled(other) for other in others)

@@ -1,0 +1,89 @@
+"""The read-only view of the decision machine's state."""
+
+from typing import Protocol
+
+from scheduler.gang import (
+    capacity_search,
+    foreign_pods,
+    holding_tables,
+    holdings,
+    queue_config,
+    queues,
+    quotas,
+    run_times,
+)
+from scheduler.gang.constraints import pool_replicas
+from scheduler.gang.parts import cluster_capacity, disruption_limits, gang_memory
+from scheduler.gang.reservations import reserved_capacity
+from scheduler.model import gangs, reasons
+from scheduler.placement import bandwidths, scorings, searches
+from scheduler.snapshot import snapshots
+
+
+class StateView(Protocol):
+    """A `MachineState` for code that only asks questions. It can replace no part, and start, queue or evict no gang."""
+
+    @property
+    def scoring(self) -> scorings.Scoring: ...
+
+    @property
+    def config(self) -> queue_config.QueueConfig: ...
+
+    @property
+    def tiers(self) -> bandwidths.Tiers: ...
+
+    @property
+    def now(self) -> float: ...
+
+    @property
+    def decisions(self) -> int: ...
+
+    @property
+    def queue(self) -> queues.Queue: ...
+
+    @property
+    def held(self) -> holdings.Holdings: ...
+
+    @property
+    def records(self) -> gang_memory.GangMemory: ...
+
+    @property
+    def capacity(self) -> cluster_capacity.ClusterCapacity: ...
+
+    @property
+    def snapshot(self) -> snapshots.Snapshot: ...
+
+    @property
+    def foreign(self) -> foreign_pods.ForeignPods: ...
+
+    @property
+    def ledger(self) -> quotas.Ledger: ...
+
+    @property
+    def reservations(self) -> reserved_capacity.Reservations: ...
+
+    @property
+    def calendar(self) -> reserved_capacity.Calendar: ...
+
+    @property
+    def disruptions(self) -> disruption_limits.DisruptionLimits: ...
+
+    @property
+    def runs(self) -> run_times.RunTimes: ...
+
+    @property
+    def past_replicas(self) -> pool_replicas.PastReplicas: ...
+
+    @property
+    def read_holdings(self) -> holding_tables.Memory: ...
+
+    @property
+    def search(self) -> searches.Search: ...
+
+    def knows(self, name: str) -> bool: ...
+
+    def lineage(self, tenant: str) -> tuple[str, ...]: ...
+
+    def never(self, gang: gangs.Gang) -> reasons.Rejection | None: ...
+
+    def holders(self, now: float, waits: gangs.Gang | None = None) -> capacity_search.Holders: ...

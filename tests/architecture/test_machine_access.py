@@ -1,0 +1,75 @@
+"""Only its drivers change a decision machine, and its parts do not know it."""
+
+import inspect
+import re
+from pathlib import Path
+
+from scheduler.gang import decision_machine, foreign_pods, holdings, queues, quotas, run_times
+from scheduler.gang.parts import cluster_capacity, disruption_limits, gang_memory, node_health
+from scheduler.gang.reservations import reserved_capacity
+from scheduler.snapshot import snapshots
+
+SCHEDULER = Path(__file__).resolve().parents[2] / "scheduler"
+
+DRIVE_COPIES = (
+    "forecast/capacities",
+    "forecast/futures",
+    "forecast/policy_trials",
+    "explain/explain_capacities",
+    "explain/explain_whatif",
+)
+DRIVERS = (*DRIVE_COPIES, "record/", "kubectl/assess/starts", "service/offline/usage", "service/replica/terms")
+"""The control loop drives the live machine through its journal, for which a bare machine may stand in."""
+
+PARTS = {
+    "assumed": cluster_capacity.AssumedPreemption,
+    "capacity": cluster_capacity.ClusterCapacity,
+    "disruptions": disruption_limits.DisruptionLimits,
+    "foreign": foreign_pods.ForeignPods,
+    "health": node_health.NodeHealth,
+    "held": holdings.Holdings,
+    "ledger": quotas.Ledger,
+    "queue": queues.Queue,
+    "records": gang_memory.GangMemory,
+    "reservations": reserved_capacity.Reservations,
+    "runs": run_times.RunTimes,
+    "snapshot": snapshots.Snapshot,
+}
+CHANGES = re.compile(r"(add|assume|drop|expire|hold|occupy|put|remove|set|take|vacate)(_|$)")
+"""The methods that change a part although they return something."""
+
+
+def found(pattern: str, below: str = "", but: tuple[str, ...] = ()) -> list[str]:
+    files = {path.relative_to(SCHEDULER).as_posix(): path for path in (SCHEDULER / below).rglob("*.py")}
+    texts = {name: path.read_text() for name, path in files.items() if not name.startswith(but)}
+    assert texts
+    return [f"{name}: {match[0]}" for name, text in texts.items() for match in re.finditer(pattern, text)]
+
+
+def test_only_drivers_have_more_than_a_view() -> None:
+    whole = r"(?<!Journal \| )decision_machine\.Machine\b|machine_state\.MachineState"
+    assert found(whole, but=("gang/", "compat/", *DRIVERS)) == []
+    assert found(whole, "gang/queries") == found(whole, "gang/diagnosis") == []
+
+
+def test_no_part_is_changed_through_a_view() -> None:
+    changes = (
+        rf"{part}\.{name}"
+        for part, kind in PARTS.items()
+        for name, method in inspect.getmembers(kind, inspect.isfunction)
+        if CHANGES.match(name) or inspect.signature(method).return_annotation is None
+    )
+    call = rf"\b(machine|state)(\.capacity)?\.({'|'.join(changes)})\("
+    assert found(call, "gang/handlers")
+    assert found(call, but=("gang/", "compat/", *DRIVE_COPIES)) == []
+    assert found(call, "gang/queries") == found(call, "gang/diagnosis") == []
+
+
+def test_no_part_knows_the_machine() -> None:
+    for kind in PARTS.values():
+        assert not {"decision_machine", "machine_state", "state_views"} & vars(inspect.getmodule(kind)).keys()
+
+
+def test_the_machine_has_at_most_50_methods() -> None:
+    sources = map(inspect.getsource, decision_machine.Machine.__mro__[:-1])
+    assert sum(source.count("\n    def ") for source in sources) <= 50
