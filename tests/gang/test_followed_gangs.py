@@ -23,9 +23,9 @@ def follower(name: str, *size: int, **fields: str) -> gangs.Gang:
 
 @pytest.mark.parametrize(
     ("name", "parents", "starts"),
-    [("workers", ("first",), True), ("first.0", ("other",), False), ("first.0", (), True)],
+    [("workers", ("first",), True), ("first.0", ("other",), False)],
 )
-def test_a_follower_is_known_by_its_parents_and_only_without_any_by_its_name(name, parents, starts) -> None:
+def test_a_follower_is_known_by_its_parents_and_not_by_its_name(name, parents, starts) -> None:
     machine = core()
     machine.handle(events.GangSubmitted(replace(led("first", 1), within="b0/r0")), 0)
     machine.handle(events.GangSubmitted(replace(gang(name, 2, 4, within="b0/r0"), parents=parents)), 1)

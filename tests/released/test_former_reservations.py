@@ -1,5 +1,7 @@
 """The four kinds of reserved capacity of release f5088670 can still be read and set."""
 
+from dataclasses import replace
+
 import pytest
 
 from scheduler.gang import decision_machine, events, queue_config
@@ -36,3 +38,10 @@ def test_nodes_for_followers() -> None:
     assert machine.followed["first"].stays == (-1, -1) and not machine.short
     machine.followed = {}
     assert not machine.reservations
+
+
+def test_a_follower_without_parents_is_known_by_its_name() -> None:
+    machine = core()
+    machine.handle(events.GangSubmitted(replace(led("first", 1), within="b0/r0")), 0)
+    machine.handle(events.GangSubmitted(replace(gang("first.0", 2, 4, within="b0/r0"), parents=())), 1)
+    assert "first.0" in machine.held
