@@ -8,11 +8,12 @@ import pytest
 from scheduler.gang import effects, events, queue_config, scheduling_pass
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.gang.queries import placing
-from scheduler.gang.reservations import reserved_nodes
+from scheduler.gang.reservations import followed_gangs, reserved_nodes
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.messages import refusal_messages
 from scheduler.model import gangs, node_constraints
 from scheduler.record import lines
+from scheduler.snapshot import snapshots
 from tests.gang.spread_checks import where
 from tests.support.small_core import NAMES, core, gang, gpus, led
 
@@ -245,3 +246,11 @@ def test_an_old_log_says_by_another_name_that_a_restart_is_futile() -> None:
     del fields["parents"], fields["restart_is_futile"]
     _, _, event = lines.decode(json.dumps(line | {"event": {"gang": fields | {"anchored": True}}}).encode(), bytes)
     assert event.gang.restart_is_futile
+
+
+def test_a_follower_on_the_first_node_of_the_next_rack_counts_for_the_leader_there() -> None:
+    fleet, leaders = core().scoring.topology, led("first", 2)
+    one, other, following = (snapshots.Grant(fleet.row[node], 0, 0) for node in ("r0n0", "r1n1", "r1n0"))
+    whole = followed_gangs.with_followers(leaders, fleet)
+    by_rank = followed_gangs.grants_by_rank(leaders, whole, [one, other], [following], fleet.tree)
+    assert by_rank == {0: one, 3: other, 4: following}

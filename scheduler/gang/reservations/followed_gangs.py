@@ -179,7 +179,7 @@ def grants_by_rank(
         if leader >= 0:
             by_rank[rank], domain = grants[leader], _domain(roles[leader], grants[leader], tree)
             continue
-        beside = (grant for grant in left if tree.first_node[domain] <= grant.node <= tree.last_node[domain])
+        beside = (grant for grant in left if tree.first_node[domain] <= grant.node < tree.last_node[domain])
         own = next(beside, None) if domain >= 0 else None
         if own is not None:
             by_rank[rank] = own
