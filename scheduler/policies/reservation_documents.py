@@ -12,6 +12,7 @@ import pydantic
 
 from scheduler.common import bad_input, document
 from scheduler.model import advance_reservations, node_constraints, time_limits
+from scheduler.policies import envelopes
 
 TIME = re.compile(
     r"(\d{4})-(\d\d?)-(\d\d?)(?:[Tt ] *(\d\d?):(\d\d)(?::(\d\d)(?:\.\d*)?)? *(?:(Z|z|UTC)|([-+])(\d\d?):?(\d\d)?)?)?",
@@ -75,18 +76,7 @@ class Spec(pydantic.BaseModel):
     )
 
 
-class _Metadata(pydantic.BaseModel):
-    model_config = document.STRICT
-
-    name: Name
-
-
-class _Reservation(pydantic.BaseModel):
-    model_config = document.STRICT
-
-    api_version: Literal["muster.dev/v1alpha1"]
-    kind: Literal["Reservation"]
-    metadata: _Metadata
+class _Reservation(envelopes.Envelope[Literal["Reservation"], Name]):
     spec: Spec
 
 

@@ -9,6 +9,7 @@ import pydantic
 from scheduler.common import document
 from scheduler.gang.tenants import cluster_models, specs
 from scheduler.model import time_limits
+from scheduler.policies import envelopes
 
 KIND = "Tenant"
 
@@ -96,18 +97,7 @@ class Spec(pydantic.BaseModel):
     )
 
 
-class _Metadata(pydantic.BaseModel):
-    model_config = document.STRICT
-
-    name: str
-
-
-class _Document(pydantic.BaseModel):
-    model_config = document.STRICT
-
-    api_version: Literal["muster.dev/v1alpha1"]
-    kind: Literal["Tenant"]
-    metadata: _Metadata
+class _Document(envelopes.Envelope[Literal["Tenant"], str]):
     spec: Spec | None = None
 
 
