@@ -104,15 +104,19 @@ def unchanged_rows(before: Topology, machines: Sequence[NodeTopology]) -> NDArra
     return rows
 
 
-@lru_cache(maxsize=1)  # Each topology change calls this four times.
+@lru_cache(maxsize=1)  # Called four times per topology change. `fleet_caches` would keep eight of these tables.
 def _rows_by_id(fleet: Topology) -> dict[int, int]:
     return dict(zip(map(id, fleet.nodes), itertools.count()))
 
 
+def shape_models(fleet: Topology) -> list[str | None]:
+    """Return the model of the first GPU of each node shape, None for a shape without GPUs."""
+    return [shape.machine.gpus[0].model.name if shape.gpus else None for shape in fleet.shapes]
+
+
 def first_models(fleet: Topology) -> NDArray[np.str_]:
     """Return the model of the first GPU of each node, "" for a node without GPUs."""
-    names = [shape.machine.gpus[0].model.name if shape.gpus else "" for shape in fleet.shapes]
-    return np.array(names, dtype=np.str_)[fleet.shape]
+    return np.array([name or "" for name in shape_models(fleet)], dtype=np.str_)[fleet.shape]
 
 
 @lru_cache(maxsize=1)
@@ -135,25 +139,31 @@ class _Splice:
 
     Attributes
     ----------
+    before : Topology or None
+        The previous topology. Without one, all nodes are new.
     source : ndarray of intp, shape (N,)
         The result of `unchanged_rows`.
     new : list of NodeTopology
         The nodes whose `source` is -1.
     """
 
+    before: Topology | None
     source: NDArray[np.intp]
     new: list[NodeTopology]
 
     def column(
-        self, before: NDArray[np.integer] | None, read: Callable[[NodeTopology], int], default: int = 0
+        self,
+        previous: Callable[[Topology], NDArray[np.integer] | None],
+        read: Callable[[NodeTopology], int],
+        default: int = 0,
     ) -> NDArray[np.int64]:
-        """Return one value per node, copied from `before` for unchanged nodes and computed by `read` for the others.
+        """Return one value per node, from the `previous` column for unchanged nodes and from `read` for the others.
 
-        If `before` is None, the unchanged nodes get `default`.
+        If there is no such column, the unchanged nodes get `default`.
         """
         values = np.full(len(self.source), default, dtype=np.int64)
-        if before is not None:
-            values[self.source >= 0] = before[self.source[self.source >= 0]]
+        if self.before is not None and (old := previous(self.before)) is not None:
+            values[self.source >= 0] = old[self.source[self.source >= 0]]
         values[self.source < 0] = [read(machine) for machine in self.new]
         return values
 
@@ -167,8 +177,8 @@ def _compiled(
     tie: Sequence[int] | None,
 ) -> Topology:
     source = unchanged_rows(before, machines) if before else np.full(len(machines), -1)
-    splice = _Splice(source, [machines[row] for row in np.flatnonzero(source < 0).tolist()])
-    known = splice.column(before.shape if before else None, lambda _: -1)
+    splice = _Splice(before, source, [machines[row] for row in np.flatnonzero(source < 0).tolist()])
+    known = splice.column(lambda old: old.shape, lambda _: -1)
     table, shape = shapes.reclassify(machines, before.shapes if before else (), known)
     gpus = np.array([each.gpus for each in table], dtype=np.int32)[shape]
     return Topology(
@@ -179,15 +189,15 @@ def _compiled(
         gpus=gpus,
         all_gpus=((np.uint64(1) << gpus.astype(np.uint64)) - np.uint64(1)).astype(np.uint32),
         width=max(1, int(gpus.max(initial=0))),
-        cpu_milli=splice.column(before.cpu_milli if before else None, lambda machine: machine.cpu_milli),
-        memory_mib=splice.column(before.memory_mib if before else None, lambda machine: machine.memory_mib),
+        cpu_milli=splice.column(lambda old: old.cpu_milli, lambda machine: machine.cpu_milli),
+        memory_mib=splice.column(lambda old: old.memory_mib, lambda machine: machine.memory_mib),
         nics=np.array([len(each.machine.nics) for each in table], dtype=np.int64)[shape],
-        max_pods=splice.column(before.max_pods if before else None, lambda machine: machine.max_pods),
-        accelerators=_count_accelerators(splice, before.accelerators if before else {}),
+        max_pods=splice.column(lambda old: old.max_pods, lambda machine: machine.max_pods),
+        accelerators=_count_accelerators(splice),
         tie=_name_order(names) if tie is None else np.asarray(tie, dtype=np.int32),
         row=dict(zip(names, itertools.count())),
         generation=generation,
-        resources=_resources(splice, before.resources if before else {}, machines),
+        resources=_resources(splice, machines),
     )
 
 
@@ -198,27 +208,33 @@ def _name_order(names: list[str]) -> NDArray[np.int32]:
     return rank
 
 
-def _count_accelerators(splice: _Splice, before: Columns) -> Columns:
+def _count_accelerators(splice: _Splice) -> Columns:
     """Return, for each kind of non-GPU accelerator, its count on every node."""
     # Identical nodes share one tuple, which can have a thousand slices.
     lists = {id(m.accelerators): m.accelerators for m in splice.new}
     counts = {key: Counter(a.kind for a in own) for key, own in lists.items()}
 
     def column(kind: str) -> NDArray[np.int64]:
-        return splice.column(before.get(kind), lambda machine: counts[id(machine.accelerators)][kind])
+        return splice.column(
+            lambda old: old.accelerators.get(kind), lambda machine: counts[id(machine.accelerators)][kind]
+        )
 
+    before = splice.before.accelerators if splice.before else ()
     return {kind: own for kind in sorted(set(before).union(*counts.values())) if (own := column(kind)).any()}
 
 
-def _resources(splice: _Splice, before: Columns, machines: Sequence[NodeTopology]) -> Columns:
+def _resources(splice: _Splice, machines: Sequence[NodeTopology]) -> Columns:
     """Return the per-node capacities of each additional resource (not CPU, memory or devices) that any node lists."""
 
     def column(name: str) -> NDArray[np.int64]:
         unstated = requests.unstated(name)
-        return splice.column(before.get(name), lambda machine: dict(machine.resources).get(name, unstated), unstated)
+        return splice.column(
+            lambda old: old.resources.get(name), lambda machine: dict(machine.resources).get(name, unstated), unstated
+        )
 
     def is_stated(name: str, amounts: NDArray[np.int64]) -> bool:
         return bool((amounts != requests.unstated(name)).any()) or any(name in dict(m.resources) for m in machines)
 
+    before = splice.before.resources if splice.before else ()
     names = {name for machine in splice.new for name, _ in machine.resources}.union(before)
     return {name: own for name in sorted(names) if is_stated(name, own := column(name))}

@@ -57,7 +57,7 @@ def alone(fleet: topologies.Topology, pods: Ints) -> Iterator[Ints]:
 @lru_cache(maxsize=16)
 def names(fleet: topologies.Topology) -> tuple[str, ...]:
     """Return the sorted names of the cluster's GPU models, going by each node's first GPU."""
-    return tuple(sorted({shape.machine.gpus[0].model.name for shape in fleet.shapes if shape.gpus}))
+    return tuple(sorted({name for name in topologies.shape_models(fleet) if name is not None}))
 
 
 @lru_cache(maxsize=16)
@@ -71,5 +71,5 @@ def speeds(fleet: topologies.Topology) -> Ints:
 def _models(fleet: topologies.Topology) -> Ints:
     """Return the index into `names` of each node's GPU model, or -1 for nodes without GPUs."""
     number = {name: index for index, name in enumerate(names(fleet))}
-    of_shapes = [number[shape.machine.gpus[0].model.name] if shape.gpus else -1 for shape in fleet.shapes]
+    of_shapes = [-1 if name is None else number[name] for name in topologies.shape_models(fleet)]
     return np.array(of_shapes, dtype=np.int64)[fleet.shape]
