@@ -6,6 +6,7 @@ term number that fences plans.
 """
 
 import asyncio
+import math
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -62,6 +63,8 @@ class Lease:
     _record: tuple[Any, ...] = ()
     _seen: float = field(default=0.0)
     _version: str = ""
+    _transitions: int = field(default=0, init=False)
+    _missing_since: float = field(default=-math.inf, init=False)
     sleep: Callable[[float], Awaitable[None]] = field(default=asyncio.sleep, kw_only=True)
 
     async def acquire(self) -> int:
@@ -146,13 +149,15 @@ class Lease:
         try:
             item = await self.api.get(self._path())
         except errors.NotFound:
+            if self._version:  # it existed at the last read or write
+                self._version, self._record, self._missing_since = "", (), self.clock()
             return await self._create()
         spec = item.get("spec") or {}
         self.holder, self._version = spec.get("holderIdentity") or "", item["metadata"]["resourceVersion"]
         record = self.holder, spec.get("renewTime"), spec.get("leaseTransitions")
         if record != self._record:
             self._record, self._seen = record, self.clock()
-        transitions = int(spec.get("leaseTransitions") or 0)
+        transitions = self._transitions = int(spec.get("leaseTransitions") or 0)
         mine = self.holder == self.identity and self.term == transitions
         expired = self.clock() - self._seen > float(spec.get("leaseDurationSeconds") or self.lease_s)
         if not (mine or expired or not self.holder):
@@ -167,12 +172,8 @@ class Lease:
 
         A deleted Lease must expire first, because its holder may still lead, and a renewal restores it.
         """
-        term = max(self.term, int(self._record[2] or 0) if self._record else 0)
-        if self._version:
-            self._version, self._record, self._seen = "", ("", None, term), self.clock()
-        if self._record and self.clock() - self._seen <= self.lease_s:
-            return False
-        return await self._write(term + 1, create=True)
+        expired = self.clock() - self._missing_since > self.lease_s
+        return expired and await self._write(max(self.term, self._transitions) + 1, create=True)
 
     async def _write(self, term: int, create: bool = False) -> bool:
         """Take or renew the Lease; return False if another candidate wrote first."""
