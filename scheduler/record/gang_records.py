@@ -19,7 +19,7 @@ import msgspec
 from scheduler.gang import effects, events
 from scheduler.model import causes, gangs, node_constraints, plugin_resources, reasons
 from scheduler.placement import placements
-from scheduler.record import journals, logs
+from scheduler.record import journals, lines, logs
 
 BLOCK_BYTES = 1 << 20
 """The size of each read, small enough that searching it does not block other threads for long."""
@@ -124,8 +124,8 @@ def ended(folder: Path, most: int) -> list[tuple[float, str]]:
         offset_s = _offset_s(folder, term)
         for path in reversed(journals.parts(folder, term)):
             read += path.stat().st_size
-            lines = (msgspec.json.decode(line, type=_EndLine) for line in _matching([path], _END))
-            gone += reversed([(line.now + offset_s, line.event.name) for line in lines])
+            ends = (msgspec.json.decode(line, type=_EndLine) for line in _matching([path], _END))
+            gone += reversed([(line.now + offset_s, line.event.name) for line in ends])
             if len(gone) >= most or read > MOST_BYTES:
                 return gone[:most]
     return gone
@@ -193,7 +193,7 @@ def _add(records: dict[str, GangRecord], key: str, content: dict[str, Any], cont
     event = content["event"]
     own = event.get("gang")
     if isinstance(own, dict) and own["name"] == key:
-        gang = msgspec.convert(own, gangs.Gang)
+        gang = lines.upgraded(msgspec.convert(own, gangs.Gang), own)
         record = records.get(key)
         if record is None or (record.steps and record.steps[-1].is_own and record.steps[-1].event in ENDS):
             record = records[key] = GangRecord(key, gang)

@@ -5,7 +5,7 @@ import enum
 import functools
 import hashlib
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from importlib import metadata
 from typing import Any
@@ -14,6 +14,7 @@ import msgspec
 import numpy as np
 
 from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.model import gangs
 from scheduler.placement import bandwidths, placements, scoring_policies, scorings
 from scheduler.placement.pricing import targets
 from scheduler.record import fleet_files
@@ -26,6 +27,8 @@ SECOND_RELEASE = "0.1.0 (commit f5088670)"
 """The two releases that wrote version 2."""
 
 KINDS: dict[str, type] = {kind.__name__: kind for kind in events.Event.__args__}
+
+_WITH_GANG = (events.GangSubmitted, events.GangChanged, events.GangHidden, events.Adopted)
 
 LoadFleet = Callable[[str], bytes]
 
@@ -118,8 +121,11 @@ def encode(
     return msgspec.json.encode(fields) + b"\n"
 
 
-def decode(line: bytes, load: LoadFleet) -> tuple[int, float, events.Event]:
-    """Decode a log line into its number, time and event. Raise `ValueError` if it is malformed or of an unknown kind."""
+def decode(line: bytes, load: LoadFleet, version: int | None = None) -> tuple[int, float, events.Event]:
+    """Decode a log line into its number, time and event. Raise `ValueError` if it is malformed or of an unknown kind.
+
+    Without the log's `version`, a gang is decoded a second time to detect its format.
+    """
     raw = msgspec.json.decode(line, type=dict[str, msgspec.Raw])
     try:
         kind = msgspec.json.decode(raw["kind"], type=str)
@@ -134,23 +140,22 @@ def decode(line: bytes, load: LoadFleet) -> tuple[int, float, events.Event]:
         changed = msgspec.json.decode(event, type=dict[str, Scored])
         return number, now, events.TopologyChanged(compiled(changed["scoring"], load))
     decoded: events.Event = msgspec.json.decode(event, type=KINDS[kind])
-    return number, now, _upgraded(decoded, event)
+    if version != VERSION and isinstance(decoded, _WITH_GANG):
+        decoded = replace(decoded, gang=upgraded(decoded.gang, msgspec.json.decode(event)["gang"]))
+    return number, now, decoded
 
 
-def _upgraded(event: events.Event, written: msgspec.Raw) -> events.Event:
-    """Convert the gang in an event of log format 2 to the current fields.
+def upgraded(gang: gangs.Gang, fields: Mapping[str, Any]) -> gangs.Gang:
+    """Complete a gang that was decoded from the logged `fields`, if these are of log format 2.
 
     That format called `restart_is_futile` ``anchored``. It had no `parents`: a follower's name began with its leader's
     and a dot.
     """
-    if not isinstance(event, events.GangSubmitted | events.GangChanged | events.GangHidden | events.Adopted):
-        return event
-    fields = msgspec.json.decode(written)["gang"]
     if "parents" in fields:
-        return event
-    parts = event.gang.name.split(".")
+        return gang
+    parts = gang.name.split(".")
     parents = tuple(".".join(parts[:end]) for end in range(len(parts) - 1, 0, -1))
-    return replace(event, gang=replace(event.gang, parents=parents, restart_is_futile=fields.get("anchored", False)))
+    return replace(gang, parents=parents, restart_is_futile=fields.get("anchored", False))
 
 
 def digest(machine: decision_machine.Machine) -> str:

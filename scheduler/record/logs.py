@@ -110,7 +110,7 @@ class Log:
             yield entry
 
     def _entry(self, line: bytes) -> Entry:
-        number, now, event = lines.decode(line, self._load)
+        number, now, event = lines.decode(line, self._load, self.head.version)
         changed = isinstance(event, events.TopologyChanged)
         fleet = msgspec.json.decode(line)["event"]["scoring"]["fleet"] if changed else ""
         return Entry(number, now, event, decisions(line), fleet, line)
