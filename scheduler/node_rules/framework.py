@@ -67,6 +67,10 @@ class NodeRule:
         """Adjust an existing pod's request just before it is submitted, with constraints that hold only at that moment."""
         return request
 
+    def prepare_templates(self, templates: Mapping[str, pods.Pod]) -> Mapping[str, pods.Pod]:
+        """Adjust a gang's templates, by role, before `constrain` sees pods that are generated from them."""
+        return templates
+
     def constrain(self, seen: observed_gangs.ObservedGang, context: Context) -> observed_gangs.ObservedGang:
         """Return the gang with constraints between its pods added, or with `problem` set if it cannot be planned."""
         return seen

@@ -18,6 +18,10 @@ from scheduler.workloads.roles import RUNS
 class MemberAffinity(framework.NodeRule):
     """Enforces affinity and anti-affinity between a gang's own pods over topology levels."""
 
+    def prepare_templates(self, templates: Mapping[str, pods.Pod]) -> Mapping[str, pods.Pod]:
+        labelled = with_shared_labels(templates)
+        return {role: stand_in(pod, labelled.values()) for role, pod in labelled.items()}
+
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
         cache, compiled = context.cache, context.compiled
         return gathered(separated(seen, cache, compiled), cache, compiled, context.templates)

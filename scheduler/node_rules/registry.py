@@ -115,14 +115,14 @@ def constrain_templates(
 ) -> observed_gangs.ObservedGang:
     """Run the `constrain` hooks on a gang whose pods do not exist yet, using pods generated from each role's template."""
     assert seen.gang is not None
-    templates = member_affinity.with_shared_labels(templates)
-    alike = {role: member_affinity.stand_in(pod, templates.values()) for role, pod in templates.items()}
+    for rule in _with("prepare_templates", RULES):
+        templates = rule.prepare_templates(templates)
     members = tuple(
-        observed_gangs.Member(rank, role.name, index, pods.like(alike[role.name], f"{role.name}/{index}"))
+        observed_gangs.Member(rank, role.name, index, pods.like(templates[role.name], f"{role.name}/{index}"))
         for rank, role, index in seen.gang.ranks()
-        if role.name in alike
+        if role.name in templates
     )
-    coming = constrain(replace(seen, members=members), replace(context, templates=alike))
+    coming = constrain(replace(seen, members=members), replace(context, templates=templates))
     gang = coming.gang
     # Keep the rules from the workload's owner, which no template has.
     if gang is not None and gang.roles_apart != seen.gang.roles_apart:
