@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import fcntl
+import math
 import os
 import secrets
 from collections.abc import Callable, Iterable, Mapping
@@ -41,6 +42,20 @@ class _Batch:
     frames: list[bytes] = field(default_factory=list)
     written: list[Written] = field(default_factory=list)
     is_due: bool = False
+    timer: asyncio.TimerHandle | None = None
+    deadline: float = math.inf
+
+    def write_within(self, within_s: float, write: Callable[[], None]) -> None:
+        """Start a timer for `write`, unless the batch will be written by then anyway."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + within_s
+        if not self.is_due and deadline < self.deadline:
+            self.cancel_timer()
+            self.timer, self.deadline = loop.call_later(within_s, write), deadline
+
+    def cancel_timer(self) -> None:
+        if self.timer is not None:
+            self.timer.cancel()
 
 
 class Journal:
@@ -110,7 +125,7 @@ class Journal:
         self._waiting.frames.append(frame)
         self._waiting.written.append(written)
         if within_s:
-            asyncio.get_running_loop().call_later(within_s, self._write_waiting)
+            self._waiting.write_within(within_s, self._write_waiting)
         elif not self._waiting.is_due:
             self._waiting.is_due = True
             asyncio.get_running_loop().call_soon(self._write_waiting)  # with all records of this turn of the loop
@@ -124,6 +139,7 @@ class Journal:
 
     def _write_waiting(self) -> None:
         batch, self._waiting = self._waiting, _Batch()
+        batch.cancel_timer()
         if not batch.frames:  # an earlier call took them along
             return
         error: OSError | None = None

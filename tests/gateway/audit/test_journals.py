@@ -3,6 +3,7 @@ import os
 import signal
 import subprocess
 import sys
+from unittest import mock
 
 import pytest
 
@@ -197,3 +198,12 @@ async def test_records_that_can_wait_share_the_flush_of_a_decision(tmp_path, int
     await journal.append_all([{"n": 2}], within_s=60)  # no decision comes
     journal.close()
     assert (len(flushes), integrator.step(0.0)) == (2, 3)
+
+
+async def test_a_batch_has_one_timer_for_its_earliest_deadline(tmp_path, integrator):
+    journal, loop = journals.Journal.open(tmp_path, "worker"), asyncio.get_running_loop()
+    with mock.patch.object(loop, "call_later", wraps=loop.call_later) as call_later:
+        await asyncio.gather(*(journal.append_all([{"n": 0}], within_s) for within_s in (5, 5, 0.01, 0.01, 5)))
+    journal.close()
+    assert [call.args[0] for call in call_later.call_args_list] == [5, 0.01]
+    assert integrator.step(0.0) == 5
