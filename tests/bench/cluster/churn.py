@@ -117,7 +117,10 @@ class Churn:
     async def _sample(self, replicas: Sequence[product.Product], until: float) -> None:
         reported = 0.0
         while self._share() < until:
-            mib = {role: round(usage.anonymous_mib(each.part), 1) for role, each in zip(ROLES, replicas, strict=True)}
+            mib = {
+                role: round(usage.memory_mib(each.part, anonymous=True), 1)
+                for role, each in zip(ROLES, replicas, strict=True)
+            }
             self.run.samples.append(Sample(seconds := round(time.monotonic() - self.began, 1), mib))
             if seconds >= reported:
                 reported = seconds + REPORT_S

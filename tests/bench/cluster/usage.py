@@ -1,8 +1,6 @@
 """Processor time and memory of programs, each with all processes that it has started."""
 
 import contextlib
-from collections.abc import Iterator
-from typing import Any
 
 import psutil
 
@@ -19,20 +17,14 @@ def cpu_s(part: process.Process) -> float:
     return total
 
 
-def memory_mib(part: process.Process) -> float:
-    """Return the resident memory now."""
-    return sum(memory.rss for memory in _memories(part)) / 2**20
-
-
-def anonymous_mib(part: process.Process) -> float:
-    """Return the resident memory without the pages of files, which the kernel may drop at any time."""
-    return sum(memory.rss - memory.shared for memory in _memories(part)) / 2**20
-
-
-def _memories(part: process.Process) -> Iterator[Any]:
+def memory_mib(part: process.Process, *, anonymous: bool = False) -> float:
+    """Return the resident memory now. `anonymous` leaves out the pages of files, which the kernel may drop at any time."""
+    total = 0
     for member in _family(part):
         with contextlib.suppress(psutil.NoSuchProcess):
-            yield member.memory_info()
+            memory = member.memory_info()
+            total += memory.rss - (memory.shared if anonymous else 0)
+    return total / 2**20
 
 
 def _family(part: process.Process) -> list[psutil.Process]:
