@@ -18,7 +18,7 @@ class _Metadata(pydantic.BaseModel, Generic[Name]):
     name: Name
 
     @classmethod
-    def model_parametrized_name(cls, params: tuple[type[Any], ...]) -> str:
+    def model_parametrized_name(cls, params: tuple[Any, ...]) -> str:
         """Keep the type parameters out of the error messages that users read."""
         return cls.__name__
 
