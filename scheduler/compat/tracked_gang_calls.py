@@ -5,7 +5,7 @@ from typing import Any
 
 from scheduler.lifecycle import gang_phases
 from scheduler.lifecycle.detectors import unstartable_pods
-from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.tracked_gangs import State, TrackedGang
 from scheduler.messages import step_messages, wording
 
 
@@ -153,3 +153,15 @@ def bound(gang: TrackedGang) -> None:
 
 may_grow, runs_for, holds, written_by = map(_assigns, ("growth", "promised", "placement", "task"))
 ranks, loses_nodes, shows, is_late = map(_assigns, ("ranked", "nodeless", "shown_at", "stays_near"))
+
+
+def _hide(registry: Any, keys: Any) -> None:
+    for key, gang in registry.gangs.items():
+        gang.hidden = key in keys
+
+
+PLANNED = frozenset({State.WRITING, State.RUNNING})
+hidden = property(lambda registry: {key for key, gang in registry.gangs.items() if gang.hidden}, _hide)
+late_since = property(
+    lambda executor: {key: gang.late_since for key, gang in executor.tracked.items() if gang.late_since is not None}
+)

@@ -323,7 +323,7 @@ class Explain:
     def _is_hidden(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether a gang has no plan but is running on devices that its node currently does not publish."""
         if self.loop.leads:
-            return gang.key in self.loop.core.registry.hidden
+            return gang.key in self.loop.tracked and self.loop.tracked[gang.key].hidden
         return gang.plan is None and bool(held_devices.hidden(self.loop.view.cache, gang.workload, self.loop.compiled))
 
     def _refusal(self, gang: tracked_gangs.TrackedGang) -> reasons.Rejection | None:

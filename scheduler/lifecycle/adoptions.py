@@ -33,7 +33,7 @@ def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
         if node := held_devices.hidden(view.cache, running, compiled):
             yield from _wait_for(ctx, gang, node)
             return True
-        ctx.registry.hidden.discard(gang.key)
+        gang.hidden = False
         if gang.key in ctx.machine.records.hidden:
             yield Decide(events.GangCancelled(gang.key))
         running = running_parts.remaining(view, running, compiled) or running
@@ -218,7 +218,7 @@ def _wait_for(ctx: Context, gang: TrackedGang, node: str) -> Step[None]:
         held_as = foreign_usage.holders(pods, own)
         if machine.records.hidden_gang(gang.key) != running.gang or machine.records.hidden[gang.key].holders != held_as:
             yield Decide(events.GangHidden(running.gang, held_as, _ran_s(ctx, running)))
-    ctx.registry.hidden.add(gang.key)
+    gang.hidden = True
     yield Report(gang, Topic.DEVICES_UNPUBLISHED, detail=node)
 
 

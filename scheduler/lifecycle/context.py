@@ -18,9 +18,6 @@ from scheduler.model import names, node_constraints
 from scheduler.objects import pods
 from scheduler.workloads import holds, identities, observed_gangs, outlines, plans, well_known
 
-GroupOrder = tuple[int, str, str]
-"""The sort key of a PodGroup: higher priority first, then older first."""
-
 
 class Writes(Protocol):
     """The state of the writes to the API."""
@@ -34,10 +31,6 @@ class Writes(Protocol):
         """Return the keys of gangs whose write has waited unusually long for other pods to free their devices."""
 
     @property
-    def late_since(self) -> dict[str, float]:
-        """Map each gang in `late` to when a step first noticed the delay. The entry is removed when the wait ends."""
-
-    @property
     def abandoned(self) -> Set[str]:
         """Return the UIDs of gated pods whose claims are being deallocated."""
 
@@ -49,7 +42,8 @@ class Writes(Protocol):
 class Context:
     """The first argument of every step.
 
-    Steps yield actions to send events or write to the API, and never do so directly.
+    Steps yield actions to send events or write to the API, and never do so directly. What ends with a gang belongs in
+    its `TrackedGang`. The tables here have entries that outlive that record.
 
     Attributes
     ----------
@@ -70,8 +64,6 @@ class Context:
         writes.
     conflicts : dict of gang key to float
         When to retry the adoption of each gang whose devices are held by others.
-    group_holders : dict of gang key to GroupOrder
-        Gangs that hold devices while other gangs of their PodGroup have none.
     paused_until : dict of gang key to float
         Gangs that stay out of the queue in favour of another PodGroup.
     exceeded : dict of gang key to (str, float)
@@ -95,7 +87,6 @@ class Context:
     evicted: list[pods.Pod] = field(default_factory=list)
     victims: set[str] = field(default_factory=set)
     conflicts: dict[str, float] = field(default_factory=dict)
-    group_holders: dict[str, GroupOrder] = field(default_factory=dict)
     paused_until: dict[str, float] = field(default_factory=dict)
     exceeded: dict[str, tuple[str, float]] = field(default_factory=dict)
 

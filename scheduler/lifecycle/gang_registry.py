@@ -5,17 +5,20 @@ A stage is a part of a workload that is scheduled as a gang of its own, such as 
 
 import math
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 
 from scheduler.lifecycle import tracked_gangs
 from scheduler.workloads import identities, observed_gangs, plans
 
 Mark = Callable[[observed_gangs.Identity], None]
 
+GroupOrder = tuple[int, str, str]
+"""The sort key of a PodGroup: higher priority first, then older first."""
+
 
 @dataclass(slots=True, eq=False)
 class GangRegistry:
-    """The tracked gangs and their reconciliation timers.
+    """The tracked gangs, their reconciliation timers, and indexes that spare the loop a scan of all gangs.
 
     Parameters
     ----------
@@ -28,17 +31,15 @@ class GangRegistry:
         Gangs that exist or still hold resources.
     short : set of key
         Gangs that run without all their pods. They retry as soon as capacity is freed.
-    hidden : set of key
-        Gangs with a pod on currently unpublished devices. They are adopted when the devices return.
     """
 
     mark: Mark
     gangs: dict[str, tracked_gangs.TrackedGang] = field(default_factory=dict)
     short: set[str] = field(default_factory=set)
-    hidden: set[str] = field(default_factory=set)
+    _: KW_ONLY
+    _group_holders: dict[str, GroupOrder] = field(default_factory=dict)
     _due: dict[str, float] = field(default_factory=dict)
     _stages: dict[str, set[str]] = field(default_factory=dict)
-    _postponed: set[str] = field(default_factory=set)
     _awaited: dict[observed_gangs.Identity, float] = field(default_factory=dict)
 
     def track(self, workload: observed_gangs.ObservedGang) -> tuple[tracked_gangs.TrackedGang, bool]:
@@ -60,9 +61,8 @@ class GangRegistry:
         if not self._stages[first]:
             del self._stages[first]
         self._due.pop(gang.key, None)
-        self._postponed.discard(gang.key)
         self.short.discard(gang.key)
-        self.hidden.discard(gang.key)
+        self._group_holders.pop(gang.key, None)
 
     def stages(self, key: str) -> list[tracked_gangs.TrackedGang]:
         """Return all tracked stages of a gang, given the key of its first stage."""
@@ -76,6 +76,25 @@ class GangRegistry:
     def reserved_for(self, reserver: str) -> list[tracked_gangs.TrackedGang]:
         """Return the gangs that hold a reservation for the Kueue Workload `reserver`."""
         return [gang for gang in self.gangs.values() if gang.reserver == reserver]
+
+    def set_short(self, gang: tracked_gangs.TrackedGang, short: bool) -> None:
+        """Record whether a gang runs without all its pods."""
+        if short:
+            self.short.add(gang.key)
+        else:
+            self.short.discard(gang.key)
+
+    def set_group_order(self, gang: tracked_gangs.TrackedGang, order: GroupOrder | None) -> None:
+        """Record that a gang holds devices while other gangs of its PodGroup have none, or with None that it does not."""
+        if order is None:
+            self._group_holders.pop(gang.key, None)
+        else:
+            self._group_holders[gang.key] = order
+
+    def partial_groups(self, holds_devices: Callable[[str], bool]) -> Iterable[GroupOrder]:
+        """Return the recorded orders of the gangs that still hold devices, and forget the others."""
+        self._group_holders = {key: order for key, order in self._group_holders.items() if holds_devices(key)}
+        return self._group_holders.values()
 
     # Scheduling of reconciliations.
 
@@ -95,11 +114,11 @@ class GangRegistry:
     def postpone(self, gang: tracked_gangs.TrackedGang, due: float) -> None:
         """Make a gang back off until time `due`, replacing any earlier timer."""
         self._due[gang.key] = due
-        self._postponed.add(gang.key)
+        gang.backs_off = True
 
     def postponed(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
         """Return whether a back-off from `postpone` still runs. A `look_at` timer, maybe minutes away, does not count."""
-        return gang.key in self._postponed and self._due.get(gang.key, now) > now
+        return gang.backs_off and self._due.get(gang.key, now) > now
 
     def next_due(self) -> float:
         """Return the time of the next scheduled reconciliation, or infinity."""
@@ -109,8 +128,8 @@ class GangRegistry:
         """Queue the gangs whose timers have expired for reconciliation."""
         for key in [key for key, due in self._due.items() if due <= now]:
             del self._due[key]
-            self._postponed.discard(key)
             if key in self.gangs:
+                self.gangs[key].backs_off = False
                 self.look_again(self.gangs[key])
         for identity in [identity for identity, due in self._awaited.items() if due <= now]:
             del self._awaited[identity]
@@ -127,12 +146,12 @@ class GangRegistry:
 
     def fleet_changed(self) -> None:
         """After nodes have changed, requeue the gangs that were rejected, use unpublished devices or have lost a node."""
-        hidden, self.hidden = self.hidden, set()
         for gang in self.gangs.values():
+            hidden, gang.hidden = gang.hidden, False
             if gang.state is tracked_gangs.State.REJECTED:
                 gang.reopen()
                 self.look_again(gang)
-            elif gang.key in hidden or gang.nodeless:
+            elif hidden or gang.nodeless:
                 self.look_again(gang)
 
     def plans_but(self, gang: tracked_gangs.TrackedGang) -> Iterator[plans.Plan]:

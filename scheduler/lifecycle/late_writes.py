@@ -29,7 +29,7 @@ class LateWrites:
             if key not in late:
                 continue  # it has just yielded its devices to another gang
             gang = gangs[key]
-            near_until = ctx.writes.late_since.setdefault(key, now) + other_devices.NEAR_S
+            near_until = gang.start_late(now) + other_devices.NEAR_S
             gang.stays_near = self._searched[key] = now < near_until
             if gang.stays_near:
                 yield WakeAt(gang, near_until)

@@ -32,7 +32,7 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
     planned = gang.planned
     unplanned = [pod for pod in gated if pod.uid not in planned]
     if gang.key in ctx.writes.late:  # terminating pods still have its devices, and it would take those of a new node
-        since = ctx.writes.late_since.setdefault(gang.key, now)
+        since = gang.start_late(now)
         left_s = occupied_devices.free_at(ctx.cache, gang.plan) - ctx.wall_clock() if gang.plan else 0.0
         if left_s <= other_devices.NEAR_S:  # they will be gone before a node can come, unless they hang
             since = max(since, now + left_s + patience.REPORT_S - SHOW_S)

@@ -39,10 +39,6 @@ class State(Enum):
     REJECTED = "Rejected"
 
 
-PLANNED = frozenset({State.WRITING, State.RUNNING})
-"""States with a plan."""
-
-
 AnyPhase = TypeVar("AnyPhase", bound=gang_phases.Phase)
 
 
@@ -180,6 +176,16 @@ class TrackedGang:
         The owners of the pods that hold the devices. The value outlives the owners.
     nodeless : frozenset of str
         UIDs of pods whose nodes were removed, and that may return with those nodes.
+    hidden : bool
+        Whether a pod is on currently unpublished devices. The gang is adopted when they return.
+    backs_off : bool
+        Whether the gang's next reconciliation is the end of a back-off. See `GangRegistry.postpone`.
+    late_since : float or None
+        When a step first saw that the current write waits unusually long for other pods to free their devices.
+    _verdict : State
+        Why the gang has neither a plan nor a placement: `NEW`, `WAITING` or `REJECTED`.
+    _ungating : bool
+        Whether pods of the plan have yet to be ungated.
     """
 
     workload: observed_gangs.ObservedGang
@@ -189,7 +195,6 @@ class TrackedGang:
     startup: gang_phases.Startup = field(default_factory=gang_phases.Startup)
     recovery: gang_phases.Recovery = field(default_factory=gang_phases.Recovery)
     status: Status = field(default_factory=Status)
-    state: State = State.NEW
     placement: placements.Placement | None = None
     plan: plans.Plan | None = None
     decision: int = 0
@@ -213,12 +218,24 @@ class TrackedGang:
     nodeless: frozenset[str] = frozenset()
     last_pod: Pod | None = None
     ran_together: frozenset[str] = frozenset()
+    hidden: bool = field(default=False, init=False)
+    backs_off: bool = field(default=False, init=False)
+    late_since: float | None = field(default=None, init=False)
+    _verdict: State = field(default=State.NEW, init=False)
+    _ungating: bool = field(default=False, init=False)
     _timers: dict[str, float] = field(default_factory=dict, init=False)
 
     @property
     def key(self) -> str:
         """Return the gang's unique key, which is also its name in the decision machine."""
         return self.workload.identity.key
+
+    @property
+    def state(self) -> State:
+        """Return the gang's progress, which follows from what it holds."""
+        if self.plan is not None:
+            return State.WRITING if self._ungating else State.RUNNING
+        return self._verdict if self.placement is None else State.RESERVED
 
     @property
     def uids(self) -> tuple[str, ...]:
@@ -263,12 +280,10 @@ class TrackedGang:
         return self.evicted_at is not None and not set(self.uids).isdisjoint(self.ranked)
 
     def check(self) -> None:
-        """Raise `IllegalState` if the gang's fields are inconsistent with its `state`."""
+        """Raise `IllegalState` if the gang's fields contradict each other."""
         planned, placed = self.plan is not None, self.placement is not None
         legal = {
-            "a plan stands if and only if the gang is written or runs": planned == (self.state in PLANNED),
-            "a gang that waits or is rejected holds nothing": not placed or self.state in PLANNED | {State.RESERVED},
-            "a reserved gang has a placement": placed or self.state is not State.RESERVED,
+            "a gang that waits or is rejected holds nothing": self._verdict is State.NEW or not (planned or placed),
             "only a rejected gang is invalid": not self.invalid or self.state is State.REJECTED,
             "only a running gang has ungated pods that are not bound": self.binding is None or planned,
         }
@@ -392,14 +407,13 @@ class TrackedGang:
         self.invalid = False
         self.unwritten = False
         self.lacks_nodes_since = None
-        if self.plan is None:
-            self.state = State.RESERVED
+        self._verdict = State.NEW
 
     def waits(self) -> None:
         """Drop the placement and switch to `WAITING`. A gang that has a plan is left unchanged."""
         if self.plan is None:
             self.placement = None
-            self.state = State.WAITING
+            self._verdict = State.WAITING
             self.invalid = False
 
     def refused(self, lacks_nodes: bool, now: float) -> None:
@@ -412,13 +426,13 @@ class TrackedGang:
     def rejected(self, invalid: bool = False) -> None:
         """Drop the placement and switch to `REJECTED`, which lasts until the gang or the cluster changes."""
         self.placement = None
-        self.state = State.REJECTED
+        self._verdict = State.REJECTED
         self.invalid = invalid
 
     def reopen(self) -> None:
         """Drop the placement and reset the gang to `NEW`, so that it is submitted again."""
         self.placement = None
-        self.state = State.NEW
+        self._verdict = State.NEW
         self.invalid = False
 
     def evicted(self, now: float) -> plans.Plan | None:
@@ -442,17 +456,23 @@ class TrackedGang:
 
     def writes(self, plan: plans.Plan) -> None:
         """Make `plan` the current plan and switch to `WRITING`."""
-        self._plan(plan, State.WRITING)
+        self._plan(plan, ungating=True)
         self.evicted_at = None
 
     def keeps(self, plan: plans.Plan) -> None:
         """Make `plan` the current plan without a write, because it contains no new pods."""
-        self._plan(plan, self.state if self.state in PLANNED else State.RUNNING)
+        self._plan(plan, ungating=self.state is State.WRITING)
         self.evicted_at = None
+
+    def start_late(self, now: float) -> float:
+        """Set `late_since` to `now` if it is unset, and return it."""
+        if self.late_since is None:
+            self.late_since = now
+        return self.late_since
 
     def mark_ungated(self, now: float) -> None:
         """Record that all pods were ungated: switch to `RUNNING` and start the binding timer."""
-        self.state = State.RUNNING
+        self._ungating = False
         self.failures = 0
         self.binding = replace(self.binding, ungated_at=now) if self.binding else gang_phases.Binding(now)
 
@@ -461,7 +481,7 @@ class TrackedGang:
         self.failures += 1
         if begun:
             self.plan = stands
-            self.state = State.WRITING
+            self._ungating = True
             self.binding = self.binding or gang_phases.Binding(now)  # from now on the binding timeout applies
         else:
             self._falls_back(stands)
@@ -477,7 +497,7 @@ class TrackedGang:
             self.binding = None
             self.waits()
         else:
-            self.state = State.RUNNING
+            self._ungating = False
             self.unwritten = True
 
     def stays(self, uids: tuple[str, ...], retry: bool = False) -> tuple[int, ...]:
@@ -520,7 +540,7 @@ class TrackedGang:
 
     def adopted(self, plan: plans.Plan, now: float, gated: bool) -> None:
         """Take over a plan that a previous leader or kube-scheduler wrote. `gated` means that some pod is still gated."""
-        self._plan(plan, State.WRITING if gated else State.RUNNING)
+        self._plan(plan, ungating=gated)
         self.binding = replace(self.binding, ungated_at=now) if self.binding else gang_phases.Binding(now)
         members = [member.pod for member in self.workload.members if not member.pod.gone]
         came = min((pod.created for pod in members if not pod.node), default="")
@@ -528,14 +548,14 @@ class TrackedGang:
 
     def recognised(self, plan: plans.Plan, placement: placements.Placement | None, gated: bool) -> None:
         """Set the plan and placement for display on a non-leader replica, without starting any timers."""
-        self._plan(plan, State.WRITING if gated else State.RUNNING)
+        self._plan(plan, ungating=gated)
         self.placement = placement
 
     def drop_plan(self) -> plans.Plan | None:
         """Clear the current plan and return it. A gang that had a plan is reset to `NEW`."""
         plan, self.plan = self.plan, None
         self.binding = None
-        if self.state in PLANNED:
+        if plan is not None:
             self.reopen()
         return plan
 
@@ -570,9 +590,9 @@ class TrackedGang:
         self.status.recorded |= grows or not self.lone
         return self.status.recorded
 
-    def _plan(self, plan: plans.Plan, state: State) -> None:
+    def _plan(self, plan: plans.Plan, ungating: bool) -> None:
         self.plan = plan
         self.recovery.unplaced_since = None
         self.ranked = tuple(pod.uid for pod in plan.pods)
-        self.state = state
+        self._verdict, self._ungating = State.NEW, ungating
         self.invalid = False

@@ -29,9 +29,7 @@ LIMITS = patience.Patience(bind_s=300.0, incomplete_s=30.0, respawn_s=120.0)
 @pytest.fixture
 def ctx():
     cache, machine = caches.ClusterCache(None), small_core.core()
-    writes = SimpleNamespace(
-        unbegun={}, late=set(), late_since={}, abandoned=set(), take_cancelled_eviction=lambda _: False
-    )
+    writes = SimpleNamespace(unbegun={}, late=set(), abandoned=set(), take_cancelled_eviction=lambda _: False)
     compiled = fleet.Compiled(machine.scoring, {}, {}, (), (), {})
     signs = scheduler_signs.SchedulerSigns(lambda: 0.0, LIMITS.bind_s)
     registry = gang_registry.GangRegistry(lambda _: None)
@@ -138,3 +136,21 @@ def test_no_step_is_called_without_being_run():
     calls = [(module, node) for module, node in nodes if isinstance(node, ast.Call) and callee(module, node) in steps]
     assert calls
     assert [f"{module}:{call.lineno}" for module, call in calls if call not in run] == []
+
+
+def test_nothing_of_a_gang_stays_in_the_registry(ctx):
+    registry, gang = ctx.registry, tracked(ctx, observed())
+    registry.set_short(gang, True)
+    registry.set_group_order(gang, (0, "", "group"))
+    registry.postpone(gang, 9.0)
+    registry.forget(gang)
+    assert [name for name in registry.__slots__ if getattr(registry, name)] == ["mark"]
+
+
+def test_the_context_has_tables_only_for_what_outlives_a_gang(ctx):
+    """Anything else is a field of `TrackedGang`."""
+    of_pods = {"victims", "reported_gates"}
+    of_kueue_workloads = {"declined", "reported_for_workloads"}
+    expiring = {"conflicts", "paused_until", "exceeded", "_answers"}
+    tables = {name for name, value in vars(ctx).items() if isinstance(value, dict | set)}
+    assert tables == of_pods | of_kueue_workloads | expiring

@@ -59,7 +59,7 @@ def test_what_happens_to_a_gang_keeps_its_rules(steps: tuple[Step, ...], state: 
 def test_a_state_that_contradicts_itself_is_named() -> None:
     gang = TrackedGang(seen(2))
     gang.mark_ungated(5.0)  # without a plan
-    with pytest.raises(tracked_gangs.IllegalState, match=r"ml/gang-train is Running: a plan stands if and only if"):
+    with pytest.raises(tracked_gangs.IllegalState, match=r"ml/gang-train is New: only a running gang has ungated"):
         gang.check()
 
 
@@ -99,3 +99,11 @@ def test_ungating_is_announced_after_a_wait() -> None:
     gang.status.wait_event_pods = frozenset(gang.uids)
     gang.writes(PLAN)
     assert gang.announce()
+
+
+def test_a_rejected_gang_with_a_plan_is_named() -> None:
+    gang = TrackedGang(seen(2))
+    writes(gang)
+    gang.rejected()
+    with pytest.raises(tracked_gangs.IllegalState, match="is rejected holds nothing"):
+        gang.check()

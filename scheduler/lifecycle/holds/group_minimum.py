@@ -10,7 +10,8 @@ from dataclasses import replace
 
 from scheduler.gang import capacity_search
 from scheduler.lifecycle import patience, tracked_gangs
-from scheduler.lifecycle.context import Context, GroupOrder
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.gang_registry import GroupOrder
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import gangs, requests
 from scheduler.model.causes import Cause
@@ -28,7 +29,7 @@ PAUSE_S = 60.0
 
 def hold_until_group_minimum(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
     """Hold a gang that has not started until enough gangs of its PodGroup have devices."""
-    ctx.group_holders.pop(gang.key, None)
+    ctx.registry.set_group_order(gang, None)
     share = workload.share
     if share is None or gang.plan is not None or not workload.complete or workload.gang is None:
         return None
@@ -55,7 +56,7 @@ def _verdict(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: li
     if ctx.holding(gang) is None:
         in_vain = _evicts_in_vain(ctx, asked, others, lacks, now)
         return Verdict(replace(workload, gang=replace(asked, preempts=False)) if in_vain else workload)
-    ctx.group_holders[gang.key] = _turn(workload, others)
+    ctx.registry.set_group_order(gang, _turn(workload, others))
     return holds.wait(workload, Cause.of("ReservedForGroup", count=lacks, group=share.where))
 
 
@@ -169,9 +170,9 @@ def _yields(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: lis
 
 def _is_behind(ctx: Context, workload: ObservedGang, others: list[pods.Pod]) -> bool:
     """Return whether a higher-priority or older PodGroup holds a partial reservation."""
-    ctx.group_holders = {key: turn for key, turn in ctx.group_holders.items() if key in ctx.machine.held}
+    partial = ctx.registry.partial_groups(lambda key: key in ctx.machine.held)
     turn = _turn(workload, others)
-    return any(other < turn and other[-1] != turn[-1] for other in ctx.group_holders.values())
+    return any(other < turn and other[-1] != turn[-1] for other in partial)
 
 
 def _has_capacity(ctx: Context, pod: pods.Pod) -> bool:

@@ -27,7 +27,7 @@ def step_incomplete(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         yield from transitions.withdraw(ctx, gang, now)
     if not ctx.machine.knows(gang.key) and not gang.workload.evicted:
         yield from adoptions.adopt(ctx, gang, now)
-    if gang.key not in ctx.registry.hidden and not adoptions.is_in_conflict(ctx, gang.key, now):
+    if not gang.hidden and not adoptions.is_in_conflict(ctx, gang.key, now):
         yield from wait_for_rest(ctx, gang, now)
 
 

@@ -62,7 +62,7 @@ def reserve_for_replacements(ctx: Context, gang: TrackedGang, since: float, now:
     joining = None
     if gap.has_new and not gap.blocked:
         if joining := _joining(ctx, gang, gap.expired):
-            ctx.registry.short.add(gang.key)  # retry when capacity is freed; the decision machine reports the wait
+            ctx.registry.set_short(gang, True)  # retry when capacity is freed; the decision machine reports the wait
         if (yield from transitions.hold_only(ctx, gang, joining or _with_substitutes(ctx, gang, len(gap.lost)), now)):
             return
     if gap.reserves and gap.expired:
@@ -205,7 +205,7 @@ def reserve_for_group(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]
         return False
     if now >= since + patience.REPORT_S:
         gang.lacks = True
-        ctx.registry.short.add(gang.key)
+        ctx.registry.set_short(gang, True)
         yield Report(gang, Topic.GROUP_PODS_LOST, names=lost, seconds=reserved_s)
     yield WakeAt(gang, since + (patience.REPORT_S if now < since + patience.REPORT_S else reserved_s))
     return True

@@ -47,9 +47,9 @@ def exchange(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: float) -> 
         asked = replace(asked, preempts=False)
     uids, regained = gang.uids, gang.regained()
     if held.gang != asked or not set(uids) <= set(gang.ranked) or gang.unwritten:
-        ctx.registry.short.add(gang.key)
+        ctx.registry.set_short(gang, True)
     elif regained or gang.key in ctx.registry.short:
-        ctx.registry.short.discard(gang.key)
+        ctx.registry.set_short(gang, False)
         if not missing_pods.is_below_minimum(ctx, gang):
             yield Report(gang, Topic.BOUND)
     if not (yield from _regain_minimum(ctx, gang, asked, now)):
@@ -81,7 +81,7 @@ def resume_write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 def grow_plannable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Let the new pods of a running gang start without those that can't be planned, now and when capacity is freed."""
-    ctx.registry.short.add(gang.key)
+    ctx.registry.set_short(gang, True)
     if (able := ctx.view.able(gang.workload.identity, ctx.compiled)) is not None:
         yield from _grow_partly(ctx, gang, ctx.refused.apply(ctx.priorities.apply(able), now), now)
 
@@ -188,5 +188,5 @@ def _release_unwritten(ctx: Context, gang: TrackedGang, now: float) -> Step[bool
     if not 0 < len(running) == len(written) < len(gang.ranked):
         return False
     yield from transitions.hold_only(ctx, gang, running_parts.some(gang.workload, running), now)
-    ctx.registry.short.add(gang.key)
+    ctx.registry.set_short(gang, True)
     return True

@@ -34,7 +34,7 @@ def step_queued(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 def step_reserved(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Write the plan of a gang whose devices were reserved before it could start."""
-    ctx.registry.short.discard(gang.key)
+    ctx.registry.set_short(gang, False)
     if ctx.machine.held[gang.key].gang != gang.workload.gang:
         yield from _exchange_reservation(ctx, gang, now)
     elif obstacle := write_checks.first_obstacle(ctx.view, gang, ctx.compiled):

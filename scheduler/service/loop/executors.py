@@ -84,8 +84,6 @@ class Executor:
         Write tasks that still wait for their devices, each with the plan that applies in the meantime.
     late : set of str
         Gangs that have waited unusually long for other pods to free their devices.
-    late_since : dict of gang key to float
-        When the control loop first saw each gang in `late`.
     abandoned : set of str
         UIDs of gated pods whose claims are being deallocated because their former gang has ended.
     kept_until : dict of gang key to float
@@ -111,7 +109,6 @@ class Executor:
     reports: gang_reports.GangReports = field(init=False)
     pod_reports: PodReports = field(init=False)
     evictions: gang_evictions.GangEvictions = field(init=False)
-    late_since: dict[str, float] = field(default_factory=dict, init=False)
     abandoned: set[str] = field(default_factory=set, init=False)
     kept_until: dict[str, float] = field(default_factory=dict, init=False)
     _terms: dict[str, str] = field(default_factory=dict, init=False)
@@ -378,7 +375,7 @@ class Executor:
                 raise plan_writer.StartFailed(str(last), before) from None
             finally:
                 self.late.discard(gang.key)
-                self.late_since.pop(gang.key, None)
+                gang.late_since = None
 
     async def _start(self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None) -> None:
         if gang.gets_record(grows=before is not None):
