@@ -219,7 +219,7 @@ class Outside:
 
 
 def test_the_loop_of_the_architecture_page_drives_the_machine() -> None:
-    [code] = re.findall(r"```python\n(.*?)```", PAGES["docs/architecture.md"], re.S)
+    [code] = re.findall(r"```python\n(def drive.*?)```", PAGES["docs/architecture.md"], re.S)
     names: dict[str, Any] = {"effects": effects, "events": events}
     exec(code, names)
     machine = decision_machine.Machine(fleets.compiled(fleets.racks(2)))  # two nodes of four GPUs

@@ -683,7 +683,7 @@ async def test_nobody_leaves_for_devices_of_a_pod_that_has_ended(
     await home.create(*low)
     await home.bound(*(f"low-{i}" for i in range(4)))
     postponed: list[Callable[[], None]] = []
-    for name in ("_ungate", "_collect_one"):
+    for name in ("_release", "_collect_one"):
         do = getattr(controllers.Controllers, name)
         monkeypatch.setattr(controllers.Controllers, name, lambda *given, do=do: postponed.append(partial(do, *given)))
     path = paths.of("v1", "pods", "default", "low-0")
