@@ -2,7 +2,7 @@
 
 import functools
 import operator
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping, MutableMapping
 from typing import Any
 
 from scheduler.gang import machine_state, shared_budgets
@@ -30,14 +30,37 @@ def _by_gang(
 ) -> property:
     """Return a property that presents one fact of all records as a dictionary. None stands for no entry."""
 
-    def get(state: State) -> dict[str, Any]:
-        return {name: value for name in state.records if (value := read(state.records.of(name))) is not None}
+    class Entries(MutableMapping[str, Any]):
+        def __init__(self, state: State) -> None:
+            self._records = state.records
+
+        def __getitem__(self, name: str) -> Any:
+            if (value := read(self._records.of(name))) is None:
+                raise KeyError(name)
+            return value
+
+        def __setitem__(self, name: str, value: Any) -> None:
+            write(self._records, name, value)
+
+        def __delitem__(self, name: str) -> None:
+            if name not in self:
+                raise KeyError(name)
+            write(self._records, name, None)
+
+        def __iter__(self) -> Iterator[str]:
+            return iter(self.copy())
+
+        def __len__(self) -> int:
+            return len(self.copy())
+
+        def copy(self) -> dict[str, Any]:
+            return {name: self[name] for name in self._records if name in self}
 
     def assign(state: State, values: Mapping[str, Any]) -> None:
-        for name in {**get(state), **values}:
+        for name in {**Entries(state), **values}:
             write(state.records, name, values.get(name))
 
-    return property(get, assign)
+    return property(Entries, assign)
 
 
 def _set_broken(records: gang_memory.GangMemory, name: str, broken: int | None) -> None:

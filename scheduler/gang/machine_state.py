@@ -103,6 +103,10 @@ class MachineState:
         """The free capacity. Only `capacity` changes it."""
         return self.capacity.snapshot
 
+    @snapshot.setter
+    def snapshot(self, free: snapshots.Snapshot) -> None:
+        self.capacity = replace(self.capacity, snapshot=free)
+
     @property
     def foreign(self) -> foreign_pods.ForeignPods:
         """The pods and device taints that take capacity outside the gangs' allocations."""

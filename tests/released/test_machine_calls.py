@@ -24,6 +24,15 @@ def test_former_fields_are_read_and_given_to_the_constructor() -> None:
         assert each.common_budgets.covers == {"a": (("budget", 1),)}
 
 
+def test_former_fields_are_changed_in_place() -> None:
+    machine = core()
+    machine.budgets["a"] = 2
+    assert machine.records.broken_budgets == {"a": 2}
+    assert machine.budgets.pop("a") == 2 and not machine.records.broken_budgets
+    machine.snapshot = free = machine.snapshot.copy()
+    assert machine.search.snapshot is free
+
+
 def test_former_methods_work() -> None:
     machine, wanted = core(), gang("a", 1, 4)
     free = machine.snapshot.free_gpus
