@@ -16,14 +16,12 @@ import yaml
 
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
-from tests.live import conftest, sites, teams, work
+from tests.live import sites, teams, work
 from tests.testbed import build, clusters, fixtures
 from tests.testbed.controllers import keda, manifests
 from tests.testbed.fleet import create, presets
 from tests.testbed.machine import ports
 from tests.testbed.parts import kubeconfig, kwok
-
-pytestmark = pytest.mark.skipif(not conftest.WHOLE, reason="`make test-live` builds KEDA, which takes minutes")
 
 FLEET = presets.Fleet("scaled", presets.blocks(1, 1, "hgx-h100", 5))
 LOADING_MS = 5_000

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
@@ -17,8 +16,6 @@ from tests.support import live
 from tests.testbed.controllers import kueue, manifests
 from tests.testbed.fleet import create
 
-EVERY = os.environ.get("MUSTER_KILLS", "") == "all"
-"""Every kill is tried by `make test-live`; else one of each scene."""
 FORCE = ("--preempt", "execute")
 Step = Callable[[teams.Team], Awaitable[Any]]
 kept: dict[str, dict[str, str]] = {}

@@ -7,7 +7,6 @@ import pytest
 from scheduler.common import faultpoint
 from tests.live import doomed, teams
 from tests.live.failures.kill_scenes import (
-    EVERY,
     SCENES,
     Scene,
     check,
@@ -17,14 +16,10 @@ from tests.live.failures.kill_scenes import (
 __all__ = ["clean"]  # fixtures
 
 
-ALWAYS = ("start", "refill", "lone", "evict", "undo", "kueue")
-"""The scenes of which one kill is tried in every run."""
-
 ELSEWHERE = ("claim-unprotected",)
 """Reached in tests/writer/test_recovery.py; here kube-controller-manager may be quicker to take the finalizer off."""
 
 KILLS = [(name, point) for name, scene in SCENES.items() for point in scene.kills]
-TRIED = KILLS if EVERY else [(name, SCENES[name].kills[0]) for name in ALWAYS]
 PROOFS = [(name, SCENES[name].kills[0]) for name in ("start", "undo")]
 """The next leader finishes a start that was cut off, or undoes it."""
 
@@ -35,7 +30,7 @@ def test_no_kind_of_write_is_left_out() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "point"), [pytest.param(*kill, marks=[pytest.mark.proof] if kill in PROOFS else []) for kill in TRIED]
+    ("name", "point"), [pytest.param(*kill, marks=[pytest.mark.proof] if kill in PROOFS else []) for kill in KILLS]
 )
 async def test_a_gang_is_whole_or_absent_after_a_kill(clean: teams.Team, name: str, point: str) -> None:
     team, scene = clean, SCENES[name]

@@ -150,13 +150,12 @@ PAUSES = {
     "refill": Pause(at("resourceclaims", "update", sub="status"), 1, kill_scenes.SCENES["refill"]),
     "kueue": Pause(at("workloads", "patch", sub="status"), 1, kill_scenes.SCENES["kueue"]),
 }
-TRIED = PAUSES if kill_scenes.EVERY else ("undone", "eviction")
 
 
 clean = kill_scenes.clean
 
 
-@pytest.mark.parametrize("name", TRIED)
+@pytest.mark.parametrize("name", PAUSES)
 async def test_a_leader_that_was_paused_spoils_nothing(clean: teams.Team, name: str) -> None:
     pause = PAUSES[name]
     with doomed.replaced(clean.site, pause.scene.options):

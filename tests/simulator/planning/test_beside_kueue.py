@@ -20,7 +20,7 @@ from tests.testbed.controllers import controller, kueue
 
 pytestmark = [pytest.mark.slow, pytest.mark.testbed, pytest.mark.timeout(1800), pytest.mark.xdist_group("kueue-order")]
 
-BATCHES = int(os.environ.get("MUSTER_KUEUE_BATCHES", "0"))
+BATCHES = int(os.environ.get("MUSTER_KUEUE_BATCHES", "1"))
 """Of 20 cases each, a minute or more apiece: 10 for the 200 cases whose answers `test_kueue_orders` has."""
 
 ASSUMED = "Workload assumed in the cache"
