@@ -76,7 +76,7 @@ def beside(ahead: Shadow, placement: placements.Placement, scored: scorings.Scor
 def _released(
     snapshot: snapshots.Snapshot, ends: Sequence[tuple[float, Sequence[snapshots.Grant]]]
 ) -> snapshots.Snapshot:
-    """Return a copy of the snapshot with the grants in `ends` freed."""
+    """Return a copy of the free-capacity snapshot in which the pod allocations listed in `ends` are freed."""
     later = snapshot.copy()
     bulk.release_all(later, [grant for _, grants in ends for grant in grants])
     return later

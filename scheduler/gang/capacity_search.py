@@ -172,7 +172,7 @@ class Holders:
         return spare_pods.Elastic(victim, sizes, back) if sizes else None
 
     def unprotected(self, gang: gangs.Gang) -> dict[str, victim_search.Running]:
-        """Return the unprotected pods of each partly protected gang as a preemption candidate, by gang name.
+        """Return, by gang name, the pods beyond each running gang's protected pod count, as a preemption candidate.
 
         The result is empty if `gang` has inter-pod constraints, because its placement then depends on which pods
         remain.
@@ -519,9 +519,10 @@ def in_the_way(
 
 
 def spared(victim: str, leaving: Collection[str], weaker: Sequence[victim_search.Running], holders: Holders) -> str:
-    """Return a keyword for why `victim` was chosen over candidates with less work to lose, or "" if there were none.
+    """Return a keyword for why `victim` was preempted instead of gangs with less work to lose; "" if there were none.
 
-    `effects.Evict` describes the keywords.
+    Those gangs have a disruption budget (``budget``), cannot start elsewhere (``resident``), hold no suitable devices
+    (``place``), or have a higher priority (``priority``).
     """
     lost, own = holders.lost_gpu_s(victim), holders.held[victim].gang
     cheaper = [
@@ -634,8 +635,8 @@ def find_offer(
 ) -> Offer | None:
     """Propose a preemption or a defragmentation, according to `way`, that lets `gang` start; None if there is none.
 
-    Without `asked`, nodes that the victims' pods exclude by anti-affinity or spread stay excluded. For `shrink`, see
-    `QueueConfig.shrink`.
+    Without `asked`, nodes that the victims' pods exclude by anti-affinity or spread stay excluded. With `shrink`,
+    elastic victims may lose some pods instead of all.
     """
     if way == "defragment":
         if holders.held_back is not None:

@@ -80,12 +80,15 @@ def priority_deadline(submitted: float, gang: gangs.Gang, config: queue_config.Q
 
 
 def bounds_of(config: queue_config.QueueConfig) -> Bounds:
-    """Return the queue's limits on overtaking: the defaults, with `patience_s` as the cap if a quick queue sets it."""
+    """Return the limits on how long a waiting gang may be overtaken.
+
+    These are the defaults, except that in ``quick`` mode (short gangs first) a configured `patience_s` sets the cap.
+    """
     return replace(BOUNDS, longest_s=config.patience_s) if config.mode == "quick" and config.patience_s else BOUNDS
 
 
 def earlier(gang: gangs.Gang, config: queue_config.QueueConfig) -> float:
-    """Return the factor by which a gang's size shortens its starvation delay: the fourth root of its GPU count."""
+    """Return the divisor that shortens how long a large gang may be overtaken: the fourth root of its GPU count."""
     return math.sqrt(math.sqrt(max(1, quotas.gpu_milli(gang)) / quotas.WHOLE))
 
 

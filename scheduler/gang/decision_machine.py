@@ -28,7 +28,10 @@ from scheduler.model import gangs, reasons
 
 
 class MachineView(state_views.StateView, Protocol):
-    """A `Machine` for all code but its driver. It takes no events; to try something out, hand them to a `copy`."""
+    """A read-only view of the decision machine, the state machine that decides which gangs start, wait or are evicted.
+
+    It takes no events. To try something out, hand them to a `copy`.
+    """
 
     def copy(self, now: float = 0.0) -> "Machine": ...
 
@@ -86,9 +89,10 @@ class Machine(machine_state.MachineState):
         return min(self.held.next_check(), calendars.next_check(self))
 
     def ages_at(self, after: float) -> float:
-        """Return the first starvation deadline or `Reservation.needed_at` later than `after`, or infinity.
+        """Return the first time after `after` at which waiting alone changes a gang's rights, or infinity.
 
-        At that time a scheduling pass may start other gangs, or reserve other nodes and quota.
+        This is when a gang may no longer be overtaken, or is expected to need the nodes reserved for it. At that time a
+        scheduling pass may start other gangs, or reserve other nodes and quota.
         """
         heads = filter(None, (shape.head() for shape in self.queue.shapes.values()))
         times = [each.needed_at for each in self.reservations]
@@ -169,7 +173,7 @@ class Machine(machine_state.MachineState):
                 return self._note_capacity(event, now)
 
     def _note_capacity(self, event: events.Event, now: float) -> bool:
-        """Apply an event about foreign pods, nodes or devices, and pass on any other event."""
+        """Apply an event about nodes, devices or pods outside Muster's gangs, and pass on any other event."""
         match event:
             case events.Occupied():
                 return self.capacity.occupy(event)

@@ -245,7 +245,7 @@ CHOSEN = tuple(reason for reason in Eviction if reason.rule.chosen)
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """Allocate the placement's devices, then pin and ungate all pods of the gang.
+    """The decision to start a gang: allocate its devices, restrict each pod to its node, and remove the scheduling gates.
 
     `decision` is the sequence number of this start, and `because` describes the triggering event.
     """
@@ -276,7 +276,7 @@ class Reject:
 
 @dataclass(frozen=True, slots=True)
 class Evict:
-    """Evict all pods of a gang. The machine has freed its devices, and requeues it at its former position.
+    """The decision to evict all pods of a gang. Its devices already count as free, and it keeps its queue position.
 
     Attributes
     ----------
@@ -305,7 +305,11 @@ class Evict:
 
 @dataclass(frozen=True, slots=True)
 class GangName:
-    """A reference by name to a gang that the machine may not track, such as one whose bound pods have no devices."""
+    """Names the gang whose pods are to be evicted.
+
+    Only the name is given, because the scheduler may have neither queued nor allocated the gang, for example if its
+    bound pods have no devices.
+    """
 
     name: str
 
@@ -323,7 +327,7 @@ class EvictPods:
 
 @dataclass(frozen=True, slots=True)
 class Expire:
-    """Undo the API writes of a `Start` that was not confirmed in time. The gang is queued again."""
+    """The decision to undo the API writes of a gang start that was not confirmed in time. The gang is queued again."""
 
     gang: gangs.Gang
     placement: placements.Placement
@@ -357,7 +361,7 @@ class Refill:
 
 @dataclass(frozen=True, slots=True)
 class Conflict:
-    """Report that a running gang could not be adopted, because its devices are already allocated to another holder."""
+    """Report that a gang found running cannot be tracked, because its devices are allocated to another gang or pod."""
 
     gang: gangs.Gang
     detail: str

@@ -50,14 +50,14 @@ class GangFinished:
 
 @dataclass(frozen=True, slots=True)
 class Bound:
-    """The control loop has carried out a `Start`, so the gang's allocation is confirmed and no longer expires."""
+    """The control loop has carried out a gang's start, so its allocation is confirmed and no longer expires."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class BindFailed:
-    """The control loop could not carry out a `Start`; none of its writes remain."""
+    """The control loop could not carry out a gang's start; none of its API writes remain."""
 
     name: str
     detail: str = ""
@@ -65,7 +65,7 @@ class BindFailed:
 
 @dataclass(frozen=True, slots=True)
 class EvictionRequested:
-    """A request to evict a gang or some of its pods, for a cause outside the machine such as a volume or a binding.
+    """A request to evict a gang or some of its pods for an external cause, such as a volume or a failed binding.
 
     `detail` is text for users. `pods` has the UIDs of the affected pods, or is None for the whole gang.
     """
@@ -78,7 +78,7 @@ class EvictionRequested:
 
 @dataclass(frozen=True, slots=True)
 class Reconsidered:
-    """A request to place a gang again, because other pods still use the devices of its `Start` and nothing is written yet.
+    """A request to place a gang again, because other pods still use its chosen devices and no API write was made yet.
 
     `yielding` names lower-priority gangs that hold devices but have no pods yet. They are requeued too.
     """
@@ -89,7 +89,7 @@ class Reconsidered:
 
 @dataclass(frozen=True, slots=True)
 class Adopted:
-    """A gang already has devices, because it was found running or with a written plan, and the machine should track it.
+    """A gang was found running, or with a placement saved in the cluster, so the scheduler should track its devices.
 
     A tracked gang is adopted again when a lost pod comes back with its node.
 
@@ -125,7 +125,7 @@ class Adopted:
 
 @dataclass(frozen=True, slots=True)
 class GangHidden:
-    """A running gang cannot be adopted yet. It counts against its tenant's quota, but has no allocation of its own.
+    """A running gang's devices cannot be accounted to it yet, so it only counts against its tenant's quota.
 
     Its devices are not published at the moment, or still belong to a gang with which it shares a claim.
 
@@ -205,14 +205,17 @@ class Occupied:
 
 @dataclass(frozen=True, slots=True)
 class Ending:
-    """A holder reported as `Occupied` is terminating, so its resources will soon be free."""
+    """A pod or other resource user outside Muster's gangs is terminating, so its resources will soon be free."""
 
     holder: str
 
 
 @dataclass(frozen=True, slots=True)
 class Vacated:
-    """A holder reported as `Occupied` is gone. `also_gone` lists more, so that one scheduling pass covers them all."""
+    """A pod, claim or device taint outside Muster's gangs is gone, so its resources are free.
+
+    `also_gone` lists more, so that one scheduling pass covers them all.
+    """
 
     holder: str
     also_gone: tuple[str, ...] = ()
@@ -292,7 +295,8 @@ class GangEnding:
 class GangHangs:
     """Sets or clears a running gang's temporary exemption from preemption.
 
-    A gang is exempt while its pods would not terminate if deleted, and during its cooldown.
+    A gang is exempt while its pods would not terminate if deleted, and during a cooldown that guards against repeated
+    preemption.
     """
 
     name: str
@@ -301,7 +305,10 @@ class GangHangs:
 
 @dataclass(frozen=True, slots=True)
 class FollowersAwaited:
-    """A request to reserve nodes for the follower pods that the leader pods of an adopted gang are still expected to get."""
+    """A request to reserve nodes for the missing followers of a gang that was found running.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
 
     name: str
 
@@ -350,7 +357,10 @@ class PoliciesChanged:
 
 @dataclass(frozen=True, slots=True)
 class CalendarChanged:
-    """Replaces the full list of advance reservations, oldest first. `epoch_s` is the Unix time at machine time 0."""
+    """Replaces the full list of advance reservations of nodes, oldest first.
+
+    `epoch_s` is the Unix time at which the scheduler's own clock reads 0.
+    """
 
     reservations: tuple[advance_reservations.AdvanceReservation, ...]
     epoch_s: float = 0.0
@@ -384,7 +394,7 @@ class Tick:
 
 @dataclass(frozen=True, slots=True)
 class QueueAged:
-    """Triggers a scheduling pass because a starvation deadline or a reservation's time has come; see `Machine.ages_at`."""
+    """Triggers a scheduling pass because a waiting gang may no longer be overtaken, or now needs its reserved nodes."""
 
 
 Event = (
@@ -426,7 +436,7 @@ Event = (
 
 
 def describe(event: Event) -> str:
-    """Name an event in a few words, for the `because` of effects."""
+    """Describe an event in a few words, to be quoted as the trigger of the resulting scheduling decisions."""
     match event:
         case GangSubmitted(gang):
             return f"submitted {gang.name}"

@@ -14,7 +14,8 @@ class Displaced:
     """The gangs and nodes whose allocations must be applied again after a topology change.
 
     `gangs` are in start order, still have the old node indexes, and are absent from the new snapshot. `nodes` were
-    added, removed, changed or overcommitted by foreign pods, and have nothing allocated in the new snapshot.
+    added, removed, changed or overcommitted by pods outside Muster's gangs, and have nothing allocated in the new
+    snapshot.
     """
 
     gangs: list[holdings.Holding]
@@ -24,7 +25,7 @@ class Displaced:
 def carry_over(
     capacity: cluster_capacity.ClusterCapacity, held: holdings.Holdings, fleet: topologies.Topology
 ) -> Displaced:
-    """Rebuild the machine's snapshot for a new topology, keeping the allocations on unchanged nodes.
+    """Rebuild the free-capacity snapshot for a new cluster topology, keeping the allocations on unchanged nodes.
 
     Returns the gangs and nodes that the caller must allocate again.
     """

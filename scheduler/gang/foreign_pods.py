@@ -38,7 +38,10 @@ class ForeignPod:
     yields: int | None = None
 
     def having(self, taken: snapshots.Grant | None, yields: int | None) -> "ForeignPod":
-        """Return a copy with new `taken` and `yields`. `replace` is too slow to call for every pod in the cluster."""
+        """Return a copy with new charged resources (`taken`) and a new preemption priority (`yields`).
+
+        `dataclasses.replace` is too slow to call for every pod in the cluster.
+        """
         return ForeignPod(self.node, self.wanted, taken, self.taints, self.waits, yields)
 
 
@@ -86,7 +89,7 @@ class ForeignPods:
 
     @property
     def least(self) -> float:
-        """The lowest priority among the foreign pods that kube-scheduler can preempt, or infinity."""
+        """The lowest priority among the pods outside Muster's gangs that kube-scheduler can preempt, or infinity."""
         return min(self._yields, default=math.inf)
 
     def put(
@@ -98,7 +101,10 @@ class ForeignPods:
         taints: tuple[node_constraints.Taint, ...] = (),
         waits: int | None = None,
     ) -> bool:
-        """Add or update a holder and charge its resources to the snapshot; return whether capacity may have been freed."""
+        """Add or update a non-gang pod, claim or device taint, and subtract its resources from the free capacity.
+
+        Returns whether capacity may have been freed.
+        """
         before = self._by_holder.get(holder)
         pod = ForeignPod(node, replace(wanted, node=0) if wanted.node else wanted, None, taints, waits)
         if before is not None and replace(before, taken=None, yields=None) == pod:
@@ -123,7 +129,7 @@ class ForeignPods:
     def put_running(
         self, snapshot: snapshots.Snapshot, places: Sequence[tuple[str, str]], use: snapshots.Grant, yields: int | None
     ) -> list[tuple[str, str]]:
-        """Add many new running pods with identical requests in bulk; return the (holder, node) pairs that still need `put`.
+        """Account for many new non-gang pods with equal requests at once; return the (pod, node) pairs left to add singly.
 
         Only nodes where order does not matter are handled: all the pods fit, and no pod is nominated there.
         """
@@ -149,7 +155,7 @@ class ForeignPods:
         return left
 
     def rank(self, holder: str, yields: int | None) -> None:
-        """Record the priority at which kube-scheduler can preempt a holder, or None if it cannot."""
+        """Record the priority at which kube-scheduler can preempt a non-gang pod, or None if it cannot."""
         pod = self._by_holder[holder]
         if pod.yields != yields:
             self._count(pod.yields, -1)
@@ -162,7 +168,7 @@ class ForeignPods:
             self.profiles[holder] = profile
 
     def join(self, holder: str, gang: str) -> None:
-        """Record the gang together with which a holder is evicted, or clear it with ""."""
+        """Record the gang together with which a pod without devices is evicted. An empty name clears it."""
         if gang:
             self.members[holder] = gang
         else:
@@ -177,19 +183,19 @@ class ForeignPods:
         return {holder for holder, profile in self.profiles.items() if own and profile not in own}
 
     def _count(self, yields: int | None, change: int) -> None:
-        """Add `change` to the number of preemptible holders with priority `yields`."""
+        """Add `change` to the number of preemptible non-gang pods with priority `yields`."""
         if yields is not None:
             self._yields[yields] += change
             if not self._yields[yields]:
                 del self._yields[yields]
 
     def end(self, holder: str) -> None:
-        """Mark a holder as terminating."""
+        """Mark a pod or other resource user outside Muster's gangs as terminating."""
         if holder in self._by_holder:
             self.ending.add(holder)
 
     def yielding(self, tolerations: Sequence[node_constraints.Toleration], priority: int) -> set[str]:
-        """Return the holders whose resources a gang may use: tolerated device taints, and lower-priority nominated pods.
+        """Return the names of the tolerated device taints and lower-priority nominated pods, whose resources a gang may use.
 
         kube-scheduler likewise only counts nominated pods of equal or higher priority.
         """
@@ -207,17 +213,17 @@ class ForeignPods:
                 yield from ((pod.node, gpu) for gpu in range(mask.bit_length()) if mask >> gpu & 1)
 
     def preemptible(self, nodes: Iterable[str], priority: int) -> set[str]:
-        """Return the holders on `nodes` that kube-scheduler can preempt for a pod of the given priority."""
+        """Return the non-gang pods on `nodes` that kube-scheduler can preempt for a pod of the given priority."""
         there = (holder for node in nodes for holder in self._by_node.get(node, ()))
         yields = ((holder, self._by_holder[holder].yields) for holder in there)
         return {holder for holder, own in yields if own is not None and own < priority}
 
     def ends_on(self, node: str) -> bool:
-        """Return whether any holder on the node is terminating."""
+        """Return whether a pod or other resource user outside Muster's gangs is terminating on the node."""
         return not self.ending.isdisjoint(self._by_node.get(node, ()))
 
     def is_overfull(self, node: str) -> bool:
-        """Return whether foreign pods overcommit the node's non-device resources, even without the terminating pods."""
+        """Return whether non-gang pods overcommit the node's non-device resources, even without the terminating pods."""
         lacking = Counter[str]()
         for holder in self._by_node.get(node, ()) if node in self.short else ():
             pod = self._by_holder[holder]
@@ -228,7 +234,7 @@ class ForeignPods:
     def crowding(
         self, snapshot: snapshots.Snapshot, gang: gangs.Gang, grant: snapshots.Grant, counts: Callable[[str], bool]
     ) -> frozenset[str]:
-        """Return the foreign pods that have taken the CPU, memory or other capacity that a gang's grant needs on its node.
+        """Return the non-gang pods that have taken the CPU, memory or other capacity allocated to a gang's pod on its node.
 
         Pods that are terminating, that kube-scheduler would preempt for the gang, or that `counts` rejects are ignored.
         The result is empty if the grant fits.
@@ -255,7 +261,8 @@ class ForeignPods:
     ) -> snapshots.Snapshot:
         """Return the snapshot as it would be with the holders in `gone` and the grants in `given_back` freed.
 
-        The input is not modified. On overcommitted nodes, the remaining holders get the freed resources first.
+        A holder is a pod, claim or device taint that uses node resources outside Muster's gangs. The input is not
+        modified. On overcommitted nodes, the remaining holders get the freed resources first.
         """
         grants = [*given_back, *self._all_taken(sorted(gone))]
         if not grants:
@@ -272,7 +279,7 @@ class ForeignPods:
         return free
 
     def drop(self, snapshot: snapshots.Snapshot, holder: str) -> bool:
-        """Remove a holder and free its resources in the snapshot; return whether it had any."""
+        """Remove a non-gang pod, claim or device taint and free its resources in the snapshot; return whether it had any."""
         taken, pod = self.taken(holder), self._by_holder.pop(holder, None)
         self.ending.discard(holder)
         self.waiting.discard(holder)
@@ -291,7 +298,7 @@ class ForeignPods:
         return taken is not None
 
     def taken(self, holder: str) -> snapshots.Grant | None:
-        """Return the grant that is currently charged to the snapshot for a holder, or None."""
+        """Return the resources that currently count as used by a non-gang pod, claim or device taint, or None."""
         pod = self._by_holder.get(holder)
         if pod is None or pod.taken is None:
             return None
@@ -300,7 +307,7 @@ class ForeignPods:
         return pod.taken
 
     def gpus_on(self, node: str, in_use: bool = False) -> int:
-        """Return the bitmask of a node's GPUs that holders occupy. With `in_use`, omit GPUs that are only tainted."""
+        """Return the bitmask of a node's GPUs that are used outside Muster's gangs or, unless `in_use`, are tainted."""
         holders = (each for each in self._by_node.get(node, ()) if not (in_use and each in self._tainted))
         return functools.reduce(operator.or_, (grant.mask for grant in self._all_taken(holders)), 0)
 
@@ -308,28 +315,28 @@ class ForeignPods:
         return filter(None, map(self.taken, holders))
 
     def settle(self, snapshot: snapshots.Snapshot, node: str) -> None:
-        """Charge the holders of an overcommitted node again, after resources on it were freed."""
+        """Recount the usage of non-gang pods, claims and device taints on an overcommitted node, after resources were freed."""
         if node in self.short:
             self.leave(snapshot, node)
             self.enter(snapshot, node)
 
     def leave(self, snapshot: snapshots.Snapshot, node: str) -> None:
-        """Temporarily remove the charges of a node's holders from the snapshot, until `enter` restores them."""
+        """Temporarily free the resources of a node's non-gang pods, claims and device taints; `enter` takes them again."""
         for holder in self._by_node.get(node, ()):
             if (taken := self.taken(holder)) is not None:
                 snapshot.release(taken)
                 self._by_holder[holder] = replace(self._by_holder[holder], taken=None)
 
     def enter(self, snapshot: snapshots.Snapshot, node: str) -> None:
-        """Charge a node's holders to the snapshot, as far as their resources are free."""
+        """Subtract the resources of a node's non-gang pods, claims and device taints from its free capacity, down to zero."""
         self.short.discard(node)
         for holder in self._in_turn(node):
             self._take(snapshot, holder)
 
     def move(self, snapshot: snapshots.Snapshot, nodes: Collection[str] | None = None) -> None:
-        """After a topology change, charge the holders on `nodes` (by default all) to the new snapshot.
+        """After a topology change, count the usage of non-gang pods, claims and device taints in the new snapshot.
 
-        `nodes` must have no holders charged yet, and must include all nodes in `short`.
+        `nodes` (by default all) must have no such usage counted yet, and must include all overcommitted nodes.
         """
         short, self.short, self._rows = self.short, set(), snapshot.topology.row
         for node in self._by_node if nodes is None else sorted(self._by_node.keys() & nodes):
@@ -339,7 +346,7 @@ class ForeignPods:
                 self._take(snapshot, holder)
 
     def _take_together(self, snapshot: snapshots.Snapshot, node: str, holders: list[str]) -> list[str]:
-        """Charge a node's holders without devices as one summed grant, if order does not matter; return the uncharged ones.
+        """Charge a node's non-gang pods without devices as one sum, if order does not matter; return the uncharged names.
 
         Most pods have no devices. Charging them one by one would take many seconds whenever a node is added or removed.
         """
@@ -361,11 +368,14 @@ class ForeignPods:
         return others
 
     def grants(self) -> Iterator[snapshots.Grant]:
-        """Yield the grants that are charged to the snapshot for all holders."""
+        """Yield the resources that count as used by each pod, claim or device taint outside Muster's gangs."""
         return self._all_taken(self._by_holder)
 
     def _in_turn(self, node: str) -> list[str]:
-        """Return a node's holders in charging order: running ones by arrival, then nominated ones by descending priority."""
+        """Return a node's holders in charging order: running ones by arrival, then nominated ones by descending priority.
+
+        A holder is a pod, claim or device taint that uses node resources outside Muster's gangs.
+        """
         holders = list(self._by_node.get(node, ()))
         if not self.waiting.isdisjoint(holders):
             waits = {holder: self._by_holder[holder].waits for holder in holders}

@@ -27,8 +27,8 @@ Asks = tuple[str, str, float, int]
 class Table:
     """An immutable table of running gangs, with the columns that are needed to estimate their end times.
 
-    `rows` maps each holding, by identity, to its row. `asks` has one example gang for each distinct `Asks` key, and
-    `alike` is each row's index into it.
+    `rows` maps each gang's allocation, by identity, to its row. `asks` has one example for each group of gangs with the
+    same run time estimate, and `alike` is each row's index into it.
     """
 
     rows: Mapping[holdings.Holding, int] = field(default_factory=dict)
@@ -38,11 +38,11 @@ class Table:
     asks: Mapping[Asks, gangs.Gang] = field(default_factory=dict)
 
     def find(self, held: Sequence[holdings.Holding]) -> Ints:
-        """Return the row of each holding, -1 for those that the table lacks."""
+        """Return the row of each running gang, -1 for those that the table lacks."""
         return np.fromiter(map(self.rows.get, held, itertools.repeat(-1)), np.int64, len(held))
 
     def with_all(self, new: Sequence[holdings.Holding]) -> "Table":
-        """Return a new table with rows appended for the holdings in `new`."""
+        """Return a new table with rows appended for the running gangs in `new`."""
         own = [_asks(holding.gang) for holding in new]
         asks = {
             **self.asks,
@@ -58,7 +58,7 @@ class Table:
         )
 
     def only(self, held: Sequence[holdings.Holding], rows: Ints) -> "Table":
-        """Return a compacted table with only the holdings in `held`, whose current rows are `rows`."""
+        """Return a compacted table with only the running gangs in `held`, whose current rows are `rows`."""
         numbers, alike = np.unique(self.alike[rows], return_inverse=True)
         every = list(self.asks.items())
         asks = dict(every[number] for number in numbers.tolist())
@@ -68,12 +68,15 @@ class Table:
 
 @dataclass(slots=True, eq=False)
 class Memory:
-    """Caches the latest `Table` for a machine and its copies. The table is replaced, never mutated, for thread safety."""
+    """Caches the table from which the end times of running gangs are estimated.
+
+    Copies of the scheduler state share it, so the table is replaced, never mutated, for thread safety.
+    """
 
     table: Table = field(default_factory=Table)
 
     def read(self, held: Sequence[holdings.Holding]) -> tuple[Table, Ints]:
-        """Update the cached table to cover `held`, and return it with the row of each holding."""
+        """Update the cached table to cover the running gangs in `held`, and return it with the row of each."""
         table = self.table
         rows = table.find(held)
         new = np.flatnonzero(rows < 0)

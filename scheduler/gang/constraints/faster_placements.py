@@ -34,11 +34,11 @@ More pods fill whole nodes, which the normal search does well. Pinning 500 pods 
 def trials(
     search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
-    """Yield alternatives with more predicted bandwidth than `answer`, fastest first.
+    """Yield ways to place a running gang's missing pods with more predicted bandwidth than `answer`, fastest first.
 
-    Each is a restricted snapshot and a gang pinned to nodes, which together force one placement. A role only uses nodes
-    that it has in `answer`, and pods with spread constraints do not change nodes. Nothing is yielded if a role has
-    followers or is already pinned.
+    Each is a snapshot with fewer free GPUs and a gang whose pods are assigned to nodes, which together force one
+    placement. A role only uses nodes that it has in `answer`, and pods with spread constraints do not change nodes.
+    Nothing is yielded if a role already has assigned domains, or has followers (pods that are created later).
     """
     decided = any(role.places or role.followers for role in gang.roles)
     if decided or not answer.bandwidth_mb_s or len(answer.grants) - len(kept) > MISSING:
@@ -138,7 +138,7 @@ def _only(free: snapshots.Snapshot, masks: Mapping[int, int]) -> snapshots.Snaps
 
 
 def _bound(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement, nodes: Nodes) -> gangs.Gang:
-    """Return `gang` with each pod pinned to its node in `nodes`, or else to its node in `answer`."""
+    """Return `gang` with each pod restricted to one node: its entry in `nodes`, or else its node in `answer`."""
     names = (free.topology.nodes[nodes.get(rank, grant.node)].name for rank, grant in enumerate(answer.grants))
     roles = tuple(replace(role, places=gangs.in_runs(itertools.islice(names, role.count))) for role in gang.roles)
     return replace(gang, roles=roles)

@@ -27,7 +27,7 @@ class Leaving:
 class Growth:
     """Read-only queries about adding pods to a running gang.
 
-    `gang` has the new size, and `stays` is as in `events.GangChanged`.
+    `gang` has the new size, and `stays` has each pod's previous rank, or -1 for a new pod.
     """
 
     state: state_views.StateView

@@ -30,7 +30,7 @@ def _ask_engine(search: searches.Search, gang: gangs.Gang) -> Answer:
 
 
 def place(search: searches.Search, gang: gangs.Gang, ask: Ask = _ask_engine, running: Pods = ()) -> Answer:
-    """Place as many pods of a gang as its `label_rules` allow, or return a rejection.
+    """Place as many pods of a gang as its affinity and spread rules on node labels allow, or return a rejection.
 
     `ask` places a gang under all its other constraints. `running` has the role and node of the pods that are already
     placed, which the rules count too.
@@ -78,7 +78,7 @@ def _search(
 
 
 def is_broken(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> bool:
-    """Return whether a placement violates one of the gang's `label_rules`."""
+    """Return whether a placement violates a pod (anti-)affinity or spread rule whose key is not a topology level."""
     return _Rules(fleet, gang).broken(answer) is not None
 
 
@@ -131,7 +131,7 @@ def _needing(request: requests.PodRequest, resource: str) -> requests.PodRequest
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Rules:
-    """Checks placements against a gang's `label_rules`, and proposes tighter attempts after a violation.
+    """Checks placements against a gang's affinity and spread rules on node labels, and proposes stricter retries.
 
     If a label value has too many pods, the last pods are displaced. With `by_role`, each role is tried in turn.
     """
@@ -191,7 +191,7 @@ class _Rules:
         return [value for value in added if first[value] and second[value]]
 
     def _in_or_out(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> list[_Way]:
-        """Split an attempt in two: one confined to the required domain that was chosen, and one excluded from it.
+        """Split a placement attempt in two: one confined to the required domain that it chose, and one excluded from it.
 
         Capacity in different required domains cannot be combined. Returns [] if no such domain is left to decide.
         """
@@ -234,7 +234,7 @@ class _Rules:
         yield from (self._excluding(way, shared, (role,)) for role in rule.roles if role in placed)
 
     def _limited(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> _Way:
-        """Return an attempt in which each overfull label value only admits its first pods, on their current nodes."""
+        """Return a placement attempt in which each node label value with too many pods keeps only its first pods."""
         capacity = dict(way.capacity.get(rule.roles, {}))
         for value, most in self._most(rule, new).items():
             having = self._having(rule, {value})
@@ -245,7 +245,7 @@ class _Rules:
         return replace(way, capacity={**way.capacity, rule.roles: capacity})
 
     def _limited_by_role(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> Iterator[_Way]:
-        """Yield attempts that each reduce one role's pods on an overfull label value, leaving the other roles free."""
+        """Yield placement attempts that each allow one role fewer pods on a node label value that has too many."""
         value, most = next(iter(self._most(rule, new).items()))
         having, above = self._having(rule, {value}), self._counts(rule, new)[value] - most
         for role in rule.roles:
@@ -257,7 +257,7 @@ class _Rules:
                 yield replace(self._excluding(way, others, (role,)), capacity=capacity)
 
     def _most(self, rule: gangs.LabelRule, new: Pods) -> dict[str, int]:
-        """Return, for each overfull label value, how many new pods the next attempt may put there."""
+        """Return, for each node label value with more pods than `rule` allows, how many new pods a retry may put there."""
         added = self._counts(rule, new)
         before = self._counter(rule, added)
         after, limit = before.plus(added), before.filled(added.total()).limit

@@ -74,7 +74,7 @@ def _levels(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Pla
 
 @fleet_caches.per_fleet(1)
 def _in_mig_mode(fleet: topologies.Topology) -> frozenset[str]:
-    """Return the MIG-enabled GPUs in the format of `NodeConstraints.closed`; empty unless a GPU model exists in both modes."""
+    """Return the MIG-enabled GPUs as per-node exclusion strings; empty unless a GPU model exists with and without MIG."""
     modes = {(gpu.model.name, gpu.mig_enabled) for shape in fleet.shapes for gpu in shape.machine.gpus}
     if len(modes) == len({model for model, _ in modes}):
         return frozenset()

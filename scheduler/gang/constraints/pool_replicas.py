@@ -59,7 +59,7 @@ class Place:
 
 @dataclass(slots=True, eq=False)
 class PastReplicas:
-    """A bounded history of where finished inference replicas ran, by pool and stage, newest first."""
+    """A bounded history of where finished inference replicas ran, by pool and stage (such as prefill), newest first."""
 
     _places: dict[tuple[str, str], tuple[Place, ...]] = field(default_factory=dict)
 
@@ -80,13 +80,16 @@ class PastReplicas:
             del self._places[next(iter(self._places))]
 
     def of(self, replica: gangs.Replica, now: float) -> tuple[Place, ...]:
-        """Return where replicas of the same pool and stage ran within the last `KEPT_S` seconds."""
+        """Return where inference replicas of the same pool and stage (such as prefill) ran in the last `KEPT_S` seconds."""
         places = self._places.get((replica.pool, replica.stage), ())
         return tuple(place for place in places if now - place.until <= KEPT_S)
 
 
 def warm(held: Iterable[holdings.Holding]) -> frozenset[str]:
-    """Return the names of the replicas exempt from priority preemption: the oldest `Replica.warm` of each stage."""
+    """Return the names of the inference replicas that are exempt from priority preemption.
+
+    Each stage of a pool, such as prefill or decode, protects its oldest replicas, up to the number in `Replica.warm`.
+    """
     stages: dict[tuple[str, str], list[holdings.Holding]] = {}
     for holding in held:
         replica = holding.gang.replica
@@ -121,7 +124,7 @@ class _Grades:
 
     @property
     def whole(self) -> Ints:
-        """One combined score for each node, which orders by `near`, then `apart`, then `loaded`."""
+        """One score per node that ranks by closeness to cooperating replicas, then by spread, then by model caching."""
         return (self.near * (int(self.apart.max()) + 1) + self.apart) * (LOADED + 1) + self.loaded
 
 
@@ -201,9 +204,10 @@ def _stage(several: Sequence[holdings.Holding]) -> _Stage:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Others:
-    """The other replicas of a pool, relative to a new replica.
+    """The other replicas of an inference pool, relative to a new replica.
 
-    `own` have the same stage, `rivals` the same stage and unit, and `partners` the same unit but another stage.
+    A stage is a part of the work, such as prefill or decode, and a unit is a set of replicas that work together. `own`
+    have the same stage, `rivals` the same stage and unit, and `partners` the same unit but another stage.
     """
 
     own: _Stage
@@ -212,7 +216,10 @@ class _Others:
 
 
 def _others(pool: Iterable[holdings.Holding], replica: gangs.Replica) -> _Others:
-    """Group a pool's running replicas by whether they share the stage or the unit of `replica`."""
+    """Group an inference pool's running replicas by their relation to `replica`.
+
+    They may share its stage (such as prefill or decode), its unit (the replicas that work together), or both.
+    """
     own, rivals, partners = [], [], []
     for holding in pool:
         other = holding.gang.replica
@@ -225,7 +232,7 @@ def _others(pool: Iterable[holdings.Holding], replica: gangs.Replica) -> _Others
 
 
 def _grades(search: searches.Search, gang: gangs.Gang, others: _Others, past: Sequence[Place]) -> _Grades:
-    """Score all nodes for an inference replica by closeness to partners, spread and model caching."""
+    """Score all nodes for an inference replica by closeness to the replicas it works with, spread and model caching."""
     tree, none = search.tree, np.zeros(len(search.snapshot.topology.nodes), dtype=np.int64)
     return _Grades(
         near=_near(tree, others.rivals, others.partners) if others.partners else none,
@@ -235,10 +242,11 @@ def _grades(search: searches.Search, gang: gangs.Gang, others: _Others, past: Se
 
 
 def _near(tree: trees.CompiledTree, rivals: _Stage, partners: _Stage) -> Ints:
-    """Score each node by its closeness to partner replicas.
+    """Score each node for a new inference replica by its closeness to the replicas that it works with.
 
-    The score is 1 plus the finest level at which the node's domain has more `partners` than `rivals`. Otherwise it is 1
-    if the node's zone has a partner, and 0 if not.
+    For a decode replica, `partners` are the prefill replicas, and `rivals` the other decode replicas that use them. The
+    score is 1 plus the finest level at which the node's domain has more `partners` than `rivals`. Otherwise it is 1 if
+    the node's zone has a partner, and 0 if not.
     """
     near = np.zeros(tree.ancestor.shape[1], dtype=np.int64)
     for level in range(1, len(tree.levels)):
@@ -289,7 +297,7 @@ def _loaded(snapshot: snapshots.Snapshot, gang: gangs.Gang, own: _Stage, past: S
 
 
 def _other_gpus(fleet: topologies.Topology, past: Iterable[Place]) -> Iterator[str]:
-    """Yield exclusions for the GPUs that did not run the model, on each node where it ran."""
+    """Yield exclusions for the GPUs that did not serve an inference replica's model, on each node that did."""
     gpus: dict[str, frozenset[str]] = {}
     for place in past:
         gpus[place.node] = gpus.get(place.node, frozenset()) | place.gpus

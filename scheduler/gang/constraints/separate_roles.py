@@ -51,7 +51,10 @@ def place_later(search: searches.Search, gang: gangs.Gang) -> label_values.Answe
 
 
 def parted(search: searches.Search, gang: gangs.Gang, answer: placements.Placement) -> label_values.Answer:
-    """Return `answer` if it satisfies the anti-affinity between the gang's roles, otherwise retry with `place_later`."""
+    """Return `answer` if it satisfies the anti-affinity between the gang's roles, or else place the gang again.
+
+    The second attempt applies only the rules among the gang's own pods.
+    """
     return answer if _shared(search.snapshot.topology, gang, answer) is None else place_later(search, gang)
 
 

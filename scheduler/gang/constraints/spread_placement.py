@@ -81,7 +81,7 @@ def violated(
 
 
 def bound_to(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> gangs.Gang:
-    """Return `gang` reduced to the pods that `answer` places, each pinned to its node there."""
+    """Return `gang` reduced to the pods that `answer` places, each restricted to its node in `answer`."""
     nodes, roles = [fleet.nodes[grant.node].name for grant in answer.grants], []
     for role in gang.roles:
         own, nodes = nodes[: role.count], nodes[role.count :]
@@ -138,7 +138,10 @@ def ways(search: searches.Search, gang: gangs.Gang, held: Sequence[holdings.Hold
 
 
 def _bound_in_each(search: searches.Search, gang: gangs.Gang, rules: Counted, size: int) -> Iterator[gangs.Gang]:
-    """For each domain of the required level that can hold them, yield the gang's first `size` pods pinned to subdomains."""
+    """Yield variants of `gang` whose first `size` pods are assigned to domains that satisfy its spread constraints.
+
+    There is one variant for each domain of the gang's required topology level that can hold the pods.
+    """
     for domain in _domains(search, gang.constraint.required):
         inside = search.inside(domain)
         orders = (False, True) if len(gang.roles) > 1 else (False,)
@@ -248,7 +251,7 @@ def _shared_domains(search: searches.Search, gang: gangs.Gang) -> Iterator[dict[
 
 
 def _take(work: searches.Search, gang: gangs.Gang, role: gangs.Role) -> bool:
-    """Place one pinned role and allocate its devices in the scratch snapshot of `work`; return whether it fit."""
+    """Place a role whose pods have assigned domains, and allocate it in the scratch snapshot; return whether it fit."""
     alone = replace(gang, roles=(role,), min_member=0, constraint=gangs.TopologyConstraint())
     answer = engine.place(work.snapshot, alone, work.score, work.tiers)
     if isinstance(answer, reasons.Rejection):

@@ -48,7 +48,7 @@ def rebalance(
 
 
 def filling(search: searches.Search) -> Fill:
-    """Return `replacements.fill` bound to the scoring policy and bandwidth tiers of `search`."""
+    """Return a function that places a running gang's missing pods, with the scoring and link bandwidths of `search`."""
 
     def fill(
         snapshot: snapshots.Snapshot, gang: gangs.Gang, running: replacements.Kept, chosen: Mapping[int, int]
@@ -131,7 +131,10 @@ def is_no_worse(
 
 
 def _units(gang: gangs.Gang, running: replacements.Kept, rank: int) -> Iterator[range]:
-    """Yield rank ranges to move in order to relocate a pod: the pod alone, then each of its segments with no running pod."""
+    """Yield rank ranges to move in order to relocate a pod: the pod alone, then each of its segments with no running pod.
+
+    A segment is a group of consecutive pods of a role that must share one domain.
+    """
     yield range(rank, rank + 1)
     role, index = next((role, index) for other, role, index in gang.ranks() if other == rank)
     for segment in reversed(role.segments):

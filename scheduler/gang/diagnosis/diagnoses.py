@@ -39,7 +39,10 @@ def _of_holders(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def _with_own_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Add to a rejection the nodes that are reserved for the gang. The machine does so itself only in the quick queue."""
+    """Add to a waiting gang's rejection the nodes that are reserved to keep it from starving.
+
+    The scheduling pass does so itself only in the ``quick`` queue mode.
+    """
     own, others_first = probe.machine.reservations.starving, Cause("HigherPriorityFirst")
     if own is None or own.owner.name != refusal.gang or not own.nodes or others_first in refusal.causes:
         return refusal
@@ -116,7 +119,7 @@ def why(machine: decision_machine.MachineView, name: str) -> Rejection | None:
 def of_effect(
     machine: decision_machine.MachineView, effect: effects.Effect, event: events.Event | None = None
 ) -> effects.Effect:
-    """Return a `Wait` or `Reject` effect with its rejection diagnosed, and any other effect unchanged.
+    """Refine the reason in a decision that a gang waits or is rejected; return any other decision unchanged.
 
     `event` caused the effect. For a growing gang it identifies the running pods.
     """

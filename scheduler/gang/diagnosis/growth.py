@@ -19,7 +19,10 @@ from scheduler.snapshot import snapshots, trees
 
 @dataclass
 class GrowthProbe(probes.Probe):
-    """Read-only placement queries about the new pods of a running gang. `stays` is as in `events.GangChanged`."""
+    """Read-only placement queries about the new pods of a running gang.
+
+    `stays` has each pod's previous rank, or -1 for a new pod.
+    """
 
     stays: tuple[int, ...] = field(kw_only=True)
 
@@ -55,10 +58,10 @@ class GrowthProbe(probes.Probe):
 
 
 def in_usable_domain(probe: GrowthProbe, refusal: Rejection) -> Rejection:
-    """Correct or clear a rejection's `nearest` domain if it has no node that the new pods could use.
+    """Correct or clear the domain that a rejection names as closest to fitting, if the new pods can use no node in it.
 
-    When no domain has capacity, the engine just names the first. For a segment, this names the usable domain with the
-    most free GPUs inside the gang's domain.
+    When no domain has capacity, the placement engine just names the first. For a segment (pods that must share a
+    domain), this names the usable domain with the most free GPUs inside the gang's domain.
     """
     if not probe.running:
         return shortfalls.in_usable_domain(probes.Probe(probe.machine, probe.gang), refusal)

@@ -32,7 +32,7 @@ class Probe:
 
     @cached_property
     def asked(self) -> gangs.Gang:
-        """The gang as the engine receives it, with follower pods and domain exclusions added."""
+        """The gang as it is placed: with its excluded domains, and with the pods that its controller will create later."""
         if self.entry is None:
             return followed_gangs.with_followers(placing.asked(self.machine, self.gang), self.fleet)
         return placing.asked_whole(self.machine, self.entry)

@@ -16,7 +16,7 @@ LATER_STAGES = Cause("LaterStages")
 
 
 def in_usable_domain(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Replace a rejection's `nearest` domain with a usable one if it has no node that suits the gang.
+    """Correct the domain that a rejection names as closest to fitting, if it has no node that suits the gang.
 
     When no domain has capacity, the engine just names the first.
     """
@@ -33,7 +33,11 @@ def in_usable_domain(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def with_later_stages(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Try to prove a shortage by summing the gang's pods and their followers. The engine skips roles with followers."""
+    """Try to prove a shortage by summing the requests of the gang's pods and their followers.
+
+    Followers are pods that a controller creates only after their leader pod is placed. The placement engine skips such
+    roles when it sums requests.
+    """
     if not any(role.followers for role in probe.gang.roles):
         return refusal
     summed = probe.refuse(
@@ -64,7 +68,7 @@ def with_any_alternative(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def beside_devices(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Add to a rejection the other resources, such as CPU, that the nearest domain lacks although it has enough devices."""
+    """Add to a rejection the resources, such as CPU, that the domain closest to fitting lacks despite enough devices."""
     tree, asked = probe.fleet.tree, probe.asked
     nearest = trees.vertices(tree).get(refusal.nearest)
     if nearest is None or len(asked.roles) > 1 or not asked.gpus or alternatives.exist(asked):

@@ -30,7 +30,11 @@ def of_selectors(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def of_leaders(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Restate an internal segment or spread rejection as a lack of domains for leader pods and their followers."""
+    """Reword a rejection to state that too few domains can hold a leader pod together with its followers.
+
+    Followers are pods that a controller creates only after their leader pod is placed. The placement engine reports
+    this as a violation of internal constraints that the user never wrote.
+    """
     gang, named = probe.gang, refusal.fact("Role", "role")
     role = next((role for role in gang.roles if len(gang.roles) == 1 or role.name == named), None)
     if role is None or role.followers is None or not role.followers.level:
@@ -60,7 +64,10 @@ def of_spread_level(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def of_segment(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Add a cause stating that only one segment, and not the whole gang, has to fit in a domain of the rejection's level."""
+    """Add a cause stating that only one segment, and not the whole gang, has to fit in a domain of the rejection's level.
+
+    A segment is a group of consecutive pods of a role that must share one domain.
+    """
     gang, level = probe.gang, refusal.level
     segments = (role.segment for role in gang.roles if role.segment and role.segment.size < gang.size)
     sizes = {segment.size for segment in segments if segment.level == level}
@@ -70,7 +77,7 @@ def of_segment(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def of_skew(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Omit the nearest domain and its pod count from a rejection under topology spread.
+    """Omit the domain closest to fitting, and its pod count, from the rejection of a gang with topology spread.
 
     That count would mislead, because the engine assumes equal shares and ignores the allowed skew.
     """

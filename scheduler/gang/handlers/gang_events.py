@@ -133,7 +133,7 @@ def expire(state: machine_state.MachineState, now: float) -> bool:
 
 
 def hide(state: machine_state.MachineState, event: events.GangHidden, now: float) -> bool:
-    """Charge quota for a running gang that cannot be adopted; return whether that replaces an earlier charge."""
+    """Charge quota for a running gang whose devices cannot be tracked yet; return whether it was charged before."""
     counted = state.forget_hidden(event.gang.name)
     state.records.set_hidden(event.gang.name, gang_memory.Hidden(event.gang, event.held_as, now - event.ran_s))
     state.ledger.book(event.gang, +1, now)

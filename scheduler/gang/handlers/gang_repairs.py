@@ -207,9 +207,9 @@ def _exchange(
     now: float,
     keeps: tuple[int, ...] = (),
 ) -> None:
-    """Switch a running gang to `placement`: allocate the grants that are not in `kept`, and emit `Refill`.
+    """Switch a running gang to `placement`: allocate devices for the pods not in `kept`, and emit the decision.
 
-    For `keeps`, see `effects.Refill`.
+    If the gang shrinks, `keeps` has the previous ranks of its remaining pods.
     """
     new = tuple(rank for rank in range(len(placement.grants)) if rank not in kept)
     state.capacity.take(placement.gang, [placement.grants[rank] for rank in new])
@@ -283,5 +283,5 @@ def _got_its_id(holding: holdings.Holding, gang: gangs.Gang) -> bool:
 
 
 def _followers(gang: gangs.Gang) -> list[tuple[int, gangs.Followers | None]]:
-    """Return each role's pod count and its followers."""
+    """Return each role's pod count and its followers, the pods that are created once the role's own pods are placed."""
     return [(role.count, role.followers) for role in gang.roles]

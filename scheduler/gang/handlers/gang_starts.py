@@ -18,7 +18,7 @@ from scheduler.snapshot import snapshots
 def start(
     state: machine_state.MachineState, entry: queues.Waiting, placement: placements.Placement, now: float
 ) -> None:
-    """Dequeue a gang, allocate its placement, emit `Start`, and reserve nodes for its followers."""
+    """Dequeue a gang, allocate its placement, emit `Start`, and reserve nodes for pods that its controller creates later."""
     gang = entry.gang
     if gang.stateful:
         placement = spread_placement.in_turns(state.scoring.topology, gang, placement)
@@ -48,7 +48,10 @@ def reserve_for_missing_pods(state: machine_state.MachineState, now: float) -> N
 def reserve_for_followers(
     state: machine_state.MachineState, gang: gangs.Gang, grants: Sequence[snapshots.Grant], now: float
 ) -> None:
-    """Reserve nodes for the follower pods of newly placed leaders, avoiding other followers' reservations if possible."""
+    """Reserve nodes for the follower pods of newly placed leaders, avoiding other followers' reservations if possible.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
     whole = followed_gangs.with_followers(gang, state.scoring.topology)
     if whole.size == gang.size or whole.size <= len(by_rank := _grants_by_rank(state, gang, whole, grants)):
         return
@@ -62,7 +65,10 @@ def reserve_for_followers(
 
 
 def await_followers(state: machine_state.MachineState, name: str, now: float) -> None:
-    """Reserve nodes for the missing followers of an adopted gang, for the remainder of the reservation timeout."""
+    """Reserve nodes for the missing followers of a gang that was found running, for the rest of the reservation timeout.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
     reserved = state.reservations.of(Purpose.FOLLOWERS)
     if name not in state.held or name in reserved or state.held[name].ran_s(now) >= short_gangs.LEADER_S:
         return
@@ -75,7 +81,10 @@ def await_followers(state: machine_state.MachineState, name: str, now: float) ->
 
 
 def recount_followers(state: machine_state.MachineState, gang: gangs.Gang) -> None:
-    """Shrink or end the reservations held for `gang` as followers, after it has got devices next to its leaders."""
+    """Shrink or end the node reservations that leader pods hold for `gang`, their followers, now that it has devices.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
     for each in _of_leaders(state, gang):
         leaders = state.held[each.owner.name]
         whole = followed_gangs.with_followers(leaders.gang, state.scoring.topology)
@@ -99,7 +108,7 @@ def _of_leaders(state: machine_state.MachineState, gang: gangs.Gang) -> list[Res
 
 
 def _await(state: machine_state.MachineState, reservation: Reservation, pods: int) -> None:
-    """Update how many follower pods a reservation still expects, and remove it at zero."""
+    """Update how many pods a node reservation still expects to join their leader pod, and remove it at zero."""
     if pods > 0:
         state.reservations.add(replace(reservation, pods=pods))
     else:
