@@ -295,8 +295,8 @@ class GangEnding:
 class GangHangs:
     """Sets or clears a running gang's temporary exemption from preemption.
 
-    A gang is exempt while its pods would not terminate if deleted, and during a cooldown that guards against repeated
-    preemption.
+    A gang is exempt while its pods would not terminate if deleted, and during the period set by Volcano's cooldown-time
+    annotation.
     """
 
     name: str

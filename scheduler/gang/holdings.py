@@ -144,17 +144,17 @@ class Holdings:
         return holding
 
     def retime(self, holding: Holding) -> None:
-        """Store a holding whose time-limit fields have changed, and reschedule its timer."""
+        """Store a running gang's allocation after its time-limit fields have changed, and reschedule its timer."""
         self._clear_timer(self._by_name[holding.gang.name])
         self._by_name[holding.gang.name] = holding
         self._set_timer(holding)
 
     def next_check(self) -> float:
-        """Return the earliest `Holding.check_at`."""
+        """Return when the next running gang reaches its minimum runtime or a time limit, or infinity."""
         return self._checks[0][0] if self._checks else math.inf
 
     def to_check(self, now: float) -> list[Holding]:
-        """Return the holdings whose `check_at` timer has fired by `now`, earliest first."""
+        """Return the running gangs that have reached their minimum runtime or a time limit by `now`, earliest first."""
         count = bisect.bisect(self._checks, now, key=lambda check: check[0])
         return [self._by_name[name] for _, name in self._checks[:count]]
 
@@ -211,7 +211,7 @@ class Holdings:
         ]
 
     def replace(self, holding: Holding, moved: placements.Placement) -> None:
-        """Replace a holding's placement with `moved`, and update the node index."""
+        """Replace a running gang's placement with `moved`, and update the node index."""
         name = holding.gang.name
         self._leave(name, holding.placement)
         self._by_name[name] = replace(holding, placement=moved)

@@ -39,7 +39,9 @@ KNOWN = 1000
 
 @dataclass(slots=True, eq=False)
 class MachineState:
-    """The decision machine's settings and parts. Each mutable part has a `copy` method, and none refers to another.
+    """The settings and state from which gangs are scheduled: free capacity, queue, allocations, quotas and reservations.
+
+    Each mutable part has a `copy` method, and none refers to another.
 
     Attributes
     ----------
@@ -86,7 +88,7 @@ class MachineState:
             self.count_tenants()
 
     def copy(self, now: float = 0.0) -> Self:
-        """Return an independent copy of the machine, with its own caches, that can be used in another thread.
+        """Return an independent copy of the scheduling state, with its own caches, that can be used in another thread.
 
         `now` advances the copy's clock for forecasts, since the latest event may be long ago.
         """
@@ -118,7 +120,7 @@ class MachineState:
 
     @property
     def search(self) -> searches.Search:
-        """The engine's search context for the current snapshot."""
+        """The inputs of a placement search: the current free capacity, the scoring policy and the network bandwidths."""
         return searches.Search(self.capacity.snapshot, self.scoring, self.tiers, thorough=True)
 
     def knows(self, name: str) -> bool:
@@ -241,7 +243,10 @@ class MachineState:
         self.outbox.add_queued(gang.name)
 
     def deadline(self, gang: gangs.Gang, now: float) -> tuple[float, int]:
-        """Return a gang's starvation deadline and its rounded expected run time. Both are 0 outside mode ``quick``."""
+        """Return the time after which a gang may no longer be overtaken, and its rounded expected run time.
+
+        Both are 0 unless the queue mode is ``quick``, in which short gangs go first.
+        """
         if self.config.mode != "quick":
             return 0.0, 0
         own_s, submitted = self._estimate_s(gang), self.records.submitted(gang.name, now)
@@ -280,9 +285,9 @@ class MachineState:
         self.decisions += 1
 
     def keep(self, holding: holdings.Holding, confirmed: bool) -> None:
-        """Register a holding whose grants are already allocated, charge its quota and start its timers.
+        """Register a gang whose devices are already allocated, charge its quota and start its timers.
 
-        An unconfirmed holding expires after `config.reservation_s`.
+        An unconfirmed allocation expires after `config.reservation_s`.
         """
         if not confirmed and self.config.reservation_s:
             holding = replace(holding, expires=holding.since + self.config.reservation_s)
@@ -296,7 +301,7 @@ class MachineState:
         self.ledger.book(holding.counted(), +1, self.now, self.ledger.on_models.get(holding.gang.name, ()))
 
     def forget_hidden(self, name: str) -> bool:
-        """Stop charging quota for a gang that was running without being adopted; return whether it was hidden."""
+        """Stop charging quota for a running gang whose devices could not be tracked; return whether there was one."""
         gang = self.records.hidden_gang(name)
         if gang is not None:
             self.records.set_hidden(name, None)
@@ -304,14 +309,14 @@ class MachineState:
         return gang is not None
 
     def release(self, name: str) -> holdings.Holding:
-        """Free a gang's devices and quota, and return its former holding."""
+        """Free a gang's devices and quota, and return its former allocation."""
         holding = self.forget_holding(name)
         self.past_replicas.add(holding, self.scoring.topology, self.now)
         self.capacity.give_back(holding.placement.grants)
         return holding
 
     def forget_holding(self, name: str) -> holdings.Holding:
-        """Unregister a gang's holding, quota usage and reservations, but leave its grants allocated in the snapshot."""
+        """Unregister a running gang with its quota usage and reservations, but leave its devices marked as in use."""
         holding = self.held.remove(name)
         self.reservations.remove(Purpose.MISSING_PODS, name)
         self.reservations.remove(Purpose.FOLLOWERS, name)
@@ -339,7 +344,7 @@ class MachineState:
             self.evict(holding, why, now, spared)
 
     def shrink(self, holding: holdings.Holding, pods: int, why: effects.Eviction, now: float) -> None:
-        """Shrink a running gang to its first `pods` pods, free the devices of the rest, and emit `Refill`."""
+        """Shrink a running gang to its first `pods` pods, free the devices of the rest, and emit the decision."""
         gang, before = holding.gang, holding.placement
         rest = replacements.located(self.snapshot.topology, gang, before.grants[:pods], self.scoring, self.tiers)
         rest = replace(rest, choices=before.choices[:pods])
@@ -366,7 +371,7 @@ class MachineState:
         )
 
     def check_invariants(self) -> None:
-        """Raise `InvariantError` if the snapshot, the quota ledger or the queue is inconsistent with the holdings."""
+        """Raise `InvariantError` if free capacity, quota usage or the queue is inconsistent with the gangs' allocations."""
         fresh = snapshots.empty(self.scoring.topology)
         for holding in self.held:
             if not holding.gang.minimum <= len(holding.placement.grants) <= holding.gang.size:

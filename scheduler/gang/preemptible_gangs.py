@@ -31,9 +31,10 @@ def names(machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool 
 def snapshot_without(
     machine: decision_machine.MachineView, gang: gangs.Gang, priority: int, holders: Set[str] = frozenset()
 ) -> snapshots.Snapshot:
-    """Return the capacity that would be free if everything that `gang` can preempt, and `holders`, were gone.
+    """Return the capacity that would be free if everything that `gang` can preempt were gone.
 
-    `priority` is the pod priority by which kube-scheduler would preempt foreign pods.
+    `priority` is the pod priority by which kube-scheduler would preempt pods outside Muster's gangs. `holders` names
+    more such pods to treat as gone.
     """
     leaving, foreign = names(machine, gang, partly=True), machine.foreign
     grants = [grant for name in sorted(leaving) for grant in machine.held[name].placement.grants]

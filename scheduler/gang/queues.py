@@ -69,7 +69,10 @@ class Waiting:
 
     @property
     def first_deadline(self) -> float:
-        """The earlier of the gang's two starvation deadlines, after which capacity may be reserved for it."""
+        """The time after which capacity may be reserved for this waiting gang, so that it does not starve.
+
+        It is the earlier of its deadlines for being overtaken by gangs of equal priority and of lower priority.
+        """
         return min(self.key[1], self.priority_deadline)
 
     def is_between_deadlines(self, now: float) -> bool:
@@ -83,7 +86,7 @@ class Waiting:
 
     @property
     def priority_key(self) -> Key:
-        """The queue key with `priority_deadline` in place of the normal starvation deadline."""
+        """The queue sort key that uses the time after which lower-priority gangs may no longer overtake this gang."""
         return self.key[0], self.priority_deadline, self.number
 
     @property
@@ -134,17 +137,20 @@ class Shape:
     kept_nodes: frozenset[str] = frozenset()
 
     def head(self) -> Waiting | None:
-        """Return the first gang of the shape."""
+        """Return the first gang in queue order among this group of gangs with identical requests, or None."""
         while self.heap and self.heap[0][2].gone:
             heapq.heappop(self.heap)
         return self.heap[0][2] if self.heap else None
 
     def block(self, refused: reasons.Rejection, version: int, kept_nodes: frozenset[str] = frozenset()) -> None:
-        """Cache the rejection for a snapshot version, and skip this shape until capacity is freed."""
+        """Cache a rejection for this group of gangs with identical requests, and skip the group until capacity is freed."""
         self.refusal, self.asked, self.blocked, self.kept_nodes = refused, version, True, kept_nodes
 
     def closed(self, free_gpus: int) -> bool:
-        """Return whether placement can be skipped, because the shape is blocked or still needs more than `free_gpus`."""
+        """Return whether this group of identical gangs can be skipped, because it was rejected and still cannot fit.
+
+        Either no relevant capacity was freed since, or one gang needs more than `free_gpus`.
+        """
         return self.blocked or (self.refusal is not None and self.whole_gpus > free_gpus)
 
 
@@ -154,7 +160,7 @@ Head = tuple[Key, int, Shape]
 
 @dataclass(slots=True, eq=False)
 class Queue:
-    """All waiting gangs in queue order, also grouped into shapes of identical requests.
+    """All waiting gangs in queue order, also grouped by identical requests. Such a group is called a shape.
 
     Attributes
     ----------
@@ -200,7 +206,7 @@ class Queue:
         return entry
 
     def set_priority_deadline(self, entry: Waiting, deadline: float) -> None:
-        """Give a gang that was just added an earlier deadline against gangs of lower priority."""
+        """Set an earlier time after which lower-priority gangs may no longer overtake a gang that was just queued."""
         if deadline < entry.key[1]:
             entry.priority_deadline = deadline
             insort(self._priority_order, (entry.priority_key, entry.turn, entry))
@@ -223,7 +229,7 @@ class Queue:
         return entry
 
     def unblock(self, free_gpus: int) -> None:
-        """After capacity was freed, allow new placement attempts for the shapes that need at most `free_gpus` whole GPUs."""
+        """After capacity was freed, allow new placement attempts for the gangs that need at most `free_gpus` whole GPUs."""
         for shape in self.shapes.values():
             if shape.whole_gpus <= free_gpus:
                 shape.blocked = False
@@ -235,15 +241,16 @@ class Queue:
             shape.last_answer = shape.last_question = -1, None
 
     def regroup(self, by_tenant: bool) -> None:
-        """Set whether gangs of different tenants get different shapes, and rebuild the shapes if that changed."""
+        """Set whether gangs with identical requests are grouped separately for each tenant, and regroup if that changed."""
         if by_tenant != self.by_tenant:
             self.by_tenant = by_tenant
             self._reshape()
 
     def follow_calendar(self, by_run_time: bool) -> None:
-        """Unblock all shapes after the advance reservations changed, regrouping them if `by_run_time` changed.
+        """Let all waiting gangs be tried again after the advance reservations changed.
 
-        The last rejections are preserved, so that a starving gang keeps its reserved nodes.
+        `by_run_time` is whether gangs with identical requests are grouped separately by tenant and run time. The last
+        rejections are preserved, so that a starving gang keeps its reserved nodes.
         """
         if by_run_time != self.by_run_time:
             self.by_run_time, refusals = by_run_time, [entry.shape.refusal for _, _, entry in self._order]
@@ -261,7 +268,7 @@ class Queue:
             self._join(entry)
 
     def heads(self, free_gpus: int) -> list[Head]:
-        """Return a heap of the shapes that are worth trying to place, ordered by their first gang's queue position."""
+        """Return a heap of the groups of identical gangs that may fit now, ordered by their first gang's queue position."""
         heap = [
             (first.key, first.turn, shape)
             for shape in self.shapes.values()
@@ -294,7 +301,7 @@ class Queue:
         return _past(self._order, now, math.inf)
 
     def past_priority_deadline(self, now: float, above: float) -> Iterator[Waiting]:
-        """Yield the gangs with a priority over `above` that are past their `priority_deadline` but not their main deadline."""
+        """Yield the gangs with a priority over `above` that may still be overtaken by equal, but not by lower, priorities."""
         return (entry for entry in _past(self._priority_order, now, -above) if entry.is_between_deadlines(now))
 
     def lowest_priority(self) -> float:
@@ -302,7 +309,10 @@ class Queue:
         return self._order[-1][2].gang.priority if self._order else math.inf
 
     def deadline_of(self, entry: Waiting) -> float:
-        """Return when capacity starts to be reserved for a gang. Its earlier deadline counts only if lower priorities wait."""
+        """Return the time from which capacity is reserved for a waiting gang, so that it does not starve.
+
+        Its earlier deadline against lower-priority gangs counts only while such gangs wait.
+        """
         return entry.first_deadline if entry.gang.priority > self.lowest_priority() else entry.key[1]
 
     def alike(self, gang: gangs.Gang, lasts_s: int = 0) -> Shape | None:
@@ -310,7 +320,7 @@ class Queue:
         return self.shapes.get(self._key(gang, lasts_s))
 
     def _shape(self, gang: gangs.Gang, lasts_s: int) -> Shape:
-        """Return the `Shape` that a gang belongs to, creating it if necessary."""
+        """Return the group of waiting gangs with the same requests as `gang`, creating it if necessary."""
         key = self._key(gang, lasts_s)
         if key not in self.shapes:
             self.shapes[key] = Shape(key, _whole_gpus(gang), lasts_s)
@@ -335,7 +345,7 @@ class Queue:
         )
 
     def _join(self, entry: Waiting) -> None:
-        """Add an entry to its shape's heap, and update the counts by shape and by tenant."""
+        """Add a queue entry to its group of gangs with identical requests, and update the counts by group and by tenant."""
         heapq.heappush(entry.shape.heap, (entry.key, entry.turn, entry))
         entry.shape.count += 1
         if self.by_tenant:

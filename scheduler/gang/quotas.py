@@ -111,7 +111,10 @@ class Ledger:
         return _divided(self.need(gang), self.on_models.get(gang.name, ()))
 
     def charge(self, gang: gangs.Gang, sign: int) -> None:
-        """Add (+1) or subtract (-1) a gang's usage. A waiting gang is charged to its usable GPU model of highest weight."""
+        """Add (+1) or subtract (-1) a gang's GPUs in its tenant's quota usage.
+
+        A waiting gang has no GPUs yet, so it is charged to the usable GPU model with the highest fair-share weight.
+        """
         held = self.on_models.get(gang.name, ())
         if self.tree.fair and gang.name not in self.on_models:
             weights = self.tree[gang.tenant].gpu_weights
@@ -184,7 +187,7 @@ class Ledger:
         return found
 
     def models(self, gang: gangs.Gang, own: bool = False) -> set[str]:
-        """Return the GPU models for which a waiting gang has quota. A role with none contributes its closest model.
+        """Return the GPU models for which a waiting gang has quota, or for a role with none, the model closest to having it.
 
         With `own`, a role that can avoid borrowing contributes only the models within nominal quota.
         """
@@ -282,7 +285,7 @@ class Ledger:
         return _rejection(gang, found.milli, never.milli > 0, *causes)
 
     def _unguaranteed(self, gang: gangs.Gang, need: int, permanent: bool) -> reasons.Rejection:
-        """Build the rejection for a guaranteed gang that would have to borrow quota."""
+        """Build the rejection for a gang that would have to borrow quota but, being guaranteed, may not."""
         nominal, held = self._quota(gang.tenant).nominal, self.guaranteed.get(gang.tenant, 0)
         missing = need - nominal * WHOLE if permanent else self.beyond_guarantee(gang, need)
         return _rejection(gang, missing, permanent, Cause.of("Guaranteed", used=held, nominal=nominal, need=need))

@@ -37,10 +37,10 @@ Quota has no stage, because it blocks a gang regardless of free capacity.
 
 
 def is_news(reported: Reason | None, furthest: int, reason: Reason) -> bool:
-    """Return whether a wait reason is worth reporting: it has a later `STAGE` than before, or switches to or from quota.
+    """Return whether a gang's wait reason should be reported: it now fails a later check, or switches to or from quota.
 
-    `reported` is the last reason reported since the gang was queued, and `furthest` the highest stage reported, or -1. A
-    switch between quota and capacity always counts, because a different person can fix it.
+    `reported` is the last reason reported since the gang was queued, and `furthest` the position of the latest check
+    reported, or -1. A switch between quota and capacity always counts, because a different person can fix it.
     """
     if (reported is Reason.QUOTA) != (reason is Reason.QUOTA):
         return True

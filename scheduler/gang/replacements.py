@@ -26,6 +26,8 @@ NO_CHOICES: Mapping[int, int] = MappingProxyType({})
 class _Group:
     """Missing pods of one role or segment that are placed in a single search.
 
+    A segment is a group of consecutive pods of a role that must share one domain.
+
     Attributes
     ----------
     mates : tuple of int
@@ -157,7 +159,10 @@ def _of_role(role: gangs.Role, ranks: Sequence[int], kept: Kept) -> Iterator[_Gr
 
 
 def _of_segments(around: _Group, segment: gangs.Segment, kept: Kept) -> Iterator[_Group]:
-    """Yield a search group for each segment within `around` that has missing pods, descending into nested segments."""
+    """Yield the missing pods of each segment within `around` as a group to place together, including nested segments.
+
+    A segment is a group of consecutive pods of a role that must share one domain.
+    """
     for start in range(0, len(around.ranks), segment.size):
         ranks = around.ranks[start : start + segment.size]
         missing, mates = _parted(ranks, kept)

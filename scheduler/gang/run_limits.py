@@ -38,7 +38,10 @@ def of(gang: gangs.Gang, administered: time_limits.TimeLimits) -> Limits:
 
 
 def timed(holding: holdings.Holding, limits: Limits, now: float) -> holdings.Holding:
-    """Return the holding with its `protected` and `past_soft_limit` flags and its next check time updated for `now`."""
+    """Return a running gang's allocation, updated with whether its minimum runtime and soft time limit are over at `now`.
+
+    The time of the next such check is updated too.
+    """
     if limits == UNLIMITED and not (holding.past_soft_limit or holding.check_at < math.inf):
         return holding
     protected_until, soft_at, evicted_at = (holding.started_at + each for each in limits)

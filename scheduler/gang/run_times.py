@@ -158,7 +158,7 @@ def quantile(runs: Sequence[float], ran_s: float, share: float) -> float:
 
 
 def own_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
-    """Return the history categories for a gang's template: at the same GPU count, then at any size."""
+    """Return the keys of the run time history of gangs with the same template: at the same GPU count, then at any size."""
     return _own_kinds(gang.tenant, gang.gpus, gang.template) if gang.template else ()
 
 
@@ -168,7 +168,7 @@ def _own_kinds(tenant: str, gpus: int, template: str) -> tuple[Kind, ...]:
 
 
 def other_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
-    """Return the history categories that ignore the template, the most specific first. A serving gang has none."""
+    """Return the keys of the run time histories by tenant and size, the most specific first. A serving gang has none."""
     return () if gang.serves else _other_kinds(gang.tenant, gang.gpus.bit_length())
 
 

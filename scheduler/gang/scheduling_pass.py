@@ -152,7 +152,10 @@ class SchedulingPass:
                 heapq.heappush(heads, (following.key, following.turn, shape))
 
     def _serve_borrowers(self, heads: list[queues.Head]) -> None:
-        """Pop the shapes of the highest priority in `heads`, which all must borrow, and try their gangs in fair-share order."""
+        """Try to start the highest-priority gangs in `heads`, which must all borrow quota, in fair-share order.
+
+        `heads` is a heap of groups of identical gangs, from which that priority is removed.
+        """
         state, priority = self.state, heads[0][0][0]
         by_tenant: dict[str, list[queues.Head]] = {}
         while heads and heads[0][0][0] == priority:
@@ -363,7 +366,10 @@ class SchedulingPass:
         return moved or (state.config.preempt and search.preempt_with_pods())
 
     def _may_search(self, entry: queues.Waiting) -> bool:
-        """Return whether a victim search may succeed and is within `PREEMPTORS`. Beyond that, schedule another pass."""
+        """Return whether to search for preemption victims for a gang: it may succeed, and this pass is below its limit.
+
+        Once `PREEMPTORS` gangs have preempted in this pass, another pass is scheduled instead.
+        """
         if self._is_hopeless(entry):
             return False
         if self.preemptors >= PREEMPTORS:
@@ -392,7 +398,7 @@ class SchedulingPass:
     def _move(self, entry: queues.Waiting) -> bool:
         """Try to start a gang by moving running gangs to other nodes; return whether it started.
 
-        Nothing is moved while foreign pods overcommit a node, because they would take the freed capacity.
+        Nothing is moved while non-gang pods overcommit a node, because they would take the freed capacity.
         """
         state, now = self.state, self.now
         if state.foreign.short or now < entry.search_after or self.moves_sought >= capacity_search.SEARCHES:
@@ -430,9 +436,9 @@ def with_ending_pods(
 
 
 def starts_soon(state: state_views.StateView, entry: queues.Waiting, but: Set[str] = frozenset()) -> bool:
-    """Return whether a waiting gang, including its followers, will fit once the terminating pods are gone.
+    """Return whether a waiting gang, with the pods that it gets later, will fit once the terminating pods are gone.
 
-    The holders in `but` are assumed to stay. Returns False if nothing is terminating.
+    The terminating pods named in `but` are assumed to stay. Returns False if nothing is terminating.
     """
     if not state.foreign.ending:
         return False

@@ -21,7 +21,7 @@ from scheduler.snapshot import snapshots
 
 
 class StateView(Protocol):
-    """A `MachineState` for code that only asks questions. It can replace no part, and start, queue or evict no gang."""
+    """A read-only view of the scheduling state: free capacity, queue, allocations, quotas and reservations."""
 
     @property
     def scoring(self) -> scorings.Scoring: ...

@@ -62,7 +62,7 @@ class Preemptor:
     def preempt(self, assuming: bool = False) -> bool | None:
         """Choose and evict victims, then start the gang; return whether it started, or None if no victims would help.
 
-        `assuming` is whether `ClusterCapacity.assume_preemption` is in force.
+        `assuming` is whether the non-gang pods that kube-scheduler would preempt already count as gone.
         """
         state, gang, held_back = self.state, self.gang, self.holders.held_back
         if self._fits_soon():
@@ -148,7 +148,7 @@ class Preemptor:
         """Start the gang on the capacity of terminating pods if lower-priority gangs compete; return whether it started.
 
         Otherwise those gangs would take each piece as it becomes free, only to be preempted. Running elastic gangs
-        count as competitors, because the machine does not see their pending pods.
+        count as competitors, because the scheduling pass does not see their pending pods.
         """
         state = self.state
         waiting = (other.gang for other in state.queue.waiting.values())
@@ -176,7 +176,7 @@ class Preemptor:
         """Choose victims among `weaker` and the gang's placement, or return None if no fair preemption lets it fit.
 
         The search treats everything that victims hold as free. If a plan fails because some of that is tainted or goes
-        to foreign pods, the search is repeated without those nodes.
+        to non-gang pods, the search is repeated without those nodes.
         """
         state, gang, holders, excluded = self.state, self.gang, self.holders, set[str]()
         for _ in range(CONTESTED_SEARCHES):
@@ -226,7 +226,7 @@ class Preemptor:
         return plan if other is None or (isinstance(plan, Plan) and loss(plan) <= loss(other)) else other
 
     def _is_contested(self, plan: Plan) -> bool:
-        """Return whether a plan may rely on capacity that goes to foreign pods, or is tainted, once its victims are evicted."""
+        """Return whether a preemption may rely on capacity that is tainted, or goes to non-gang pods, after its evictions."""
         state = self.state
         if state.foreign.short and (self.followed or not state.foreign.ending):
             return True
@@ -238,7 +238,7 @@ class Preemptor:
         return capacity_search.is_free(self.state.capacity.open_soon(gang, _grants(plan)), plan.placement.grants)
 
     def _fits_after(self, plan: Plan) -> bool:
-        """Return whether the gang fits anywhere after the plan's evictions, allowing for foreign pods and tainted GPUs."""
+        """Return whether the gang fits anywhere after the plan's evictions, allowing for non-gang pods and tainted GPUs."""
         state = self.state
         gang = placing.asked_whole(state, self.entry, {victim.gang.name for victim in plan.victims})
         return engine.fits(state.capacity.open_to(self.entry.gang, _grants(plan)), gang, state.scoring, state.tiers)
@@ -259,7 +259,7 @@ class Preemptor:
     # Pods without devices that are evicted with their gangs.
 
     def _with_members(self, gang: gangs.Gang, weaker: Candidates) -> Plan | reasons.Rejection:
-        """Choose victims, counting the CPU and memory of their pods without devices, and add those pods to `assumed_gone`."""
+        """Choose victims, counting the CPU and memory of their pods without devices, which later searches treat as gone."""
         state, theirs = self.state, defaultdict(list)
         state.capacity.assumed.remove(self.members.keys())
         for holder, name in self.members.items():
@@ -275,7 +275,10 @@ class Preemptor:
         return replace(plan, victims=tuple(whole[name] for name in names))
 
     def _with_whole_owners(self, plan: Plan, less: Plan) -> Plan:
-        """Return the shrink-based plan `less`, but fully evict the victims of `plan` with a device-less pod on its nodes."""
+        """Return the preemption `less`, which shrinks victims of `plan`, but with some of them evicted entirely again.
+
+        These victims have a pod without devices on the preemptor's nodes, which goes only with its whole gang.
+        """
         owners = {name for holder, name in self.members.items() if self._is_on(holder, less)}
         victims = {each.gang.name: each for each in less.victims}
         victims |= {each.gang.name: each for each in plan.victims if each.gang.name in owners}
@@ -284,7 +287,7 @@ class Preemptor:
     def _needs_staying_members(self, gang: gangs.Gang, plan: Plan) -> bool:
         """Return whether a plan needs the capacity of device-less pods whose gangs it does not evict.
 
-        Those pods are removed from `assumed_gone` for the next search.
+        Those pods no longer count as gone in the next search.
         """
         state, whole = self.state, self._whole(plan.victims)
         staying = {holder for holder, name in self.members.items() if name not in whole} & state.capacity.assumed.gone

@@ -23,7 +23,7 @@ class Booking:
 
 @dataclass(frozen=True, slots=True)
 class AdvanceReservation:
-    """An administrator's request to reserve nodes for a time window. `start`, `end` and `tenant` are as in `Booking`.
+    """An administrator's request to reserve nodes between two Unix times, for `tenant` or, without one, for maintenance.
 
     Attributes
     ----------

@@ -45,7 +45,7 @@ class Cause:
 
     @classmethod
     def of(cls, reason: str, source: Source = Source.NONE, **facts: object) -> "Cause":
-        """Return a cause with facts by name.
+        """Build a cause of a gang's wait from a reason code and the named values that its message needs.
 
         >>> Cause.of("Role", role="worker").fact("role")
         'worker'
@@ -57,7 +57,7 @@ class Cause:
 
 
 def walk(causes: Iterable[Cause]) -> Iterator[Cause]:
-    """Yield some causes and those nested in them."""
+    """Yield each cause of a gang's wait, followed by the causes nested in it."""
     for cause in causes:
         yield cause
         yield from walk(cause.fact("causes", ()))

@@ -68,7 +68,7 @@ class Partition:
 
     @property
     def names(self) -> tuple[str, str]:
-        """Return the names under which it may be published: `name`, and that of NVIDIA's DRA driver before 25.12."""
+        """The MIG partition's possible device names: the current one, and that of NVIDIA's DRA driver before 25.12."""
         return self.name, f"{self.gpu.name}-mig-{self.profile.profile_id}-{self.start}-{self.profile.memory_slices}"
 
     @property
@@ -85,7 +85,7 @@ class Holding(Protocol):
 
     @property
     def gpus(self) -> tuple[int, ...]:
-        """GPUs in rank order."""
+        """The indexes of the pod's GPUs on its node, in rank order."""
 
     @property
     def milli(self) -> int:
@@ -93,7 +93,7 @@ class Holding(Protocol):
 
     @property
     def partitions(self) -> tuple[tuple[int, int], ...]:
-        """``(GPU, slices)`` of every partition."""
+        """The GPU index and the bitmask of occupied slices for each of the pod's MIG partitions."""
 
     @property
     def nic_mask(self) -> int:
@@ -117,7 +117,7 @@ class AllocatedHolding:
 
     @property
     def by_gpu(self) -> dict[int, int]:
-        """Return the milli-shares that are held of each GPU."""
+        """The thousandths of each GPU that the pod holds, by GPU index."""
         return dict(zip(self.gpus, self.shares or (self.milli,) * len(self.gpus), strict=True))
 
     @property

@@ -77,7 +77,7 @@ class MigProfile:
         return ((1 << self.memory_slices) - 1) << start
 
     def starts_best_first(self) -> tuple[int, ...]:
-        """Return the starts in the order that keeps the larger profiles possible longest.
+        """Return the memory slices at which this MIG profile may start, ordered to keep larger profiles possible longest.
 
         Notes
         -----
@@ -145,9 +145,10 @@ class GpuModel:
 
     @property
     def slices_per_bit(self) -> int:
-        """Return how many memory slices one bit of a mask stands for.
+        """The number of MIG memory slices that one bit of a partition's slice mask stands for.
 
-        It is 1 on GPUs of up to eight slices. An RTX PRO 6000 Blackwell has twelve, and its partitions start at every third.
+        It is 1 on GPUs of up to eight slices. An RTX PRO 6000 Blackwell has twelve, and its partitions start at every
+        third.
         """
         end = self._memory_end()
         if end <= MEMORY_BITS:

@@ -43,7 +43,10 @@ class Segment:
 
 
 def nested(layers: Iterable[tuple[str, int]]) -> Segment | None:
-    """Build a nested `Segment` from (level, size) pairs, outermost first; return None if there are none."""
+    """Build a nested `Segment` from (level, size) pairs, outermost first; return None if there are none.
+
+    A segment is a group of consecutive pods of a role that must share one domain.
+    """
     segment = None
     for level, size in reversed(tuple(layers)):
         segment = Segment(size, level, segment)
@@ -211,7 +214,10 @@ class Role:
 
     @property
     def segments(self) -> tuple[Segment, ...]:
-        """The role's nested segments, outermost first, or ()."""
+        """The role's nested segments, outermost first, or ().
+
+        A segment is a group of consecutive pods of a role that must share one domain.
+        """
         layers, segment = [], self.segment
         while segment is not None:
             layers.append(segment)
@@ -219,7 +225,7 @@ class Role:
         return tuple(layers)
 
     def places_of(self, indices: Iterable[int]) -> tuple[Place, ...]:
-        """Return the domain pins of the role's pods at `indices`, or () if the role is not pinned."""
+        """Return the domains to which the role's pods at `indices` are assigned, or () if the scheduler may choose."""
         if not self.places:
             return ()
         each = [place.domain for place in self.places for _ in range(place.count)]
@@ -227,7 +233,7 @@ class Role:
 
 
 def in_runs(domains: Iterable[str]) -> tuple[Place, ...]:
-    """Run-length encode one domain name per pod into `Place` entries."""
+    """Run-length encode one domain name per pod into (domain, pod count) entries."""
     return tuple(Place(domain, len(tuple(same))) for domain, same in itertools.groupby(domains))
 
 
@@ -341,7 +347,7 @@ class Gang:
             raise ValueError(f"gang {self.name}: {problem}")
 
     def follows(self, leader: str) -> bool:
-        """Return whether this gang's pods are followers, or a later stage, of the gang named `leader`."""
+        """Return whether this gang's pods are created after, and planned for by, the gang `leader` of the same workload."""
         return leader in self.parents
 
     @property
@@ -460,7 +466,10 @@ def first(gang: Gang, pods: int) -> Gang:
 
 
 def left(gang: Gang, ranks: Collection[int]) -> Gang:
-    """Return `gang` reduced to the pods in `ranks`, without its roles' segments, spread limits and pins."""
+    """Return `gang` reduced to the pods in `ranks`, without its roles' segments, spread limits and assigned domains.
+
+    A segment is a group of consecutive pods of a role that must share one domain.
+    """
     counts = Counter(role.name for rank, role, _ in gang.ranks() if rank in ranks)
     roles = tuple(
         replace(role, count=counts[role.name], segment=None, spread=None, places=())

@@ -28,7 +28,7 @@ value is ``true``.
 
 
 def avoided(taints: Iterable[Taint]) -> str:
-    """Format taints as the value of the `AVOIDED` label.
+    """Format taints as the value of the internal node label that lists the taints which pods should avoid if possible.
 
     >>> avoided([("team", "ml", "PreferNoSchedule"), ("old", "", "PreferNoSchedule")])
     'team=ml:PreferNoSchedule,old:PreferNoSchedule'
@@ -37,7 +37,7 @@ def avoided(taints: Iterable[Taint]) -> str:
 
 
 def avoided_by(value: str, tolerations: Collection["Toleration"]) -> bool:
-    """Return whether a pod with `tolerations` should avoid a node whose `AVOIDED` label is `value`.
+    """Return whether a pod with `tolerations` should avoid a node that has the comma-separated taints in `value`.
 
     It should if a PreferNoSchedule taint is not tolerated, or a NoExecute taint is tolerated only for a limited time.
     """
@@ -63,7 +63,7 @@ NAME = "metadata.name"
 
 
 def gpus_of(node: str, gpus: Iterable[str]) -> str:
-    """Format the `NodeConstraints.closed` entry that excludes only the named GPUs or NICs of a node."""
+    """Format the ``node/device,...`` entry that excludes a pod from only the named GPUs or NICs of a node."""
     return f"{node}/{','.join(sorted(gpus))}"
 
 

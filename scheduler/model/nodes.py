@@ -136,7 +136,7 @@ class NodeTopology:
         return tuple(group for group in groups if len(group) > 1)
 
     def gpu_nic_distance(self, gpu: int, nic: int) -> distances.Distance:
-        """Return the distance class of a GPU and a NIC."""
+        """Return how far apart a GPU and a NIC are on PCIe and NUMA, in the classes of ``nvidia-smi topo -m``."""
         return distances.between(self.gpus[gpu], self.nics[nic])
 
     @property
@@ -151,7 +151,7 @@ class NodeTopology:
     def nearest_nic(self, gpu: int) -> int | None:
         """Return the index of the NIC that is paired with a GPU (its ``rail``), or None if no NIC has a link.
 
-        Without `has_rails` this is the nearest NIC. Equally near NICs are assigned round-robin.
+        If the NICs' port state is unknown, this is the nearest NIC. Equally near NICs are assigned round-robin.
         """
         if self.has_rails:
             return next((nic.index for nic in rails.paired(self.gpus[gpu], self.gpus, self.nics)), None)

@@ -237,7 +237,7 @@ class Rejection:
         )
 
     def lacking_as(self, other: "Rejection") -> "Rejection":
-        """Return a copy with the nearest domain and the shortage taken from `other`."""
+        """Return a copy of this rejection with the domain closest to fitting, and what it lacks, taken from `other`."""
         return replace(self, nearest=other.nearest, missing=other.missing, resource=other.resource)
 
     def preceded_by(self, *causes: Cause) -> "Rejection":
@@ -257,7 +257,7 @@ class Rejection:
         return replace(self, causes=tuple(own for own in self.causes if own not in causes))
 
     def fact(self, reason: str, name: str) -> Any:
-        """Return the fact `name` of the first cause whose code is `reason`, or None."""
+        """Return the message argument `name` of this rejection's first cause whose code is `reason`, or None."""
         return next((cause.fact(name) for cause in self.causes if cause.reason == reason), None)
 
     def comes_from(self, source: Source) -> bool:

@@ -153,7 +153,10 @@ class Resource:
 
     @property
     def limit(self) -> str:
-        """A message suffix for `per_node`. It reads "at most", because the engine assumes the largest count on all nodes."""
+        """A message suffix that states how much of the resource a node has, or "" if its name does not encode that.
+
+        It reads "at most", because placement assumes the largest count on all nodes.
+        """
         return "" if self.per_node is None else f", of which a node has at most {self.per_node}"
 
     def __str__(self) -> str:

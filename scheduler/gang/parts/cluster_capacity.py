@@ -14,7 +14,7 @@ from scheduler.snapshot import bulk, plugin_gpus, snapshots, topologies
 
 @dataclass(slots=True, eq=False)
 class AssumedPreemption:
-    """The foreign pods that count as `gone` in searches for the gang `preemptor`."""
+    """The non-gang pods that count as `gone` while the gang `preemptor` is placed, because they would be preempted."""
 
     preemptor: str = ""
     gone: set[str] = field(default_factory=set)
@@ -40,7 +40,7 @@ class AssumedPreemption:
 
 @dataclass(slots=True, eq=False)
 class ClusterCapacity:
-    """Owns the snapshot of what is free. It allocates and frees grants, and does not know which gang holds them."""
+    """Tracks the cluster's free capacity. It allocates and frees pods' resources without knowing their gangs."""
 
     snapshot: snapshots.Snapshot
     foreign: foreign_pods.ForeignPods = field(default_factory=foreign_pods.ForeignPods)
@@ -63,7 +63,7 @@ class ClusterCapacity:
     def open_soon(
         self, gang: gangs.Gang, given_back: Sequence[snapshots.Grant] = (), but: Set[str] = frozenset()
     ) -> snapshots.Snapshot:
-        """Return the capacity that a gang may use once the terminating foreign pods, except those in `but`, are gone.
+        """Return the capacity that a gang may use once the terminating non-gang pods, except those in `but`, are gone.
 
         The grants in `given_back` count as free too.
         """
@@ -86,7 +86,10 @@ class ClusterCapacity:
         return self._entered(gang, idle)
 
     def _without(self, gone: Collection[str], given_back: Sequence[snapshots.Grant]) -> snapshots.Snapshot:
-        """Return the snapshot with the foreign holders in `gone` and `given_back` freed. Freed tainted GPUs count as failed."""
+        """Return the free capacity without the non-gang pods or taints in `gone` and the allocations in `given_back`.
+
+        Tainted GPUs that this frees count as failed.
+        """
         free = self.foreign.without(self.snapshot, gone, given_back)
         for node, gpu in self.health.tainted_in_use() if given_back else ():
             if free.is_free(free.topology.row[node], gpu):
@@ -94,7 +97,7 @@ class ClusterCapacity:
         return free
 
     def _yielding(self, gang: gangs.Gang) -> set[str]:
-        """Return the foreign pods and device taints whose resources the gang may use anyway."""
+        """Return the non-gang pods and device taints that do not block the gang, because it outranks or tolerates them."""
         yielding = self.foreign.yielding(tolerated_by_all(gang), gang.kube_priority)
         yielding |= self.foreign.of_other_profiles(gang)
         return yielding | self.assumed.gone if gang.name == self.assumed.preemptor else yielding
@@ -112,7 +115,7 @@ class ClusterCapacity:
         return free
 
     def assume_preemption(self, gang: gangs.Gang, held: holdings.Holdings, everywhere: bool = False) -> bool:
-        """Make later searches for this gang ignore the foreign pods that kube-scheduler would preempt for it.
+        """Make later searches for this gang ignore the non-gang pods that kube-scheduler would preempt for it.
 
         Only nodes with enough free GPUs are considered, unless `everywhere` is set because gangs are evicted too.
         Returns whether there are any such pods.
@@ -131,7 +134,7 @@ class ClusterCapacity:
     # Allocations of gangs and foreign pods.
 
     def take(self, gang: gangs.Gang, grants: Sequence[snapshots.Grant]) -> None:
-        """Allocate grants in the snapshot, displacing tolerated taints and terminating or lower-priority foreign pods."""
+        """Allocate a gang's resources, displacing tolerated device taints and terminating or lower-priority non-gang pods."""
         contested = self.foreign.waiting or self.foreign.ending or gang.name == self.assumed.preemptor
         tolerates = self.foreign.profiles or tolerated_by_all(gang)
         nodes = self.nodes_of(grants) if contested or tolerates or plugin_gpus.overlap(self.snapshot, grants) else ()
@@ -151,23 +154,23 @@ class ClusterCapacity:
             self.foreign.enter(self.snapshot, node)
 
     def give_back(self, grants: Sequence[snapshots.Grant]) -> None:
-        """Free grants in the snapshot. Foreign pods that overcommit those nodes get the capacity first."""
+        """Free pod allocations. Non-gang pods that overcommit those nodes get the capacity first."""
         bulk.release_all(self.snapshot, grants)
         self.settle(grants)
 
     def release(self, grants: Sequence[snapshots.Grant]) -> None:
-        """Free grants that are about to be replaced, without offering them to foreign pods as `settle` does."""
+        """Free pod allocations that are about to be replaced, without passing the capacity on to non-gang pods."""
         bulk.release_all(self.snapshot, grants)
 
     def settle(self, freed: Collection[snapshots.Grant]) -> None:
-        """After grants were freed, recharge the foreign pods on their nodes and mark freed tainted GPUs as failed."""
+        """Pass freed capacity to the non-gang pods that overcommit its nodes, and mark freed tainted GPUs as failed."""
         nodes = self.nodes_of(freed) if self.foreign.short or self.health.tainted_gpus else ()
         for node in nodes:
             self.foreign.settle(self.snapshot, node)
             self._fail_tainted(node)
 
     def hold_again(self, grants: Sequence[snapshots.Grant]) -> None:
-        """Reallocate grants that were just freed, taking them back from foreign pods and pending taints if necessary."""
+        """Restore pod allocations that were just freed, taking them back from non-gang pods and device taints if necessary."""
         nodes = self.nodes_of(grants)
         for node, gpu in sorted(self.health.tainted_gpus & self.health.failed_gpus):
             if node in nodes:
@@ -180,7 +183,7 @@ class ClusterCapacity:
             self._fail_tainted(node)
 
     def hold_first(self, grants: Sequence[snapshots.Grant], nodes: Sequence[str]) -> str:
-        """Allocate all `grants` or none, taking precedence over foreign pods on `nodes`; return the conflict, or ""."""
+        """Allocate all `grants` or none, taking precedence over non-gang pods on `nodes`; return the conflict, or ""."""
         for node in nodes:
             self.foreign.leave(self.snapshot, node)
         taken = replacements.hold_all(self.snapshot, grants)
@@ -194,7 +197,7 @@ class ClusterCapacity:
         return plugin_gpus.all_on_free(self.snapshot, grants, lambda row: self.foreign.gpus_on(nodes[row].name))
 
     def occupy(self, event: events.Occupied) -> bool:
-        """Add or update foreign pods; return whether that freed capacity."""
+        """Add or update the usage of pods, claims or device taints outside Muster's gangs; return whether it freed capacity."""
         free, places = False, [(event.holder, event.node), *event.also_there]
         if event.waits is None and not (event.device_taints or event.profile or event.member_of):
             places = self.foreign.put_running(self.snapshot, places, event.use, event.yields)
@@ -206,7 +209,7 @@ class ClusterCapacity:
         return free
 
     def vacate(self, holders: Iterable[str]) -> bool:
-        """Remove foreign pods; return whether that freed capacity."""
+        """Remove the usage of pods, claims or device taints outside Muster's gangs; return whether that freed capacity."""
         return sum(self.foreign.drop(self.snapshot, holder) for holder in holders) > 0
 
     # Nodes and devices.
@@ -227,18 +230,21 @@ class ClusterCapacity:
         return True
 
     def begin_topology_change(self, fleet: topologies.Topology, source: NDArray[np.intp], changed: Set[str]) -> None:
-        """Switch to a new topology, with nothing allocated on the `changed` nodes. `source` is as in `bulk.carry_over`."""
+        """Switch to a new cluster topology, with nothing allocated on the `changed` nodes.
+
+        `source` has each node's index in the old topology, or -1 if the node is new or has changed.
+        """
         self.health.carry_over(self.snapshot.topology, fleet, changed)
         self.snapshot = bulk.carry_over(self.snapshot, fleet, source)
         self.health.take_down(self.snapshot, nodes=False)
 
     def finish_topology_change(self, changed: Set[str]) -> None:
-        """Apply outages and foreign pods to the `changed` nodes, once the gangs have their devices again."""
+        """Apply outages and the usage of non-gang pods to the `changed` nodes, once the gangs have their devices again."""
         self.health.take_down(self.snapshot)
         self.foreign.move(self.snapshot, changed)
 
     def set_gpu_failed(self, node: str, gpu: int, failed: bool) -> None:
-        """Mark a GPU that no gang holds as failed or repaired, and recharge the node's foreign pods."""
+        """Mark a GPU that no gang holds as failed or repaired, and recount the usage of the node's non-gang pods."""
         self.health.set_failed(node, gpu, failed)
         self.foreign.leave(self.snapshot, node)
         self.snapshot.set_gpu_failed(self.snapshot.topology.row[node], gpu, failed)

@@ -26,7 +26,10 @@ class BackOff(NamedTuple):
 
 
 class Hidden(NamedTuple):
-    """A running gang whose devices are not published. It counts for quota, and foreign `holders` stand for its pods."""
+    """A running gang whose devices are not published in ResourceSlices, but which still counts against quota.
+
+    `holders` are the names under which its resources are meanwhile counted like those of non-gang pods.
+    """
 
     gang: gangs.Gang
     holders: tuple[str, ...]
@@ -34,7 +37,7 @@ class Hidden(NamedTuple):
 
 
 class Record(NamedTuple):
-    """What the machine remembers about a gang until it finishes or is cancelled. Copies of a machine share records.
+    """The scheduling history of one gang, stored until it finishes or is cancelled. Copies of the state share it.
 
     Attributes
     ----------
@@ -68,7 +71,7 @@ INDEXED = ("back_off", "hidden", "broken_budgets", "cover", "claimed_share")
 
 @dataclass(slots=True, eq=False)
 class GangMemory:
-    """The records of all gangs, by name. Empty records are not stored."""
+    """The scheduling history of each gang by name, such as its submission time and back-off. Empty entries are omitted."""
 
     _records: dict[str, Record] = field(default_factory=dict)
     _indexes: dict[str, dict[str, Any]] = field(default_factory=lambda: {key: {} for key in INDEXED})
@@ -82,7 +85,7 @@ class GangMemory:
         return GangMemory(dict(self._records), indexes, self._last_number)
 
     def of(self, name: str) -> Record:
-        """Return a gang's record, which is empty if the gang is unknown."""
+        """Return a gang's scheduling history, such as its submission time and back-off. It is empty for an unknown gang."""
         return self._records.get(name, EMPTY)
 
     def forget(self, name: str) -> None:
@@ -92,7 +95,7 @@ class GangMemory:
                 index.pop(name, None)
 
     def _set(self, name: str, key: str, value: Any) -> None:
-        """Change one field of a record, and that field's index."""
+        """Change one field of a gang's scheduling history, and update the index of the gangs that have the field set."""
         record = self._records[name] = self.of(name)._replace(**{key: value})
         if record == EMPTY:
             del self._records[name]
@@ -157,7 +160,7 @@ class GangMemory:
         return self._indexes["hidden"]
 
     def hidden_gang(self, name: str) -> gangs.Gang | None:
-        """Return the named gang if it is hidden, otherwise None."""
+        """Return the named gang if it is running but its devices cannot be tracked yet, otherwise None."""
         hidden = self.of(name).hidden
         return hidden.gang if hidden else None
 
@@ -168,7 +171,7 @@ class GangMemory:
 
     @property
     def broken_budgets(self) -> Mapping[str, int]:
-        """`Record.broken_budgets` by gang. Zeros are omitted."""
+        """By gang, the number of PodDisruptionBudgets that its eviction would violate. Zeros are omitted."""
         return self._indexes["broken_budgets"]
 
     @property

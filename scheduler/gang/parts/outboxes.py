@@ -7,7 +7,7 @@ from scheduler.gang import effects
 
 @dataclass(slots=True, eq=False)
 class Outbox:
-    """The effects of one event, and the gangs that it has queued. `because` describes the event."""
+    """The scheduling decisions that result from one event, and the gangs that it queued. `because` describes the event."""
 
     because: str = ""
     emitted: list[effects.Effect] = field(default_factory=list)

@@ -63,14 +63,17 @@ def asked(
 
 
 def asked_whole(state: state_views.StateView, entry: queues.Waiting, gone: Collection[str] = ()) -> gangs.Gang:
-    """Prepare a waiting gang for the engine as `asked` does, and add its future follower pods unless it is elastic."""
+    """Prepare a waiting gang for placement: exclude the nodes that it may not use now, and trim it to its quota.
+
+    Unless the gang is elastic, the pods that its controller will create later are added, so that they fit too.
+    """
     gang = asked(state, entry.gang, entry.key, gone=gone)
     elastic = entry.gang.minimum < entry.gang.size
     return gang if elastic else followed_gangs.with_followers(gang, state.scoring.topology)
 
 
 def search_for(state: state_views.StateView, gang: gangs.Gang) -> searches.Search:
-    """Return the engine's search context for the capacity that this gang may use now."""
+    """Return the inputs of a placement search on the free capacity that this gang may use now."""
     return state.search.on(state.capacity.open_to(gang))
 
 

@@ -26,13 +26,16 @@ from scheduler.snapshot import bulk, snapshots
 
 
 def staying(state: state_views.StateView, gang: gangs.Gang, stays: Sequence[int]) -> dict[int, snapshots.Grant]:
-    """Return the grants of a changed gang's remaining pods, by new rank. `stays` is as in `events.GangChanged`."""
+    """Return the allocations of a changed gang's remaining pods, by new rank.
+
+    `stays` has each pod's previous rank, or -1 for a new pod.
+    """
     grants = state.held[gang.name].placement.grants
     return {rank: grants[old] for rank, old in enumerate(stays) if 0 <= old < len(grants)}
 
 
 def held_by_followers(state: state_views.StateView, gang: gangs.Gang) -> tuple[snapshots.Grant, ...]:
-    """Return the grants of all gangs that are followers of this leader gang."""
+    """Return the pod allocations of the gangs that were created to join this gang's leader pods."""
     if not any(role.followers for role in gang.roles):
         return ()
     own = (holding for holding in state.held if holding.gang.follows(gang.name))
@@ -40,12 +43,10 @@ def held_by_followers(state: state_views.StateView, gang: gangs.Gang) -> tuple[s
 
 
 def fits_without(state: state_views.StateView, gang: gangs.Gang, stays: tuple[int, ...], gone: Collection[str]) -> bool:
-    """Return whether all pods of `gang` would fit if the gangs named in `gone` freed their devices.
+    """Return whether all pods of `gang` would fit if the gangs named in `gone` freed their devices. Changes nothing.
 
-    Changes nothing.
-
-    `gone` names the gang's followers, or the gang itself, which is then placed from scratch. `stays` is as in
-    `events.GangChanged`.
+    `gone` names gangs that were created to join its leader pods, or the gang itself, which is then placed from scratch.
+    `stays` has each pod's previous rank, or -1 for a new pod.
     """
     own = state.held[gang.name].placement.grants if gang.name in state.held else ()
     kept = staying(state, gang, stays) if own and gang.name not in gone else {}
@@ -207,7 +208,10 @@ def fill_in(
     chosen: Mapping[int, int] = replacements.NO_CHOICES,
     gone: Collection[str] = (),
 ) -> Answer:
-    """Place a gang's missing pods under its hard constraints. A new leader pod also needs capacity for its followers."""
+    """Place a gang's missing pods under its hard constraints. A new leader pod also needs capacity for its followers.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
     if any(role.followers for role in asked.roles):
         free, own = available, held_by_followers(state, asked)
         if own:

@@ -52,7 +52,7 @@ def calendar_causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[
 
 
 def _refusal(state: state_views.StateView, entry: queues.Waiting, asks: bool) -> reasons.Rejection | None:
-    """Return the cached rejection for the gang's shape, recomputed if the snapshot has changed, or None.
+    """Return the rejection cached for gangs with identical requests, recomputed if free capacity has changed, or None.
 
     `asks` marks an outside query. Its result is cached separately and never affects decisions or their messages,
     because the decision log must replay identically.

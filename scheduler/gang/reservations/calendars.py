@@ -28,7 +28,7 @@ LIFTS_PROTECTION = (
 def update(state: machine_state.MachineState, wanted: tuple[AdvanceReservation, ...], epoch_s: float) -> None:
     """Replace the calendar's advance reservations with `wanted` and book them, starting from their existing bookings.
 
-    `epoch_s` is the Unix time at machine time 0.
+    `epoch_s` is the Unix time at which the scheduler's own clock reads 0.
     """
     before = state.calendar.entries
     entries = {
@@ -139,7 +139,7 @@ def protection(state: state_views.StateView, holding: holdings.Holding) -> str:
 
 
 def staying(state: state_views.StateView, reserved: Reservation, now: float) -> Iterator[tuple[str, str]]:
-    """Yield the name and `protection` code of each unevictable gang that blocks a reservation now or at its start."""
+    """Yield each unevictable gang on a reservation's nodes, now or at its start, by name and with a code for the reason."""
     for holding in intruders(state, reserved):
         why = protection(state, holding)
         lasts = why in LASTING and not _ends_by(state, holding, reserved.needed_at, now)
@@ -148,7 +148,7 @@ def staying(state: state_views.StateView, reserved: Reservation, now: float) -> 
 
 
 def in_use(state: state_views.StateView, nodes: Iterable[str]) -> list[str]:
-    """Return the `nodes` that run a gang, or whose GPUs are used by terminating or foreign pods."""
+    """Return the `nodes` that run a gang, or whose GPUs are used by terminating or non-gang pods."""
     rows = state.scoring.topology.row
     there = (node for node in nodes if node in rows)
     return [node for node in there if state.held.on_node(rows[node]) or state.foreign.gpus_on(node, in_use=True)]
@@ -180,7 +180,10 @@ def _check_again(state: machine_state.MachineState) -> None:
 
 
 def before_event(state: state_views.StateView) -> float:
-    """Return the number of free GPUs above which `after_event` looks for newly idle nodes."""
+    """Return the free GPU count before an event, or infinity if there are no advance reservations.
+
+    If the event raises the count, reservations that lack idle nodes are tried again.
+    """
     return state.snapshot.free_gpus if state.calendar.entries else math.inf
 
 
@@ -196,17 +199,23 @@ def after_event(state: machine_state.MachineState, event: events.Event, free_gpu
 
 
 def next_check(state: state_views.StateView) -> float:
-    """Return when gangs may next have to be evicted or a booking ends, or infinity."""
+    """Return when gangs may next have to be evicted for an advance reservation, or one ends; infinity if never."""
     return min([state.calendar.check_at, *(each.until for each in state.reservations.of(Purpose.CALENDAR).values())])
 
 
 def on_tick(state: machine_state.MachineState, limits_reached: bool) -> bool:
-    """Enforce the bookings if a check is due or a gang may have lost its protection; return whether any was evicted."""
+    """Evict other tenants' gangs from the nodes of active advance reservations; return whether any was evicted.
+
+    This runs only if a check is scheduled, or if a gang has reached its minimum runtime or a time limit.
+    """
     return (limits_reached or state.calendar.check_at <= state.now) and _enforce(state, state.now)
 
 
 def expire_reservations(state: machine_state.MachineState) -> bool:
-    """End the expired reservations of all purposes, and rebook if a booking is among them; return whether any ended."""
+    """End all expired reservations, and return whether there were any.
+
+    If an advance reservation is among them, the nodes of the other advance reservations are chosen again.
+    """
     booked = len(state.reservations.of(Purpose.CALENDAR))
     expired = state.reservations.expire(state.now)
     if expired and len(state.reservations.of(Purpose.CALENDAR)) < booked:
@@ -215,7 +224,7 @@ def expire_reservations(state: machine_state.MachineState) -> bool:
 
 
 def on_node_down(state: machine_state.MachineState, node: str) -> None:
-    """Replace the node in the reservations that ask for a number of GPUs."""
+    """Choose another node for each advance reservation that requests a GPU count and includes the node that went down."""
     entries = state.calendar.entries.values()
     if any(each.wanted.gpus and each.booking and node in each.booking.nodes for each in entries):
         review(state)

@@ -17,12 +17,18 @@ from scheduler.snapshot import snapshots, topologies, trees
 
 
 def with_followers(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
-    """Return `gang` extended by all its future follower pods. An elastic gang is returned unchanged."""
+    """Return `gang` extended by all its future follower pods. An elastic gang is returned unchanged.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
     return gang if gang.minimum < gang.size else _with_later(beside_leaders(gang, fleet), fleet)
 
 
 def beside_leaders(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
-    """Return `gang` extended by only the future follower pods that must share a domain with their leader."""
+    """Return `gang` extended by only the future follower pods that must share a domain with their leader.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
     if gang.minimum < gang.size or not any(_follows(role, fleet.tree) for role in gang.roles):
         return gang
     if any(role.followers and role.followers.asks for role in gang.roles):
@@ -31,7 +37,10 @@ def beside_leaders(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
 
 
 def never(gang: gangs.Gang, fleet: topologies.Topology) -> reasons.Rejection | None:
-    """Return a permanent rejection if a multi-role gang and its followers can never fit on their nodes, else None."""
+    """Return a permanent rejection if a multi-role gang and its followers can never fit on their nodes, else None.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
     whole = beside_leaders(gang, fleet) if len(gang.roles) > 1 else gang
     refused = None if whole is gang else role_pools.never(fleet, whole)
     return refused and refused.preceded_by(Cause("Followers"))
@@ -45,11 +54,11 @@ def bound(
     score: scorings.Scoring,
     tiers: bandwidths.Tiers,
 ) -> gangs.Gang | reasons.Rejection:
-    """Pin each leader pod to a domain with capacity for its followers, or return a rejection if there is none.
+    """Assign each leader pod to a domain with capacity for its followers, or return a rejection if there is none.
 
-    `free` must count the devices of existing followers as free. `kept` has the grants of the running leaders. `before`
-    has the previous grants of all leaders, whose domains the replacements reuse if possible. A gang without followers
-    is returned unchanged.
+    Followers are pods that a controller creates only after their leader pod is placed. `free` must count the devices of
+    existing followers as free. `kept` has the grants of the running leaders. `before` has the previous grants of all
+    leaders, whose domains the replacements reuse if possible. A gang without followers is returned unchanged.
     """
     fleet = score.topology
     new = [rank for rank in range(gang.size) if rank not in kept]
@@ -80,7 +89,10 @@ def _part(
 
 
 def _bound_to(gang: gangs.Gang, grants: Sequence[snapshots.Grant], tree: trees.CompiledTree) -> gangs.Gang:
-    """Return `gang` with each leader pod pinned to the follower-level domain that contains its grant."""
+    """Return `gang` with each leader pod confined to the domain of its allocated node, in which its followers must run.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
     roles, first = [], 0
     for role in gang.roles:
         own = grants[first : first + role.count]
@@ -93,7 +105,10 @@ def _bound_to(gang: gangs.Gang, grants: Sequence[snapshots.Grant], tree: trees.C
 
 
 def _domain(role: gangs.Role, leader: snapshots.Grant, tree: trees.CompiledTree) -> int:
-    """Return the domain in which a leader's followers must run, or -1 if they are unconstrained."""
+    """Return the domain in which a leader's followers must run, or -1 if they are unconstrained.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
     level = tree.level_index(role.followers.level) if role.followers is not None else None
     return -1 if level is None else int(tree.ancestor[level][leader.node])
 
@@ -101,7 +116,8 @@ def _domain(role: gangs.Role, leader: snapshots.Grant, tree: trees.CompiledTree)
 def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     """Extend a single-leader gang by a role for followers whose request differs from the leader's, in the same domain.
 
-    They are left out if the cluster could never hold them, because their request is only a prediction.
+    Followers are pods that a controller creates only after their leader pod is placed. They are left out if the cluster
+    could never hold them, because their request is only a prediction.
     """
     [leader] = gang.roles
     followers = leader.followers
@@ -117,7 +133,10 @@ def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
 
 
 def _with_later(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
-    """Extend a gang by roles for the followers that may run anywhere, unless the cluster could never hold them."""
+    """Extend a gang by roles for the followers that may run anywhere, unless the cluster could never hold them.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
     later = tuple(
         gangs.Role(f"after {role.name}", role.followers.count, role.request)
         for role in gang.roles
@@ -132,7 +151,10 @@ def _with_later(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
 def leaders(
     gang: gangs.Gang, answer: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> placements.Placement:
-    """Remove the follower pods from a placement, leaving the placement of `gang` itself."""
+    """Remove the follower pods from a placement, leaving the placement of `gang` itself.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
     if len(answer.grants) <= gang.size:
         return replace(answer, gang=gang)
     grants, left = [], list(answer.grants)
@@ -154,7 +176,10 @@ def leaders(
 
 
 def stays(gang: gangs.Gang, whole: gangs.Gang) -> tuple[int, ...]:
-    """For each pod of `whole`, the gang including followers, return its rank in `gang`, or -1 for a follower."""
+    """For each pod of `whole`, the gang including followers, return its rank in `gang`, or -1 for a follower.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
     ranks: list[int] = []
     for role, larger in zip(gang.roles, whole.roles, strict=False):
         first, size = sum(rank >= 0 for rank in ranks), larger.count // role.count
@@ -171,7 +196,8 @@ def grants_by_rank(
 ) -> dict[int, snapshots.Grant]:
     """Map the ranks of `whole`, the gang including followers, to the grants that already exist.
 
-    Leaders get their `grants`. Followers get grants from `held` that lie in their leader's domain.
+    Followers are pods that a controller creates only after their leader pod is placed. Leaders get their `grants`.
+    Followers get grants from `held` that lie in their leader's domain.
     """
     by_rank, left, domain = {}, list(held), -1
     roles = [role for _, role, _ in gang.ranks()]
@@ -193,7 +219,10 @@ def _follows(role: gangs.Role, tree: trees.CompiledTree) -> bool:
 
 
 def _whole(role: gangs.Role) -> gangs.Role:
-    """Return a leader role enlarged by its followers, with each leader's group as a segment in its own domain."""
+    """Return a role of leader pods enlarged by their followers, with each leader's group in a domain of its own.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
     assert role.followers is not None
     level, size = role.followers.level, role.followers.count + 1
     caps = tuple(cap for cap in role.request.caps if cap[0] != level)

@@ -123,7 +123,8 @@ class Entry:
 class Calendar:
     """All advance reservations by name, oldest first.
 
-    `epoch_s` is the Unix time at machine time 0. `check_at` is the next time at which gangs may have to be evicted.
+    `epoch_s` is the Unix time at which the scheduler's own clock reads 0. `check_at` is the next time at which gangs
+    may have to be evicted.
     """
 
     entries: Mapping[str, Entry] = field(default_factory=dict)

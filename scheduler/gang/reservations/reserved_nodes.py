@@ -84,7 +84,10 @@ def _starving(state: state_views.StateView, now: float) -> Iterator[queues.Waiti
 
 
 def _past_deadline(queue: queues.Queue, now: float) -> Iterable[queues.Waiting]:
-    """Return the gangs past either starvation deadline, by priority. Those only past `priority_deadline` come last in each."""
+    """Return the waiting gangs that may no longer be overtaken, highest priority first.
+
+    Within a priority, the gangs that are protected only against lower priorities come last.
+    """
     both = queue.past_deadline(now), queue.past_priority_deadline(now, queue.lowest_priority())
     return heapq.merge(*both, key=lambda entry: entry.key[0])
 
@@ -110,7 +113,7 @@ def in_vain(state: state_views.StateView) -> bool:
     """Return whether the starving gang's reserved nodes can no longer let it start.
 
     Either one of them is down or in an advance reservation, or no gang runs on them and it still does not fit, because
-    of a failed device or foreign pods.
+    of a failed device or pods outside Muster's gangs.
     """
     reserved, fleet = state.reservations.starving, state.scoring.topology
     if reserved is None or not reserved.nodes:
@@ -127,7 +130,7 @@ def in_vain(state: state_views.StateView) -> bool:
 
 
 def hidden_grants(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
-    """Yield each running gang that could not be adopted with the grants that its end will free, if any."""
+    """Yield each running gang whose devices cannot be tracked yet, with the resources that its end will free, if any."""
     counted: set[str] = set()
     for gang, holders, _ in state.records.hidden.values():
         taken = [state.foreign.taken(holder) for holder in holders if holder not in counted]
@@ -137,7 +140,7 @@ def hidden_grants(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tu
 
 
 def _whole(state: state_views.StateView, entry: queues.Waiting) -> gangs.Gang:
-    """Return the gang to reserve nodes for: trimmed to its quota, and including the followers that its leaders need."""
+    """Return the gang to reserve nodes for: trimmed to its quota, plus the pods that its controller will create later."""
     asked = placing.asked(state, state.ledger.startable(entry.gang))
     whole = entry.gang.minimum == entry.gang.size
     return followed_gangs.with_followers(asked, state.scoring.topology) if whole else asked

@@ -150,7 +150,7 @@ class Accounts:
 
 
 class ByTenant(MutableMapping[str, int]):
-    """A mapping from tenant to the milli-GPUs of its own gangs, which forwards every change to the `Accounts`."""
+    """A mapping from tenant to the milli-GPUs of its own gangs, which also applies each change to its ancestors' usage."""
 
     def __init__(self, use: Accounts, milli: MutableMapping[str, int]) -> None:
         self._use, self._milli = use, milli

@@ -69,7 +69,7 @@ class Claim:
 
 
 def may_claim(ledger: quotas.Ledger, gang: gangs.Gang, claimed_share: Collection[str]) -> bool:
-    """Return whether a gang may preempt for fair sharing: it has a Tenant object, is not guaranteed, and has not yet."""
+    """Return whether a gang may preempt for fair sharing: it has a Tenant object, may borrow, and has not done so before."""
     return ledger.tree[gang.tenant].is_object and gang.name not in claimed_share and not gang.guaranteed
 
 

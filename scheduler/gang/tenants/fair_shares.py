@@ -75,7 +75,7 @@ class Shares:
         return (past.borrowed + round(self.average(use, name, now))) / use.tree[name].weight if past else 0.0
 
     def as_if(self, use: accounts.Accounts, name: str, now: float) -> tuple[float, float]:
-        """Return the share that a tenant would have with the hypothetical usage `use`, without and with its history."""
+        """Return a tenant's borrowing divided by its weight under the hypothetical usage `use`, without and with its history."""
         borrowed, weight = use.borrowed(name, weighted=True), use.tree[name].weight
         return borrowed / weight, (borrowed + round(self.average(use, name, now))) / weight
 

@@ -68,7 +68,10 @@ class Prospects:
         return False
 
     def add(self, holding: holdings.Holding) -> None:
-        """Add a running gang to the summary. Shrinking an elastic gang is assumed not to lower its tenant's share."""
+        """Add a running gang to the summary of preemption candidates.
+
+        Shrinking an elastic gang is assumed not to lower its tenant's borrowing.
+        """
         gang, ledger = holding.gang, self.ledger
         if gang.min_member:
             self.lowest_elastic = min(self.lowest_elastic, gang.priority)

@@ -105,7 +105,10 @@ class Tree:
     limited: bool = False
 
     def __getitem__(self, tenant: str) -> Node:
-        """Return a tenant's node. An unlisted tenant gets no GPUs if there is a quota file, and otherwise only borrows."""
+        """Return a tenant's entry in the quota tree.
+
+        An unlisted tenant gets no GPUs if there is a quota file, and otherwise only borrows.
+        """
         node = self.nodes.get(tenant)
         if node is not None:
             return node
@@ -119,7 +122,10 @@ class Tree:
         return bool(node.bounded or self.withheld_models) or any(self.nodes[name].bounded for name in node.path[1:])
 
     def bounds(self, tenant: str) -> list[tuple[str, str]]:
-        """Return the (tenant, model) pairs whose limits can block a tenant. The root is included only if quota is withheld."""
+        """Return the (tenant or ancestor, GPU model) pairs whose quota limits can block a tenant.
+
+        The root of the tree is included only if a lending limit withholds quota.
+        """
         own = [(name, model) for name in self[tenant].path for model in self[name].bounded]
         return own + [(ROOT, model) for model in self.withheld_models]
 
