@@ -57,7 +57,7 @@ def _named(drivers: tuple[str, ...], selectors: tuple[str, ...]) -> frozenset[st
 
 
 def _is_for_nics(request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> bool:
-    """Return whether a request that is not `planned` by itself is for the NICs of a network driver in `vendors.NICS`."""
+    """Return whether a request that Muster would not allocate by itself is for the NICs of a supported network driver."""
     selectors = device_classes.selectors_of(request, classes)
     try:
         return bool(

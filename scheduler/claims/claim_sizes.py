@@ -9,7 +9,7 @@ from scheduler.model.resource_slices import vendors
 
 
 def narrowed(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> list[needs.Need]:
-    """Return the needs with those nodes excluded whose driver requires a different number of devices per claim.
+    """Exclude from each GPU request the nodes whose driver requires a different number of devices per claim.
 
     Raises
     ------
@@ -21,7 +21,7 @@ def narrowed(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> l
 
 
 def _claim_size(shape: device_catalog.Shape) -> int:
-    """Return how many devices a claim must have on machines of a shape, 0 for any number."""
+    """Return how many devices the driver requires in each claim on nodes with this hardware, or 0 for any number."""
     attribute = vendors.of(shape.driver).claim_size
     gpus = [device for device in shape.devices.values() if device.kind == "gpu"] if attribute else []
     stated = gpus[0].seen.attributes.get(shape.driver, {}).get(attribute) if gpus else 0

@@ -44,7 +44,7 @@ class Narrowing:
 def of(
     specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
 ) -> tuple[requests.DeviceConstraint, ...]:
-    """Translate the constraints of a pod's claims into the `DeviceConstraint` values that the engine enforces.
+    """Translate the `matchAttribute` and `distinctAttribute` constraints of a pod's claims for the placement engine.
 
     Raises
     ------
@@ -82,7 +82,10 @@ def of(
 def for_layouts(
     specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
 ) -> list[Narrowing]:
-    """Return the GPU constraints that the engine cannot enforce, which `of` omits and `gpu_layouts` must resolve."""
+    """Return the claims' GPU constraints that the placement engine cannot enforce directly.
+
+    `gpu_layouts` resolves them by listing the valid assignments of requests to GPUs.
+    """
     return _apart(_narrowing(specs, wanted, catalog), wanted)
 
 
@@ -99,7 +102,10 @@ def _narrowing(
 
 
 def _apart(every: Sequence[Narrowing], wanted: Sequence[needs.Need]) -> list[Narrowing]:
-    """Return the GPU-only constraints that the engine cannot enforce. There are none unless one covers only some GPUs."""
+    """Return the GPU-only constraints that the placement engine cannot enforce.
+
+    There are none unless one covers only some GPUs.
+    """
     gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
     if any(need.kind == "mig" or not need.claim for need in gpus):
         return []
@@ -260,8 +266,8 @@ def _possible(
 ) -> Iterator[tuple[device_catalog.Shape, node_devices.NodeDevices, list[str]]]:
     """Yield the nodes that have enough devices for each request in `concerned`, with the matching devices.
 
-    Nodes of one shape differ only in identity attributes, such as UUIDs. For any other attribute, one node represents
-    its shape.
+    Nodes with identical hardware (one shape) differ only in identity attributes, such as UUIDs. For any other
+    attribute, one node represents its shape.
     """
     matches = [(catalog.match(need.wanted).devices, need.count) for need in concerned]
     single = attribute.rpartition("/")[2] not in resource_slices.IDENTITIES

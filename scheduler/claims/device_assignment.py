@@ -196,7 +196,7 @@ def _dealt(
     wanted: Sequence[needs.Need],
     layouts: Sequence[gpu_layouts.Layout],
 ) -> _Deal:
-    """Convert a grant's masks into lists of device names that are ready to be assigned to requests."""
+    """Convert the bit masks of a pod's allocated devices into lists of device names to assign to its requests."""
     machine, grant = node.own.topology, granted.grant
     gpus = [] if grant.partitions else [machine.gpus[index].name for index in grant.gpus]
     for need in () if layouts else wanted:
@@ -224,7 +224,7 @@ def _dealt(
 def _matched(
     node: _Node, gpus: Sequence[str], milli: int, layouts: Sequence[gpu_layouts.Layout]
 ) -> dict[tuple[str, str], list[str]]:
-    """Map each ``(claim, request)`` to its GPUs, using the first layout that the granted GPUs satisfy.
+    """Map each ``(claim, request)`` to its GPUs, using the first candidate assignment that the pod's allocated GPUs satisfy.
 
     Raise `RequestError` if they satisfy none.
     """

@@ -138,7 +138,7 @@ class DeviceFilter:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Match:
-    """The devices that match a `DeviceFilter`.
+    """The published devices that match a request's selectors and capacities, per group of identical nodes (shape).
 
     Attributes
     ----------
@@ -163,13 +163,13 @@ class Match:
 
     @property
     def most(self) -> int:
-        """Return the largest number of matching devices on any node shape."""
+        """Return the largest number of matching devices on any one type of node."""
         return max((len(suiting) for suiting in self.devices), default=0)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Catalog:
-    """The cluster's published devices, grouped by node shape, with caches of results derived from them.
+    """The cluster's published devices, grouped by identical nodes (shapes), with caches of derived results.
 
     Attributes
     ----------
@@ -219,7 +219,7 @@ class Catalog:
     pod_requests: dict[bytes, tuple[requests.PodRequest, ...]] = field(default_factory=dict, init=False)
 
     def shape(self, machine: node_devices.NodeDevices) -> Shape | None:
-        """Return the shape of a machine, None for one that publishes nothing."""
+        """Return the device description that a node shares with identical nodes, or None if it publishes no devices."""
         row = self._row.get(_key(machine))
         return None if row is None else self.shapes[row]
 
@@ -247,7 +247,7 @@ class Catalog:
         return match
 
     def unattached(self, match: Match) -> list[frozenset[str]]:
-        """Return the matching devices of each shape, without the NICs of network drivers."""
+        """Return the matching devices of each group of identical nodes, without the NICs of network drivers."""
         return [names - shape.attached for shape, names in zip(self.shapes, match.devices, strict=True)]
 
     def _profiles(self, match: Match) -> tuple[str, ...]:
@@ -388,7 +388,7 @@ def _key(machine: node_devices.NodeDevices) -> Key:
 
 
 def _shape(machine: node_devices.NodeDevices) -> Shape:
-    """Decode a node's ResourceSlices into a `Shape`, omitting devices that Muster cannot allocate."""
+    """Decode a node's ResourceSlices into the devices that identical nodes share, omitting those Muster cannot allocate."""
     real = machine.devices()
     entries = [entry for content in machine.contents for entry in content.entries()]
     devices = {

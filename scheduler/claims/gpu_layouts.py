@@ -47,7 +47,7 @@ class Layout:
 
     @property
     def parts(self) -> tuple[requests.GpuPart, ...]:
-        """Return the layout as the engine's `GpuPart` values, merging GPUs with equal requirements."""
+        """Return the pod's GPUs for the placement engine, as a count for each distinct set of requirements."""
         alike = Counter((is_shared(load), needs.narrowed(load) or (), _closed(load)) for load in self.loads)
         return tuple(sorted(requests.GpuPart(count, *rest) for rest, count in alike.items()))
 
@@ -90,7 +90,7 @@ def closed_on(load: Load, node: str) -> set[str]:
 
 
 def _ways(layout: Layout, rules: Sequence[constraints.Narrowing], catalog: device_catalog.Catalog) -> Iterator[Way]:
-    """Yield assignments of the layout's GPUs to attribute groups that satisfy all constraints.
+    """Yield ways to assign a pod's GPUs to groups with equal attribute values, such as NUMA nodes, that meet all constraints.
 
     Every valid choice of GPUs is covered by some assignment.
     """
@@ -99,7 +99,7 @@ def _ways(layout: Layout, rules: Sequence[constraints.Narrowing], catalog: devic
 
 
 def _ways_of(layout: Layout, rule: constraints.Narrowing, catalog: device_catalog.Catalog) -> Iterator[Way]:
-    """Yield assignments of the layout's GPUs to attribute groups that satisfy one constraint.
+    """Yield ways to assign a pod's GPUs to groups with equal attribute values, such as NUMA nodes, that meet one constraint.
 
     A match constraint puts all its GPUs in one group. A distinct constraint gives each GPU its own range of groups.
     """
@@ -117,7 +117,7 @@ def _ways_of(layout: Layout, rule: constraints.Narrowing, catalog: device_catalo
 
 
 def _orders(layout: Layout, places: Sequence[int]) -> Iterator[tuple[int, ...]]:
-    """Yield the permutations of the load indices `places`, skipping those that only swap equal loads."""
+    """Yield the permutations of a pod's GPU positions `places`, skipping those that only swap GPUs with equal requests."""
     if not places:
         yield ()
     for first in {layout.loads[place]: place for place in reversed(places)}.values():
@@ -145,7 +145,10 @@ def _outside(groups: Sequence[frozenset[str]], run: range) -> set[str]:
 
 
 def _fits(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> bool:
-    """Return whether an empty node of any shape has matching GPUs for the layout under the group assignment `way`."""
+    """Return whether any node, if empty, has a matching GPU for each of a pod's GPUs within the groups that `way` assigns.
+
+    A group is a node's GPUs with the same value of an attribute, such as the NUMA node.
+    """
     for row, (shape, machines) in enumerate(zip(catalog.shapes, catalog.machines, strict=True)):
         suiting = [
             set(shape.devices).intersection(*(catalog.match(n.wanted).devices[row] for n in load))
@@ -160,7 +163,7 @@ def _fits(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> bool:
 
 
 def _narrowed(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> Layout:
-    """Return a copy of the layout in which each load excludes the GPUs outside the groups that `way` assigns to it."""
+    """Restrict each of a pod's GPUs to the groups with equal attribute values, such as NUMA nodes, that `way` assigns to it."""
     loads = list(layout.loads)
     for place, attribute, run in way:
         others = ((node, _outside(groups, run)) for node, groups in _groups(attribute, catalog).items())

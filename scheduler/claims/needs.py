@@ -106,7 +106,7 @@ def listed(wanted: Sequence[Need], remark: Callable[[Need], str] = lambda _: "")
 def choices_of(
     name: str, spec: claims.Spec, classes: Classes, catalog: device_catalog.Catalog
 ) -> tuple[tuple[Need, ...], ...]:
-    """Return, for each request of a claim, the needs that would satisfy it, most preferred first.
+    """Return, for each request of a claim, the options (device kind, models and count) that satisfy it, best first.
 
     Admin-access requests are skipped, because kube-scheduler allocates them. Raise `RequestError` if the claim cannot
     be planned.
@@ -128,7 +128,7 @@ def choices_of(
 
 
 def _choices(name: str, request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Need, ...]:
-    """Return the needs that satisfy a request, including each `firstAvailable` alternative that some node could serve.
+    """Return the device options that satisfy a request, including each `firstAvailable` entry that some node could serve.
 
     An unsupported alternative raises an error if it precedes all usable ones, because it would have been preferred.
     """
@@ -157,14 +157,17 @@ def _choices(name: str, request: claims.Request, classes: Classes, catalog: devi
 
 
 def of_exact(name: str, request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> Need:
-    """Return the preferred need of a request without alternatives. For `allocationMode: All`, it has the largest count."""
+    """Resolve a request without alternatives into its preferred device kind, models and count.
+
+    For `allocationMode: All`, that is the option with the largest count.
+    """
     return exact_choices(name, request, classes, catalog)[0]
 
 
 def exact_choices(
     name: str, request: claims.Request, classes: Classes, catalog: device_catalog.Catalog
 ) -> tuple[Need, ...]:
-    """Translate a request without alternatives into the needs that would each satisfy it, or raise `RequestError`.
+    """Resolve a request without alternatives into options (device kind, models and count), or raise `RequestError`.
 
     Usually there is one. There can be one per device count for `allocationMode: All`, per share size, or per matching
     MIG profile.
@@ -197,9 +200,10 @@ def exact_choices(
 def _all_partitions(
     alike: Sequence[Need], wanted: device_catalog.DeviceFilter, catalog: device_catalog.Catalog
 ) -> Iterator[Need]:
-    """Yield the needs of an `allocationMode: All` request that matches several MIG profiles, or raise `RequestError`.
+    """Yield the ways to satisfy an `allocationMode: All` request that matches several MIG profiles, or raise `RequestError`.
 
-    Nodes with mixed profiles get combined needs. The per-profile needs in `alike` are restricted to the other nodes.
+    Nodes with mixed profiles get combined options. The per-profile options in `alike` are restricted to the other
+    nodes.
     """
     match, mixed = catalog.match(wanted), dict[tuple[str, int], set[str]]()
     for shape, names, machines in zip(catalog.shapes, match.devices, catalog.machines, strict=True):
@@ -248,7 +252,7 @@ def _mixed_layout(where: str, shape: device_catalog.Shape, names: frozenset[str]
 def _of_filter(
     name: str, request: claims.Request, wanted: device_catalog.DeviceFilter, milli: int, catalog: device_catalog.Catalog
 ) -> tuple[Need, ...]:
-    """Build the needs of a request whose filter matches at most one MIG profile, or raise `RequestError`."""
+    """Resolve a request that matches at most one MIG profile into device kind, models and count, or raise `RequestError`."""
     where, match = place(name, request.name), catalog.match(wanted)
     if wanted not in catalog.meanings:
         _check_capacity(where, request, wanted, catalog)
@@ -295,7 +299,7 @@ def _check_capacity(
 
 
 def as_published(choices: Sequence[Need], catalog: device_catalog.Catalog, only: bool = True) -> tuple[Need, ...]:
-    """Turn GPU needs without an explicit size into shares, as the devices' request policies prescribe.
+    """Turn GPU requests without an explicit size into GPU fractions, as the devices' request policies prescribe.
 
     In Muster's driver the default is the whole GPU. A request without any capacity gets whole GPUs, unless it is for
     one GPU and is the pod's `only` GPU request.
@@ -343,7 +347,7 @@ def _share_sizes(need: Need, milli: int, catalog: device_catalog.Catalog) -> dic
 
 
 def _shares_by_model(need: Need, milli: int, catalog: device_catalog.Catalog) -> Iterator[Need]:
-    """Yield a need for each share size that the request has on different GPU models.
+    """Yield a variant of a fractional GPU request for each share size that it has on different GPU models.
 
     The size covers the requested memory. The largest share comes first, because it uses the smallest GPUs.
     """
@@ -357,9 +361,9 @@ def _shares_by_model(need: Need, milli: int, catalog: device_catalog.Catalog) ->
 
 
 def _all_of_a_node(need: Need, match: device_catalog.Match, catalog: device_catalog.Catalog) -> Iterator[Need]:
-    """Expand `allocationMode: All` into one need per number of matching devices on a node, largest first.
+    """Expand an `allocationMode: All` request into one variant per number of matching devices on a node, largest first.
 
-    Each need excludes the nodes with a different number.
+    Each variant excludes the nodes with a different number.
     """
     nodes: dict[int, list[str]] = {}
     for names, machines in zip(match.devices, catalog.machines, strict=True):
@@ -401,7 +405,7 @@ def _meaning(
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A class of devices that the engine treats as interchangeable: a kind, GPU models and an optional MIG profile."""
+    """A class of devices that placement treats as interchangeable: a kind, GPU models and an optional MIG profile."""
 
     kind: str
     models: tuple[str, ...]
@@ -465,14 +469,17 @@ def _sorted(
 def _rivals(
     shape: device_catalog.Shape, kind: str, profile: str
 ) -> Iterator[tuple[str, device_catalog.PublishedDevice]]:
-    """Yield the name and device of everything in a shape that has the given kind and, for partitions, profile."""
+    """Yield (name, device) for a node type's devices that have the given kind and, for partitions, MIG profile."""
     for name, device in shape.devices.items():
         if device.kind == kind and (not isinstance(device.real, Partition) or device.real.profile.name == profile):
             yield name, device
 
 
 def narrowed(needs: Sequence[Need]) -> tuple[str, ...] | None:
-    """Return the GPU models that all needs accept, or None for any. Raise `RequestError` if they have none in common."""
+    """Return the GPU models that all device requests accept, or None for any.
+
+    Raise `RequestError` if they have none in common.
+    """
     common: set[str] | None = None
     for need in needs:
         if need.models is not None:

@@ -196,7 +196,7 @@ def _for_pod(way: requests.PodRequest, pod: pods.Pod) -> requests.PodRequest:
 
 
 def device_tolerations(specs: Specs) -> tuple[node_constraints.Toleration, ...]:
-    """Return the device tolerations common to all of a pod's requests, except for Muster's ownership taint."""
+    """Return the device tolerations common to all of a pod's requests, except for the taint reserving devices for Muster."""
     asked = [
         alternative
         for spec in specs.values()
@@ -210,7 +210,7 @@ def device_tolerations(specs: Specs) -> tuple[node_constraints.Toleration, ...]:
 def choices(
     specs: Specs, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
 ) -> tuple[tuple[needs.Need, ...], ...]:
-    """Return the combinations of one need per request that satisfy the claims, in kube-scheduler's order of trying.
+    """Return the ways to satisfy the claims, each with one device option per request, in kube-scheduler's order of trying.
 
     Raise `RequestError` if a request cannot be planned.
     """
@@ -227,7 +227,7 @@ def choices(
 def _combinations(
     specs: Specs, each: Sequence[Sequence[needs.Need]], catalog: device_catalog.Catalog
 ) -> Iterable[tuple[needs.Need, ...]]:
-    """Return the combinations of one need per request, in order, without those whose MIG profiles are incompatible.
+    """Return the combinations of one device option per request, in order, without those whose MIG profiles are incompatible.
 
     They are pruned after each request, because four requests for any profile have thousands of mostly useless
     combinations.
@@ -268,7 +268,7 @@ def _beside(parts: Sequence[needs.Need]) -> str:
 def _of_resources(
     extended: Amounts, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
 ) -> tuple[list[needs.Need], list[tuple[str, int]]]:
-    """Split extended resources into needs for those that a DeviceClass backs, and plain amounts for the others.
+    """Split extended resources into device requests for those that a DeviceClass backs, and plain amounts for the others.
 
     Raise `RequestError` if a class's devices cannot be planned.
     """
@@ -286,7 +286,7 @@ def _of_resources(
 
 
 def _together(wanted: Sequence[needs.Need]) -> list[needs.Need]:
-    """Merge all MIG needs into one need with a combined profile, and keep the other needs."""
+    """Merge a pod's MIG requests into one request for a combined profile on a single GPU, and keep its other requests."""
     parts = [need for need in wanted if need.kind == "mig"]
     closed = tuple(sorted({name for need in parts for name in need.closed}))
     joined = replace(parts[0], count=1, sort=_beside(parts), models=needs.narrowed(parts), closed=closed)
@@ -299,7 +299,7 @@ def _laid_out(
     rules: tuple[requests.DeviceConstraint, ...],
     layout: gpu_layouts.Layout,
 ) -> requests.PodRequest:
-    """Merge a pod's needs into one `PodRequest` whose GPUs follow `layout`, or raise `RequestError` if unsupported."""
+    """Merge a pod's device requests into one, with `layout` assigning them to GPUs. Raise `RequestError` if unsupported."""
     gpus, parts = [need for need in wanted if need.kind == "gpu"], layout.parts
     problem = ""
     if len(parts) > requests.MAX_PARTS:
@@ -323,7 +323,7 @@ def _laid_out(
 
 
 def _merged(where: str, wanted: list[needs.Need], rules: tuple[requests.DeviceConstraint, ...]) -> requests.PodRequest:
-    """Merge a pod's needs into one `PodRequest`.
+    """Merge the device requests of a pod's claims into the single request that the placement engine takes.
 
     Raises
     ------

@@ -234,7 +234,7 @@ class ClusterCache:
         self.listeners += listeners
 
     def drop_listeners(self) -> None:
-        """Remove all listeners, because their term has ended."""
+        """Remove all change listeners, because the leadership term that registered them has ended."""
         self.listeners = []
 
     def for_question(self, readable: Container[str] | None = None) -> "ClusterCache":
@@ -343,7 +343,10 @@ class ClusterCache:
     def compile(
         self, chosen: scoring_policies.ScoringPolicy, expected: targets.TargetWorkload | None = None
     ) -> fleet.Compiled:
-        """Compile the current inventory, also listing as rejected the nodes that have allocated devices but publish none."""
+        """Prepare the current node and device inventory for placement, and return it.
+
+        Nodes that have allocated devices but publish none are also listed as rejected.
+        """
         compiled = self.live.compile(chosen, expected)
         self.gangs.note_levels(compiled.spellings)
         silent = dict.fromkeys(filter(self.claim_index.is_silent, self.claim_index.on_pool), UNPUBLISHED)
@@ -352,7 +355,7 @@ class ClusterCache:
     def look_for(self, wanted: node_constraints.NodeConstraints) -> bool:
         """Start tracking the node labels and taints that a pod's constraints use.
 
-        Return whether the fleet needs recompiling.
+        Return whether the node inventory must be rebuilt to include them.
         """
         news = self.live.look_for(wanted)
         if news:
@@ -360,7 +363,11 @@ class ClusterCache:
         return news
 
     def awaits_labels(self, wanted: node_constraints.NodeConstraints) -> bool:
-        """Return whether the fleet must be recompiled before these node constraints can be evaluated. If so, wake the loop."""
+        """Return whether the node inventory must be rebuilt, as for newly used labels, before these constraints can be
+        evaluated.
+
+        If so, wake the control loop.
+        """
         if awaits := self.look_for(wanted) or self.pending.fleet_changed:
             self.pending.wake.set()
         return awaits
@@ -477,7 +484,7 @@ class ClusterCache:
         self._place_volumes(change.key, change.after)
 
     def _replanned(self, uid: str, namespace: str, claimed: Iterable[str]) -> None:
-        """Update the dependent indexes after a pod's entry in the plan index was set, changed or removed."""
+        """Update the dependent indexes after the node planned for a pod was set, changed or removed."""
         self._refresh_nodes(self.live.plugins.change_plan(uid, self.plans.planned.get(uid, "")))
         if (pod := self.pod_of(uid)) is not None:
             self._place_volumes(self.by_uid[uid], pod)
@@ -525,7 +532,7 @@ class ClusterCache:
                 yield other
 
     def node_of(self, pod: pods.Pod) -> str:
-        """Return the node that a pod is bound, pinned or planned to, or "" if there is none yet."""
+        """Return the node that a pod is bound to, restricted to by node affinity, or planned for, or "" if there is none yet."""
         return pod.node or pod.pinned or self.plans.planned.get(pod.uid, "")
 
     def pod(self, key: mirror.Key) -> pods.Pod | None:

@@ -76,7 +76,7 @@ class ClaimIndex:
                     del self.device_kinds[kind]
 
     def unsettle(self, namespace: str, named: Iterable[str]) -> None:
-        """Flag shared claims for a check of which pod holds their devices, because their pods or their plan changed."""
+        """Queue shared claims for a check of which pod their devices are charged to, because their pods or plan changed."""
         self.pending.unsettle(key for name in named if (key := (namespace, name)) in self.standalone)
 
     def devices_in_use(self, node: str) -> Iterator[tuple[str, str]]:

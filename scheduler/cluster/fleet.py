@@ -142,11 +142,11 @@ Value = (
 
 
 def _unheard(new_kinds: bool) -> None:
-    """Do nothing. This is the default for `Fleet.notify`."""
+    """Ignore a change of the published devices. This is the default for the callback `Fleet.notify`."""
 
 
 def _unused(node: str) -> Iterable[tuple[str, str]]:
-    """Return no devices. This is the default for `Fleet.allocated`."""
+    """Report no allocated devices for a node. This is the default for the callback `Fleet.allocated`."""
     return ()
 
 
@@ -325,7 +325,9 @@ class Fleet:
         return self._device_taints.get((node, device), ())
 
     def look_for(self, wanted: node_constraints.NodeConstraints) -> bool:
-        """Start tracking the node labels and tolerations that a pod uses. Return whether more nodes became dirty.
+        """Start tracking the node labels and tolerations that a pod uses.
+
+        Return whether more nodes must now be decoded again.
 
         Some node labels change constantly. Ignoring labels that no pod selects avoids needless recompilation.
         """
@@ -340,7 +342,7 @@ class Fleet:
         return len(self.dirty) > before
 
     def refresh(self) -> None:
-        """Decode the dirty nodes, so that `machine`, `machines` and `catalog` return current data."""
+        """Decode the devices of the nodes that changed, so that `machine`, `machines` and `catalog` return current data."""
         for name in sorted(self.dirty):
             self._refresh(name)
         self.dirty.clear()
@@ -366,7 +368,7 @@ class Fleet:
         return next(filter(None, conditions), {})
 
     def uuids(self, claim: str, rows: Iterable[claims.Allocation]) -> str:
-        """Build the `names.PLANNED_GPUS` value, a list of `pool/device=UUID`, for the claim with UID `claim`."""
+        """Build the `pool/device=UUID` list that records which physical GPUs the claim with UID `claim` was allocated."""
         entries = []
         for row in rows:
             machine, former = self.machine(row.pool), self.renamed.get(row.pool, {}).get((claim, row.device))
@@ -435,12 +437,12 @@ class Fleet:
         return self._catalog
 
     def unowned(self) -> Mapping[str, tuple[str, ...]]:
-        """Return, per node, the sorted names of devices of supported drivers that lack Muster's ownership taint."""
+        """Return, per node, the sorted names of devices of supported drivers that lack the taint reserving them for Muster."""
         self._check_ownership()
         return self._unowned
 
     def candidates(self, selectors: tuple[str, ...]) -> ownership_rules.Candidates:
-        """Return the nodes with devices matching the CEL selectors, split by whether Muster owns the node's devices."""
+        """Return the nodes with devices matching the CEL selectors, split by whether a taint reserves them for Muster."""
         unowned = self.unowned()
         if selectors not in self._candidates:
             suiting = frozenset(_suiting_nodes(selectors, self.catalog()))
@@ -449,7 +451,7 @@ class Fleet:
         return self._candidates[selectors]
 
     def _check_ownership(self) -> None:
-        """Recompute the unowned devices of nodes whose slices or taint rules changed. `candidates` depends on this."""
+        """Recompute which devices lack the taint that reserves them for Muster, on nodes whose slices or taint rules changed."""
         if not self._unchecked:
             return
         rules = list(self._facts.rules.values())
@@ -466,7 +468,7 @@ class Fleet:
         self._catalog, self._in_order, self._moved, self._candidates = None, None, True, {}
 
     def _compare_devices(self) -> None:
-        """Call `notify` if devices were added, removed or changed ownership since the last compilation."""
+        """Call `notify` if devices came or went, or a node's reservation for Muster changed, since the last `compile`."""
         unowned = self.unowned()
         if not self._moved:
             return

@@ -25,7 +25,11 @@ Device = tuple[str, str, str]
 
 
 def missing(cache: caches.ClusterCache, counted: Counted) -> dict[str, Counter[str]]:
-    """Return, per node, the unavailable amount of each resource that represents third-party devices."""
+    """Return, per node and resource, how much to mark as occupied so that only usable third-party DRA devices look free.
+
+    Muster counts these devices as node resources, and assumes the same amount on every node. The result covers devices
+    that a node lacks, or that are tainted, blocked by shared counters, or allocated without being charged to a pod.
+    """
     by_node = dict[str, Counter[str]]()
     supplies = list(_supplies(cache))
     staying = list(_staying(cache)) if supplies else []
@@ -83,7 +87,7 @@ def _devices_of(claim: claims.Claim, supply: claim_drivers.Supply) -> int:
 
 
 def _gone(supply: claim_drivers.Supply, blocked: Iterable[tuple[str, str, frozenset[str]]]) -> Counter[str]:
-    """Count, per node, the devices of `supply` that appear in `blocked`."""
+    """Count, per node, the third-party devices matching a request (`supply`) that exhausted shared counters have `blocked`."""
     there = supply.devices
     return Counter(node for node, driver, names in blocked for name in names if (driver, name) in there.get(node, ()))
 
@@ -112,14 +116,14 @@ def _is_one(device: Device) -> str:
 
 
 def _asked(cache: caches.ClusterCache, gang: gangs.Gang) -> list[claim_drivers.Supply]:
-    """Return the third-party device supplies that a gang requests, or [] if no device is published by several nodes."""
+    """Return the sets of third-party DRA devices that a gang requests, or [] if no device is published by several nodes."""
     asked = {name for role in gang.roles for name, _ in role.request.resources}
     doubles = asked and cache.live.catalog().doubles
     return [supply for supply in _supplies(cache) if supply.resource in asked] if doubles else []
 
 
 def _supplies(cache: caches.ClusterCache) -> Iterator[claim_drivers.Supply]:
-    """Yield the matching third-party devices for each kind of request that the decision machine counts."""
+    """Yield the matching third-party DRA devices for each kind of request that Muster counts as a node resource."""
     catalog = cache.live.catalog()
     classes = {name: each for (_, name), each in cache.store["classes"].items()}
     for kind in list(cache.claim_index.device_kinds) if catalog.foreign else ():
@@ -130,7 +134,7 @@ def _supplies(cache: caches.ClusterCache) -> Iterator[claim_drivers.Supply]:
 
 
 def _copies(supply: claim_drivers.Supply, cache: caches.ClusterCache) -> Iterator[tuple[Device, str]]:
-    """Yield (device, node) for each allocated device of `supply` and each other node that also publishes it."""
+    """Yield (device, node) for each allocated third-party device in `supply` and each other node that also publishes it."""
     doubles = cache.live.catalog().doubles
     for claim in cache.claim_index.foreign_claims.values() if doubles else ():
         for device in ((row.driver, row.pool, row.device) for row in claim.rows or ()):

@@ -103,14 +103,14 @@ class ForeignUsage:
             yield from self._gone(stand_in)
 
     def forget(self) -> None:
-        """Clear the record of reported usage after the decision machine was discarded."""
+        """Forget which resource usage outside Muster's gangs was reported, because the decision machine was discarded."""
         for table in (self.reported, self._by_kind, self.ending, self.stuck):
             table.clear()
 
     def inherit(self, group: Sequence[events.Occupied]) -> events.Occupied:
         """Record pod usage that was reported to a previous decision machine, and merge it into one event.
 
-        The events in `group` must differ only in holder and node.
+        The events in `group` must differ only in pod and node.
         """
         holders = [each.holder for each in group]
         self.reported.update(zip(holders, group, strict=True))
@@ -118,7 +118,7 @@ class ForeignUsage:
         return replace(group[0], also_there=tuple([(each.holder, each.node) for each in group[1:]]))
 
     def ended(self, uids: Iterable[str]) -> Iterator[events.Event]:
-        """Clear the usage of the given pods, and yield one `Vacated` event for all of them, if any had usage."""
+        """Clear the resource usage of the given pods, and yield one event that frees all of it, if any had usage."""
         if gone := [event.holder for uid in uids for event in self._gone(f"pod/{uid}")]:
             yield events.Vacated(gone[0], tuple(gone[1:]))
 
@@ -194,7 +194,11 @@ class ForeignUsage:
             yield from self._gone(holder)
 
     def foreign_devices(self, missing: Mapping[str, Mapping[str, int]]) -> Iterator[events.Event]:
-        """Yield events for changes in unavailable third-party devices. `missing` has amounts by node and resource."""
+        """Yield events that mark third-party DRA devices as occupied where they are absent, tainted or taken, or free
+        them again.
+
+        `missing` has the amounts by node and resource. Only changes are reported.
+        """
         names = {f"devices/{node}": node for node in sorted(missing)}
         yield from self._all_gone("devices", names)
         for holder, node in names.items():
@@ -211,7 +215,7 @@ class ForeignUsage:
             yield from self._terminating((holder,), now)
 
     def ends(self, moved: Iterable[str], leaves: Callable[[str], bool], now: float) -> Iterator[events.Event]:
-        """Yield `Ending` events for the changed pods in `moved` that are terminating, and for claims that they will free.
+        """Yield events announcing that the terminating pods in `moved`, and claims that only such pods use, will free capacity.
 
         Parameters
         ----------
@@ -229,14 +233,17 @@ class ForeignUsage:
         yield from self._terminating(holders, now)
 
     def _terminating(self, holders: Iterable[str], now: float) -> Iterator[events.Event]:
-        """Yield an `Ending` event for each reported holder that is not yet marked as terminating or stuck."""
+        """Yield an event announcing that each given pod, claim or volume will free its resources soon.
+
+        Skip those whose usage was never reported, or that are already marked as terminating or stuck.
+        """
         for holder in sorted(holders):
             if holder in self.reported and holder not in self.stuck and holder not in self.ending:
                 self.ending[holder] = now
                 yield events.Ending(holder)
 
     def users_of(self, holder: str) -> frozenset[str]:
-        """Return the UIDs of the pods that must terminate before a holder's resources are freed.
+        """Return the UIDs of the pods that must terminate before the resources of a pod or claim (`holder`) are freed.
 
         For a detaching volume, the result contains the node name instead.
         """
@@ -246,7 +253,7 @@ class ForeignUsage:
         )
 
     def not_ending(self, holders: Iterable[str]) -> Iterator[events.Event]:
-        """Mark holders as stuck, and yield events so that the decision machine stops expecting their resources to free up."""
+        """Mark terminating pods, claims or volumes as stuck, and yield events so that gangs stop waiting for their resources."""
         for holder in sorted(holders):
             self.ending.pop(holder, None)
             before = self.reported[holder]
@@ -260,7 +267,7 @@ class ForeignUsage:
         return {(self.reported[holder].node, holder.split("/")[1]) for holder in claims}
 
     def _called(self, holder: str) -> str:
-        """Return the name under which a holder is reported to the decision machine."""
+        """Return the name under which a pod's or claim's usage is reported, with a prefix if it is stuck terminating."""
         return f"stuck/{holder}" if holder in self.stuck else holder
 
     def conflicts(self, closed: Mapping[tuple[str, str], snapshots.Grant]) -> Iterator[events.Event]:
@@ -307,14 +314,17 @@ class ForeignUsage:
                 yield from self._there(holder, node, held, live.device_taints(node, name), profile=profile)
 
     def _all_gone(self, kind: str, but: Container[str]) -> Iterator[events.Event]:
-        """Yield `Vacated` for every holder whose name has the prefix `kind`, except the holders in `but`."""
+        """Yield events that free every reported resource usage whose name has the prefix `kind`, except the names in `but`."""
         for gone in [name for name in self._by_kind.get(kind, ()) if name not in but]:
             yield from self._gone(gone)
 
     def _there(
         self, holder: str, node: str, use: snapshots.Grant, taints: Taints = (), **more: Any
     ) -> Iterator[events.Event]:
-        """Yield an `Occupied` event unless the same one was already reported. `more` sets further event fields."""
+        """Yield an event that `holder`, such as a pod or claim, occupies resources on a node, unless that was already reported.
+
+        `more` sets further event fields.
+        """
         there = events.Occupied(self._called(holder), node, use, taints, **more)
         if self.reported.get(holder) != there:
             self.reported[holder] = there
@@ -331,7 +341,7 @@ class ForeignUsage:
 
 
 def together(follows: Iterable[events.Event]) -> Iterator[events.Event]:
-    """Merge consecutive `Occupied` events that differ only in holder and node, preserving the order of events."""
+    """Merge consecutive events that report identical resource usage for different pods or claims, preserving event order."""
     for _, run in itertools.groupby(follows, _what_is_held):
         first, *others = run
         if others and isinstance(first, events.Occupied):
@@ -362,7 +372,7 @@ def _grant(cpu_milli: int, memory_mib: int, others: tuple[tuple[str, int], ...])
 
 
 def unallocatable(node: str) -> str:
-    """Return the holder name under which a node's unallocatable device-plugin devices are reported."""
+    """Return the name under which a node's unallocatable device-plugin devices are reported as occupied."""
     return f"taint/{node}"
 
 
@@ -381,7 +391,7 @@ def with_plugin_devices(
 
 
 def holders(running: Iterable[pods.Pod], own: Iterable[claims.Claim]) -> tuple[str, ...]:
-    """Return the sorted holder names under which pods and claims are reported while they are not part of a placed gang."""
+    """Return the sorted names, such as `pod/UID`, under which the usage of pods and claims outside placed gangs is reported."""
     allocated = {f"claim/{claim.uid}/{row.pool}" for claim in own for row in claim.rows or ()}
     return tuple(sorted({f"pod/{pod.uid}" for pod in running} | allocated))
 

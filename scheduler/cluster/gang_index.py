@@ -193,7 +193,10 @@ class GangIndex:
             self.subscriptions.remove(gang)
 
     def mark_waiting(self, new_kinds: bool) -> None:
-        """Notify subscribers that the published devices changed. With `new_kinds`, queue every gang with an unbound pod."""
+        """Notify subscribers that the published devices changed.
+
+        If the kinds of devices changed too, queue every gang with an unbound pod.
+        """
         self._mark(list(filter(self._waits, self._heeded)) if new_kinds else ())
         self.announce(PUBLISHED_DEVICES)
 

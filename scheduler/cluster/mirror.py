@@ -188,15 +188,18 @@ class Mirror:
         self.kinds = tuple(kinds)
 
     def report_events(self, heard: Callable[[str, watch.Event], None]) -> None:
-        """Replace the callback `heard`."""
+        """Set the metrics callback that is called for every watch event."""
         self.heard = heard
 
     def catch_up(self) -> None:
-        """Apply all deferred events, except creations of idle objects. Call this before making a decision."""
+        """Apply the watch events that were deferred during a burst. Call this before making a scheduling decision.
+
+        Creations of objects that can be ignored until they change (`Kind.is_idle`) stay deferred.
+        """
         self._burst.take_all()
 
     def hurry(self) -> bool:
-        """Stop deferring events for a while, and return whether any are still waiting for `catch_up`."""
+        """Stop deferring watch events for a while, and return whether any deferred events have not been applied yet."""
         return self._burst.hurry()
 
     def load(self, kind: Kind, path: str, items: Iterable[dict[str, Any]]) -> None:

@@ -14,7 +14,7 @@ CORE_STORES = {well_known.WORKLOAD: "workloads.raw", well_known.PRIORITY_CLASS: 
 
 
 class Sources(Protocol):
-    """The subset of `ClusterCache` that `MirroredObjects` reads."""
+    """The parts of the cluster cache that back the read-only view for workload integrations."""
 
     store: mirror.Mirror
     gangs: gang_index.GangIndex
@@ -27,7 +27,7 @@ class Sources(Protocol):
 
 
 class MirroredObjects(outlines.Objects):
-    """The operators' view of the live cluster cache.
+    """The read-only view of the live cluster cache for workload integrations.
 
     The optional `adjust` hook receives the kind, namespace, name and result of each `get`, and may replace the result.
     """

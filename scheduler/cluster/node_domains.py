@@ -146,7 +146,7 @@ def _read(machine: nodes.NodeTopology, given: Paths, ordered: Sequence[str]) -> 
 def _paths(
     readings: Collection[Reading], given: Paths, ordered: tuple[str, ...]
 ) -> tuple[list[str], dict[Reading, tuple[str, ...]]]:
-    """Return the level labels in use, including NVLink and TPU levels, and each reading's domains at those levels."""
+    """Return the level labels in use, including NVLink and TPU levels, and the nodes' domains at those levels."""
     every = (*given.levels, *ordered)
     paths = {reading: reading.path for reading in readings}
     if levels.CLIQUE not in ordered:

@@ -126,7 +126,7 @@ def _is_all_unschedulable(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
 
 
 def candidates(wanted: Iterable[claims.Request], cache: caches.ClusterCache) -> ownership_rules.Candidates:
-    """Return the nodes with devices that match any of the requests, split into owned and unowned nodes."""
+    """Return the nodes with devices that match any of the requests, split by whether a taint reserves them for Muster."""
     each = [
         cache.live.candidates(device_classes.selectors_of(request, {device_class.name: device_class}))
         for request in wanted
@@ -144,7 +144,7 @@ def selected(nodes: frozenset[str], pod: pods.Pod, cache: caches.ClusterCache) -
 
 
 def asks_for_owned(spec: claims.Spec, cache: caches.ClusterCache) -> bool:
-    """Return whether a claim matches devices that have Muster's ownership taint or come from Muster's driver."""
+    """Return whether a claim matches devices that a taint reserves for Muster, or that come from Muster's driver."""
     wanted = [way for request in spec.requests for way in request.alternatives or (request,) if not way.admin]
     nodes = candidates(wanted, cache)
     machines = map(cache.live.machine, nodes.unowned)
@@ -231,7 +231,7 @@ def all_requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[st
 
 
 def barred(pod: pods.Pod, cache: caches.ClusterCache) -> str:
-    """Return a message if the ownership taint excludes a pod that Muster does not place from all matching devices, else "".
+    """Return a message if a taint reserves all matching devices for Muster but another scheduler must allocate them, else "".
 
     kube-scheduler respects taints for admin access too, and the spec of a claim is immutable.
     """
@@ -264,7 +264,7 @@ def barred(pod: pods.Pod, cache: caches.ClusterCache) -> str:
 
 
 def _lacks_toleration(request: claims.Request, cache: caches.ClusterCache) -> bool:
-    """Return whether a request for passthrough GPUs matches no device only because it does not tolerate the ownership taint."""
+    """Return whether a passthrough GPU request fails only for not tolerating the taint that reserves devices for Muster."""
     device_class: device_classes.DeviceClass | None = cache.store["classes"].get(("", request.device_class))
     classes = {device_class.name: device_class} if device_class else {}
     if not classes or not passthrough_requests.are_meant(device_classes.selectors_of(request, classes)):
@@ -311,7 +311,10 @@ def check_claims(pod: pods.Pod, cache: caches.ClusterCache) -> None:
 
 
 def left_alone(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-    """Return whether an ungated pod leaves its devices to kube-scheduler: all its requests tolerate the ownership taint."""
+    """Return whether an ungated pod leaves the allocation of its devices to kube-scheduler.
+
+    It does if all its requests tolerate the taint that reserves devices for Muster.
+    """
     made = [cache.claim(pod.namespace, ref.claim) for ref in pod.claims if ref.claim]
     specs = [claim.spec for claim in made if claim is not None]
     if names.GATE in pod.gates or not specs or len(specs) < len(pod.claims):

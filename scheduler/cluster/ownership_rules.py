@@ -54,7 +54,7 @@ def is_ownership_taint(taint: resource_slices.DeviceTaint | None) -> bool:
 
 
 def unowned_devices(part: resource_slices.ResourceSlice, rules: Sequence[taint_rules.Rule]) -> tuple[str, ...]:
-    """Return the names of a slice's devices that get the ownership taint neither from the slice nor from a rule.
+    """Return the names of a slice's devices that neither the slice nor a DeviceTaintRule taints as reserved for Muster.
 
     Other allocators can take these devices. Passthrough GPUs are omitted, because Muster never allocates them.
     """
@@ -73,14 +73,14 @@ def unowned_devices(part: resource_slices.ResourceSlice, rules: Sequence[taint_r
 
 
 def tolerates(request: Request) -> bool:
-    """Return whether a request tolerates the ownership taint, which lets kube-scheduler allocate Muster's devices to it."""
+    """Return whether a request tolerates the taint that reserves devices for Muster, so kube-scheduler can allocate them."""
     tolerations = node_selection.device_tolerations(request.tolerations)
     return any(each.tolerates((names.OWNED, "", "NoSchedule")) for each in tolerations)
 
 
 @dataclass(frozen=True, slots=True)
 class Candidates:
-    """The nodes with devices that match a request, split by ownership.
+    """The nodes with devices that match a request, split by whether a taint reserves their devices for Muster.
 
     Attributes
     ----------
@@ -103,7 +103,7 @@ class Candidates:
 
 
 def adopts(candidates: Candidates, unschedulable: bool) -> bool:
-    """Return whether Muster should allocate owned devices for a pod that did not opt in.
+    """Return whether Muster should allocate devices that are reserved for it ("owned") for a pod that did not opt in.
 
     It does so if only owned nodes match, or if some match and kube-scheduler found every pod of the gang
     `unschedulable`.
@@ -112,7 +112,7 @@ def adopts(candidates: Candidates, unschedulable: bool) -> bool:
 
 
 def yields(driver: str) -> bool:
-    """Return whether Muster avoids a driver's unowned devices while another scheduler's pod waits for them.
+    """Return whether Muster avoids a driver's devices that no taint reserves for it while another scheduler's pod wants them.
 
     Both allocators would race for the next free device. Devices of Muster's driver count as owned even without the
     taint.

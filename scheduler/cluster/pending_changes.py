@@ -87,7 +87,7 @@ class PendingChanges:
         self.moved_pods |= by_uid
 
     def requeue_pod(self, pod: pods.Pod) -> None:
-        """Queue an unchanged pod to be counted again, unless it is already queued."""
+        """Queue an unchanged pod to have its resource usage recomputed, unless it is already queued."""
         self.moved_pods.setdefault(pod.uid, pod)
 
     def take_pods(self) -> dict[str, pods.Pod]:
@@ -98,7 +98,7 @@ class PendingChanges:
         self.moved_claims |= by_uid
 
     def requeue_claim(self, claim: claims.Claim) -> None:
-        """Queue an unchanged claim to be counted again, unless it is already queued."""
+        """Queue an unchanged claim to have its device usage recomputed, unless it is already queued."""
         self.moved_claims.setdefault(claim.uid, claim)
 
     def take_claims(self) -> dict[str, claims.Claim]:
@@ -113,11 +113,11 @@ class PendingChanges:
         return taken
 
     def unsettle(self, keys: Iterable[mirror.Key]) -> None:
-        """Queue standalone claims for a check of which pod holds their devices."""
+        """Queue claims that may be shared for a check of which pod their devices are charged to."""
         self.unsettled.update(keys)
 
     def settle(self, key: mirror.Key) -> None:
-        """Record that a claim needs no check of which pod holds its devices."""
+        """Record that a claim needs no check of which pod its devices are charged to."""
         self.unsettled.discard(key)
 
     def mark_fleet(self) -> None:

@@ -59,7 +59,7 @@ class PlanIndex:
                 self.receivers[claim.uid] = pod.uid
 
     def remove(self, plan: plans.Plan) -> None:
-        """Remove a plan's pods and claims, so that they count as foreign usage."""
+        """Remove a plan's pods and claims, so that they count as resource usage outside Muster's gangs."""
         for pod in plan.pods:
             self.holders.pop(pod.uid, None)
             self.planned.pop(pod.uid, None)

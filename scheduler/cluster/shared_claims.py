@@ -56,7 +56,7 @@ def pending_holder(pod: pods.Pod, cache: caches.ClusterCache) -> pods.Pod | None
 def _lent(pod: pods.Pod, cache: caches.ClusterCache) -> list[claims.Claim]:
     """Return the pod's shared claims whose devices are assigned to another pod or were allocated before it arrived.
 
-    If the holder terminates, an active plan stays unchanged until the gang of the `heir` is adopted again.
+    If that other pod terminates, an active plan stays unchanged until the gang of the `heir` is adopted again.
     """
     if not may_share(pod):
         return []
@@ -84,7 +84,7 @@ def stays(pod: pods.Pod) -> bool:
 
 
 def heir(claim: claims.Claim, cache: caches.ClusterCache) -> pods.Pod | None:
-    """Return the placed pod that takes over the accounting of a shared claim whose holder is terminating or gone.
+    """Return the placed pod to charge for a shared claim once the pod charged so far (its holder) is terminating or gone.
 
     Return None if the planned holder is still active or no other user of the claim is placed.
     """
@@ -121,7 +121,7 @@ def advice(members: Sequence[pods.Pod], cache: caches.ClusterCache) -> str:
 
 
 def restated(refusal: reasons.Rejection, members: Sequence[pods.Pod], cache: caches.ClusterCache) -> reasons.Rejection:
-    """Add the pod count to an `Oversized` rejection whose amount is really the sum of several pods that share a claim.
+    """Add the pod count to a "pod is too large" rejection whose amount is the sum of several pods that share a claim.
 
     The placement engine sees these pods as one.
     """
@@ -263,7 +263,7 @@ def being_deleted(pod: pods.Pod, cache: caches.ClusterCache) -> str:
 
 
 def follows(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-    """Return whether a pod can now be bound next to the holder of its shared claim without starting ahead of its own gang."""
+    """Return whether a pod can now join the pod that got their shared claim's devices, without starting ahead of its gang."""
     first, gang = holder(pod, cache), cache.gang_of(pod)
     if first is None or gang is None or not ((first.node or first.ungated) and is_served(pod, cache)):
         return False
@@ -283,7 +283,7 @@ def all_served(members: Iterable[pods.Pod], cache: caches.ClusterCache) -> bool:
 
 
 def _inherits(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-    """Return whether a running pod is now the holder of its claims, so that its gang uses quota and can be preempted."""
+    """Return whether a running pod is now charged for its shared claims, so that its gang uses quota and can be preempted."""
     return bool(pod.node) and not pod.deleting and holder(pod, cache) is None
 
 
@@ -339,7 +339,10 @@ def _first(claim: claims.Claim, cache: caches.ClusterCache) -> pods.Pod | None:
 
 
 def _turn(pod: pods.Pod, claim: claims.Claim, cache: caches.ClusterCache) -> tuple[tuple[int, ...], int, str, str]:
-    """Return the sort key that picks a shared claim's holder among its pods. A new leader computes the same order."""
+    """Return the sort key that picks which of a shared claim's pods is charged for its devices.
+
+    The order stays the same after a leader election.
+    """
     planned = _planned(pod, cache) or pod.uid in cache.plans.planned
     waits, own = not (pod.node or planned), len(ownership.planned_claims(pod, cache))
     turn = claim.reserved.index(pod.uid) if not waits and pod.uid in claim.reserved else len(claim.reserved)

@@ -56,7 +56,7 @@ POD_TERMS = Topic(("nodes", "namespaces", UNSCHEDULABLE_NODES))
 
 @dataclass(slots=True, eq=False)
 class Subscriptions:
-    """Records which gangs subscribe to each `Topic` and to each pod affinity term, and holds the topics' caches."""
+    """Records which cluster changes (topics) and pod affinity terms requeue each gang, and keeps a cache per topic."""
 
     _gangs: dict[Topic, set[str]] = field(default_factory=dict)
     _caches: dict[Topic, dict[Hashable, Any]] = field(default_factory=dict)
@@ -70,11 +70,14 @@ class Subscriptions:
         return any(gang in gangs for gangs in self._gangs.values())
 
     def subscribers(self, topic: Topic) -> set[str]:
-        """Return the mutable set of gang keys that subscribe to a topic. Callers subscribe a gang by adding to it."""
+        """Return the mutable set of gang keys that subscribe to a class of cluster changes.
+
+        Callers subscribe a gang by adding to it.
+        """
         return self._gangs.setdefault(topic, set())
 
     def cache(self, topic: Topic) -> dict[Hashable, Any]:
-        """Return a topic's mutable cache, which is cleared whenever a change matches the topic."""
+        """Return the mutable cache that is cleared whenever a cluster change matches `topic`."""
         return self._caches.setdefault(topic, {})
 
     def add_terms(self, gang: str, terms: Iterable[pod_terms.Term]) -> None:

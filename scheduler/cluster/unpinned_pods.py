@@ -9,7 +9,7 @@ from scheduler.workloads import observed_gangs
 
 
 def is_led_by_claim(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-    """Return whether an unbound, unpinned pod can be steered to its node by its claim's allocation alone.
+    """Return whether its claim's allocation alone can steer an unbound pod to its node, without adding node affinity.
 
     The pod must have exactly one claim, created from a template, that no scheduler but Muster could reallocate.
     """
@@ -19,9 +19,9 @@ def is_led_by_claim(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
 
 
 def with_own_spread(identity: observed_gangs.Identity, pod: pods.Pod, cache: caches.ClusterCache) -> pods.Pod:
-    """Return a standalone pod with its original topology spread rules if it will not be pinned, else the pod unchanged.
+    """Restore a standalone pod's original topology spread rules if Muster will not pin it to a node with node affinity.
 
-    Pinning a pod to a node adds a per-node limit to its topology spread.
+    Such a pin adds a per-node limit to the pod's topology spread. Other pods are returned unchanged.
     """
     if not pod.loose_rules or identity.kind != "Pod":
         return pod

@@ -88,7 +88,7 @@ class WebhookLookup:
         return None if cache is None or spec is None else ownership.concerns(spec, cache)
 
     def owned(self, namespace: str, kind: str, name: str) -> bool:
-        """Return whether a cached claim or claim template matches devices that Muster owns."""
+        """Return whether a cached claim or claim template matches devices that only Muster may allocate."""
         cache = self.cache()
         spec = _spec(cache, namespace, kind, name) if cache else None
         return cache is not None and spec is not None and ownership.asks_for_owned(spec, cache)
@@ -122,7 +122,11 @@ class WebhookLookup:
         return str((labels or {}).get(names.ONLY_TENANT, ""))
 
     def decision_id(self, pod: Mapping[str, Any], gang: str) -> str:
-        """Return a decision ID that is the same for all pods of a gang on every replica, or a random ID for a standalone pod.
+        """Return the ID that links a gang's placement and traces.
+
+        It is the same for all its pods on every webhook replica.
+
+        A standalone pod gets a random ID.
 
         The ID is derived from the owner's UID and the gang's name, because a gang's pods are created before any of them
         reaches the cache. An ownerless gang that reuses a name gets the old ID, unless the user supplies one.
@@ -144,5 +148,5 @@ def _spec(cache: caches.ClusterCache, namespace: str, kind: str, name: str) -> c
 
 
 def shared_id(owner: str, namespace: str, gang: str) -> str:
-    """Derive a gang's decision ID from its namespace, its name and the UID of the JobSet or controller that owns its pods."""
+    """Derive the ID that correlates a gang's placement and traces from its namespace, its name and its owner's UID."""
     return uuid.uuid5(IDS, f"{owner}/{namespace}/{gang}").hex

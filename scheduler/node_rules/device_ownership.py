@@ -70,7 +70,7 @@ def manages_any(members: Sequence[pods.Pod], cache: caches.ClusterCache) -> bool
 
 
 def _shared_nodes(cache: caches.ClusterCache) -> tuple[frozenset[str], frozenset[str]]:
-    """Return the nodes on which Muster yields to other allocators, and the subset that their pending pods could use."""
+    """Return the nodes whose devices other schedulers may also allocate, and the subset that their pending pods could use."""
     machines = filter(None, map(cache.live.machine, cache.live.unowned()))
     shared = frozenset(machine.topology.name for machine in machines if ownership_rules.yields(machine.driver))
     waiting = cache.indexed.of(cache.indexed.waiting) if shared else ()
@@ -80,7 +80,7 @@ def _shared_nodes(cache: caches.ClusterCache) -> tuple[frozenset[str], frozenset
 
 
 def _wanted_nodes(pod: pods.Pod, cache: caches.ClusterCache) -> frozenset[str]:
-    """Return the nodes with unowned devices that match a pod's claims or its DeviceClass-backed extended resources."""
+    """Return the nodes with devices, not reserved for Muster, that match a pod's claims or DRA-backed extended resources."""
     classes = (device_classes.of_resource(cache.store["classes"].values(), resource) for resource, _ in pod.extended)
     by_limit = [claims.Request(own.name, own.name) for own in classes if own is not None]
     return ownership.candidates((*ownership.planned_requests(pod, cache), *by_limit), cache).unowned

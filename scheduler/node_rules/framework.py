@@ -46,13 +46,15 @@ class NodeRule:
         """Raise `NotYet` if an existing pod must wait regardless of the node."""
 
     def applies_to(self, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-        """Return whether `amend` and `filter` are called for a pod or template that needs a node."""
+        """Return whether this rule restricts or ranks the nodes of a pod or template, so that `amend` and `filter` must run."""
         return False
 
     def amend(
         self, pod: pods.Pod, nodes: node_constraints.NodeConstraints, cache: caches.ClusterCache
     ) -> node_constraints.NodeConstraints:
-        """Return `nodes` with the constraints that `filter` cannot express: alternative terms and preferences."""
+        """Return the pod's node constraints with this rule's ORed selector terms and preferences, which `filter` cannot
+        express.
+        """
         return nodes
 
     def filter(self, pod: pods.Pod, context: Context) -> Iterable[Requirement]:
@@ -68,7 +70,7 @@ class NodeRule:
         return request
 
     def prepare_templates(self, templates: Mapping[str, pods.Pod]) -> Mapping[str, pods.Pod]:
-        """Adjust a gang's templates, by role, before `constrain` sees pods that are generated from them."""
+        """Adjust a gang's pod templates, by role, before sample pods are generated from them to derive inter-pod constraints."""
         return templates
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: Context) -> observed_gangs.ObservedGang:

@@ -89,7 +89,10 @@ def requirements(pod: pods.Pod, cache: caches.ClusterCache) -> tuple[Requirement
 
 
 def own_preferences(pod: pods.Pod, cache: caches.ClusterCache) -> tuple[tuple[int, Term], ...]:
-    """Return the pod's weighted preferred terms, except those that the decision machine handles by spreading over a level."""
+    """Return the pod's weighted preferred pod (anti-)affinity terms, except self-anti-affinity over a topology level.
+
+    The decision machine handles that by spreading the pods when it places them.
+    """
     return (*pod.wishes, *(each for each in pod.prefers_apart if not cache.live.is_level(each[1].topology)))
 
 

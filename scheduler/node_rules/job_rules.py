@@ -27,10 +27,10 @@ class _Unplanned(Exception):
 
 
 class JobRules(framework.NodeRule):
-    """Converts per-Job affinity terms into segments and limits on pods per domain."""
+    """Converts per-Job affinity terms into groups of pods that share a domain (segments) and limits on pods per domain."""
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Add role constraints that enforce each Job's terms.
+        """Add role constraints that enforce each Job's pod affinity and spread terms.
 
         If that fails and the gang has not started, set `problem`.
 
@@ -75,7 +75,10 @@ class _Jobs:
     compiled: fleet.Compiled
 
     def ruled(self, role: gangs.Role) -> gangs.Role:
-        """Return the role with segments and pod limits that enforce its per-Job terms, or raise `_Unplanned`."""
+        """Return the role with co-location and per-domain pod limits that enforce each Job's affinity and spread terms.
+
+        Raise `_Unplanned` if a term cannot be expressed that way.
+        """
         (first, *_), (second, *_), *_ = self.jobs
         for term in sorted((term for term in first.affinity if term not in second.affinity), key=lambda t: t.apart):
             role = self._apart(role, term) if term.apart else self._together(role, term)
@@ -84,7 +87,7 @@ class _Jobs:
         return role
 
     def _together(self, role: gangs.Role, term: pod_spreading.AffinityTerm) -> gangs.Role:
-        """Enforce a Job's affinity to its own pods by making each Job a segment, unless that is already implied."""
+        """Enforce a Job's affinity to its own pods by keeping each Job in one domain, unless that is already implied."""
         meant = [self._selects(term, job[0]) for job in self.jobs]
         beyond = any(meant[1:]) or any(self._selects(term, pod) for pod in itertools.chain(*self.others))
         if not (beyond or (meant[0] and self._most > 1)) or self._share(term.topology, self.gang.constraint.required):
@@ -126,7 +129,8 @@ class _Jobs:
             raise _Unplanned(f"a topology spread of each Job over {term.topology}")
 
     def _with_segment(self, role: gangs.Role, level: str) -> gangs.Segment | None:
-        """Return the role's nested segments with one more layer, which keeps each Job in one domain of `level`.
+        """Return the role's nested groups of co-located pods (segments), plus a layer that keeps each Job in one
+        `level` domain.
 
         If two segment sizes do not divide each other, the coarser level gets their least common multiple.
         """

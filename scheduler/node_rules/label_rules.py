@@ -17,7 +17,7 @@ class LabelRules(framework.NodeRule):
     """Enforces affinity, anti-affinity and spread within a gang over node labels that are not topology levels."""
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Add a `LabelRule` for each term between the gang's pods that topology levels cannot express."""
+        """Add a node label rule for each affinity or spread term between the gang's pods that topology levels cannot express."""
         cache, compiled, templates = context.cache, context.compiled, context.templates
         gang = seen.gang
         if gang is None or seen.identity.kind == "Pod":
@@ -51,7 +51,7 @@ def is_outdated(seen: observed_gangs.ObservedGang, cache: caches.ClusterCache, c
 
 
 def _spread_by_some(gang: gangs.Gang, by_role: ByRole) -> set[str]:
-    """Return the topology keys of spread constraints that only some roles have. A `Balance` covers the whole gang."""
+    """Return the topology keys of spread constraints that only some roles have, so that no gang-wide rule covers them."""
     shared = {(rule.level, rule.group) for rule in gang.balances}
     terms = (term for members in by_role.values() for term in members[0].spread)
     return {term.topology for term in terms if (term.topology, pod_spreading.group(term.pods)) not in shared}

@@ -139,7 +139,7 @@ def _rule(pod: pods.Pod, storage: str, each: int, cache: caches.ClusterCache) ->
 
 
 def _balance(storage: str, fitting: Mapping[str, int]) -> gangs.Balance | None:
-    """Build a `Balance` that limits each node to its pod count in `fitting`, or return None if all counts are 0."""
+    """Build a local storage rule that limits each node to its pod count in `fitting`, or return None if all counts are 0."""
     most = max(fitting.values(), default=0)
     if not most:
         return None

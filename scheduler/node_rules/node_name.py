@@ -22,7 +22,7 @@ def is_fixed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod is already tied to one node and still has an unallocated claim.
 
     Either it was created with `spec.nodeName` and bypasses scheduling, or it was pinned and ungated and then lost its
-    devices while there was no leader.
+    devices while no scheduler replica was the leader.
     """
     planned = names.PLANNED_RANK in pod.annotations if pod.node else pod.uid in cache.plans.planned
     if pod.gone or planned or pod.loose or cache.live.node(pod.place) is None:

@@ -58,10 +58,16 @@ class PodTopologySpread(framework.NodeRule):
 
 
 class SpreadCounts(framework.NodeRule):
-    """Adds the pods that the decision machine does not track to a gang's spread rules, after labels became levels."""
+    """Makes a gang's topology spread rules also count the matching pods that the decision machine does not track.
+
+    It runs after the rules' topology keys were converted to levels.
+    """
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """If the gang has pending pods, fill its spread rules with the per-domain counts of untracked matching pods."""
+        """If the gang has pending pods, add the matching pods that its spread rules do not count yet, per domain.
+
+        These are pods that another scheduler places, or that do not have the same rule.
+        """
         cache, compiled = context.cache, context.compiled
         gang = seen.gang
         waiting = next((member.pod for member in seen.members if not (member.pod.node or member.pod.ungated)), None)

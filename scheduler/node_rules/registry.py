@@ -97,14 +97,14 @@ def with_resources(pod: pods.Pod, cache: caches.ClusterCache) -> pods.Pod:
 
 
 def admit(pod: pods.Pod, request: requests.PodRequest, context: framework.Context) -> requests.PodRequest:
-    """Pass a request through every rule's `admit` hook before submission. Raise `NotYet` if the pod must wait."""
+    """Let every node rule adjust a pod's request just before its gang is queued. Raise `NotYet` if the pod must wait."""
     for rule in _with("admit", RULES):
         request = rule.admit(pod, request, context)
     return request
 
 
 def constrain(seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-    """Pass a gang through every rule's `constrain` hook, which adds inter-pod constraints or sets `problem`."""
+    """Let every node rule add constraints between a gang's pods, or set `problem` if the gang cannot be placed."""
     for rule in _with("constrain", RULES):
         seen = rule.constrain(seen, context)
     return seen
@@ -113,7 +113,7 @@ def constrain(seen: observed_gangs.ObservedGang, context: framework.Context) -> 
 def constrain_templates(
     seen: observed_gangs.ObservedGang, templates: Mapping[str, pods.Pod], context: framework.Context
 ) -> observed_gangs.ObservedGang:
-    """Run the `constrain` hooks on a gang whose pods do not exist yet, using pods generated from each role's template."""
+    """Add the node rules' inter-pod constraints to a gang without pods yet, using pods generated from its role templates."""
     assert seen.gang is not None
     for rule in _with("prepare_templates", RULES):
         templates = rule.prepare_templates(templates)

@@ -44,7 +44,7 @@ class ServedPools(framework.NodeRule):
     """
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Set the gang's `replica` field if its pods serve an inference pool."""
+        """If the gang's pods serve an inference pool, mark it as a replica, to be placed relative to the other replicas."""
         every = [member.pod for member in seen.members]
         if seen.gang is None or not every:
             return seen
@@ -83,7 +83,7 @@ def selecting_pools(members: Sequence[pods.Pod], cache: caches.ClusterCache) -> 
 
 
 def warm_replicas(item: JsonObject) -> int | None:
-    """Return the warm replicas per role from a pool's annotation: 0 if it is absent, or None if it is not a number."""
+    """Return how many replicas per role an InferencePool's annotation exempts from preemption: 0 if unset, None if invalid."""
     text = (item["metadata"].get("annotations") or {}).get(names.WARM, "0")
     return int(text) if re.fullmatch("[0-9]{1,6}", text) else None
 

@@ -20,7 +20,7 @@ class SharedDevices(framework.NodeRule):
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
         """Make a gang that shares devices immovable, and preemptible only if the other users can be evicted with it.
 
-        Templates are unchanged, because the holder of a shared claim is chosen only among existing pods.
+        Templates are unchanged, because the pod that is charged for a shared claim is chosen only among existing pods.
         """
         cache = context.cache
         if seen.gang is None or context.templates:

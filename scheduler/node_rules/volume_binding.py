@@ -22,7 +22,10 @@ NAMED = 3
 
 
 def _holder(pod: pods.Pod) -> object:
-    """Return a pod's placement as the value to watch for changes, or None if it has neither volumes nor devices."""
+    """Return the pod state whose changes requeue gangs with volumes: its node, termination state and labels.
+
+    Return None for a pod that has neither volumes nor devices.
+    """
     return subscriptions.placement(pod) if pod.mounts or pod.has_devices else None
 
 

@@ -20,7 +20,7 @@ CONTAINERS = ("containers", "initContainers")
 
 
 def unclaimed(resource: str, node: str) -> str:
-    """Always return "". This is the `claim_class` for namespaces where the webhook converts no resources."""
+    """Return no DeviceClass (""), for namespaces where the webhook converts no extended resources to claims."""
     return ""
 
 

@@ -52,7 +52,7 @@ def caps(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[str, int], ...]:
 
 
 def shared_rules(metadata: JsonObject, spec: JsonObject, pinned: bool = True) -> tuple[gangs.Balance, ...]:
-    """Convert anti-affinity and topology spread that select the pod itself into sorted `Balance` rules.
+    """Convert anti-affinity and topology spread that select the pod itself into sorted rules on pods per domain.
 
     Their levels are node label keys. With `pinned`, include the per-node limit that results from pinning the pod.
     """

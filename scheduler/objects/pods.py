@@ -396,7 +396,7 @@ class _SkimmedSpec(TypedDict, total=False):
 
 
 class Skimmed(TypedDict, total=False):
-    """The minimal fields decoded from every pod event: the name, and the inputs of `can_wait` and `is_idle`.
+    """The minimal fields decoded from every pod watch event, to identify the pod and decide whether the event can wait.
 
     In a burst, most events are superseded before they are applied. Decoding them fully would also load the garbage
     collector.
@@ -547,14 +547,17 @@ def _claim(entry: JsonObject, made: Mapping[str, str]) -> ClaimRef:
 
 
 def _planned(metadata: JsonObject, spec: JsonObject) -> bool:
-    """Return whether Muster has pinned a pod to a node. The pin, the rank and the gate removal are a single write."""
+    """Return whether Muster has pinned a pod to a node with node affinity.
+
+    The pin, the rank and the gate removal are a single write.
+    """
     if names.PLANNED_RANK not in (metadata.get("annotations") or {}):
         return False
     return bool(_pinned(spec)) and all(gate["name"] != names.GATE for gate in spec.get("schedulingGates") or ())
 
 
 def _loose_node(metadata: JsonObject, spec: JsonObject) -> str:
-    """Return the planned-node annotation of a pod that was ungated without a pin, or "" for other pods."""
+    """Return the planned-node annotation of a pod that was ungated without node affinity to that node, or "" for other pods."""
     notes = metadata.get("annotations") or {}
     ungated = names.PLANNED_RANK in notes and not spec.get("schedulingGates")
     return str(notes.get(names.PLANNED_NODE, "")) if ungated else ""

@@ -137,7 +137,7 @@ def read(item: JsonObject) -> ResourceSlice:
 
 
 def pool_slices(parts: Sequence[ResourceSlice]) -> list[dict[str, Any]]:
-    """Convert parsed slices back to API form for the slice decoders, with identities masked and taints omitted."""
+    """Convert parsed slices back to API form for the slice decoders, with attributes such as UUIDs masked and taints omitted."""
     return [
         {
             "metadata": {"name": part.name, "annotations": {muster_reader.ANNOTATION: text} if text else {}},
@@ -175,7 +175,7 @@ def passthrough(part: ResourceSlice) -> ResourceSlice | None:
 
 
 def content_of(entries: Sequence[JsonObject]) -> Content:
-    """Build an interned `Content` from device entries, without a node annotation."""
+    """Encode ResourceSlice device entries, without a node annotation, as an object that identical slices share."""
     return _content(orjson.dumps(["", entries]))
 
 
@@ -308,5 +308,5 @@ def _content(data: bytes) -> Content:
 
 @lru_cache(maxsize=4096)
 def _interned(digest: bytes, data: bytes) -> Content:
-    """Return one shared `Content` instance for equal data."""
+    """Return one shared object for all ResourceSlices with the same encoded devices, to save memory."""
     return Content(digest, data)

@@ -14,13 +14,13 @@ Entries = Mapping[str, tuple[str, JsonObject]]
 
 
 def whole(part: ResourceSlice) -> ResourceSlice:
-    """Return a slice with only its whole devices."""
+    """Return a vendor's ResourceSlice with only its whole (undivided) devices, which Muster allocates."""
     names, content, _ = _split(part.driver, part.content)
     return replace(part, content=content, taints=tuple(taint for taint in part.taints if taint[0] in names))
 
 
 def rest(part: ResourceSlice) -> ResourceSlice | None:
-    """Return a slice without its whole devices, None if it has no others."""
+    """Return a vendor's ResourceSlice without the undivided devices that Muster allocates, or None if it has no others."""
     *_, content = _split(part.driver, part.content)
     return replace(part, content=content) if content else None
 

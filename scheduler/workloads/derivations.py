@@ -38,7 +38,7 @@ class _Read(NamedTuple):
 
 
 class _RecordedObjects(outlines.Objects):
-    """A proxy for `outlines.Objects` that records calls to every public method, including methods added in the future."""
+    """A proxy for the read-only cluster view that records calls to every public method, even ones added in the future."""
 
     def __init__(self, recording: Callable[[str], Callable[..., Any]]) -> None:
         self._recording = functools.cache(recording)
@@ -49,7 +49,7 @@ class _RecordedObjects(outlines.Objects):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Derivation:
-    """A cached recognition result: a gang's stages, with the pods and lookup results that they were derived from."""
+    """The gangs derived from a set of pods, cached with the pods and cluster lookups that they depend on."""
 
     identity: observed_gangs.Identity
     members: Sequence[pods.Pod]
@@ -60,7 +60,10 @@ class Derivation:
 def recognize(
     cache: dict[str, Derivation], identity: observed_gangs.Identity, members: Sequence[pods.Pod], *lookups: Lookup
 ) -> tuple[observed_gangs.ObservedGang, ...]:
-    """Call `recognition.recognize`, or reuse the cached result if its inputs are unchanged. The caller evicts entries."""
+    """Derive the gangs that a workload's pods form, one per startup stage, or reuse the cached result.
+
+    A cached result is valid while the pods and the cluster lookups are unchanged. The caller evicts entries.
+    """
     before = cache.get(identity.key)
     derived = (before and reuse(before, identity, members, lookups)) or derive(identity, members, lookups)
     cache[identity.key] = derived
@@ -68,7 +71,7 @@ def recognize(
 
 
 def derive(identity: observed_gangs.Identity, members: Sequence[pods.Pod], lookups: Sequence[Lookup]) -> Derivation:
-    """Recognise a gang, and record each distinct call of a lookup in order."""
+    """Derive the gangs that the pods form, and record each distinct cluster lookup so that the result can be cached."""
     reads: dict[Hashable, _Read] = {}
 
     def recording(position: int, method: str) -> Callable[..., Any]:
@@ -96,10 +99,10 @@ def derive(identity: observed_gangs.Identity, members: Sequence[pods.Pod], looku
 def reuse(
     before: Derivation, identity: observed_gangs.Identity, members: Sequence[pods.Pod], lookups: Sequence[Lookup]
 ) -> Derivation | None:
-    """Revalidate a cached derivation. Return it with the pods' current status, or None if any input has changed.
+    """Return the cached gangs with their pods' current status, or None if anything they were derived from has changed.
 
-    The lookups are replayed in their original order, stopping at the first different result. They therefore get only
-    calls that recognition would make, and renew their subscriptions in the same way.
+    The recorded cluster lookups are replayed in their original order, stopping at the first different result. They
+    therefore get only calls that deriving the gangs again would make, and renew their subscriptions in the same way.
     """
     if before.identity != identity or len(before.members) != len(members):
         return None
@@ -119,7 +122,7 @@ def reuse(
 
 
 def _essence(pod: pods.Pod) -> object:
-    """Return the pod fields that recognition depends on. Status only matters once the pod is finished or terminating."""
+    """Return the pod fields that its gang is derived from. Status only matters once the pod is finished or terminating."""
     return pod if pod.finished or pod.deleting else _without_status(pod)
 
 

@@ -12,7 +12,10 @@ Foresee = Callable[[pods.Pod], requests.PodRequest]
 
 
 def foreseen(role: roles.Role, identity: observed_gangs.Identity, foresee: Foresee | None) -> roles.Role:
-    """Fill in the request of a leader role's future follower pods, or drop the followers if it cannot be reserved for."""
+    """Fill in the resource request of the pods that will be created once a leader role is bound, to reserve for them.
+
+    If no capacity can be reserved for these pods, return the role without the reservation.
+    """
     if role.part.followers is None or role.part.followed_by is None:
         return role
     followers = _followers(role, identity, foresee) if foresee is not None else None

@@ -18,11 +18,11 @@ Answer = TypeVar("Answer")
 
 
 class ClusterView(Protocol):
-    """The read-only view of the cluster and the scheduler that is passed to holds (PreEnqueue-style checks)."""
+    """The read-only view of the cluster and the scheduler for PreEnqueue-style checks, which can make a gang wait."""
 
     @property
     def machine(self) -> decision_machine.MachineView:
-        """Return the decision machine, for read-only queries."""
+        """Return a read-only view of the decision machine, which queues and places gangs and tracks their quota."""
 
     @property
     def objects(self) -> outlines.Objects:
@@ -41,7 +41,7 @@ class ClusterView(Protocol):
         """Return the pods of all namespaces that have a label with a value."""
 
     def is_planned(self, pod: pods.Pod) -> bool:
-        """Return whether a pod is part of a plan."""
+        """Return whether Muster has chosen a node for the pod in an active plan."""
 
     def submitted(self) -> Iterator[observed_gangs.ObservedGang]:
         """Yield the gangs that the decision machine has queued or placed."""
@@ -58,7 +58,10 @@ class ClusterView(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The result of a hold: the possibly modified gang, and the event loop time at which to evaluate it again."""
+    """The result of a PreEnqueue-style check: the gang, possibly marked as waiting, and when to check it again.
+
+    `recheck_at` is an event loop time.
+    """
 
     workload: observed_gangs.ObservedGang
     recheck_at: float = math.inf
@@ -67,7 +70,10 @@ class Verdict:
 def wait(
     workload: observed_gangs.ObservedGang, waiting_for: str | Cause, recheck_at: float = math.inf, release: bool = False
 ) -> Verdict:
-    """Return a verdict that makes a gang wait. With `release`, the gang is also dequeued and its reserved devices are freed."""
+    """Return the result of a PreEnqueue-style check that makes a gang wait.
+
+    With `release`, the gang is also dequeued and its reserved devices are freed.
+    """
     text, cause = ("", waiting_for) if isinstance(waiting_for, Cause) else (waiting_for, None)
     held = replace(workload, waiting_for=text, held=cause, unbindable=workload.unbindable or release)
     return Verdict(held, recheck_at)

@@ -110,20 +110,23 @@ def standalone(namespace: str, name: str) -> observed_gangs.Identity:
 
 
 def staged(identity: observed_gangs.Identity, stage: str) -> observed_gangs.Identity:
-    """Return the identity of a gang's later stage, named ``gang.stage``.
+    """Return the identity, named ``gang.stage``, of a part of a workload that starts later as a separate gang.
 
-    It is unique because such owners' names have no dot.
+    The name is unique, because the owners of such workloads have no dot in their names.
     """
     return replace(identity, name=gang_names.fitting(f"{identity.name}.{stage}"))
 
 
 def base(identity: observed_gangs.Identity) -> observed_gangs.Identity:
-    """Return the identity of a gang's first stage, which is what `of` returns for the pods of every stage."""
+    """For a workload that starts as several gangs in sequence, return the identity of the first.
+
+    Otherwise return `identity`.
+    """
     operator = operators.registry().gangs.get(identity.kind)
     return operator.first_stage(identity) if operator else identity
 
 
 def parents(identity: observed_gangs.Identity) -> tuple[str, ...]:
-    """Return the keys of the earlier stages that may contain this stage's leaders, nearest first, for `Gang.parents`."""
+    """Return the keys of the same workload's earlier gangs that may contain this gang's leader pods, nearest first."""
     first = base(identity)
     return () if first == identity else tuple(filter(None, dict.fromkeys((identity.key.rpartition(".")[0], first.key))))

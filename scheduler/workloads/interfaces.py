@@ -40,8 +40,8 @@ class Replacement(Enum):
 class Controllers(NamedTuple):
     """The controllers of a gang's pods.
 
-    `names` holds (kind, name) pairs, `complete` means that every pod has a controller, and `renamed` comes from
-    `replacements.is_renamed`.
+    `names` holds (kind, name) pairs, `complete` means that every pod has a controller, and `renamed` means that the
+    gang is a standalone pod whose replacement gets another name.
     """
 
     names: Collection[tuple[str, str]]
@@ -119,7 +119,7 @@ class Operator:
 
 
 class GangOperator(Operator, ABC):
-    """An operator that defines a kind of gang."""
+    """An integration that defines how the pods of one kind of workload or pod group form a gang."""
 
     kind: str
     """The `Identity.kind` of the operator's gangs, and the `WatchedKind.kind` of their owner objects, if any."""
@@ -178,7 +178,10 @@ class GangOperator(Operator, ABC):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        """Describe a gang, or each of its stages in order. Raises `NotYet` or `BadInput`."""
+        """Describe a gang's roles and constraints, or those of each gang in order if the workload starts in stages.
+
+        Raise `NotYet` if a required object does not exist yet, and `BadInput` if the workload is invalid.
+        """
 
     def identity(self, namespace: str, owner: str) -> observed_gangs.Identity:
         """Return the identity of an owner's gang."""
@@ -189,7 +192,7 @@ class GangOperator(Operator, ABC):
         return self.identity(pod.namespace, owner)
 
     def first_stage(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
-        """Return the first stage of the gang of which `identity` is a stage."""
+        """If the workload starts as several gangs in sequence, return the first one's identity. Otherwise return `identity`."""
         return identity
 
     def is_part(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
@@ -247,11 +250,11 @@ class GangOperator(Operator, ABC):
         return self.gates_members
 
     def blocked_stages(self, stages: Sequence[outlines.GangOutline]) -> Collection[observed_gangs.Identity]:
-        """Return the stages that must not start before the first."""
+        """Of the gangs that a workload starts in sequence, return those that must wait until the first is placed."""
         return ()
 
     def followers(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity | None:
-        """Return the stage whose pods must run in the same domain as pod `index` of `role` in the stage `leader`, or None."""
+        """Return the later gang whose pods must share a domain with pod `index` of `role` in the gang `leader`, or None."""
         return None
 
     def lacking(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
@@ -271,11 +274,11 @@ class GangOperator(Operator, ABC):
     def may_restart(
         self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: outlines.Objects
     ) -> bool:
-        """Return whether there are signs that a job will restart, in the case that `replacement` returned ``UNKNOWN``."""
+        """Return whether there are signs that a job will restart, when it is unknown whether its owner will recreate the pods."""
         return False
 
     def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-        """Return whether the owner still exists and would recreate the stage's missing pods from its templates."""
+        """Return whether the owner still exists and would recreate the gang's missing pods from its templates."""
         return False
 
     def runs_in_waves(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
@@ -314,7 +317,7 @@ class GangOperator(Operator, ABC):
         return []
 
     def follower_advice(self, stage: observed_gangs.Identity, follower: pods.Pod, objects: outlines.Objects) -> str:
-        """Return a message suffix ("; ...") on why the owner may not be creating a later stage's pods, or ""."""
+        """Return a message suffix ("; ...") on why the owner may not create pods that start after their leader, or ""."""
         return ""
 
     def unranked(self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str) -> tuple[str, bool]:
@@ -354,7 +357,7 @@ class WorkloadOperator(GangOperator):
         return None
 
     def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
-        """Return placeholder values for the workload and Job labels that controllers add, for `pods.read_template`."""
+        """Return placeholder values for the labels that controllers will add to identify a pod's workload and its Job."""
         return identity.owner, ""
 
     def missing_fields(self, spec: JsonObject) -> tuple[str, ...]:
@@ -438,12 +441,15 @@ class BatchScheduler(Operator):
     """A pattern for controller-written keys. Other unrecognized keys under `domain` cause a warning Event."""
 
     def group_of(self, labels: Mapping[str, str], notes: Mapping[str, str]) -> group_objects.GroupLabel | None:
-        """Return the pod group declared in labels or annotations (`notes`) by means other than `name_keys`, or None."""
+        """Return the pod group declared in labels or annotations (`notes`) other than by a plain name in `name_keys`, or None."""
         named = (group_objects.GroupLabel(key, notes[key], False) for key in self.group_keys if notes.get(key))
         return next(named, None)
 
     def minimum(self, pod: pods.Pod) -> int:
-        """Return the group minimum that a pod declares by means other than `minimum_keys`, or 0."""
+        """Return the group minimum that a pod declares in a scheduler-specific format, or 0.
+
+        Plain counts use `minimum_keys`.
+        """
         return 0
 
     def job_minimum(self, notes: Mapping[str, str]) -> int | None:
@@ -502,7 +508,7 @@ class BatchScheduler(Operator):
     def unread(
         self, workload: observed_gangs.ObservedGang, sources: Sequence[group_objects.Source], objects: outlines.Objects
     ) -> Iterable[str]:
-        """Return a warning for each of this scheduler's `known_keys` that is set but has no effect on the gang."""
+        """Return a warning for each recognized label or annotation of this scheduler that is set but does not affect the gang."""
         return ()
 
     def unread_on_template(self, notes: Mapping[str, str], scheduler: str | None) -> Iterable[str]:
@@ -510,5 +516,8 @@ class BatchScheduler(Operator):
         return ()
 
     def partly_read(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Mapping[str, str]:
-        """Return keys outside `known_keys` that do affect a gang, each with a warning about its ignored part, or ""."""
+        """Return the labels and annotations outside `known_keys` that affect a gang, each with a warning or "".
+
+        The warning describes the part of the value that Muster ignores.
+        """
         return {}

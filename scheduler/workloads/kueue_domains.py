@@ -81,7 +81,7 @@ def are_several(assignments: Iterable[kueue.Assignment | None]) -> bool:
 def has_spread(
     followers: gangs.Followers | None, flavors: Iterable[Iterable[str]], assignments: Iterable[kueue.Assignment | None]
 ) -> bool:
-    """Return whether Kueue spread a leader's follower pods over several domains, or gave them different flavors.
+    """Return whether Kueue spread the pods that start after their leader over several domains or ResourceFlavors.
 
     Muster would wrongly look for their capacity on the leader's nodes. `flavors` and `assignments` have one entry per
     pod set.
@@ -92,7 +92,7 @@ def has_spread(
 
 
 def without_followers(gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> list[roles.Role]:
-    """Return the roles, dropping the reservation for follower pods wherever Kueue spread these across domains or flavors."""
+    """Stop leader roles from reserving capacity for their future workers if Kueue spread these over domains or flavors."""
 
     def is_spread(role: roles.Role) -> bool:
         sets = [

@@ -14,7 +14,7 @@ Constraint = gangs.TopologyConstraint
 
 
 def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> gangs.Gang | None:
-    """Build the `Gang` for an outline, or return None while a role's request is unknown.
+    """Build the schedulable `Gang` from its owner's description and its roles, or None while a role's request is unknown.
 
     Raises
     ------
@@ -385,5 +385,5 @@ def _tenant(outline: outlines.GangOutline, members: Sequence[pods.Pod], objects:
 
 
 def _decisions(above: annotations.GangAnnotations, members: Sequence[pods.Pod]) -> Iterator[str]:
-    """Yield decision ids, the owner's first, then those of the pods by rank."""
+    """Yield the IDs that correlate a gang's placement and traces, from the owner's annotation and then from its pods' by rank."""
     yield from filter(None, (above.decision_id, *(pod.annotations.get(names.DECISION, "") for pod in members)))

@@ -67,7 +67,7 @@ class Member:
 
     @property
     def written_rank(self) -> int:
-        """Return the rank that plans write on the pod."""
+        """Return the user-visible rank, with which the pod is annotated when it is placed."""
         return self.rank if self.number < 0 else self.number
 
 
@@ -191,7 +191,7 @@ class ObservedGang:
 
     @property
     def complete(self) -> bool:
-        """Return whether the gang can be planned: nothing is missing, no hold applies and it is valid."""
+        """Return whether the gang can be planned: nothing is missing, no PreEnqueue-style check blocks it, and it is valid."""
         return self.gang is not None and not (self.missing or self.waiting_for or self.held or self.problem)
 
     def with_progress(self, newer: Mapping[str, pods.Pod]) -> "ObservedGang":

@@ -22,7 +22,10 @@ END_UPDATE = "delete the older ReplicaSet; strategy Recreate avoids this"
 
 
 class Objects:
-    """The operators' read-only view of the cluster, apart from a gang's own pods. This base class is an empty cluster."""
+    """The read-only view of the cluster for workload integrations, apart from a gang's own pods.
+
+    This base class is an empty cluster.
+    """
 
     def get(self, kind: str, namespace: str, name: str) -> JsonObject | None:
         """Return an object of a `WatchedKind.kind`, a PriorityClass, or a Workload of Kueue; None if there is none."""
@@ -68,7 +71,7 @@ class Objects:
         return True
 
     def members(self, gang: observed_gangs.Identity) -> Sequence[pods.Pod]:
-        """Return the pods of all stages of a gang, by the identity of its first stage."""
+        """Return the pods of a gang and of the gangs that its workload starts after it. `gang` must be the first of these."""
         return ()
 
     def pods_with_label(self, label: str, value: str) -> Iterable[pods.Pod]:
@@ -104,7 +107,7 @@ class MissingGroup(NotYet):
 
 
 class Unfilled(NotYet):
-    """A group that can still grow has a pod count that is not yet a multiple of its segment size."""
+    """A pod group waits for more pods, because they must be placed in fixed-size sets (segments) and the last is not full."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -77,8 +77,8 @@ def as_ungated(
 ) -> Sequence[int]:
     """Return the ranks to use for a role's pods: normally its nominal ranks `due`, out of the gang's ranks `every`.
 
-    After another role has grown or shrunk, the nominal ranks would split running segments. The ranks that the pods were
-    ungated with are then used instead, and new pods get free ranks.
+    After another role has grown or shrunk, the nominal ranks would split running groups of co-located pods (segments).
+    The ranks that the pods were ungated with are then used instead, and new pods get free ranks.
     """
     own, taken = ({_planned(pod.annotations) for pod in some if pod.ungated} - {-1} for some in (role, gang))
     if own == taken.intersection(due):
@@ -89,7 +89,7 @@ def as_ungated(
 
 
 def kept(stages: Sequence[observed_gangs.ObservedGang]) -> list[observed_gangs.ObservedGang]:
-    """Renumber stages that share a rank sequence, so that ungated pods keep the ranks that they were ungated with.
+    """Renumber a workload's gangs that share a rank sequence, so that pods keep the ranks they were ungated with.
 
     If a new pod's rank is taken, it gets the nominal rank of the pod that holds it, and so on. The result is unused,
     does not depend on other new pods, and gives a replacement the rank of the lost pod.
@@ -183,7 +183,10 @@ def _filled(
 
 
 def _in_order(indexed: outlines.IndexedPod) -> tuple[outlines.Turn, int, list[str | int], str]:
-    """Return the sort key for ranking a pod: `turn`, then index, then natural name order, since names often hold an index."""
+    """Return the sort key for ranking a pod: precedence (`turn`, such as its priority), then index, then name.
+
+    Names are in natural order, because they often contain an index.
+    """
     return indexed.turn, -1 if indexed.index is None else indexed.index, by_numbers(indexed.pod.name), indexed.pod.name
 
 

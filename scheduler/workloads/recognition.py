@@ -136,7 +136,7 @@ def _outlined(
 def _with_kept_ranks(
     stages: Sequence[outlines.GangOutline], seen: Sequence[observed_gangs.ObservedGang]
 ) -> list[observed_gangs.ObservedGang]:
-    """Renumber the stages so that running pods keep their ranks. Stages that share a rank sequence must be adjacent."""
+    """Renumber a workload's gangs so that running pods keep their ranks. Gangs that share a rank sequence must be adjacent."""
     pairs = zip(stages, seen, strict=True)
     together = itertools.groupby(pairs, key=lambda pair: pair[0].ranked_with or pair[0].identity.name)
     return [stage for _, run in together for stage in ranks.kept([stage for _, stage in run])]
@@ -156,7 +156,9 @@ def _workload(
     foresee: follower_templates.Foresee | None,
     hopeless: roles.Hopeless | None,
 ) -> observed_gangs.ObservedGang:
-    """Derive the `ObservedGang` of one stage. Errors are reported in the result, so they do not affect other stages.
+    """Derive the current state of one gang, which may be one startup stage of a workload, from its owner and pods.
+
+    Errors are reported in the result, so they do not affect other stages.
 
     `everyone` lists the pods of all stages, because a PodGroup may span them.
     """
@@ -223,7 +225,7 @@ def _paths(error: ValueError) -> list[str]:
 
 
 def _failed(bare: observed_gangs.ObservedGang, error: ValueError) -> observed_gangs.ObservedGang:
-    """Record an error on a gang: as `waiting_for` if it is `NotYet`, and otherwise as `problem`."""
+    """Record an error on a gang: as `waiting_for` if something does not exist yet, and otherwise as the validation `problem`."""
     error = error.with_traceback(None)  # its frames would keep every pod of the gang in memory
     if isinstance(error, outlines.NotYet):
         return replace(bare, waiting_for=str(error), error=error)

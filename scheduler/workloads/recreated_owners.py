@@ -27,7 +27,8 @@ def differ(before: Owners, now: Owners) -> bool:
 def without_former(members: Sequence[pods.Pod], group: JsonObject | None = None) -> Sequence[pods.Pod]:
     """Filter out terminating pods that predate the PodGroup or belong to an earlier controller with the same name.
 
-    Pods that Muster is evicting are retained, because a new leader resumes the eviction from their conditions.
+    Pods that Muster is evicting are retained, because a newly elected scheduler replica resumes the eviction from their
+    conditions.
     """
     made = group["metadata"].get("creationTimestamp", "") if group else ""
     staying = _by_name(_controllers(pod for pod in members if not (pod.deleting or pod.gone)))

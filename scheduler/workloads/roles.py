@@ -243,8 +243,8 @@ def _least_gpus(role: Role) -> int:
 def _whole_or_not(extra: Iterable[Role], owner: topology_requests.Notes) -> Iterator[Role]:
     """Yield the minimum of each optional role as an all-or-nothing unit, followed by the pods above those minimums.
 
-    A gang that starts partially always has whole segments, so each minimum becomes one segment with no placement
-    constraint.
+    A gang that starts partially always has whole segments (fixed-size sets of pods), so each minimum becomes one
+    segment with no placement constraint.
     """
     above = []
     for role in extra:
@@ -352,7 +352,7 @@ def _is_protected(role: Role) -> bool:
 
 
 def _has_topology(role: Role, owner: topology_requests.Notes) -> bool:
-    """Return whether a role has a topology constraint among its pods, or reserves capacity for followers."""
+    """Return whether a role constrains its pods' topology, or reserves capacity for pods that are created after it starts."""
     return _asked(role, owner).binds or role.part.followers is not None
 
 

@@ -90,7 +90,7 @@ def notes(part: outlines.RoleOutline, members: Sequence[pods.Pod]) -> Notes:
 
 
 def of_role(pod_notes: Notes, owner: Notes, part: outlines.RoleOutline, count: int) -> TopologyRequest:
-    """Build a role's topology request from its pods' annotations, its owner's annotations and its outline.
+    """Build a role's topology request from its pods' annotations, its owner's annotations and its owner's spec.
 
     Raises
     ------
@@ -192,7 +192,9 @@ def _segment(
     part: outlines.RoleOutline,
     count: int,
 ) -> gangs.Segment | None:
-    """Return a role's segment constraint from Muster's annotations, Kueue's slices or the owner's spec, or None.
+    """Return the constraint that each run of N consecutive pods of a role (a segment) shares a domain, or None.
+
+    It comes from Muster's annotations, Kueue's slices or the owner's spec.
 
     The constraint is dropped if finished pods have made the count indivisible by the segment size. Any other
     indivisible count raises `Unfilled` if the group can grow, and `BadInput` if not.
@@ -226,7 +228,7 @@ def _segment(
 
 
 def _is_past_segments(pod_notes: Notes, part: outlines.RoleOutline, count: int, size: int) -> bool:
-    """Return whether a role's pod count was once a multiple of the segment size and has changed since.
+    """Return whether a role's pods once divided evenly into co-located groups of `size`, and their count has changed since.
 
     For unnamed roles, `part.full` may include the pods of other roles.
     """
@@ -240,7 +242,10 @@ def _is_past_segments(pod_notes: Notes, part: outlines.RoleOutline, count: int, 
 
 
 def _slice(pod_notes: Notes, part: outlines.RoleOutline) -> gangs.Segment | None:
-    """Parse Kueue's slice annotations, either a level and a size or a list of layers, into a `Segment` or None."""
+    """Parse Kueue's slice annotations into a constraint that keeps each slice of pods in one domain, or return None.
+
+    The annotations give either a level and a size, or a list of nested layers.
+    """
     level, size = (
         _level(pod_notes, well_known.KUEUE_SLICE_LEVEL, part.where),
         pod_notes.get(well_known.KUEUE_SLICE_SIZE),

@@ -71,7 +71,7 @@ class WatchedKind(Generic[Value]):
 
     @property
     def store(self) -> str:
-        """Return the name of this kind's store in the mirror."""
+        """Return the name under which this kind's objects are stored in the watch cache."""
         return self.alias or self.plural
 
     @property

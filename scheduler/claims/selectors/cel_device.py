@@ -156,7 +156,7 @@ def device(driver: str, entry: Mapping[str, Any]) -> Device:
 
 
 def identified(device: Device, identities: Mapping[tuple[str, str], str]) -> Device:
-    """Return a copy of the device with its `IDENTITY` placeholders replaced by one node's actual values."""
+    """Return a copy of the device with one node's actual values filled in for node-specific attributes, such as UUIDs."""
     attributes = {
         domain: {name: identities[device.name, name] if value is IDENTITY else value for name, value in values.items()}
         for domain, values in device.attributes.items()
@@ -254,7 +254,7 @@ def known(device: Device, value: Any, name: str) -> Any:
 
 
 def readable(value: Any) -> Any:
-    """Return `value` unchanged, or raise `CelError` if it is a placeholder such as `IDENTITY` or `BROKEN`."""
+    """Return `value`, or raise `CelError` if it is a placeholder, as for a node-specific or malformed attribute."""
     if value is IDENTITY:
         raise IdentityRead("an attribute tells apart devices that are equal to a plan")
     if value is BROKEN:

@@ -98,7 +98,7 @@ def _any(decisive: bool) -> Macro:
 
 
 def _passing(of: Run, names: Names, tests: Sequence[Run], device: Device) -> Iterator[tuple[Any, Device]]:
-    """Yield the loop iterations of `_each` for which all `tests` are true."""
+    """Yield the iterations of a CEL macro over a list or map for which all `tests` are true."""
     truths = [cel_terms.truth(test) for test in tests]
     return ((first, bound) for first, bound in _each(of, names, device) if all(test(bound) for test in truths))
 

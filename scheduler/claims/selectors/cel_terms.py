@@ -139,9 +139,9 @@ def logic(terms: Sequence[Run], decisive: bool) -> Run:
 
 
 def graver(first: CelError | None, second: CelError) -> CelError:
-    """Return the error to report: the first, unless the second is an `IdentityRead`.
+    """Return the CEL error to report: the first, unless the second comes from reading a node-specific attribute.
 
-    A term that raised `IdentityRead` may still decide the result when it is evaluated per node.
+    An operand that reads such an attribute may still decide the result when it is evaluated per node.
     """
     return second if first is None or isinstance(second, cel_device.IdentityRead) else first
 

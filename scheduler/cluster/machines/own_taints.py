@@ -38,5 +38,8 @@ def in_words(taint: resource_slices.DeviceTaint) -> str:
 
 
 def bars(taint: resource_slices.DeviceTaint) -> bool:
-    """Return whether a taint makes a device unavailable. Muster's ownership taint does so only with `NoExecute`."""
+    """Return whether a taint keeps Muster from allocating a device.
+
+    The taint that reserves devices for Muster does so only with `NoExecute`.
+    """
     return taint.effect == "NoExecute" or taint.key != names.OWNED

@@ -19,7 +19,10 @@ def of_any_pods(
     keeps: bool = False,
     edited: bool = True,
 ) -> outlines.GangOutline:
-    """Describe the gang of a group that declares only a total minimum, as `grown` does, adding tasks inferred from its pods."""
+    """Describe the gang of a pod group's existing pods, where the group declares only the total minimum `least`.
+
+    Per-task minimums are inferred from the pods, for example for Ray worker groups. See `grown` for the flags.
+    """
     members, least, tasks = settled(members, least)
     return task_minimums.applied(grown(identity, members, where, least, keeps, edited), tasks)
 
@@ -159,7 +162,10 @@ def _any_index(pod: pods.Pod) -> int | None:
 def settled(
     members: Sequence[pods.Pod], least: int, tasks: task_minimums.Tasks | None = None
 ) -> tuple[Sequence[pods.Pod], int, task_minimums.Tasks | None]:
-    """Let every operator refine a group's needs, and return the resulting (member pods, minimum, tasks)."""
+    """Let each workload integration, such as Ray's, adjust what a pod group needs in order to start.
+
+    Return the member pods, the total minimum and the per-task minimums.
+    """
     needs = task_minimums.Needs(least, tasks=tasks)
     for operator in operators.registry().all:
         needs = operator.refine(members, needs)

@@ -100,7 +100,10 @@ class Partitioned(Protocol):
 
 
 def applied(whole: outlines.GangOutline, tasks: Tasks | None, beside: Iterable[pods.Pod] = ()) -> outlines.GangOutline:
-    """Add per-task minimums to a group's gang outline. Placed pods of other gangs (`beside`) count toward their tasks."""
+    """Add per-task minimums to the description of a pod group's gang.
+
+    Placed pods of other gangs (`beside`) count toward their tasks.
+    """
     if tasks is None or not tasks.minimums:
         return whole
     [part] = whole.parts

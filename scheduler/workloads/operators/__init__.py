@@ -44,7 +44,7 @@ OPERATORS = (
 
 
 class Registry:
-    """All operators in order of precedence, with lookup tables derived from them."""
+    """All workload and scheduler integrations ("operators") in order of precedence, with lookup tables derived from them."""
 
     def __init__(self, every: Sequence[interfaces.Operator]) -> None:
         self.all = every
@@ -68,7 +68,7 @@ class Registry:
 
 @cache
 def registry() -> Registry:
-    """Return the operator registry, importing the operators on first use."""
+    """Return the registry of workload and scheduler integrations, importing them on first use."""
     return Registry([pkgutil.resolve_name(name)() for name in OPERATORS])
 
 
@@ -77,5 +77,5 @@ def of(identity: observed_gangs.Identity) -> interfaces.GangOperator:
 
 
 def owning(pod: pods.Pod) -> list[interfaces.WorkloadOperator]:
-    """Return the operators of a pod's owner objects, outermost first, regardless of which gang the pod is in."""
+    """Return the integrations that handle a pod's owner objects, outermost first, regardless of which gang the pod is in."""
     return [each for each in registry().workloads.values() if each.owner_name(pod)]

@@ -78,7 +78,7 @@ class Annotated(interfaces.GangOperator):
     def awaits_devices(
         self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: outlines.Objects
     ) -> bool:
-        """Always return True, because the first pod does not show whether later pods will need devices."""
+        """Always gate a pod without claims, because the first pod does not show whether later pods will need devices."""
         return True
 
     def replacement(

@@ -43,7 +43,7 @@ SCALED = ("parallelism", "completions")
 
 @dataclass(frozen=True, slots=True)
 class _Replicated:
-    """A replicated job's role outline, with its stage key, its exclusive topology key and the index range per Job."""
+    """One replicated job of a JobSet: its role, its startup stage, its exclusive topology key and the indexes per Job."""
 
     part: outlines.RoleOutline
     stage: tuple[str, ...]
@@ -167,7 +167,7 @@ class JobSet(interfaces.WorkloadOperator):
         )
 
     def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-        """Return whether the JobSet would recreate a stage's pods: it has unfinished pods and no unmet dependency.
+        """Return whether the JobSet would recreate a startup stage's pods: it has unfinished pods and no unmet dependency.
 
         A success policy can end a Job before all its pods succeed. After a restart, the earlier stages run again first.
         """
@@ -249,7 +249,7 @@ def _fails(identity: observed_gangs.Identity, item: JsonObject, objects: outline
 
 
 def _with_minimums(item: JsonObject, where: str, stage: Sequence[_Replicated]) -> tuple[outlines.RoleOutline, ...]:
-    """Return a stage's roles with the min-member annotations of their templates applied, if several roles have devices.
+    """Return a startup stage's roles with the min-member annotations of their templates applied, if several roles have devices.
 
     A template that repeats the JobSet's minimum gets no per-role minimum. Neither does a stage with exclusive topology.
     """
@@ -286,7 +286,7 @@ def _placed(parts: Sequence[outlines.RoleOutline]) -> bool:
 
 
 def _beside(spec: JsonObject, first: outlines.GangOutline) -> set[str]:
-    """Return the names of the replicated jobs in the first stage, and of those that start while it is still running."""
+    """Return the names of the replicated jobs that start first, and of those that start while these are still running."""
     beside = {part.role for part in first.parts}
     in_order = _is_in_order(spec)
     for job in spec.get("replicatedJobs") or ():
@@ -299,7 +299,7 @@ def _beside(spec: JsonObject, first: outlines.GangOutline) -> set[str]:
 def _followed(
     first: outlines.GangOutline, later: Sequence[outlines.GangOutline], beside: set[str]
 ) -> outlines.GangOutline:
-    """Make the first stage reserve capacity for pods of concurrent later stages that have identical requests.
+    """Make a JobSet's first startup stage reserve capacity for later pods that run with it and have identical requests.
 
     Nothing is reserved if the later stages already run and the first does not.
     """
@@ -416,7 +416,7 @@ def _part(
 
 
 def _own_level(spec: JsonObject, where: str, size: int) -> gangs.Segment | None:
-    """Return a segment that keeps each Job's pods in one domain if its ``scheduling`` (Kubernetes 1.37) sets a topology."""
+    """Return a constraint that keeps each Job's pods in one domain if its ``scheduling`` (Kubernetes 1.37) sets a topology."""
     level = outlines.topology(spec.get("scheduling") or {}, where)
     return gangs.Segment(size, level) if level and size else None
 
@@ -466,7 +466,10 @@ def _exclusive(item: JsonObject, job: JsonObject, where: str) -> str:
 def _led(
     identity: observed_gangs.Identity, whole: outlines.GangOutline, stage: Sequence[_Replicated]
 ) -> Iterator[outlines.GangOutline]:
-    """Split an exclusive-topology stage into one gang of leaders, each in its own domain, and a follower gang per Job."""
+    """Split Jobs with exclusive topology into one gang of their leader pods, and one gang per Job for the other pods.
+
+    Each leader gets its own domain.
+    """
     level = next(job.exclusive for job in stage if job.exclusive)
     priority = max((indexed.pod.priority for job in stage for indexed in job.part.indexed_pods), default=0)
     yield replace(
@@ -502,7 +505,7 @@ def _leaders(job: _Replicated) -> outlines.RoleOutline:
 def _followers(
     identity: observed_gangs.Identity, whole: outlines.GangOutline, job: _Replicated, stage: Sequence[_Replicated]
 ) -> Iterator[outlines.GangOutline]:
-    """Yield a gang for each Job's follower pods, constrained to the domain of the Job's leader.
+    """Yield a gang for each Job's non-leader pods, constrained to the domain of the Job's leader.
 
     If the leader has finished, only the node selector from JobSet's webhook constrains them.
     """

@@ -145,7 +145,7 @@ def _needs(
 
 
 def _with_neighbours(whole: outlines.GangOutline, near: Mapping[str, outlines.Neighbours]) -> outlines.GangOutline:
-    """Attach to each pod in an outline the subgroup with which it must share a domain. `near` is keyed by pod UID."""
+    """Attach to each pod in a gang's description the subgroup with which it must share a domain. `near` is keyed by pod UID."""
     if not near:
         return whole
     [part] = whole.parts

@@ -369,7 +369,7 @@ def _together(whole: outlines.GangOutline, group: _Group, level: str) -> outline
 def _older_than_leader_template(group: _Group) -> bool:
     """Return whether the leader pod was created from the worker template, before a ``leaderTemplate`` was added.
 
-    The evidence is a segment size above 1, which a single pod cannot fill.
+    The evidence is an annotation for groups of several co-located pods, which a single pod cannot fill.
     """
     template = outlines.annotations(group.template.get("leaderTemplate") or {})
     leaders = [indexed.pod.annotations for indexed in group.indexed_pods if indexed.index == 0]
@@ -494,7 +494,10 @@ def _exclusively(part: outlines.RoleOutline, segment: gangs.Segment | None) -> o
 
 
 def _segment(group: _Group, level: str) -> gangs.Segment | None:
-    """Return the subgroup size and level as a `Segment`, or None. Without a level, subgroups do not affect placement."""
+    """Return the constraint that keeps each subgroup in one domain of `level`, or None.
+
+    Without a level, subgroups do not affect placement.
+    """
     policy = group.template.get("subGroupPolicy") or {}
     size = outlines.amount(
         policy.get("subGroupSize"), 0, group.where, "spec.leaderWorkerTemplate.subGroupPolicy.subGroupSize"

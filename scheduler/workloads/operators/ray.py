@@ -91,7 +91,7 @@ def _in_replicas(members: Sequence[pods.Pod], least: int, tasks: task_minimums.T
 
 @dataclass(frozen=True, slots=True)
 class _RayCluster:
-    """Adapts a RayCluster to `task_minimums.Partitioned`, with each multi-host replica as a subgroup.
+    """Presents a RayCluster as a pod group in which each multi-host replica is an all-or-nothing subgroup.
 
     The tasks are `named` if the pod group declares any, and otherwise the single-host worker groups in `needed`.
     """

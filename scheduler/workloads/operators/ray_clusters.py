@@ -155,7 +155,7 @@ def _replicas(group: JsonObject, where: str, members: Sequence[pods.Pod], least:
 
 
 def _needed(part: outlines.RoleOutline) -> outlines.RoleOutline:
-    """Mark a replica's role as required, and make it one segment so that it also joins a running gang all at once."""
+    """Mark a multi-host Ray replica's role as required, and make its pods start all at once even in a running gang."""
     has_segments = any(key in part.annotations for key in OWN_SEGMENTS)
     return replace(part, optional=False, segment=None if has_segments else gangs.Segment(part.full, roles.ANYWHERE))
 

@@ -221,7 +221,7 @@ class PodGroup(group_objects.PodGroup):
 def hold_for_queue(
     cluster: holds.ClusterView, workload: observed_gangs.ObservedGang, now: float
 ) -> holds.Verdict | None:
-    """Hold a gang while the Queue that its PodGroup names is not open."""
+    """Make a gang wait while the Volcano Queue that its PodGroup names is not open."""
     queue = batch_pod_groups.closed_queue((member.pod for member in workload.members), cluster.objects)
     return holds.wait(workload, queue, release=True) if queue else None
 
@@ -276,7 +276,10 @@ class Volcano(interfaces.BatchScheduler):
 
 
 def _cooldown_s(pod: pods.Pod) -> float | None:
-    """Return a pod's Volcano cooldown in seconds, or None if unset or invalid. As in Volcano, the label takes precedence."""
+    """Return for how many seconds after its start Volcano protects a pod from preemption, or None if unset or invalid.
+
+    As in Volcano, the label takes precedence over the annotation.
+    """
     return group_objects.duration_s(pod.labels.get(COOLDOWN, pod.annotations.get(COOLDOWN)))
 
 

@@ -9,7 +9,7 @@ from scheduler.workloads.operators.spark import applications, driver_gates, driv
 
 
 class Spark(interfaces.Operator):
-    """Adds holds that start Spark executors together and keep drivers from deadlocking each other's executors."""
+    """Delays Spark pods so that executors start together and drivers do not deadlock each other's executors."""
 
     task_labels = (applications.ROLE,)
     gang_holds = (executors.hold_for_executors, drivers.hold_for_earlier_executors)

@@ -27,7 +27,7 @@ class _Application:
 def hold_for_earlier_executors(
     cluster: holds.ClusterView, workload: observed_gangs.ObservedGang, now: float
 ) -> holds.Verdict | None:
-    """Hold a new Spark driver with GPUs if starting it could keep applications from ever getting all their executors.
+    """Delay a new Spark driver with GPUs if starting it could keep applications from ever getting all their executors.
 
     Other gangs are ignored, because they finish on their own. Lower-priority applications are ignored too.
     """
@@ -69,7 +69,7 @@ def hold_for_earlier_executors(
 
 
 def _application(cluster: holds.ClusterView, workload: observed_gangs.ObservedGang) -> _Application | None:
-    """Return a gang's held and missing GPUs as an `_Application`, or None unless it has a GPU driver and lacks executors."""
+    """Return the GPUs that a Spark application has and still needs, or None unless it has a GPU driver and lacks executors."""
     machine, whole = cluster.machine, _asked_milli(cluster, workload)
     if not whole or workload.gang is None:
         return None

@@ -16,7 +16,7 @@ NUMBER = "spark-exec-id"
 def hold_for_executors(
     cluster: holds.ClusterView, workload: observed_gangs.ObservedGang, now: float
 ) -> holds.Verdict | None:
-    """Hold a Spark application's first executors until as many exist as ``minResources`` implies, then require them all.
+    """Delay a Spark application's first executors until as many exist as ``minResources`` implies, then require them all.
 
     The driver creates executors in batches, one second apart. If it stops early, the existing ones are enough, because
     ``minResources`` may be hand-written.
