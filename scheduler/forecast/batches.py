@@ -40,8 +40,8 @@ Asked = tuple[str, str, tuple[gangs.Role, ...]]
 class Differences:
     """How much the run times of identical gangs differ within and between batches, on a logarithmic scale.
 
-    `within` and `between` are moving averages, and `pairs` is the number of samples in `within`. `firsts_s` has the
-    first run time of each recent batch, oldest first.
+    A batch is a set of identical gangs that were submitted together. `within` and `between` are moving averages, and
+    `pairs` is the number of samples in `within`. `firsts_s` has the first run time of each recent batch, oldest first.
     """
 
     within: float = 0.0
@@ -51,7 +51,10 @@ class Differences:
 
     @property
     def are_alike(self) -> bool:
-        """Whether run times are clearly more similar within a batch than between batches. True while data is scarce."""
+        """Whether run times are clearly more similar within a batch than between batches. True while data is scarce.
+
+        A batch is a set of identical gangs that were submitted together.
+        """
         return self.pairs < PAIRS or self.within < ALIKE * self.between
 
 
@@ -83,7 +86,8 @@ class Batches:
     def ended(self, gang: gangs.Gang, ran_s: float) -> None:
         """Update the batch statistics with a finished gang's run time.
 
-        A batch's first run is compared with an earlier batch, and its second run with its first.
+        A batch is a set of identical gangs that were submitted together. A batch's first run is compared with an
+        earlier batch, and its second run with its first.
         """
         asked, batch = (gang.tenant, gang.template, gang.roles), self._of.get(gang.name, gang.name)
         known = self._differences.pop(asked, Differences())
@@ -100,7 +104,10 @@ class Batches:
         remember(self._differences, asked, known)
 
     def of(self, name: str) -> str:
-        """Return the ID of a gang's batch, or the gang's own name if the batch's run times are unrelated."""
+        """Return the ID of a gang's batch, or the gang's own name if the batch's run times are unrelated.
+
+        A batch is a set of identical gangs that were submitted together.
+        """
         batch = self._of.get(name, name)
         return name if batch in self._mixed else batch
 

@@ -107,7 +107,7 @@ def _beside(wanted: Sequence[gangs.Gang], number: int) -> gangs.Gang:
 
 
 def _by_counts(machine: decision_machine.Machine, gang: gangs.Gang, copies: equal_gangs.Copies) -> Capacity | None:
-    """Compute the capacity forecast from resource counts alone, or return None if it needs a simulation.
+    """Compute how many copies of a gang fit now and when one more will, by counting; None if that needs a simulation.
 
     That is the case if other gangs may interfere, or for MIG, where the remaining capacity depends on the placement.
     """
@@ -134,9 +134,9 @@ def _by_counts(machine: decision_machine.Machine, gang: gangs.Gang, copies: equa
 def _together(
     machine: decision_machine.Machine, gang: gangs.Gang, number: int
 ) -> tuple[Capacity, decision_machine.Machine] | None:
-    """Simulate exactly `number` copies starting, by submitting them as one segmented gang to a copy of the machine.
+    """Simulate exactly `number` copies of a gang starting, by submitting them as one gang to a copy of the scheduler.
 
-    Returns the result and that machine, or None if they do not all start or one more starts too.
+    Returns the result and that scheduler state, or None if they do not all start or one more starts too.
     """
     trial, joined = machine.copy(), equal_gangs.joined(_copied(gang, 0), number)
     trial.handle(events.GangSubmitted(joined), machine.now)
@@ -148,7 +148,7 @@ def _together(
 
 
 def _refusal(answer: Sequence[effects.Effect], gang: gangs.Gang, copied: gangs.Gang) -> reasons.Rejection:
-    """Extract the rejection of `copied` from a list of effects, and rename it to `gang`."""
+    """Extract the rejection of `copied` from a list of scheduling decisions, and rename it to `gang`."""
     [refusal] = [
         replace(effect.rejection, gang=gang.name)
         for effect in answer
@@ -160,7 +160,7 @@ def _refusal(answer: Sequence[effects.Effect], gang: gangs.Gang, copied: gangs.G
 def _submitted(
     machine: decision_machine.Machine, gang: gangs.Gang, most: int
 ) -> tuple[Capacity, decision_machine.Machine]:
-    """Submit up to `most` copies of a gang to a copy of the machine until one waits; return the result and that machine."""
+    """Simulate submitting up to `most` copies of a gang until one waits; return the result and the simulated state."""
     trial = machine.copy()
     evicted: dict[str, None] = {}
     for number in range(most):
@@ -179,13 +179,13 @@ def _loses_pods(effect: effects.Effect) -> bool:
 
 
 def startable(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> int:
-    """Return how many copies of a gang would start now, up to `most`, without changing the machine."""
+    """Return how many copies of a gang would start now, up to `most`, without changing the scheduling state."""
     counted = equal_gangs.count(machine, _copied(gang, 0), most)
     return _submitted(machine, gang, most)[0].now if counted is None else counted
 
 
 def start_together(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], number: int) -> bool:
-    """Return whether `number` copies of every wanted gang would all start now, without changing the machine."""
+    """Return whether `number` copies of every wanted gang would all start now, without changing the scheduling state."""
     leaders = [gang.name for gang in wanted if any(role.followers for role in gang.roles)]
     trial, copies = machine.copy(), [_copied(gang, copied, leaders) for gang in wanted for copied in range(number)]
     for copied in copies:
@@ -197,7 +197,10 @@ def start_together(machine: decision_machine.Machine, wanted: Sequence[gangs.Gan
 
 
 def _copied(gang: gangs.Gang, number: int, leaders: Sequence[str] = ()) -> gangs.Gang:
-    """Return a uniquely named copy of a gang. Its parents in `leaders` are replaced by their copies of the same number."""
+    """Return a uniquely named copy of a gang.
+
+    If its pods follow a leader gang named in `leaders`, the copy follows that gang's copy with the same number.
+    """
     parents = tuple(f"{name}{COPY}{number}" if name in leaders else name for name in gang.parents)
     return replace(gang, name=f"{gang.name}{COPY}{number}", parents=parents)
 

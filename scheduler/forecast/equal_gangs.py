@@ -24,7 +24,7 @@ from scheduler.snapshot import snapshots
 def count(machine: decision_machine.MachineView, gang: gangs.Gang, most: int) -> int | None:
     """Return how many copies of a gang would start now, up to `most`, or None if counting alone cannot decide.
 
-    The gang's name must be new to the machine.
+    The gang's name must differ from those of all waiting and running gangs.
     """
     if engine.never(gang, machine.scoring) is not None:
         return 0
@@ -72,7 +72,7 @@ def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> "Copies | N
 
 
 def joined(gang: gangs.Gang, number: int) -> gangs.Gang:
-    """Merge `number` copies of a single-role gang into one gang, with a segment at the required level for each copy."""
+    """Merge `number` copies of a single-role gang into one, in which each copy's pods still share their required domain."""
     [role] = gang.roles
     level = gang.constraint.required or role.constraint.required
     segment = gangs.Segment(level=level, size=role.count) if level and role.count > 1 else None
@@ -144,7 +144,7 @@ def is_plain(gang: gangs.Gang) -> bool:
 
 
 def _rests(machine: decision_machine.MachineView) -> bool:
-    """Return whether the machine is settled: another scheduling pass would start, evict and reserve nothing."""
+    """Return whether the scheduler is settled: another scheduling pass would start, evict and reserve nothing."""
     config, queue, now = machine.config, machine.queue, machine.now
     if config.mode not in ("skip", "quick") or config.preempt or config.defragment:
         return False

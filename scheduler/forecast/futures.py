@@ -26,7 +26,7 @@ NO_GANG = -1
 
 @dataclass(slots=True, eq=False)
 class Future:
-    """A discrete-event simulation that runs a decision machine forward in virtual time.
+    """A discrete-event simulation that runs the scheduler's decision logic forward in virtual time.
 
     Parameters
     ----------
@@ -88,7 +88,7 @@ class Future:
                     yield self._handle(events.GangCancelled(name), time)
 
     def _handle(self, event: events.Event, time: float) -> tuple[float, list[str]]:
-        """Feed one event to the machine, confirm the starts and schedule their ends; return the time and the started gangs."""
+        """Simulate one event, confirm the gang starts and schedule their ends; return the time and the started gangs."""
         self.now = max(self.now, time)
         names = []
         for effect in self.machine.handle(event, self.now):

@@ -46,7 +46,7 @@ class PastForecasts:
         return calibrated
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], now: float) -> None:
-        """Update the calibration for each gang that the effects start, and drop the forecasts of gangs that are gone."""
+        """Calibrate the forecast intervals with each gang that starts, and drop the forecasts of gangs that are gone."""
         if isinstance(event, events.GangCancelled | events.GangFinished):
             self._reported.pop(event.name, None)
         for effect in follows:
@@ -61,6 +61,6 @@ class PastForecasts:
 
 
 def _moved(reach: float, outside: bool) -> float:
-    """Return a bound's stretch factor after one start: larger if the start was outside that bound, otherwise smaller."""
+    """Update the factor that widens one bound of start time forecasts: up if a start was outside it, otherwise down."""
     share = start_times.SHARES[0]
     return min(FARTHEST, max(1 / FARTHEST, reach * math.exp(STEP * (outside - share))))

@@ -68,7 +68,7 @@ class PastGangs:
             self._running[holding.gang.name] = holding.gang, now - holding.ran_s(now)
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], now: float) -> None:
-        """Update the history from one machine event and its effects: submissions, starts, evictions and finishes."""
+        """Update the history from one event and the resulting decisions: submissions, starts, evictions and finishes."""
         match event:
             case events.GangSubmitted(gang):
                 self._submitted(gang, now)
@@ -84,14 +84,20 @@ class PastGangs:
                 self._running.pop(effect.gang.name, None)
 
     def _submitted(self, gang: gangs.Gang, now: float) -> None:
-        """Record a submission, assign it to a batch, and drop the oldest submissions beyond the limits."""
+        """Record a submission, assign it to a batch, and drop the oldest submissions beyond the limits.
+
+        A batch is a set of identical gangs that were submitted together.
+        """
         self._latest.append((now, gang))
         while len(self._latest) > LATEST or self._latest[0][0] < now - LONGEST_S:
             self.since = self._latest.popleft()[0]
         self._batches.submitted(gang, now)
 
     def _ended(self, gang: gangs.Gang, ran_s: float) -> None:
-        """Record a finished gang's run time under its batch, and the batch under the gang's categories."""
+        """Record a finished gang's run time for its batch, and index the batch by the gang's tenant, template and size.
+
+        A batch is a set of identical gangs that were submitted together.
+        """
         batch, ran_s = self.batch(gang.name), max(1.0, ran_s)
         self._batches.ended(gang, ran_s)
         batches.remember(self._ran_s, batch, (*self._ran_s.pop(batch, ()), ran_s))
@@ -105,7 +111,10 @@ class PastGangs:
         return f"{self._batches.of(first)}{again}{number}"
 
     def runs(self, gang: gangs.Gang, ran_s: float) -> list[float]:
-        """Return sorted sample run times above `ran_s` for a gang, from its batch or else from similar batches, or []."""
+        """Return sorted sample run times above `ran_s` for a gang, from its batch or else from similar batches, or [].
+
+        A batch is a set of identical gangs that were submitted together.
+        """
         own = [seconds for seconds in self._ran_s.get(self.batch(gang.name), ()) if seconds > ran_s]
         if own:
             return sorted(own)

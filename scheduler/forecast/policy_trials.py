@@ -101,7 +101,7 @@ class Comparison:
 
 @dataclass(slots=True, eq=False)
 class Side:
-    """One of the two simulations in a policy comparison: a machine, and the starts that it has decided.
+    """One of the two simulations that compare scoring policies: a copy of the scheduler, and the gangs that it started.
 
     `submitted` lists each gang with its submission time, and may repeat a name. `starts` is keyed by index into it.
     """
@@ -117,7 +117,7 @@ class Side:
         self.take(Step(self.machine.now, 0, events.PoliciesChanged(self.machine.scoring.assignment)))
 
     def take(self, step: Step) -> None:
-        """Advance the simulation to a step's time, then feed its event to the machine, adapted to this side's state."""
+        """Advance the simulation to a recorded event's time, then apply the event, adapted to the simulated state."""
         self.advance(step.now, step.order)
         event = step.event
         match event:
@@ -136,7 +136,7 @@ class Side:
         self._decide(event, step.now)
 
     def advance(self, now: float, order: int = 0) -> None:
-        """Process the gang completions and machine timers that come before `now`."""
+        """Process the gang completions and scheduler timers that come before `now`."""
         ticked = -math.inf
         while True:
             tick, end = self.machine.next_tick(), self._ends[0][:2] if self._ends else (math.inf, 0)
@@ -217,7 +217,10 @@ class Trial:
 
     @classmethod
     def of(cls, machine: decision_machine.Machine, change: Change, pods: Counter[requests.PodRequest]) -> "Trial":
-        """Start a comparison from two copies of a machine. `pods` is the request mix for measuring stranded GPUs."""
+        """Start a comparison of scoring policies on two copies of the scheduler, one of them with `change` applied.
+
+        `pods` is the request mix for measuring stranded GPUs, the free GPUs that such pods cannot use.
+        """
         frequent = Counter({request: count for request, count in pods.items() if request.gpus})
         target = targets.from_requests(frequent.most_common(KINDS_OF_PODS))
         return cls(Side(machine.copy()), Side(machine.copy(), change), _Stranded(target))
@@ -227,7 +230,7 @@ class Trial:
         self.after.take(step)
 
     def sample(self, now: float, order: int = 0) -> None:
-        """Advance both simulations to `now` and sample their stranded GPUs. The comparison reports the mean."""
+        """Advance both simulations to `now`, and sample the free GPUs that typical pods cannot use. The mean is reported."""
         self.before.advance(now, order)
         self.after.advance(now, order)
         before, after = self.before.machine.snapshot, self.after.machine.snapshot

@@ -35,7 +35,7 @@ SOON_S = 600.0
 
 @dataclass(frozen=True, slots=True)
 class Expected:
-    """A start time forecast on the machine's clock: the median and an 80 % interval. `latest` is infinite if unknown."""
+    """A forecast of a gang's start, on the scheduler's clock: median and 80 % interval. `latest` is infinite if unknown."""
 
     earliest: float
     median: float

@@ -71,7 +71,7 @@ def ways(fleet: topologies.Topology, gang: gangs.Gang) -> Iterator[tuple[str, ga
 
 
 def bound(fleet: topologies.Topology, gang: gangs.Gang, grants: Iterable[snapshots.Grant]) -> gangs.Gang:
-    """Return the gang restricted to devices whose `alike` attributes match the devices already in `grants`."""
+    """Restrict a gang whose devices must agree on attributes, such as the driver version, to the values in `grants`."""
     grant = next((grant for grant in grants if grant.mask or grant.nic_mask), None)
     if grant is None or not gang.alike:
         return gang

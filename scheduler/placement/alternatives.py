@@ -12,7 +12,7 @@ TRIES = 32
 
 @dataclass(frozen=True, slots=True)
 class Alternative:
-    """A variant of a gang in which one alternative has been chosen for every pod.
+    """A variant of a gang in which every pod has one of its alternative device requests (DRA's ``firstAvailable``).
 
     Attributes
     ----------
@@ -25,7 +25,7 @@ class Alternative:
 
 
 def exist(gang: gangs.Gang) -> bool:
-    """Return whether any pod of a gang has alternatives."""
+    """Return whether any pod of a gang has fallback device requests, as with DRA's ``firstAvailable``."""
     return any(role.request.alternatives for role in gang.roles)
 
 

@@ -76,6 +76,8 @@ HOST_NETWORK_MB_S = 3_125
 class Rates:
     """A topology's bandwidth tables by node shape and GPU mask, flattened with one offset per shape.
 
+    A node shape is the device layout that nodes with the same hardware share.
+
     Attributes
     ----------
     union : ndarray of int64
@@ -207,7 +209,7 @@ def _common_level(fabric_tree: trees.CompiledTree, first: Ints, last: Ints) -> I
 
 
 def _look_up(fleet: topologies.Topology, table: Rates, nodes: Ints, masks: Ints) -> tuple[Ints, Ints]:
-    """Return ring and NIC bandwidth of a GPU mask on every node."""
+    """Return, for the given GPUs of each node, the bandwidth of a ring collective among them and that of their NICs."""
     shape = fleet.shape[nodes]
     dense = table.dense[shape]
     if dense.all():
@@ -222,13 +224,13 @@ def _look_up(fleet: topologies.Topology, table: Rates, nodes: Ints, masks: Ints)
 
 @fleet_caches.per_fleet(1 << 14)
 def _large(fleet: topologies.Topology, shape: int, mask: int) -> tuple[int, int]:
-    """Return ring and NIC bandwidth of a mask of a shape that has no tables."""
+    """Compute the ring collective and NIC bandwidth of a set of GPUs, on a node type too large for lookup tables."""
     return fleet.shapes[shape].bandwidth(mask), outward(fleet.shapes[shape], mask)
 
 
 @lru_cache(maxsize=256)
 def _outward_table(tables: subsets.Subsets, gpus: int, network_mb_s: int, linked: bool) -> Ints:
-    """Tabulate `outward` for every GPU mask.
+    """Tabulate, for every subset of a node's GPUs, the bandwidth at which those GPUs reach other nodes.
 
     The cache is keyed by `tables`, because a `NodeShape` is recreated whenever its first node changes.
     """
@@ -241,7 +243,7 @@ def outward(shape: shapes.NodeShape, mask: int) -> int:
 
 
 def _uplink(shape: shapes.NodeShape) -> tuple[int, bool]:
-    """Return a node shape's configured network MB/s per GPU, and whether it has a working NIC with a published speed."""
+    """Return a node type's configured network MB/s per GPU, and whether it has a working NIC with a published speed."""
     linked = any(not (nic.link_down or nic.driver) for nic in shape.machine.nics)  # Other drivers publish no speed.
     return shape.machine.network_mb_s, linked
 
@@ -254,7 +256,7 @@ def _outward(tables: subsets.Subsets, network_mb_s: int, linked: bool, mask: int
 
 @fleet_caches.per_fleet(1)
 def unknown_links(fleet: topologies.Topology) -> NDArray[np.bool_]:
-    """Return for each node whether its links are unknown."""
+    """Return for each node whether the links between its GPUs are unknown."""
     return np.array([shape.machine.links is Links.UNKNOWN for shape in fleet.shapes], dtype=np.bool_)[fleet.shape]
 
 
@@ -271,7 +273,7 @@ def unions(
     nodes: Ints,
     gpus: Ints,
 ) -> Ints:
-    """Return the masks that pods with `gpus` GPUs in all would get on each of some nodes, as `device_choice.cut` decides.
+    """Return, for each of `nodes`, the bitmask of the free GPUs that pods with `gpus` GPUs in total would get there.
 
     Parameters
     ----------
@@ -291,7 +293,7 @@ def unions(
 
 
 def _unions(fleet: topologies.Topology, gpus: int, rule: scoring_policies.DeviceRule, row: int) -> Ints:
-    """Return `device_choice.union` of one shape for every number of GPUs and every free mask, flat."""
+    """Tabulate which GPUs pods would get on one node type, for every GPU count and set of free GPUs, as a flat array."""
     if rule == "best-subset":
         return fleet.shapes[row].best_table.astype(np.int64).ravel()
     table = np.zeros((gpus + 1, 1 << gpus), dtype=np.int64)

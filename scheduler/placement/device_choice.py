@@ -149,7 +149,7 @@ def _lowest(free: int, gpus: int, count: int) -> list[int]:
 
 
 def _order(tables: subsets.Subsets, mask: int) -> tuple[int, ...]:
-    """Return the ring order of a mask, () if it is the ascending one."""
+    """Return the GPUs of a bitmask in the order of their fastest ring for collectives, or () if that order is ascending."""
     ring = tables.ring(mask)
     return () if list(ring) == sorted(ring) else ring
 
@@ -166,7 +166,7 @@ def _share(
     rule: scoring_policies.DeviceRule,
     gpu: int,
 ) -> list[tuple[int, tuple[int, ...]]]:
-    """Choose a GPU for each of `count` pods that request a share. The preselected `gpu` applies only to the first."""
+    """Choose a GPU for each of `count` pods that request a fraction of one. The preselected `gpu` is only for the first."""
     free: list[int] = snapshot.gpu_free[node].tolist()
     suits = [g for g in range(len(free)) if int(pod.eligible[node]) >> g & 1]
     parts: list[tuple[int, tuple[int, ...]]] = []
@@ -245,7 +245,7 @@ def _one_by_one(
 def _agreeing(
     snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, count: int, rule: scoring_policies.DeviceRule
 ) -> list[snapshots.Grant]:
-    """Choose devices that fulfil the pod's constraints, pod by pod on a copy of the snapshot."""
+    """Choose devices on a node for `count` pods with ``matchAttribute`` or ``distinctAttribute`` constraints, in turn."""
     work, given, apart = snapshot.copy(), [], pod.groups is not None and pod.groups.parts_kinds
     for left in range(count, 0, -1):
         if apart:
@@ -278,7 +278,10 @@ def _agreeing(
 def _apart(
     work: snapshots.Snapshot, pod: demands.Demand, node: int, rule: scoring_policies.DeviceRule
 ) -> Iterator[snapshots.Grant]:
-    """Allocate one pod's GPUs and NICs in `work`, each from a different attribute group, and yield the partial grants."""
+    """Allocate one pod's GPUs and NICs in `work`, each from a different attribute group, and yield the partial grants.
+
+    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
+    """
     assert pod.groups is not None
     shape = int(work.topology.shape[node])
     bare = replace(pod.request, accelerators=(), resources=())
@@ -298,6 +301,7 @@ def _apart(
 def _groups_apart(work: snapshots.Snapshot, pod: demands.Demand, node: int) -> tuple[tuple[int, ...], tuple[int, ...]]:
     """Choose distinct attribute groups for one pod's GPUs and NICs so that the most further pods still fit.
 
+    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
     Groups with more free devices are tried first.
     """
     gpus, nics = device_capacity.devices_by_group(work, pod, np.array([node]))
@@ -318,10 +322,11 @@ def _groups_apart(work: snapshots.Snapshot, pod: demands.Demand, node: int) -> t
 def _sets(
     work: snapshots.Snapshot, pod: demands.Demand, node: int, rule: scoring_policies.DeviceRule, pods: int
 ) -> Iterator[snapshots.Grant]:
-    """Allocate one pod's devices in `work`, one constrained set at a time, and yield the partial grants.
+    """Allocate one pod's devices in `work` under its ``matchAttribute`` or ``distinctAttribute``, and yield each set.
 
-    A matching set comes from the attribute group with the best NICs, then the least free capacity that suffices.
-    Distinct devices come from the groups with the most free capacity. GPUs are chosen as if for `pods` pods, because a
+    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node. A
+    matching set comes from the attribute group with the best NICs, then the least free capacity that suffices. Distinct
+    devices come from the groups with the most free capacity. GPUs are chosen as if for `pods` pods, because a
     multi-part request could otherwise take GPUs that the next pod needs.
     """
     assert pod.groups is not None

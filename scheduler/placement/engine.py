@@ -96,7 +96,7 @@ def never(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None
 
 
 def _never_alike(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None:
-    """Return a permanent rejection if the gang can never fit with any value of its `alike` attributes, otherwise None."""
+    """Return a permanent rejection if the gang fits with no value of the attributes that its devices must share, or None."""
     each = [(words, never(way, score)) for words, way in alike_devices.ways(score.topology, gang)]
     refused = [(words, answer) for words, answer in each if answer is not None]
     if len(refused) < len(each):
@@ -192,7 +192,7 @@ def _place(search: searches.Search, gang: gangs.Gang) -> placements.Placement | 
 
 
 def _place_pod(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
-    """Place a gang of one pod by the pod rule."""
+    """Place a single-pod gang on the best-scoring node and choose its devices, or return why it fits nowhere."""
     snapshot, score = search.snapshot, search.score
     wanted = score.demand(gang.roles[0].request)
     choice = score.choose(snapshot, wanted, *search.interval)
@@ -333,7 +333,7 @@ class _Part:
 def _choose_parts(
     search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[_Part]
 ) -> dict[int, role_choice.Chosen] | None:
-    """Place all `parts` in one domain, trying each candidate domain with each role order. Return None on failure."""
+    """Place the roles in `parts` in one domain, trying each candidate domain with each role order; None on failure."""
     for domain in _common_domains(search, limit, parts)[:TRIES]:
         for order in _orders(search.inside(domain), parts):
             chosen = _fill_roles(search.on(search.snapshot.copy()).inside(domain), order)
@@ -358,7 +358,7 @@ def _orders(search: searches.Search, parts: Sequence[_Part]) -> Iterator[Sequenc
 
 
 def _joined(parts: Sequence[_Part]) -> list[_Part]:
-    """Reorder the roles so that all members of a group directly follow its first member."""
+    """Reorder the roles so that roles which must share a domain directly follow the first of them."""
     turns = {unit: turn for turn, unit in enumerate(dict.fromkeys(part.unit for part in parts))}
     return sorted(parts, key=lambda part: turns[part.unit])
 
@@ -378,7 +378,7 @@ def _fill_roles(search: searches.Search, order: Sequence[_Part]) -> dict[int, ro
 
 
 def _fill_unit(search: searches.Search, parts: Sequence[_Part]) -> dict[int, role_choice.Chosen] | None:
-    """Place one role in a domain, or the roles of a group in one domain inside it."""
+    """Place one role in the searched domain, or several roles that must stay together in one domain inside it."""
     if len(parts) > 1:
         return _choose_parts(search, _shared_limit(search, parts), [replace(part, shared=None) for part in parts])
     [part] = parts

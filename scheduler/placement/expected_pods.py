@@ -58,13 +58,13 @@ class ExpectedPod(pydantic.BaseModel):
 
 
 def target(pods: Iterable[ExpectedPod], fleet: topologies.Topology) -> targets.TargetWorkload:
-    """Convert a policy's expected pods into the `TargetWorkload` that scoring uses."""
+    """Convert a ScoringPolicy's ``expectedPods`` into the counted mix of requests for which scoring keeps capacity usable."""
     present = {gpu.model.name for shape in fleet.shapes for gpu in shape.machine.gpus}
     return targets.from_requests((each.request(present), each.count) for each in pods)
 
 
 def most_frequent(pods: Iterable[tuple[requests.PodRequest, int]]) -> tuple[ExpectedPod, ...]:
-    """Return the `MAX_KINDS` most frequent of the counted requests, skipping any that `ExpectedPod` cannot express."""
+    """Convert the most frequent pod requests to a ScoringPolicy's ``expectedPods``, skipping any that it cannot express."""
     counts: Counter[ExpectedPod] = Counter()
     for pod, count in pods:
         fields = {name: getattr(pod, name) for name in ExpectedPod.model_fields if name != "count"}

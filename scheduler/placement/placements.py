@@ -72,7 +72,7 @@ class Placement:
 
     @property
     def rivals(self) -> tuple[Candidate, ...]:
-        """Return `runners_up` for a single-role gang. Otherwise return (), since they were compared for only one role."""
+        """The next best domains or nodes for a single-role gang. Empty for several roles, as only one role was compared."""
         return self.runners_up if len(self.gang.roles) == 1 else ()
 
     @property

@@ -60,7 +60,7 @@ The GPU-model weights default to 0 because decision logs of earlier releases omi
 
 
 class Term(NamedTuple):
-    """What a weight does, in phrases for ``kubectl explain`` and the manual."""
+    """Describes one weight of a ScoringPolicy, in phrases for ``kubectl explain`` and the manual."""
 
     prefers: str
     raise_if: str
@@ -293,11 +293,11 @@ def expecting(chosen: ScoringPolicy, pods: Expected) -> ScoringPolicy:
 
 
 def pod_weights(chosen: ScoringPolicy) -> dict[str, int]:
-    """Return all weights of the pod rule: those of the document, defaults for the rest."""
+    """Return a policy's weights for scoring the nodes of a standalone pod, with defaults for the unset ones."""
     pods = chosen.spec.pods
     return POD_WEIGHTS.get(pods.rule, {}) | pods.weights
 
 
 def gang_weights(gangs: GangScoring) -> dict[str, int]:
-    """Return all weights of the domain rule: those of the document, defaults for the rest."""
+    """Return a policy's weights for scoring the placements of a gang, with defaults for the unset ones."""
     return GANG_WEIGHTS.get(gangs.domains, {}) | gangs.weights

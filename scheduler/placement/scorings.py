@@ -132,7 +132,7 @@ class Scoring:
         return Scoring(chosen, self.topology, self.target, replace(self.tables, weights=weights), self.seed)
 
     def demand(self, pod: requests.PodRequest) -> demands.Demand:
-        """Return the request compiled for this topology, from the cache if possible."""
+        """Return a pod's request resolved against the cluster, with the eligible GPUs of each node. The result is cached."""
         demand = self._demands.get(pod)
         if demand is None:
             if len(self._demands) >= MAX_DEMANDS:
@@ -202,7 +202,7 @@ class Scoring:
         return tuple((name, term) for name, term in terms.items() if term) or (("cost", chosen.cost),)
 
     def grant(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, chosen: NodeChoice) -> snapshots.Grant:
-        """Return a standalone pod's grant on the chosen node: the chosen GPU for a share, or else the lowest free GPUs.
+        """Return a standalone pod's allocation on the chosen node: the chosen GPU for a fraction, else the lowest free GPUs.
 
         The published experiments use this rule. The engine's own rules, which consider links and NICs, are in
         `device_choice`.
@@ -240,7 +240,7 @@ class Scoring:
         return sum(self._openings(snapshot, wanted), nothing)
 
     def _openings(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> Iterator[NDArray[np.int64]]:
-        """Yield, for each priced node size larger than the pod, a per-node array with the scarcity price on its empty nodes."""
+        """Yield per-node penalties for putting the pod on a scarce empty node, one array for each node size above the pod's."""
         if self.policy.spec.pods.rule != "opportunity-cost" or not wanted.gpus:
             return
         if self._opened is None or self._opened.snapshot is not snapshot:

@@ -105,9 +105,10 @@ def _blocks(weight: Weights, gpus: tuple[int, ...]) -> Iterator[tuple[int, ...]]
 
 
 def _chain(weight: Weights, blocks: Iterable[tuple[int, ...]]) -> tuple[int, ...]:
-    """Concatenate the blocks, permuting each to maximize the total weight between neighbours. Ties go to low indexes.
+    """Join groups of GPUs into one list, ordering each to maximize the link strength between neighbours.
 
-    Only a block's last GPU affects the next block, so one best prefix is stored for each last GPU.
+    Ties go to low indexes. Only a block's last GPU affects the next block, so one best prefix is stored for each last
+    GPU.
     """
     best: list[tuple[int, ...]] = [()]
     for block in blocks:

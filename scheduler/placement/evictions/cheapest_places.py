@@ -72,7 +72,8 @@ def _first(
 ) -> tuple[victim_search.Running, ...]:
     """Return the first victim set with which the gang fits, without its unnecessary victims, or () if there is none.
 
-    The sets must be checked because they come from pod counts, which ignore segments.
+    The sets must be checked because they come from pod counts, which ignore that some groups of pods must share a
+    domain.
     """
     try:
         enough = next((victims for victims in sets if fits(victim_search.without(snapshot, victims))), ())
@@ -86,7 +87,7 @@ def _promising(
 ) -> list[int]:
     """Return up to `NODES` of `rows` with the lowest estimated eviction cost for one more pod.
 
-    The estimate is the missing milli-GPUs times the mean price of the node's victims.
+    The estimate is the missing milli-GPUs times the mean eviction cost of the node's victims.
     """
     if len(rows) <= NODES:
         return list(rows.tolist())

@@ -82,7 +82,7 @@ def of(
     rows: Collection[int],
     most: device_capacity.Counts,
 ) -> list[NodeHeadroom]:
-    """Return a `NodeHeadroom` for each of `rows` that hosts a gang of `movable`.
+    """Tabulate the free resources, and those of each candidate victim, for each node in `rows` that runs a candidate.
 
     `most` gives the pods that fit on each node if all those gangs are evicted.
     """

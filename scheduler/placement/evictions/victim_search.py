@@ -82,13 +82,13 @@ class Running:
 
     @property
     def burden(self) -> int:
-        """Return an integer that orders victims by price, then by the number of violated PodDisruptionBudgets."""
+        """Return an integer that orders victims by eviction cost, then by the number of violated PodDisruptionBudgets."""
         return self.price * BUDGETS + min(self.broken, BUDGETS // 1000)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Pool:
-    """The candidate victims, with their grants as arrays.
+    """The running gangs that may be evicted, with the node and GPU amount of each of their pods as arrays.
 
     Attributes
     ----------
@@ -241,7 +241,7 @@ def _inside(snapshot: snapshots.Snapshot, movable: Pool, domain: int) -> list[Ru
 
 
 def _cheaper(inside: Sequence[Running], ceiling: int) -> Iterator[tuple[Running, ...]]:
-    """Yield the sets that cost less than the ceiling, cheapest first, then smallest, then in order."""
+    """Yield the victim sets with an eviction cost below `ceiling`: cheapest first, then smallest, then in order."""
     sets = [
         (sum(victim.burden for victim in chosen), size, chosen)
         for size in range(1, len(inside) + 1)

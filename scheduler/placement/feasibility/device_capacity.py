@@ -108,6 +108,7 @@ def sets_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part 
 def pods_apart(gpus: Counts, nics: Counts, own_gpus: int, own_nics: int) -> Counts:
     """Return how many pods fit on each node if no pod may have two devices from the same attribute group.
 
+    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
     `gpus` and `nics` count the free devices by node and group. Each pod needs `own_gpus` and `own_nics`.
 
     Notes
@@ -123,7 +124,10 @@ def pods_apart(gpus: Counts, nics: Counts, own_gpus: int, own_nics: int) -> Coun
 
 
 def devices_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part) -> tuple[Counts, Counts]:
-    """Count the available GPUs and NICs separately, by node and attribute group, for a pod with a distinct constraint."""
+    """Count the available GPUs and NICs separately, by node and attribute group, for a pod with a distinct constraint.
+
+    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
+    """
     assert pod.groups is not None
     rules = replace(pod.groups.rule, nics=False), replace(pod.groups.rule, gpus=False)
     gpus, nics = (sets_by_group(snapshot, replace(pod, groups=replace(pod.groups, rule=rule)), part) for rule in rules)
@@ -131,8 +135,9 @@ def devices_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Pa
 
 
 def sets_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
-    """Count the device sets that each attribute group can supply, as an array of shape (nodes of `part`, groups).
+    """Count how many of a pod's sets of matching devices fit, by node of `part` and by attribute group.
 
+    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
     Under a distinct constraint, single devices are counted instead of sets.
     """
     assert pod.groups is not None

@@ -57,20 +57,29 @@ class Bounds:
 
     @property
     def spreads(self) -> tuple[tuple[int, int], ...]:
-        """Return ``(level, maximum pods per domain)`` for the spread constraint and every cap."""
+        """The role's limits on pods per domain, as ``(level, maximum pods)`` pairs."""
         return self.caps if self.spread == NO_LEVEL else ((self.spread, self.max_pods), *self.caps)
 
     @property
     def segments(self) -> tuple[tuple[int, int], ...]:
-        """Return the level and size of all segments, the largest first."""
+        """Return the level and size of all segments, the largest first.
+
+        A segment is a group of consecutive pods of a role that must share one domain.
+        """
         return ((self.segment, self.segment_size), *self.inner)
 
     def unit(self, level: int) -> int:
-        """Return the size of the largest segment that cannot be split across domains of `level`, or 1 if there is none."""
+        """Return the size of the largest segment that cannot be split across domains of `level`, or 1 if there is none.
+
+        A segment is a group of consecutive pods of a role that must share one domain.
+        """
         return max((size for own, size in self.segments if own >= level), default=1)
 
     def with_segments(self, segments: Sequence[tuple[int, int]]) -> "Bounds":
-        """Return a copy with the given ``(level, size)`` segments, largest first. An empty sequence removes them."""
+        """Return a copy with the given ``(level, size)`` segments, largest first. An empty sequence removes them.
+
+        A segment is a group of consecutive pods of a role that must share one domain.
+        """
         (level, size), *inner = segments or ((NO_LEVEL, 1),)
         return replace(self, segment=level, segment_size=size, inner=tuple(inner))
 
@@ -140,6 +149,8 @@ class Capacity:
 
 def capacity(fabric_tree: trees.CompiledTree, counts: node_capacity.Counts | Ints, limit: Bounds) -> Capacity:
     """Compute how many pods of a role fit in every domain, applying spread limits and segments to per-node counts.
+
+    A segment is a group of consecutive pods of a role that must share one domain.
 
     Parameters
     ----------
@@ -225,7 +236,7 @@ def largest(fabric_tree: trees.CompiledTree, held: Capacity, within: int = 0) ->
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Family:
-    """Children and orders of the domains of one tree.
+    """Lookup tables for the topology tree: each domain's children, alphabetical rank and node index.
 
     Attributes
     ----------

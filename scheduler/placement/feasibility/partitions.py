@@ -18,7 +18,7 @@ STATES = devices.MEDIA_BIT << 1
 
 @lru_cache(maxsize=512)
 def capacity_table(placements: tuple[int, ...]) -> NDArray[np.int32]:
-    """Return how many instances still fit on a GPU, for every mask of used slices.
+    """Return how many MIG instances of one profile still fit on a GPU, for every mask of used slices.
 
     Parameters
     ----------
@@ -40,7 +40,10 @@ def capacity_table(placements: tuple[int, ...]) -> NDArray[np.int32]:
 
 @lru_cache(maxsize=512)
 def capacity_by_gpu(layouts: demands.Layouts, width: int) -> NDArray[np.int32]:
-    """Return how many instances still fit, by GPU and used slices, shape (width, 512). GPUs without the profile have 0."""
+    """Tabulate how many MIG instances of a profile still fit, by GPU and by mask of used slices, shape (width, 512).
+
+    GPUs without the profile have 0.
+    """
     tables = np.zeros((width, STATES), dtype=np.int32)
     for among, placements in layouts:
         tables[[gpu for gpu in range(width) if among >> gpu & 1]] = capacity_table(placements)
@@ -48,7 +51,10 @@ def capacity_by_gpu(layouts: demands.Layouts, width: int) -> NDArray[np.int32]:
 
 
 def capacity_left(pod: demands.Demand, shape: NDArray[np.integer], used: NDArray[np.integer]) -> NDArray[np.int32]:
-    """Return how many instances still fit on each GPU of some nodes, given their shapes (n,) and used slices (n, G)."""
+    """Return how many MIG instances of the pod's profile still fit on each GPU of some nodes.
+
+    `shape` has the hardware type index of each node, and `used` the mask of used slices of each GPU.
+    """
     if all(len(layouts) < 2 for layouts in pod.layouts):  # In this common case, one table per shape is faster.
         return np.asarray(np.stack([capacity_table(placements) for placements in pod.partitions])[shape[:, None], used])
     width = used.shape[1]
@@ -72,7 +78,7 @@ def worth(model: devices.GpuModel) -> NDArray[np.int32]:
 
 @lru_cache(maxsize=512)
 def worths(shape: shapes.NodeShape) -> tuple[tuple[int, ...], ...]:
-    """Return the `worth` table of each GPU of a node shape, as tuples of Python integers."""
+    """Return, for each GPU of a node type, a table that scores its remaining MIG capacity by the mask of used slices."""
     return tuple(tuple(worth(gpu.model).tolist()) for gpu in shape.machine.gpus)
 
 
@@ -111,14 +117,17 @@ def choose(
 
 
 def cost(shape: shapes.NodeShape, used: Sequence[int], place: tuple[int, int]) -> tuple[bool, int, int]:
-    """Return the sort key by which `choose` ranks a ``(GPU, slice mask)`` position. Lower is better."""
+    """Return the sort key of a ``(GPU, slice mask)`` position for a MIG instance. Lower is better.
+
+    Already partitioned GPUs come first, then the least loss of remaining MIG capacity, then the lowest GPU.
+    """
     gpu, mask = place
     table = worths(shape)[gpu]
     return not used[gpu], table[used[gpu]] - table[used[gpu] | mask], gpu
 
 
 def first(used: Sequence[int], usable: int, placements: tuple[int, ...]) -> tuple[int, int] | None:
-    """Return ``(GPU, slice mask)`` of the lowest GPU and, on it, the lowest start that is free: DRA's first fit.
+    """Return the first-fit ``(GPU, slice mask)`` for a MIG instance: lowest GPU, then lowest free slice; or None.
 
     As in `choose`, a start that would spoil a second instance of the profile is passed over.
     """

@@ -94,7 +94,10 @@ def sums(
 
 
 def smallest(gang: gangs.Gang) -> list[int]:
-    """Return the pod count of each role at the gang's minimum size, rounded up to whole segments."""
+    """Return the pod count of each role at the gang's minimum size, rounded up to whole segments.
+
+    A segment is a group of consecutive pods of a role that must share one domain.
+    """
     counts: list[int] = []
     left = gang.minimum
     for role in gang.roles:
@@ -105,7 +108,10 @@ def smallest(gang: gangs.Gang) -> list[int]:
 
 
 def parts(gang: gangs.Gang) -> Iterator[list[int]]:
-    """Yield the pod counts per role of every prefix of the gang's ranks, in whole segments, smallest first."""
+    """Yield the pod counts per role for each size to which a gang can be cut from its highest ranks, smallest first.
+
+    A segment, a group of pods that must share one domain, is never split.
+    """
     counts = [0] * len(gang.roles)
     for row, role in enumerate(gang.roles):
         step = role.segment.size if role.segment else 1

@@ -33,7 +33,7 @@ def _never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | 
 
 
 def least(request: requests.PodRequest, compiled: Callable[[requests.PodRequest], demands.Demand]) -> demands.Demand:
-    """Merge a request's alternatives into a lower bound for `short`: the smallest amounts, and all eligible GPUs."""
+    """Merge a pod's alternative requests into a lower bound: the smallest amounts, and every GPU that any accepts."""
     each = [compiled(pod) for pod in (request, *request.alternatives)]
     return replace(
         each[0],

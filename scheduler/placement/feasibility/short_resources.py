@@ -123,7 +123,7 @@ def inside(snapshot: snapshots.Snapshot, domain: int) -> NDArray[np.int32]:
 
 
 def _limits(snapshot: snapshots.Snapshot, pod: demands.Demand, domain: int) -> Limits:
-    """Return the pod's per-resource limits, with zeros for the nodes outside `domain`."""
+    """Return, for each requested resource, how many such pods it allows on each node, with zeros outside `domain`."""
     every = node_capacity.limits(snapshot, pod)
     if not domain:
         return list(every)

@@ -81,7 +81,7 @@ def _inner(fabric_tree: trees.CompiledTree, role: gangs.Role, vertex: int, count
 
 
 def _fixed(fabric_tree: trees.CompiledTree, grants: tuple[snapshots.Grant, ...]) -> role_choice.Chosen:
-    """Wrap grants in preassigned domains as a `Chosen`, without score terms or runners-up."""
+    """Wrap pod allocations in preassigned domains as a role's placement result, without scores or runners-up."""
     nodes, pods = np.unique([grant.node for grant in grants], return_counts=True)
     return role_choice.Chosen(
         packs.Pack(domain_capacity.common(fabric_tree, int(nodes[0]), int(nodes[-1])), nodes, pods), grants
@@ -116,7 +116,7 @@ def _beside(fabric_tree: trees.CompiledTree, required: str, node: int, within: i
 
 
 def _by_role(answer: placements.Placement) -> dict[str, role_choice.Chosen]:
-    """Split a placement into one `Chosen` per role name."""
+    """Split a gang's placement into the nodes and devices of each role, by role name."""
     roles, first = {}, 0
     for role in answer.gang.roles:
         grants = answer.grants[first : first + role.count]

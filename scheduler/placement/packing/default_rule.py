@@ -31,14 +31,14 @@ WIDE_MANNERS: tuple[packs.Manner, ...] = ("fewest", "even")
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Scored:
-    """A candidate distribution of pods over nodes, with its price."""
+    """A candidate distribution of pods over nodes, with its placement cost. Lower is better."""
 
     pack: packs.Pack
     price: gang_prices.Price
 
 
 def ranked(search: searches.Search, pod: demands.Demand, held: domain_capacity.Capacity, need: int) -> list[Scored]:
-    """Return priced candidate distributions of `need` pods over nodes, cheapest first, or [] if the role does not fit.
+    """Return scored candidate distributions of `need` pods over nodes, cheapest first, or [] if the role does not fit.
 
     Parameters
     ----------
@@ -75,7 +75,10 @@ def ranked(search: searches.Search, pod: demands.Demand, held: domain_capacity.C
 def _candidates(
     search: searches.Search, pod: demands.Demand, held: domain_capacity.Capacity, need: int
 ) -> Iterator[packs.Pack]:
-    """Yield the candidate distributions of `need` pods over nodes, as described in `ranked`."""
+    """Yield candidate distributions of `need` pods over nodes, for scoring.
+
+    They use the smallest domains that fit, then only the nodes of each GPU model, then only the emptiest nodes.
+    """
     tree = search.tree
     dear = packs.dearness(search.snapshot)
     vertices = _ordered(search, held, need, dear)
@@ -122,7 +125,7 @@ def _ordered(
 
 
 def _distinct(candidates: Iterable[packs.Pack]) -> Iterator[packs.Pack]:
-    """Yield packs without those that equal an earlier one."""
+    """Yield the candidate distributions of pods over nodes, without duplicates."""
     seen: set[tuple[bytes, bytes]] = set()
     for pack in candidates:
         key = pack.nodes.tobytes(), pack.pods.tobytes()

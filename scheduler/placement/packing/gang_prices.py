@@ -25,7 +25,7 @@ TERMS = ("bandwidth", "nodes", "domains", "span")
 
 @dataclass(frozen=True, slots=True)
 class Price:
-    """Price of one pack: the weighted sum of its terms, the terms, and the predicted bandwidth in MB/s."""
+    """The cost of one distribution of pods over nodes: weighted total, components, and predicted bandwidth in MB/s."""
 
     total: int
     terms: placements.Terms
@@ -99,7 +99,7 @@ def prices(
     gangs: scoring_policies.GangScoring,
     tiers: bandwidths.Tiers,
 ) -> list[Price]:
-    """Price several packs of one role at once.
+    """Score several candidate distributions ("packs") of one role's pods over nodes. A lower price is better.
 
     Notes
     -----
@@ -108,7 +108,8 @@ def prices(
     * ``bandwidth``: GPUs of the pack times the per mille by which its predicted bandwidth falls short of
       `best_possible`.
     * ``nodes``: loss of `FreePrices.node`, from the free GPUs before to those after.
-    * ``domains``: for every domain strictly between root and node, loss of `FreePrices.domain`, from its untouched nodes
+    * ``domains``: for every domain strictly between root and node, loss of `FreePrices.domain`, from its untouched
+      nodes
       before to those after.
     * ``span``: 1000 for each node and for each domain strictly between root and node.
 
@@ -135,14 +136,17 @@ def prices(
 
 
 def with_terms(price: Price, more: placements.Terms, weights: Sequence[int]) -> Price:
-    """Return `price` with the weighted terms of `more` added. Zero terms are not listed."""
+    """Return a placement's cost with the weighted components in `more` added. Zero components are not listed."""
     extra = sum(weight * term for weight, (_, term) in zip(weights, more, strict=True))
     named = tuple((name, term) for name, term in more if term)
     return Price(price.total + extra, price.terms + named, price.bandwidth_mb_s)
 
 
 def _flat(packs: Sequence[packs.Pack]) -> tuple[Ints, Ints, Ints]:
-    """Concatenate the packs into arrays of nodes and pod counts, and return those with each pack's start offset."""
+    """Concatenate the packs into arrays of nodes and pod counts, and return those with each pack's start offset.
+
+    A pack is a candidate distribution of the pods of one role over nodes.
+    """
     nodes = np.concatenate([p.nodes for p in packs]).astype(np.int64)
     pods = np.concatenate([p.pods for p in packs]).astype(np.int64)
     starts = np.cumsum([0, *(len(p.nodes) for p in packs[:-1])], dtype=np.int64)
@@ -197,7 +201,10 @@ def best_possible(
 
 
 def _losses(snapshot: snapshots.Snapshot, nodes: Ints, gpus: Ints, starts: Ints) -> Ints:
-    """Return each pack's fragmentation cost in milli-GPUs: row 0 for its nodes, and row 1 for the domains above them."""
+    """Return each pack's fragmentation cost in milli-GPUs: row 0 for its nodes, and row 1 for the domains above them.
+
+    A pack is a candidate distribution of the pods of one role over nodes.
+    """
     fleet = snapshot.topology
     value = worth(fleet)
     size = fleet.gpus[nodes]
@@ -215,7 +222,7 @@ def _losses(snapshot: snapshots.Snapshot, nodes: Ints, gpus: Ints, starts: Ints)
 
 
 def _span(fleet: topologies.Topology, nodes: Ints, starts: Ints) -> Ints:
-    """Count the nodes plus the intermediate domains, such as racks, that each pack uses."""
+    """Count the nodes plus the intermediate domains, such as racks, that each candidate placement uses."""
     span = np.diff(np.append(starts, len(nodes)))
     for level in worth(fleet).between:
         vertex, _, owner = _runs(fleet, level, nodes, starts)
@@ -224,9 +231,10 @@ def _span(fleet: topologies.Topology, nodes: Ints, starts: Ints) -> Ints:
 
 
 def _runs(fleet: topologies.Topology, level: int, nodes: Ints, starts: Ints) -> tuple[Ints, Ints, Ints]:
-    """Return domain, first row and pack of every run of nodes that share a pack and a domain of a level.
+    """Group the nodes of each pack by their domain at `level`; return each group's domain, first index and pack.
 
-    Nodes ascend inside a pack and the nodes of a domain are an interval, so every domain is one run.
+    A pack is a candidate distribution of the pods of one role over nodes. Nodes ascend inside a pack and the nodes of a
+    domain are an interval, so every domain is one run.
     """
     above = fleet.tree.ancestor[level][nodes].astype(np.int64)
     first = np.ones(len(nodes), dtype=np.bool_)

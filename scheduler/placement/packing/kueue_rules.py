@@ -18,7 +18,7 @@ Ints = NDArray[np.int64]
 def choose(
     fabric_tree: trees.CompiledTree, held: domain_capacity.Capacity, need: int, least_free: bool, within: int
 ) -> packs.Pack | None:
-    """Return the pack that topology-aware scheduling picks, None when it refuses.
+    """Distribute `need` pods over nodes as Kueue's topology-aware scheduling would, or return None if they do not fit.
 
     Parameters
     ----------
@@ -106,7 +106,7 @@ def _at(fabric_tree: trees.CompiledTree, level: int, within: int) -> list[int]:
 
 
 def _tightest_first(held: domain_capacity.Capacity, order: list[int]) -> list[int]:
-    """Stably sort domains by their capacity in whole segments, smallest first."""
+    """Stably sort domains by their capacity in whole segments (Kueue's pod set slices), smallest first."""
     return sorted(order, key=lambda vertex: int(held.whole[vertex]))
 
 
@@ -131,7 +131,7 @@ def _until_held(held: domain_capacity.Capacity, order: list[int], need: int, lea
 def _sorted(
     held: domain_capacity.Capacity, vertices: list[int], least_free: bool, size: int, fabric_tree: trees.CompiledTree
 ) -> list[int]:
-    """Put domains into Kueue's order; capacities count segments of `size` pods."""
+    """Sort domains by capacity as Kueue's topology-aware scheduling does, counting in groups of `size` pods."""
     rows = np.array(vertices, dtype=np.int64)
     if not len(rows):
         return []
@@ -148,7 +148,10 @@ def _sorted(
 
 
 def _pods(fabric_tree: trees.CompiledTree, held: domain_capacity.Capacity, rows: Ints) -> Ints:
-    """Return each domain's pod capacity, rounded down to whole inner segments of the finer levels."""
+    """Return each domain's pod capacity, rounded down to whole inner segments of the finer levels.
+
+    A segment is a group of consecutive pods of a role that must share one domain.
+    """
     if held.bounds.inner:
         level = int(fabric_tree.level[rows].min())
         finer = [(own, size) for own, size in held.bounds.inner if own > level]
@@ -158,7 +161,7 @@ def _pods(fabric_tree: trees.CompiledTree, held: domain_capacity.Capacity, rows:
 
 
 def _units(held: domain_capacity.Capacity, rows: Ints, size: int) -> Ints:
-    """Return how many segments of `size` pods fit in each of the domains `rows`."""
+    """Return how many indivisible groups of `size` pods fit in each of the domains `rows`."""
     return (held.whole if size == held.bounds.segment_size > 1 else held.per_domain)[rows] // size
 
 

@@ -25,7 +25,10 @@ TERAFLOPS = {"7.0": 125, "7.5": 65, "8.0": 312, "8.6": 150, "8.9": 362, "9.0": 9
 
 
 def weights(search: searches.Search, pod: demands.Demand) -> tuple[int, ...]:
-    """Return the policy's weights for `TERMS`, or zeros if the cluster has one GPU model or the pod has no whole GPUs."""
+    """Return the policy's weights for using scarce GPU models and for mixing models in one gang.
+
+    Both are zero if the cluster has one GPU model, or the pod requests no whole GPUs.
+    """
     known = scoring_policies.gang_weights(search.score.policy.spec.gangs)
     chosen = tuple(known.get(name, 0) for name in TERMS)
     differs = pod.kind is requests.RequestKind.WHOLE and len(names(search.score.topology)) > 1
@@ -33,10 +36,11 @@ def weights(search: searches.Search, pod: demands.Demand) -> tuple[int, ...]:
 
 
 def terms(search: searches.Search, pod: demands.Demand, pack: packs.Pack) -> placements.Terms:
-    """Return the unweighted GPU-model cost terms of a pack.
+    """Return a pack's unweighted costs for using scarce GPU models and for mixing fast models with slow ones.
 
-    ``pressure`` weights each GPU by the demand that requires its model, in thousandths of that model's capacity.
-    ``mixed`` weights each GPU by how much slower the pack's slowest model is, in thousandths.
+    A pack is a candidate distribution of the pods of one role over nodes. ``pressure`` weights each GPU by the demand
+    that requires its model, in thousandths of that model's capacity. ``mixed`` weights each GPU by how much slower the
+    pack's slowest model is, in thousandths.
     """
     gpus = pack.pods * pod.gpus
     speed = speeds(search.score.topology)[pack.nodes]

@@ -171,7 +171,7 @@ def _in_turn(capacity: Ints, need: int, order: NDArray[np.intp]) -> Ints:
 
 
 def _above(manner: Manner) -> Manner:
-    """Return the strategy that `manner` uses for children that are not nodes."""
+    """Return the packing strategy that `manner` implies for dividing pods among racks or other domains above the nodes."""
     return "in-order" if manner == "in-order" else "fewest"
 
 

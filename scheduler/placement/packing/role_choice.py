@@ -43,7 +43,7 @@ def capacity_within(
 
 
 def choose(search: searches.Search, pod: demands.Demand, held: domain_capacity.Capacity, need: int) -> Chosen | None:
-    """Choose nodes for the pods of one role by the policy's domain rule.
+    """Choose nodes for `need` pods of one role, with the packing algorithm that the ScoringPolicy selects.
 
     Returns
     -------
@@ -82,7 +82,7 @@ def with_grants(search: searches.Search, pod: demands.Demand, chosen: Chosen) ->
 def grants(
     snapshot: snapshots.Snapshot, pod: demands.Demand, chosen: packs.Pack, score: scorings.Scoring
 ) -> tuple[snapshots.Grant, ...]:
-    """Return the grants of one role in rank order."""
+    """Choose devices for one role's pods on their chosen nodes, and return each pod's allocation in rank order."""
     rules = score.policy.spec.gangs
     nodes, pods = chosen.nodes, chosen.pods
     if rules.domains in ("tas-best-fit", "tas-least-free"):
@@ -145,7 +145,7 @@ def predict(
 
 
 def _runners_up(fleet: topologies.Topology, chosen: Chosen) -> tuple[placements.Candidate, ...]:
-    """Return the next best domains, the best pack of each."""
+    """Return the best domains that were not chosen for a role, each with the score of its best candidate placement."""
     best: dict[int, placements.Terms] = {}
     for other in chosen.others:
         if other.pack.domain != chosen.pack.domain:

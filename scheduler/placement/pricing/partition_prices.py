@@ -50,7 +50,10 @@ def _profiles(model: devices.GpuModel, wanted: targets.TargetWorkload) -> tuple[
 
 
 def _duals(places: Places, pods: Ints) -> NDArray[np.float64]:
-    """Return the dual price of every profile, in GPUs; 0 for profiles that no pod has."""
+    """Return the value in GPUs of one instance of each MIG profile, or 0 if no pod requests it.
+
+    The values are the duals of the linear program that serves all `pods` with the fewest GPUs.
+    """
     present = np.flatnonzero(pods)
     own = tuple(places[i] for i in present)
     duals = np.zeros(len(places))
@@ -82,7 +85,10 @@ def _best_pattern(places: Places, worth: NDArray[np.float64]) -> Ints:
 
 
 def of_fleet(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
-    """Return the `values` table of every MIG-enabled GPU, by node shape and GPU, shape (S, G, 512). Others have 0."""
+    """Tabulate each MIG-enabled GPU's remaining value to the expected workload, in micro-GPUs. Other GPUs have 0.
+
+    The array is indexed by node type, GPU and mask of used slices, and has shape (S, G, 512).
+    """
     table = np.zeros((len(fleet.shapes), fleet.width, partitions.STATES), dtype=np.int64)
     for row, shape in enumerate(fleet.shapes):
         for gpu in shape.machine.gpus:
@@ -93,7 +99,7 @@ def of_fleet(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints
 
 @lru_cache(maxsize=256)
 def steps(shape: shapes.NodeShape, width: int, placements: tuple[int, ...]) -> tuple[Ints, Ints]:
-    """Return where the next instance goes on each GPU of a shape: slice mask, and loss of `partitions.worth`.
+    """Tabulate the slices that the next MIG instance takes on each GPU of a node type, and the MIG capacity score lost.
 
     Returns
     -------
@@ -114,7 +120,7 @@ def steps(shape: shapes.NodeShape, width: int, placements: tuple[int, ...]) -> t
 
 @lru_cache(maxsize=256)
 def steps_by_layout(shape: shapes.NodeShape, width: int, layouts: demands.Layouts) -> tuple[Ints, Ints]:
-    """Return the `steps` tables (next slice mask, lost value) for a node whose GPUs may have different MIG layouts."""
+    """Tabulate the next MIG instance's slices and the capacity score lost, for GPUs that may differ in MIG layout."""
     masks, losses = np.zeros((2, width, partitions.STATES), dtype=np.int64)
     for among, placements in layouts:
         gpus = [gpu for gpu in range(width) if among >> gpu & 1]

@@ -42,7 +42,7 @@ and the mean wait in the demonstration is over three times as long as without th
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Prices:
-    """Price tables derived from the expected workload and the topology.
+    """Tables for node scoring that estimate how valuable free GPU and CPU capacity is to the expected workload.
 
     Attributes
     ----------
@@ -72,7 +72,10 @@ class Prices:
 
 
 def compile_prices(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Prices:
-    """Derive the price tables. A hundred share sizes take a second or two, and that part is cached per workload."""
+    """Compute the tables by which scoring values free GPU and CPU capacity for the expected workload.
+
+    A hundred sizes of fractional GPU requests take a second or two, and that part is cached per workload.
+    """
     kappa = kappas(wanted) * 1000 // cpu_burden(fleet, wanted)
     return Prices(
         residual_values(wanted), kappa, pressures(fleet, wanted), whole_machine_shares(wanted), _on_fabric(fleet)
@@ -80,14 +83,14 @@ def compile_prices(fleet: topologies.Topology, wanted: targets.TargetWorkload) -
 
 
 def unpriced(fleet: topologies.Topology) -> Prices:
-    """Return all-zero price tables, for scoring rules that do not use prices."""
+    """Return tables that value all free capacity at zero, for scoring rules that do not read them."""
     nothing = np.zeros(0, dtype=np.int64)
     return Prices(np.zeros(WHOLE + 1, dtype=np.int64), nothing, np.zeros(len(fleet.nodes), dtype=np.int64), {})
 
 
 @lru_cache(maxsize=32)
 def residual_values(wanted: targets.TargetWorkload, seed: int = 0) -> NDArray[np.int64]:
-    """Price every left-over of a GPU by what shared requests can still make of it.
+    """Tabulate the value of a GPU with 0 to 1000 thousandths free, by the expected fractional requests that still fit.
 
     Returns
     -------
@@ -120,7 +123,10 @@ def _shared_sizes(wanted: targets.TargetWorkload) -> tuple[NDArray[np.int64], ND
 
 
 def _duals(sizes: NDArray[np.int64], pods: NDArray[np.int64]) -> NDArray[np.float64]:
-    """Return the dual price of every request size, in GPUs; 0 for sizes that no pod has."""
+    """Return the value in GPUs of one fractional request of each size, or 0 for sizes that no pod has.
+
+    The values are the duals of the linear program that serves all `pods` with the fewest GPUs.
+    """
     present = np.flatnonzero(pods)
     duals = np.zeros(len(sizes))
     alone = [np.where(present == i, WHOLE // sizes[i], 0) for i in present]
@@ -133,7 +139,9 @@ def covering_duals(
     columns: list[NDArray[np.int64]],
     best_pattern: Callable[[NDArray[np.float64]], NDArray[np.int64]],
 ) -> NDArray[np.float64]:
-    """Price requests by the fewest GPUs that serve them all: column generation.
+    """Return each request's marginal cost in GPUs, from a linear program that serves all pods with the fewest GPUs.
+
+    The program is solved by column generation.
 
     Parameters
     ----------
@@ -167,7 +175,7 @@ def resampled(weights: NDArray[np.float64], seed: int) -> Iterator[tuple[NDArray
 
 
 def _knapsack(sizes: NDArray[np.int64], values: NDArray[np.float64]) -> NDArray[np.float64]:
-    """Return the best total value of requests that fit into each residual 0..1000.
+    """Return the highest total value of fractional requests that fit on a GPU with 0 to 1000 thousandths free.
 
     Notes
     -----
@@ -222,7 +230,7 @@ def kappas(wanted: targets.TargetWorkload) -> NDArray[np.int64]:
 
 
 def cpu_burden(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> int:
-    """Return the factor, in thousandths and at least 1000, by which CPU-only pods raise the price of CPU.
+    """Return the factor, in thousandths and at least 1000, by which CPU-only pods raise the cost of CPU in scoring.
 
     While the workload requests less CPU per GPU than the cluster has, CPU-only pods use what GPU pods leave over.
     Beyond `SCARCE_CPU` they compete. Over the next 5% of the cluster's ratio, the factor rises to all pods' CPU divided

@@ -8,7 +8,7 @@ from scheduler.model import requests
 
 @dataclass(frozen=True, slots=True)
 class TargetItem:
-    """One kind of pod with its popularity.
+    """One kind of pod in the workload that the cluster expects, with how often it occurs.
 
     Attributes
     ----------
@@ -34,7 +34,7 @@ class TargetWorkload:
         return sum(item.count for item in self.items)
 
     def popular(self, share_milli: int = 950) -> "TargetWorkload":
-        """Return the most popular items that together make `share_milli` of all pods.
+        """Return the expected workload reduced to its most frequent requests, which cover `share_milli` thousandths of pods.
 
         Notes
         -----
@@ -56,7 +56,7 @@ def _popularity(item: TargetItem) -> tuple[int, int, int, int, str]:
 
 
 def from_requests(pods: Iterable[tuple[requests.PodRequest, int]]) -> TargetWorkload:
-    """Build a target from pod requests and how often each occurs; equal ones are added up, in a content-derived order."""
+    """Build the expected workload from (pod request, count) pairs, sorted, merging requests that differ at most in memory."""
     counts: dict[requests.PodRequest, int] = {}
     for pod, count in pods:
         key = replace(pod, memory_mib=0)

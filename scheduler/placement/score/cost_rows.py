@@ -17,7 +17,7 @@ INFEASIBLE = np.iinfo(np.int64).max // 2
 
 @dataclass(slots=True, eq=False)
 class Row:
-    """The cached cost of one request on every node, and the GPU chosen there if it requests a share.
+    """The cached cost of one request on every node, and the GPU chosen there if it requests a fraction of one.
 
     Attributes
     ----------

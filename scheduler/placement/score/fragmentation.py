@@ -60,7 +60,7 @@ class Fragmentation:
         return values
 
     def growth(self, gpu_free: Ints, cpu_free: Ints, gpu_after: Ints, cpu_after: Ints, nodes: Ints) -> Ints:
-        """Return how much the fragmentation of nodes grows in each of some ways to change them.
+        """Return by how much each candidate allocation increases a node's free GPU capacity that expected pods cannot use.
 
         Parameters
         ----------
@@ -109,7 +109,7 @@ def compile_fragmentation(fleet: topologies.Topology, wanted: targets.TargetWork
 
 
 def states_after(gpu_free: Ints, milli: int, gpus: int) -> Ints:
-    """Return the GPUs of every node after a pod took its whole GPUs, lowest index first.
+    """Return the free thousandths of each node's GPUs after a pod takes `gpus` whole GPUs there, lowest index first.
 
     Parameters
     ----------

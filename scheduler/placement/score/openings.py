@@ -52,7 +52,7 @@ class Openings:
 
 
 def new_openings(snapshot: snapshots.Snapshot) -> Openings:
-    """Return zeroed totals for a snapshot. Their first refresh reads all nodes."""
+    """Return a zeroed tracker of a snapshot's free GPU capacity and empty nodes. Its first refresh reads all nodes."""
     nodes = len(snapshot.up)
     return Openings(
         snapshot, np.zeros(nodes, dtype=np.int64), np.zeros(nodes, dtype=np.bool_), np.zeros(SIZES, dtype=np.int64)

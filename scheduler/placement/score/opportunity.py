@@ -33,7 +33,10 @@ MICRO = price_tables.MICRO
 
 
 def opportunity_cost(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
-    """Price the pod on every node, without the scarcity price."""
+    """Score each node for a pod by the capacity that later pods would lose; return the costs and any shared GPU chosen.
+
+    Lower is better. The caller adds the penalty for using one of the last empty nodes.
+    """
     if w.kind is requests.RequestKind.CPU:
         return _cpu_only(t, s, w, nodes), np.full(len(nodes), -1, dtype=np.int8)
     if w.kind is requests.RequestKind.MIG:
@@ -68,7 +71,7 @@ def untouched(s: snapshots.Snapshot, nodes: Ints) -> NDArray[np.bool_]:
 
 
 def opening_prices(t: tables.Tables, s: snapshots.Snapshot) -> dict[int, int]:
-    """Return the scarcity price of using an empty node, in nano-GPUs, by the node's GPU count.
+    """Return the scoring penalty ("price") for using a scarce empty node, in nano-GPUs, by the node's GPU count.
 
     Notes
     -----
@@ -84,7 +87,10 @@ def opening_prices(t: tables.Tables, s: snapshots.Snapshot) -> dict[int, int]:
 
 
 def prices_of(t: tables.Tables, free: int, whole: Ints) -> dict[int, int]:
-    """Return the price of using an empty node of each size, given `free` milli-GPUs and ``whole[size]`` empty nodes."""
+    """Return the scoring penalty for using an empty node, by its GPU count.
+
+    The cluster has `free` milli-GPUs free, and ``whole[size]`` empty nodes of each size.
+    """
     if not t.prices.whole or not t.weights["scarcity"]:
         return {}
     return {
@@ -94,7 +100,11 @@ def prices_of(t: tables.Tables, free: int, whole: Ints) -> dict[int, int]:
 
 
 def opening_price(weight: int, share: int, free: int, untouched_milli: int) -> int:
-    """Return the price of using an empty node, in nano-GPUs. `share` is a fraction of 1024, and amounts are milli-GPUs."""
+    """Return the scoring penalty for using an empty node, in nano-GPUs. It rises steeply as empty nodes run short.
+
+    `share` is the part of the GPU demand, out of 1024, that needs whole nodes. `free` and `untouched_milli` are the
+    free milli-GPUs of the cluster and of its empty nodes of this size.
+    """
     scarcity = min(1024, share * free // max(1, untouched_milli))
     return int(weight * (scarcity**4 * MICRO >> 40))
 
@@ -118,7 +128,7 @@ def _shortfall(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes
 
 
 def _whole(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, free: Ints, cpu: Ints, nodes: Ints) -> Ints:
-    """Return the sum of the weighted bandwidth, fragmentation and value terms of a whole-GPU pod on each node."""
+    """Return a whole-GPU pod's weighted cost on each node for slow links, fragmentation and the GPUs that it uses up."""
     value = t.prices.residual
     cost = np.full(len(nodes), t.weights["value"] * w.gpus * int(value[snapshots.FULL] - value[0]), dtype=np.int64)
     cost += t.weights["bandwidth"] * 1000 * w.gpus * _shortfall(t, s, w, nodes)
@@ -129,7 +139,7 @@ def _whole(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, free: Int
 def _share(
     t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, free: Ints, cpu: Ints, nodes: Ints
 ) -> published.Costs:
-    """Return the cost and the index of each node's cheapest GPU for a share. Ties go to the lowest index."""
+    """Return the cost and index of each node's best GPU for a fractional request. Ties go to the lowest index."""
     width = free.shape[1]
     left = np.maximum(free - w.gpu_milli, 0)
     value = t.prices.residual
@@ -168,7 +178,7 @@ def _partition(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes
 def _instances(
     worth: Ints, masks: Ints, losses: Ints, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints
 ) -> tuple[Ints, Ints]:
-    """Simulate placing a pod's MIG instances on nodes of one shape, in the order of `partitions.choose`.
+    """Simulate placing a pod's MIG instances on nodes of one hardware type, each where it fragments the GPUs least.
 
     Return, per node, the value lost in micro-GPUs and the number of newly partitioned GPUs.
     """

@@ -20,7 +20,7 @@ GPU_SCALE = 8_000
 
 
 def best_fit_gpu(s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> NDArray[np.int8]:
-    """Return each node's fullest GPU that fits the share, lowest index first, or -1 if the pod requests no share."""
+    """Return each node's fullest GPU that fits a fractional request, lowest index first, or -1 for any other request."""
     if w.kind is not requests.RequestKind.SHARE:
         return np.full(len(nodes), -1, dtype=np.int8)
     free = s.gpu_free[nodes].astype(np.int64)
@@ -29,7 +29,10 @@ def best_fit_gpu(s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> NDArr
 
 
 def best_fit(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Costs:
-    """Prefer the nodes with the least CPU and GPU left. The study's rescaling is omitted, as it keeps the best node."""
+    """Prefer the nodes with the least CPU and GPU left after placing the pod.
+
+    The rescaling of the Fragmentation Gradient Descent study is omitted, because it does not change the best node.
+    """
     free = s.gpu_free[nodes].sum(axis=1, dtype=np.int64)
     left = 100 * (s.cpu_free[nodes] - w.cpu_milli) + 1600 * (free - w.total_gpu_milli)
     return -((100 * 2 * CPU_SCALE - left) // (2 * CPU_SCALE)), best_fit_gpu(s, w, nodes)
@@ -44,7 +47,7 @@ def dot_product(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, node
 
 
 def clustering(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Costs:
-    """Prefer nodes that already run the same kind of pod: shares with shares, and k-GPU pods with k-GPU pods."""
+    """Prefer nodes that already run the same kind of pod: with a fractional GPU, or with the same number of whole GPUs."""
     if w.kind is requests.RequestKind.CPU:
         return np.zeros(len(nodes), dtype=np.int64), best_fit_gpu(s, w, nodes)
     hosted = s.tags[nodes] > 0

@@ -13,7 +13,7 @@ Ints = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Rings:
-    """Ring bandwidth by machine shape, number of GPUs and free mask.
+    """Lookup tables of the best ring collective bandwidth, by node type ("shape"), GPU count and set of free GPUs.
 
     Attributes
     ----------
@@ -60,7 +60,10 @@ class Rings:
 
 
 def compile_rings(fleet: topologies.Topology) -> Rings:
-    """Concatenate the ring bandwidth tables of all node shapes. A shape without GPUs has the single entry 0."""
+    """Concatenate the ring bandwidth tables of all node shapes. A shape without GPUs has the single entry 0.
+
+    A node shape is the device layout that nodes with the same hardware share.
+    """
     tables = [
         shape.peak_table.astype(np.int64).ravel() if shape.gpus else np.zeros(1, dtype=np.int64)
         for shape in fleet.shapes

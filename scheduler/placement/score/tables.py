@@ -41,7 +41,10 @@ class Tables:
     seed: int
 
     def sigmoid(self, fall: Ints) -> Ints:
-        """Return FGD's integer score of a fall of fragmentation: ``trunc(100 / (1 + exp(-fall / 1000)))``."""
+        """Convert a decrease in GPU fragmentation to the node score of Fragmentation Gradient Descent (FGD).
+
+        The score is ``trunc(100 / (1 + exp(-fall / 1000)))``.
+        """
         return np.asarray(np.searchsorted(self.thresholds, fall, side="right"), dtype=np.int64)
 
 
@@ -62,7 +65,10 @@ def compile_tables(
 
 
 def sigmoid_thresholds(total: int) -> Ints:
-    """Invert the sigmoid at the integers 1..99, so that scores come from integers without rounding."""
+    """Return the least decrease in GPU fragmentation, times `total`, that earns each node score from 1 to 99.
+
+    This inverts the sigmoid of Fragmentation Gradient Descent, so that scoring only compares integers.
+    """
     scores = np.arange(1, 100)
     return np.asarray(np.ceil(-1000.0 * total * np.log(100.0 / scores - 1.0)), dtype=np.int64)
 
