@@ -128,7 +128,7 @@ def read_objects(path: Path, error: type[bad_input.BadInput]) -> list[Document]:
 
 
 def parse_objects(file: str, text: str, error: type[bad_input.BadInput]) -> list[Document]:
-    """Parse the objects of a text, as `read_objects` does."""
+    """Parse YAML text into one document per Kubernetes object, splitting Lists and dropping status and server metadata."""
     return [as_written(item) for each in _parse(file, text, error, several=True) for item in _items(each)]
 
 
@@ -167,7 +167,7 @@ def _items(source: Document) -> list[Document]:
 
 
 def parse(file: str, text: str, error: type[bad_input.BadInput]) -> Document:
-    """Parse one document."""
+    """Parse a single YAML document with its line numbers. Invalid input raises `error`."""
     return _parse(file, text, error, several=False)[0]
 
 

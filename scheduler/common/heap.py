@@ -21,7 +21,7 @@ SHORT_S = 0.05
 
 
 def collect_seldom() -> None:
-    """Have the collector run less often from now on."""
+    """Raise the garbage collector's thresholds, so that it runs less often."""
     gc.set_threshold(*THRESHOLDS)
 
 

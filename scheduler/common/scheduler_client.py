@@ -248,7 +248,7 @@ async def _new_token(api: client.Client, space: str) -> str:
 
 
 def _leads(answer: Answer) -> bool:
-    """Return whether an answer is the leader's."""
+    """Return whether a response came from the scheduler's leader replica rather than a standby."""
     return bool((answer.get("by") or {}).get("leads", True))
 
 

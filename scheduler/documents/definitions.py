@@ -49,7 +49,7 @@ _STATUS = {
 
 
 def definition(kind: str, resource: interfaces.Resource) -> JsonDict:
-    """Return the CRD of a kind."""
+    """Build the CustomResourceDefinition of a muster.dev kind from the pydantic models of its spec and status."""
     own = schema(resource.status)["properties"] if resource.status else {}
     status = {"type": "object", "description": "Written by Muster's scheduler.", "properties": own | _STATUS}
     root = {"type": "object", "description": resource.description}

@@ -85,7 +85,7 @@ class Files:
 
     @classmethod
     def of(cls, settings: Mapping[str, Any]) -> "Files":
-        """Return the files that the scheduler's settings name."""
+        """Collect the reloadable configuration files that the scheduler's settings name, without reading them yet."""
         given = (kind for kind in registry.KINDS if kind.option and kind.is_file(settings[kind.option]))
         return cls(settings["namespace"], {kind: File(kind, Path(settings[kind.option])) for kind in given})
 

@@ -16,7 +16,7 @@ _BY_STORE = {resource.name: kind for kind, resource in registry.RESOURCES.items(
 
 @dataclass(slots=True, eq=False)
 class Documents:
-    """The accepted files and custom resources.
+    """The scheduler's configuration in effect: the last valid version of each file and muster.dev custom resource.
 
     Attributes
     ----------
@@ -37,7 +37,7 @@ class Documents:
         self.pending = set(self.mounted.by_kind)
 
     def watch(self, cache: caches.ClusterCache) -> None:
-        """Subscribe to the muster.dev custom resources. The mirror must not be running yet, or must already watch them."""
+        """Subscribe to the muster.dev custom resources. `cache` must not be running yet, or must already watch them."""
         kinds = cache.store.kinds
         cache.store.set_kinds((*kinds, *(kind for kind in registry.WATCHED if kind not in kinds)))
         self.pending |= {kind for store, kind in _BY_STORE.items() if cache.store[store]}
@@ -45,22 +45,22 @@ class Documents:
         self._wake = cache.pending.wake
 
     def objects(self, kind: interfaces.Kind[Value]) -> Mapping[str, Value]:
-        """Return the accepted values of a kind's custom resources by name, oldest first."""
+        """Return the last valid parsed spec of each custom resource of a kind, by name, oldest object first."""
         return self.resources[kind].values()
 
     def file(self, kind: interfaces.Kind[Value]) -> Value | None:
-        """Return the accepted value of a kind's configuration file, or None if none is configured."""
+        """Return the last valid parsed content of a kind's configuration file, or None if none is configured."""
         file = self.mounted.by_kind.get(kind)
         value: Value | None = file.value if file else None
         return value
 
     def changed(self, kind: AnyKind) -> None:
-        """Mark a kind as changed, and wake the control loop to apply it."""
+        """Mark a kind of configuration, such as Tenants, as changed, and wake the control loop to apply it."""
         self.pending.add(kind)
         self._wake.set()
 
     def update(self, loop: interfaces.Loop, now: float) -> None:
-        """Evaluate and apply the kinds that have changed."""
+        """Validate the changed configuration, such as Tenants or ScoringPolicies, and apply it to the running scheduler."""
         if not self.pending:
             return
         kinds, self.pending = [kind for kind in registry.KINDS if kind in self.pending], set()
@@ -72,7 +72,7 @@ class Documents:
         self.updated.set()
 
     def verdicts(self) -> Iterator[tuple[str, str, bool]]:
-        """Yield kind, name or path, and whether the present version is accepted, for each document."""
+        """Yield (kind, name or path, whether its current version is valid) for each configuration file and resource."""
         for kind, file in self.mounted.by_kind.items():
             yield kind.name, str(file.path), not file.problem
         for kind, each in self.resources.items():

@@ -22,7 +22,7 @@ class DocumentError(bad_input.BadInput):
 
 
 class Loop(Protocol):
-    """The part of the control loop that configuration kinds may use."""
+    """The part of the scheduler's control loop that the handlers of Tenants, Reservations and other configuration may use."""
 
     cache: caches.ClusterCache
 
@@ -33,17 +33,17 @@ class Loop(Protocol):
     def machine(self) -> decision_machine.MachineView: ...
 
     def reconfigure(self, event: events.Event, now: float) -> None:
-        """Send a configuration change to the decision machine and its log, and re-evaluate the waiting gangs."""
+        """Apply and log a change of the scheduling configuration, and re-evaluate the waiting gangs."""
 
 
 class InForce(Protocol):
-    """Read access to the accepted configuration."""
+    """Read access to the last valid version of the scheduler's configuration files and custom resources."""
 
     def objects(self, kind: Kind[Value]) -> Mapping[str, Value]:
-        """Return the accepted values of a kind's custom resources by name, oldest first."""
+        """Return the last valid parsed spec of each custom resource of a kind, by name, oldest object first."""
 
     def file(self, kind: Kind[Value]) -> Value | None:
-        """Return the accepted value of a kind's configuration file, or None if none is configured."""
+        """Return the last valid parsed content of a kind's configuration file, or None if none is configured."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """The cluster-scoped custom resource of a kind.
+    """Describes the cluster-scoped CRD of one kind of scheduler configuration, such as Tenant.
 
     Attributes
     ----------
@@ -74,7 +74,7 @@ class Resource:
 
     @property
     def name(self) -> str:
-        """Return the name of the CRD, which is also that of its store in the mirror."""
+        """The name of the CRD, which is also the key of its objects in the cluster cache."""
         return f"{self.plural}.{names.GROUP}"
 
     def path(self, name: str = "", subresource: str = "") -> str:

@@ -42,7 +42,7 @@ class Objects(Generic[Value]):
     problems: dict[str, str] = field(default_factory=dict)
 
     def values(self) -> dict[str, Value]:
-        """Return the parsed value of each object's accepted version, by name."""
+        """Return the last valid parsed spec of each custom resource, by name."""
         return {name: version.value for name, version in self.accepted.items()}
 
     def evaluate(self, items: Iterable[JsonDict]) -> None:
@@ -79,7 +79,7 @@ class Objects(Generic[Value]):
         return ""
 
     def _last(self, name: str, item: JsonDict) -> Version[Value] | None:
-        """Return the last accepted version: from memory, or from the status that a leader has written."""
+        """Return a custom resource's last valid spec, from memory or from the status that a leader wrote, or None."""
         uid, status, own = item["metadata"]["uid"], item.get("status") or {}, self.accepted.get(name)
         generation = status.get("acceptedGeneration", 0)
         if own is not None and own.uid == uid and own.generation >= generation:

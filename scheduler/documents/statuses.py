@@ -57,7 +57,7 @@ async def _write(api: fenced_client.FencedClient, path: str, kind: str, item: Js
 
 
 def status(loop: interfaces.Loop, evaluated: objects.Objects[Any], item: JsonDict) -> JsonDict:
-    """Return the status that an object should have."""
+    """Compute a muster.dev resource's desired status: its `Accepted` condition, last valid spec and kind-specific fields."""
     name, generation = item["metadata"]["name"], item["metadata"].get("generation", 0)
     version, problem = evaluated.accepted.get(name), evaluated.problems.get(name)
     fields: JsonDict = {"observedGeneration": generation}

@@ -13,9 +13,10 @@ from scheduler.model import gangs
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Count:
-    """A capacity query for `most` copies of a manifest's gangs.
+    """A query for how many copies of a manifest's gangs, up to `most`, could start.
 
-    It is prepared on the event loop. `machine` is a copy of the decision machine, so it can be evaluated in any thread.
+    It is prepared on the event loop. `machine` is a copy of the scheduler's state, so it can be evaluated in any
+    thread.
     """
 
     trial: explain_whatif.Trial

@@ -61,7 +61,11 @@ def use(
     by_plugin: Masks | None = None,
     by_driver: Masks | None = None,
 ) -> GpuUse:
-    """Count each node's GPUs by state. A GPU in one of the bitmasks counts as failed or held, even if allocated."""
+    """Count each node's GPUs by state, such as free, shared or partitioned.
+
+    The per-node bitmasks mark GPUs that have failed, or that a device plugin or another DRA driver manages. Those GPUs
+    are counted separately, even if allocated.
+    """
     topology, free = snapshot.topology, snapshot.gpu_free
     bits = np.arange(topology.width)[None, :]
     exists = bits < topology.gpus[:, None]

@@ -59,7 +59,7 @@ class NodeVerdicts:
 
 @dataclass(slots=True, eq=False)
 class Explain:
-    """Serves gang and pod queries during one of a replica's terms as leader or standby.
+    """Serves read-only queries about gangs and pods. An instance lasts until the replica gains or loses leadership.
 
     Parameters
     ----------
@@ -169,7 +169,7 @@ class Explain:
     # Lookups.
 
     def seen(self) -> Iterator[tracked_gangs.TrackedGang]:
-        """Yield all current gangs regardless of the caller's permissions, deriving untracked ones from the mirror."""
+        """Yield all current gangs regardless of the caller's permissions, deriving untracked ones from the cached pods."""
         if self.loop.leads:
             yield from self.loop.tracked.values()
             yield from self.loop.declined()
@@ -296,11 +296,15 @@ class Explain:
         return self.loop.machine.scoring.fresh()
 
     def node_names(self) -> tuple[str, ...]:
-        """Return the names of all nodes by row."""
+        """Return the names of all nodes, in the order of the node indices that placements use."""
         return tuple(node.name for node in self.loop.machine.snapshot.topology.nodes)
 
     def _answered(self, gang: tracked_gangs.TrackedGang) -> tracked_gangs.TrackedGang:
-        """Return the record from Kueue's admission check if that check declined the gang and so gates it, else `gang`."""
+        """Return the state to report for a gang: normally `gang` itself.
+
+        If its pods stay gated because Muster's Kueue admission check declined it, return the state stored by that
+        check, which has the reason.
+        """
         core = self.loop.core if self.loop.leads else None
         declined = core is not None and not gang.reserver and gang.plan is None and core.is_answered(gang)
         return self.loop.core.declined[gang.key][1] if declined else gang
@@ -321,13 +325,13 @@ class Explain:
         return gang_statuses.state(gang).value
 
     def _is_hidden(self, gang: tracked_gangs.TrackedGang) -> bool:
-        """Return whether a gang has no plan but is running on devices that its node currently does not publish."""
+        """Return whether a gang runs on devices that are currently missing from their node's ResourceSlices."""
         if self.loop.leads:
             return gang.key in self.loop.tracked and self.loop.tracked[gang.key].hidden
         return gang.plan is None and bool(held_devices.hidden(self.loop.view.cache, gang.workload, self.loop.compiled))
 
     def _refusal(self, gang: tracked_gangs.TrackedGang) -> reasons.Rejection | None:
-        """Return the reason why a queued gang cannot start, or None if it has a plan or no recorded reason."""
+        """Return the reason why a queued gang cannot start, or None if it is already placed or no reason is stored."""
         return self.loop.why(gang.key) if gang.plan is None else None
 
     def _since(self, tracked: tracked_gangs.TrackedGang) -> str:
@@ -390,7 +394,7 @@ def _rules_out(pod: pods.Pod, name: str, node: nodes.Node) -> bool:
 
 
 def recognised(workload: observed_gangs.ObservedGang, loop: loop_views.LoopView) -> tracked_gangs.TrackedGang:
-    """Build a `TrackedGang` for a gang that this replica does not track, inferring its state from its claims."""
+    """Reconstruct the scheduling state of a gang that this replica does not track from its pods and ResourceClaims."""
     gang = tracked_gangs.TrackedGang(workload, lone=workload.lone)
     grants = held_devices.grants(loop.view.cache, workload, loop.compiled)
     if workload.problem:
@@ -457,7 +461,7 @@ def members(gang: tracked_gangs.TrackedGang, node_names: Sequence[str]) -> list[
 
 
 def devices(claims: Iterable[plans.PlannedClaim]) -> list[answer_types.Device]:
-    """Return the devices of claims in their order."""
+    """List the devices allocated to the ResourceClaims, in order, as explain API objects."""
     return [
         answer_types.Device(
             claim=claim.name,
@@ -473,14 +477,14 @@ def devices(claims: Iterable[plans.PlannedClaim]) -> list[answer_types.Device]:
 
 
 def candidate(placement: placements.Candidate) -> answer_types.Candidate:
-    """Convert a candidate domain of a placement to its response type."""
+    """Convert a domain that was considered for a gang, with its scores or rejection reason, to an explain API object."""
     return answer_types.Candidate(
         domain=placement.domain, level=placement.level, terms=_terms(placement.terms), why=placement.refusal
     )
 
 
 def refused(rejection: reasons.Rejection) -> answer_types.Refusal:
-    """Convert a `Rejection` to its response type, adding the human-readable text."""
+    """Convert the reason why a gang cannot be placed to an explain API object, adding the human-readable text."""
     return answer_types.Refusal(
         reason=rejection.reason.value,
         level=rejection.level,

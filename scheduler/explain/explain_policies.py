@@ -23,7 +23,10 @@ def read(body: bytes) -> list[document.Document]:
 
 
 def proposal(sources: list[document.Document], machine: decision_machine.MachineView) -> proposals.Proposal:
-    """Validate ScoringPolicy documents and build a proposal on top of the machine's policies. Raises `PolicyError`."""
+    """Validate ScoringPolicy documents for a dry run, in which they overlay the scheduler's current policies.
+
+    Raises `PolicyError`.
+    """
     return proposals.Proposal.of(proposals.checked(sources, FILE), machine.scoring.assignment.named)
 
 

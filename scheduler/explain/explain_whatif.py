@@ -54,7 +54,9 @@ class Search:
 
 @dataclass(slots=True, eq=False)
 class Trial:
-    """One what-if query. Create it on the event loop, call `search` in any thread, then `answer` on the loop.
+    """A dry run that shows where a manifest's gangs would be placed, and which gangs they would preempt.
+
+    Create it on the event loop, call `search` in any thread, then `answer` on the loop.
 
     Attributes
     ----------
@@ -63,9 +65,9 @@ class Trial:
     refusals : list of Rejection or None
         Each gang's quota rejection, filled in by `search`.
     snapshot, score
-        The snapshot and scoring of `machine`.
+        The free resources and the scoring policies of `machine`.
     machine : Machine or None
-        The copy in which the gangs start. The default has an empty queue and no reservations.
+        The copy of the scheduler's state in which the gangs start. The default has an empty queue and no reservations.
     """
 
     explainer: explain_gangs.Explain
@@ -100,7 +102,7 @@ class Trial:
         return self._allowed
 
     def search(self) -> None:
-        """Place the gangs in order in the machine copy, and search for preemption victims for each that does not fit.
+        """Place the manifest's gangs in order in a copy of the scheduler's state, and find victims for each that does not fit.
 
         Existing gangs of the same names stay in place. The results go to `searches` and `refusals`.
         """
@@ -125,7 +127,7 @@ class Trial:
                 self.searches.append(Search(story))
 
     def _beside_leader(self, asked: manifest.ManifestGang) -> tuple[gangs.Gang, reasons.Rejection | None]:
-        """Confine a follower gang to the domain in which this trial placed its leader.
+        """Confine a gang that must run near a leader pod of another gang to the domain in which this dry run placed that pod.
 
         Returns the gang, and the leader's rejection if the leader did not fit. Other gangs are returned unchanged.
         """
@@ -217,12 +219,15 @@ def _outcome_text(placement: placements.Placement | None, rejection: reasons.Rej
 
 
 def _asked(machine: decision_machine.Machine, gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
-    """Return a gang with its followers and the constraints that would apply after evicting the gangs in `gone`."""
+    """Return the gang to search capacity for, with the constraints that would apply after evicting the gangs in `gone`.
+
+    The result includes the pods that its operator creates only after their leader pod is scheduled.
+    """
     return followed_gangs.with_followers(placing.asked(machine, gang, gone=gone), machine.snapshot.topology)
 
 
 def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:
-    """Submit a gang to a copy of the machine, and return the preemption that starts it, or None if there is none."""
+    """Simulate submitting a gang on a copy of the scheduler's state, and return the preemption that starts it, or None."""
     if not machine.config.preempt:
         return None
     after, holders = machine.copy(), machine.holders(machine.now)
@@ -271,7 +276,7 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
 
 
 def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: int) -> Trial:
-    """Prepare a what-if for a manifest on a copy of the decision machine.
+    """Prepare a scheduling dry run for a manifest's gangs on a copy of the scheduler's state.
 
     A non-zero `priority` overrides the PriorityClass of every gang.
 
@@ -347,7 +352,7 @@ class _Names:
     def _claims(
         self, asked: manifest.ManifestGang, role: gangs.Role, grant: snapshots.Grant
     ) -> list[plans.PlannedClaim]:
-        """Return the claim allocations that a pod of `role` would get from `grant`, with placeholder share IDs."""
+        """Return the claim allocations that a pod of `role` would get for the devices in `grant`, with dummy share IDs."""
         cache, node = self.explainer.loop.cache, self.nodes[grant.node]
         machine = cache.live.machine(node)
         if machine is None:

@@ -64,7 +64,7 @@ class History(observers.Listener):
         yield from self._ended.values()
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
-        """Add each effect of a decision to the history of its gang."""
+        """Add each action that the scheduler decided on, such as a start or an eviction, to the history of its gang."""
         for effect in follows:
             if isinstance(effect, effects.Refill) and not (effect.ranks or effect.shrunk):
                 continue  # some pods finished, and the others keep their devices
@@ -78,7 +78,7 @@ class History(observers.Listener):
         )
 
     def failed(self, timeline: timelines.Timeline, problem: str) -> None:
-        """Remember that a plan could not be written."""
+        """Add to a gang's history that writing its placement to the API server failed and was rolled back."""
         self._note(timeline.key, Entry(self.now(), "RolledBack", problem))
 
     def ended(self, timeline: timelines.Timeline) -> None:
@@ -122,7 +122,7 @@ def _after(timeline: timelines.Timeline) -> str:
 
 
 def text(effect: effects.Effect) -> str:
-    """Describe an effect of the decision machine in a sentence for the gang's history."""
+    """Describe a scheduling action, such as a start, wait or eviction, in a sentence for the gang's history."""
     match effect:
         case effects.Start(_, placement):
             return gang_messages.placed(placement)

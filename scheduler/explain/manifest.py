@@ -168,7 +168,7 @@ Job = Callable[[], Sequence[observed_gangs.ObservedGang]]
 
 @dataclass(slots=True, eq=False)
 class _Reader:
-    """Derives gangs from a manifest, in the same way as `gang_views.GangView` derives them from the cluster."""
+    """Derives the gangs that a manifest's workloads and pods would form, by the same rules as for live objects."""
 
     manifest: Manifest
     cache: caches.ClusterCache
@@ -269,7 +269,7 @@ class _Reader:
         return pod_requests.asked(pod, named, templates)
 
     def finished(self, where: str, workload: observed_gangs.ObservedGang) -> ManifestGang:
-        """Complete a gang that was just derived: resolve its level names, apply inter-pod rules, collect claim specs."""
+        """Prepare a manifest's gang for a dry run: resolve topology level names, apply inter-pod rules, collect claim specs."""
         gang, templates = _whole(where, workload).gang, self.templates.get(workload.identity)
         seen = replace(workload, gang=gang and gang_views.spelled(gang, self.compiled.spellings))
         context = self.view.context(self.compiled)

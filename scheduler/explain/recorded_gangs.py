@@ -57,7 +57,7 @@ def _patterns(kind: str, name: str) -> list[str]:
 
 
 def _answer(record: gang_records.GangRecord, folder: Path, by: answer_types.Replica) -> answer_types.Gang:
-    """Build the explanation of a finished gang from its log record, including its last placement."""
+    """Build the explain API's response for a finished gang, including its last placement, from the decision log."""
     owner, gang, placement = identity(record.key), record.gang, record.placement
     last = record.steps[-1]
     return answer_types.Gang(

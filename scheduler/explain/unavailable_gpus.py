@@ -29,9 +29,10 @@ HOLDERS = {
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Unavailable:
-    """Per-node bitmasks of unallocatable GPUs, of shape (N,). A GPU appears only in the first field that applies.
+    """Per-node bitmasks of the GPUs that have failed, or that a device plugin or another DRA driver manages.
 
-    GPUs passed through to a VM, claimed under a former name, or with foreign MIG instances count as used instead.
+    Each has shape (N,), and a GPU appears only in the first field that applies. GPUs passed through to a VM, claimed
+    under a former name, or with MIG instances that Muster did not create count as used instead.
     """
 
     failed: Masks
@@ -40,17 +41,17 @@ class Unavailable:
 
     @property
     def every(self) -> Masks:
-        """The union of the three bitmasks."""
+        """Per-node bitmasks of all GPUs that have failed, or that a device plugin or another DRA driver manages."""
         return self.failed | self.held_by_plugin | self.held_by_driver
 
 
 def of(
     compiled: fleet.Compiled, snapshot: snapshots.Snapshot, foreign: foreign_pods.ForeignPods | None = None
 ) -> Unavailable:
-    """Classify tainted GPUs as failed, held by a device plugin, or held by another driver.
+    """Classify the GPUs that Muster cannot allocate: failed, managed by a device plugin, or managed by another DRA driver.
 
-    The snapshot alone cannot distinguish tainted from allocated GPUs. GPUs that a device plugin reports as not
-    allocatable count as failed, and `foreign` supplies their indices.
+    This reads device taints, because `snapshot` cannot distinguish tainted from allocated GPUs. GPUs that a device
+    plugin reports as not allocatable count as failed, and `foreign` supplies their indices.
     """
     topology = snapshot.topology
     failed = snapshot.failed_gpus.copy()

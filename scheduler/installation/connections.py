@@ -62,7 +62,10 @@ async def reach(extender: Extender) -> Finding:
 
 
 async def examine(installation: Installation, now: datetime.datetime) -> AsyncIterator[Finding]:
-    """Check the leader, CRDs, webhook, namespaces, configuration, driver and ownership. Request errors are findings too."""
+    """Run the health checks of the leader, CRDs, webhook, namespaces, configuration, DRA driver and device taints.
+
+    A failed API request is yielded as a failing result too.
+    """
     api = installation.api
     for subject, check in CHECKS:
         try:
@@ -160,7 +163,7 @@ async def _managed(api: client.Client) -> list[str]:
 
 
 async def _namespaces(installation: Installation, _now: datetime.datetime) -> Finding:
-    """Report the managed namespaces, or warn if there are none."""
+    """Report the namespaces that are labelled for scheduling by Muster, or warn if there are none."""
     managed = await _managed(installation.api)
     if not managed:
         remedy = f"kubectl label namespace NAMESPACE {names.MANAGED}=true"

@@ -27,7 +27,7 @@ IGNORE_TAINTS = {"volcano": "Volcano 1.15", "kai-scheduler": "KAI 0.17", "runai-
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """The DeviceTaintRules with the ownership taint.
+    """The DeviceTaintRules whose taint stops other schedulers from allocating Muster's devices.
 
     `version` is the API version in which the server has such rules, "" if it has none. `selectors` has driver, pool and
     device of each rule, with "" for any.
@@ -41,7 +41,7 @@ class Rules:
         return any((d, p, n) in self.selectors for d in (driver, "") for p in (pool, "") for n in (device, ""))
 
     def unowned(self, part: node_owners.Slice) -> int:
-        """Count the devices of a slice that have the taint neither from their driver nor from a rule."""
+        """Count a ResourceSlice's devices that neither their driver nor a DeviceTaintRule taints as reserved for Muster."""
         if not self.selectors:
             return len(part.unowned)
         if self.cover(part.driver, part.pool):
@@ -51,7 +51,11 @@ class Rules:
 
 @dataclass(frozen=True, slots=True)
 class Protection:
-    """The ownership taint rules, whether the admission policy is enforced, and other schedulers' pod counts."""
+    """How Muster's devices are protected from other schedulers.
+
+    It has the DeviceTaintRules, whether the admission policy is enforced, and each other scheduler's count of pods with
+    claims.
+    """
 
     rules: Rules = field(default_factory=Rules)
     policy: bool = False
@@ -59,12 +63,12 @@ class Protection:
 
 
 async def read(api: client.Client) -> Protection:
-    """Read the ownership DeviceTaintRules, the admission policy and the other schedulers from the API server."""
+    """Read the DeviceTaintRules and the admission policy that reserve devices for Muster, and detect other schedulers."""
     return Protection(await rules(api), await _policy(api), await other_schedulers(api))
 
 
 async def rules(api: client.Client) -> Rules:
-    """Return the ownership rules, from the newest API version that has them."""
+    """List the DeviceTaintRules that reserve devices for Muster, from the newest API version that is served."""
     for version in RULE_VERSIONS:
         with contextlib.suppress(errors.NotFound):
             selectors, _ = await api.projected(paths.of(version, "devicetaintrules"), _selector)
@@ -73,7 +77,7 @@ async def rules(api: client.Client) -> Rules:
 
 
 def _selector(item: JsonObject) -> tuple[str, str, str] | None:
-    """Return (driver, pool, device) for an ownership DeviceTaintRule, or None for any other rule.
+    """Return (driver, pool, device) of a DeviceTaintRule that reserves devices for Muster, or None for any other rule.
 
     As in the scheduler, rules that also select by class or expression are ignored.
     """

@@ -30,9 +30,9 @@ class DriverPod:
 
 @dataclass(frozen=True, slots=True)
 class Nodes:
-    """All nodes, and the driver's ready pods by node.
+    """All nodes, and the ready pods of Muster's DRA driver by node.
 
-    `reported` has the message of the `StandingBy` Event for nodes where only the driver can detect another GPU owner.
+    `reported` has the driver's Event message for nodes where only it can detect that another program manages the GPUs.
     `unready` counts the driver's pods that are not ready.
     """
 
@@ -42,12 +42,12 @@ class Nodes:
     unready: int = 0
 
     def idle(self) -> list[node_owners.Node]:
-        """Return the nodes on which the driver is ready and publishes nothing."""
+        """Return the nodes on which Muster's DRA driver is ready but publishes no ResourceSlices."""
         return [node for name, node in self.nodes.items() if name in self.drivers and not node.published]
 
 
 async def read(api: client.Client, namespace: str) -> Nodes:
-    """Read all nodes with their GPU owners, and the state of Muster's driver pods in `namespace`."""
+    """Read all nodes with the plugins or drivers that manage their GPUs, and Muster's DRA driver pods in `namespace`."""
     path = paths.of("v1", "pods", namespace)
     listed, _ = await api.projected(path, lambda item: _driver_pod(item) or False, labelSelector=DRIVER_PODS)
     pods = [pod for pod in listed if isinstance(pod, DriverPod)]
@@ -74,7 +74,10 @@ def _driver_pod(item: JsonObject) -> DriverPod | None:
 
 
 async def _last_events(api: client.Client) -> dict[str, tuple[float, str, str]]:
-    """Return (time, reason, message) of the latest `StandingBy` or `TookOver` Event of each node."""
+    """Return (time, reason, message) of each node's latest Event on whether Muster's DRA driver manages its GPUs.
+
+    The reason is `TookOver`, or `StandingBy` if the driver leaves them to another program.
+    """
 
     def project(item: JsonObject) -> tuple[float, str, str, str]:
         at = timestamps.seconds(item.get("lastTimestamp") or item["metadata"]["creationTimestamp"])
@@ -88,7 +91,7 @@ async def _last_events(api: client.Client) -> dict[str, tuple[float, str, str]]:
 
 
 def of(seen: Nodes, namespace: str, now: float) -> Iterator[Finding]:
-    """Yield one finding about the driver as a whole, then those about its nodes."""
+    """Yield health check results for Muster's DRA driver: a summary, then which program manages which nodes' GPUs."""
     idle = seen.idle()
     standing_by = [node for node in idle if node.others or node.name in seen.reported]
     yield _driver(seen, standing_by, namespace)

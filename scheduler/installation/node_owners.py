@@ -44,7 +44,7 @@ class OtherOwner:
 
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """A summary of a ResourceSlice of Muster or a GPU driver. `unowned` lists its devices without the ownership taint."""
+    """A summary of a ResourceSlice of a GPU driver. `unowned` lists its devices that no taint reserves for Muster."""
 
     driver: str
     pool: str
@@ -77,7 +77,7 @@ class Node:
 
     @property
     def has_planned_plugin(self) -> bool:
-        """Return whether a device plugin offers accelerators there that Muster plans."""
+        """Whether a device plugin on this node advertises accelerators of a kind that Muster schedules."""
         return any(each.kind == "device-plugin" and plugin_resources.is_accelerator(each.name) for each in self.others)
 
     def devices_of(self, driver: str) -> int:
@@ -86,15 +86,16 @@ class Node:
 
     @property
     def contested(self) -> bool:
-        """Return whether Muster's slices offer GPUs of a node that somebody else serves too."""
+        """Whether Muster's DRA driver publishes this node's GPUs although a device plugin or another driver has them too."""
         return bool(self.others) and any(part.driver == claims.DRIVER and part.has_gpus for part in self.slices)
 
 
 async def survey(api: client.Client, suspect: Callable[[Node], bool] = lambda _: False) -> dict[str, Node]:
-    """Return all nodes by name. Needs `list` of nodes, resourceslices, resourceclaims and pods.
+    """Return all nodes by name, each with the device plugins and DRA drivers that manage its GPUs.
 
-    Pods are read only where they can be the sole evidence: on nodes without another owner so far, whose status still names a
-    GPU resource (the kubelet keeps the name when a plugin has gone) or for which `suspect` holds.
+    This needs `list` of nodes, resourceslices, resourceclaims and pods. Pods are read only where they can be the sole
+    evidence: on nodes without another owner so far, whose status still names a GPU resource (the kubelet keeps the name
+    when a plugin has gone) or for which `suspect` holds.
 
     Raises
     ------
@@ -119,7 +120,10 @@ async def survey(api: client.Client, suspect: Callable[[Node], bool] = lambda _:
 
 
 def _add(nodes: Mapping[str, Node], found: list[list[tuple[str, OtherOwner]]]) -> None:
-    """Record leftover pods or claims as owners, but only on nodes that have no other owner yet."""
+    """Note on each node the pods or claims that still use GPUs of a former plugin or driver.
+
+    Nodes already known to be managed by another program are skipped.
+    """
     served = {name for name, node in nodes.items() if node.others}
     for name, owner in (entry for entries in found for entry in entries):
         if name in nodes and name not in served:

@@ -36,9 +36,9 @@ def phase(pod: JsonObject) -> str:
 
 
 async def observers(api: client.Client, namespace: str, start_s: float = 0.0) -> list[JsonDict]:
-    """Return the observer's pods if the installation is in observe mode, after up to `start_s` for one to get ready.
+    """Return the observer's pods if Muster is installed only to record jobs (observe mode), else an empty list.
 
-    Other checks report a request that fails.
+    This waits up to `start_s` for one to get ready. Other checks report a request that fails.
     """
     end = time.monotonic() + start_s
     try:
@@ -52,7 +52,7 @@ async def observers(api: client.Client, namespace: str, start_s: float = 0.0) ->
 
 
 async def examine(api: client.Client, own: Sequence[JsonObject]) -> AsyncIterator[findings.Finding]:
-    """Check an observe-mode installation: the observer pod `own[0]`, its volume, and leftovers of the scheduler."""
+    """Check an installation that only records jobs: its observer pod `own[0]`, its volume, and leftovers of the scheduler."""
     yield of_pod(own[0])
     yield _volume(own[0])
     try:
@@ -71,7 +71,7 @@ async def examine(api: client.Client, own: Sequence[JsonObject]) -> AsyncIterato
 
 
 def of_pod(pod: JsonObject) -> findings.Finding:
-    """Return a finding that the observer's pod is ready and recording, or why it is not."""
+    """Return a health check result: the pod that records the cluster's jobs is ready, or why it is not."""
     name, status = pod["metadata"]["name"], pod.get("status") or {}
     conditions = {each["type"]: each for each in status.get("conditions") or ()}
     if (conditions.get("Ready") or {}).get("status") == "True":

@@ -15,14 +15,14 @@ APPLY = f"upgrade with the chart value ownership=true, or apply deploy/scheduler
 
 @dataclass(slots=True)
 class Devices:
-    """The nodes of one DRA driver: those whose devices all have the ownership taint, and the others."""
+    """The nodes of one DRA driver: those whose devices are all tainted as reserved for Muster, and the others."""
 
     owned: list[str] = field(default_factory=list)
     unowned: list[str] = field(default_factory=list)
 
 
 def by_driver(nodes: Iterable[node_owners.Node], rules: device_protection.Rules) -> dict[str, Devices]:
-    """For each DRA driver, split its nodes by whether all their devices have Muster's ownership taint."""
+    """For each DRA driver, split its nodes by whether all their devices have the taint that reserves them for Muster."""
     drivers: dict[str, Devices] = {}
     for node in nodes:
         for driver in {part.driver for part in node.slices if part.devices}:
@@ -35,7 +35,10 @@ def by_driver(nodes: Iterable[node_owners.Node], rules: device_protection.Rules)
 def of(
     seen: node_findings.Nodes, protection: device_protection.Protection, managed: Sequence[str]
 ) -> Iterator[Finding]:
-    """Yield findings on ownership taints, the admission policy and other schedulers. `managed` lists namespaces."""
+    """Yield health check results on whether taints and an admission policy keep other schedulers off Muster's devices.
+
+    `managed` lists the namespaces whose pods Muster schedules.
+    """
     drivers = by_driver(seen.nodes.values(), protection.rules)
     own = drivers.pop(claims.DRIVER, None)
     served = drivers or any(node.has_planned_plugin for node in seen.nodes.values())
@@ -65,7 +68,7 @@ def _own_devices(devices: Devices, rules: device_protection.Rules) -> Finding:
 def other_devices(
     drivers: Mapping[str, Devices], managed: Sequence[str], rules: device_protection.Rules
 ) -> Iterator[Finding]:
-    """Yield findings on whether other DRA drivers' devices have the ownership taint, and who allocates them."""
+    """Yield health check results on whether a taint reserves other DRA drivers' devices for Muster, and who allocates them."""
     for driver, devices in drivers.items():
         planned = driver in vendors.PLANNED
         if devices.owned:

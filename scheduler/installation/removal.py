@@ -53,12 +53,13 @@ Report = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """Muster's namespace, and which optional parts to remove.
+    """The options for uninstalling: Muster's namespace, and which optional parts to remove.
 
     Attributes
     ----------
     keep_ownership : bool
-        Do not delete the ownership rules, because the caller removes them itself.
+        Keep the DeviceTaintRules and the policy that reserve devices for Muster, because the caller removes them
+        itself.
     remove_driver : bool
         Remove the driver before ungating pods, so that no pod gets a device that cannot be prepared.
     """
@@ -167,7 +168,10 @@ async def _free_queues(api: client.Client, report: Report) -> None:
 
 
 async def _disown(api: client.Client, report: Report) -> None:
-    """Delete the ownership DeviceTaintRules and policy, unless Muster publishes GPUs that another program also serves."""
+    """Delete the DeviceTaintRules and the admission policy that reserve devices for Muster.
+
+    They stay if Muster's driver publishes GPUs that a device plugin or another driver also manages.
+    """
     rules = await _listed(api, paths.of(paths.RESOURCE, "devicetaintrules"))
     rules = [rule for rule in rules if rule["spec"]["taint"]["key"] == names.OWNED]
     nodes = (await node_owners.survey(api)).values() if rules else ()

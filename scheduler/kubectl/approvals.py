@@ -14,7 +14,10 @@ AUTHENTICATION = "authentication.k8s.io/v1"
 
 
 async def listed(api: client.Client, namespace: str) -> scheduler_client.Answer:
-    """List a namespace's Approvals, pending first and then newest first. Raises `Refused` if the CRD is missing."""
+    """List a namespace's Approvals, which are AI agents' requests for a person's consent: pending first, then newest first.
+
+    Raises `Refused` if the CRD is missing.
+    """
     try:
         items, _ = await api.list(paths.of(names.API_VERSION, PLURAL, namespace))
     except errors.NotFound as error:
@@ -25,7 +28,7 @@ async def listed(api: client.Client, namespace: str) -> scheduler_client.Answer:
 
 
 async def answered(api: client.Client, namespace: str, ticket: str, state: str, reason: str) -> scheduler_client.Answer:
-    """Approve or deny an Approval as the authenticated user, and return the updated object.
+    """Approve or deny an AI agent's request as the authenticated user, and return the updated Approval object.
 
     Raises `Refused` if it does not exist or has already been decided.
     """
@@ -48,7 +51,7 @@ async def answered(api: client.Client, namespace: str, ticket: str, state: str, 
 
 
 def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
-    """Print Approvals as a table, followed by the request details of the pending ones."""
+    """Print AI agents' approval requests as a table, followed by the details of the pending ones."""
     if not answer["approvals"]:
         paper.line("Nothing waits for an approval.")
         return
@@ -75,7 +78,7 @@ def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
 
 
 def sentence(paper: tables.Paper, item: JsonObject) -> None:
-    """Print one line stating what a decided Approval allows or denies."""
+    """Print one line stating what an answered approval request allows or forbids its AI agent to do."""
     spec = item["spec"]
     if _state(item) == "Denied":
         paper.line(f"Denied: {spec['principal']} may not {spec['wants']}.")

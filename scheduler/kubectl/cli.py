@@ -400,7 +400,7 @@ def _policies(name: str) -> list[bytes]:
 
 
 def _count(call: Call, params: Mapping[str, str], body: bytes) -> None:
-    """Query and print how many copies could start, then exit with the `STARTS` code for now, later or never."""
+    """Query and print how many copies of a manifest could start. Exit with 0 if all start now, 3 if later, 4 if never."""
     try:
         answer = call.ask("/explain/capacity", params, body)
     except (

@@ -52,7 +52,7 @@ class Cluster:
 
     @property
     def tainting(self) -> bool:
-        """Return whether the chart would create its DeviceTaintRule and the policy beside it."""
+        """Whether the Helm chart would taint Muster's devices against other allocators, which needs DeviceTaintRules in v1."""
         return self.protection.rules.version == paths.RESOURCE
 
     @property
@@ -132,7 +132,7 @@ async def _read(api: client.Client, version: str, namespace: str) -> Cluster:
 
 
 def _action(node: node_owners.Node) -> str:
-    """Return what Muster's driver would do on a node, as a key of `ACTIONS`."""
+    """Return what Muster's DRA driver would do on a node: take over its GPUs, leave them to another program, or not run."""
     if not chart_defaults.runs_driver(node.labels):
         return "NoPod"
     return "StandBy" if node.others else "TakeOver"

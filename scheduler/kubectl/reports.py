@@ -28,7 +28,7 @@ Files = Mapping[str, bytes]
 
 
 async def fetch(where: scheduler_client.Location, namespace: str) -> Files:
-    """Download the observer's record and return its files by name. Raises `Unreachable` on failure."""
+    """Download the job history that Muster recorded in observe mode, and return its files by name. Raises `Unreachable`."""
     try:
         if where.server:
             async with scheduler_client.scheduler(where) as observer:
@@ -67,12 +67,7 @@ async def _forwarded(where: scheduler_client.Location, namespace: str) -> bytes:
 
 
 def load(folder: Path) -> Files:
-    """Return the files of a record in a folder.
-
-    Raises
-    ------
-    BadInput, OSError
-    """
+    """Read the files of a job history recorded in observe mode from `folder`, by name. Raises `BadInput` or `OSError`."""
     if missing := [name for name in FILES if not (folder / name).is_file()]:
         remedy = "name a folder that --save has written, or a copy of the observer's volume"
         raise bad_input.BadInput(f"no record: {missing[0]} is missing", file=str(folder), remedy=remedy)
@@ -80,13 +75,13 @@ def load(folder: Path) -> Files:
 
 
 def check_unused(folder: Path) -> None:
-    """Raise a usage error if `folder` already contains a record, which may be the only copy."""
+    """Raise a usage error if `folder` already contains a recorded job history, which may be the only copy."""
     if taken := [name for name in FILES if (folder / name).exists()]:
         raise click.UsageError(f"--save {folder}: {taken[0]} exists there; name a new folder")
 
 
 def save(files: Files, folder: Path) -> None:
-    """Write a record's files to `folder`, creating it with mode 0700 if needed."""
+    """Write the files of a recorded job history to `folder`, creating it with mode 0700 if needed."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     for name in FILES:
         (folder / name).write_bytes(files[name])
@@ -94,9 +89,9 @@ def save(files: Files, folder: Path) -> None:
 
 
 def compare(files: Files, folder: Path | None) -> scheduler_client.Answer:
-    """Replay an observer record in the simulator, and return the comparison of recorded and simulated scheduling.
+    """Replay a cluster's recorded job history in the simulator, and compare its actual scheduling with Muster's.
 
-    Raises `BadInput` if the record is corrupt or the simulator's dependencies are missing.
+    Raises `BadInput` if the files are corrupt or the simulator's dependencies are missing.
     """
     try:
         # Imported dynamically, because the simulator depends on this package and is an optional extra.

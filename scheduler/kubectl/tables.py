@@ -32,7 +32,7 @@ class Paper:
 
     @classmethod
     def standard(cls) -> "Paper":
-        """Return a `Paper` for standard output, with colors only if that is a terminal."""
+        """Return a printer of lines and tables for standard output, with colors only if that is a terminal."""
         return cls(sys.stdout, sys.stdout.isatty())
 
     def line(self, text: str = "", style: str = "") -> None:

@@ -219,7 +219,7 @@ def capacity(paper: tables.Paper, answer: Answer) -> None:
 
 
 def _next_start(gang: Answer) -> str:
-    """Describe when the first copy that does not fit now could start, or return "" if all copies fit."""
+    """Describe when the first copy of a gang that does not fit now could start, or return "" if all requested copies fit."""
     if gang["starts"] == "now":
         return ""
     never = gang["starts"] == "never" and (gang["refusal"] or {"permanent": True})["permanent"]
@@ -227,7 +227,7 @@ def _next_start(gang: Answer) -> str:
 
 
 def _most(gang: Answer, wanted: int) -> str:
-    """Describe the maximum number of concurrent copies if it is nonzero but below `wanted`, else return ""."""
+    """Describe how many copies of a gang an empty cluster could hold, if that is nonzero but below `wanted`, else ""."""
     never = gang["starts"] == "never" and 0 < gang.get("atOnce", 0) < wanted
     return f"{gang['atOnce']}, even in an empty cluster" if never else ""
 
@@ -342,7 +342,7 @@ def _members(paper: tables.Paper, members: Sequence[Answer]) -> None:
 
 
 def _compared(paper: tables.Paper, compared: Sequence[Answer]) -> None:
-    """Print the score terms of the chosen domain and the runners-up."""
+    """Print the score components of the domain chosen for a gang and of the runners-up."""
     if not any(candidate["terms"] for candidate in compared):
         return
     paper.line()
@@ -368,7 +368,7 @@ def _passed_over(paper: tables.Paper, passed: Sequence[Answer]) -> None:
 
 
 def _held(counts: Sequence[Answer]) -> dict[str, str]:
-    """Return {field: column heading} for the kinds of externally held GPUs that have a nonzero count."""
+    """Return {field: column heading} for the nonzero counts of GPUs that a device plugin or another DRA driver manages."""
     return {name: words.upper() for name, words in HELD.items() if any(each.get(name) for each in counts)}
 
 

@@ -13,7 +13,10 @@ Phase = Literal["Refused", "Scheduled", "Blocked", "Active", "Ended"]
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """The current state of a Reservation. Times, tenant and nodes come from its booking, or else from its spec.
+    """The current state of a Reservation, which sets nodes aside for a tenant or for maintenance during a time window.
+
+    Times, tenant and nodes are those that the scheduler granted. If it granted none, times and tenant come from the
+    spec.
 
     Attributes
     ----------
@@ -44,7 +47,7 @@ class State:
 
 
 def of(state: state_views.StateView, entry: reserved_capacity.Entry, now: float) -> State:
-    """Return the state of a reservation; `now` is the machine's time."""
+    """Compute the phase, nodes and blocking gangs of an advance node reservation. `now` is on the scheduler's own clock."""
     name, booking, today = entry.wanted.name, entry.booking, now + state.calendar.epoch_s
     terms, fleet, nodes = booking or entry.wanted, state.scoring.topology, booking.nodes if booking else ()
     reserved = state.reservations.of(reserved_capacity.Purpose.CALENDAR).get(name)

@@ -60,5 +60,5 @@ REJECTED: tuple[waits.Finder, ...] = (_remedies, empty_domains.of_rejection)
 
 
 def find(wait: waits.Wait, finders: Iterable[waits.Finder]) -> tuple[Cause, ...]:
-    """Run the finders on a waiting gang, and return all of their causes in order."""
+    """Run the diagnostic functions `finders`, and return, in order, all causes that they find for a gang being pending."""
     return tuple(cause for finder in finders for cause in finder(wait))

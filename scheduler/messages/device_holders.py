@@ -75,7 +75,7 @@ wording.define(
 
 @waits.when({reasons.Reason.GPUS})
 def few_suitable(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """If at most `FEW` of the cluster's GPUs match a gang's request, yield a cause that names their holders."""
+    """If at most `FEW` of the cluster's GPUs match a pending gang's request, report the pods or claims that use them."""
     [first, *others], fleet = gang.roles, wait.machine.snapshot.topology
     by_gpu = first.request.kind in (requests.RequestKind.WHOLE, requests.RequestKind.SHARE)
     if others or alternatives.exist(gang) or not by_gpu:
@@ -98,9 +98,9 @@ def few_suitable(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 @waits.when()
 def never_enough(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield a cause if too few devices match a gang's claim selectors, even in an empty cluster.
+    """Report if too few devices match a pending gang's claim selectors, even in an empty cluster.
 
-    The decision machine treats such selectors as temporary exclusions, so it queues the gang instead of rejecting it.
+    The scheduler treats such selectors as temporary exclusions, so it queues the gang instead of rejecting it.
     """
     machine, asked = wait.machine, [role.request for role in gang.roles]
     selects = any(pod.nodes.closed or pod.gpu_parts for pod in asked)
@@ -165,7 +165,7 @@ def published_twice(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
 
 @waits.when(CPU_OR_MEMORY)
 def own_pods(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield a cause if one of the gang's own device-less pods uses CPU or memory on a node with free matching GPUs."""
+    """Report if a pending gang's own device-less pod uses CPU or memory on a node with free GPUs that the gang could use."""
     row = wait.machine.scoring.topology.row
     bound = [pod for pod in wait.companions if pod.node in row and (pod.cpu_milli or pod.memory_mib)]
     free = wait.machine.snapshot.free_mask & _suiting(wait.machine, gang) if bound else ()
@@ -176,7 +176,7 @@ def own_pods(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def _holding(
     machine: decision_machine.MachineView, gang: gangs.Gang, held: Mapping[str, Grants], until: Mapping[str, float]
 ) -> Iterator[Cause]:
-    """Yield a `ReservedGPUs` cause for each other gang in `held` with GPUs that `gang` could use."""
+    """Explain why `gang` waits: report each other gang for which `held` reserves GPUs that `gang` could use."""
     suiting = _suiting(machine, gang) if held else ()
     for key, grants in held.items():
         own = (grant for grant in grants if key != gang.name and grant.mask & int(suiting[grant.node]))

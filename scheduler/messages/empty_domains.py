@@ -60,14 +60,14 @@ wording.define(
 
 @waits.when()
 def counted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
-    """Return the topology spread cause, if any, that blocks a waiting gang or the pending pods of a running gang."""
+    """Report the topology spread constraint, if any, that blocks a waiting gang or the pending pods of a running gang."""
     waiting = {member.role for member in wait.workload.members if not member.pod.place} if wait.planned else ()
     return filter(None, [emptiest(wait.cache, wait.machine, gang, wait.refusal, waiting)])
 
 
 @waits.when({reasons.Reason.SPREAD})
 def of_rejection(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
-    """Return the topology spread cause, if any, of a permanently rejected gang."""
+    """Report the topology spread constraint, if any, because of which a gang can never be scheduled."""
     return filter(None, [emptiest(wait.cache, wait.machine, gang, wait.refusal, ())])
 
 
@@ -127,7 +127,7 @@ def _too_few(cache: caches.ClusterCache, machine: decision_machine.MachineView, 
 
 
 def _of_label(machine: decision_machine.MachineView, gang: gangs.Gang, refusal: reasons.Rejection) -> Cause | None:
-    """If a spread over a label that is not a topology level blocks a gang, return a cause naming the full values."""
+    """If a topology spread over a label that is not a topology level blocks a gang, report the values without capacity."""
     for rule in (
         rule for rule in gang.label_rules if rule.kind == "even" and rule.label == refusal.fact("LabelRule", "label")
     ):
@@ -148,7 +148,11 @@ def _own_nodes(
 
 
 def pinned(machine: decision_machine.MachineView, gang: gangs.Gang) -> Cause | None:
-    """Return a cause if the gang cannot fit under the per-node limit that `minDomains` implies for pinned pods."""
+    """Report if a gang cannot fit under the per-node pod limit that a topology spread with `minDomains` implies.
+
+    The limit arises because Muster restricts each pod to one node by node affinity, so kube-scheduler sees only one
+    domain.
+    """
     for rule in (rule for rule in gang.balances if rule.skew and rule.most):
         counts = domain_counts.counter(gang, rule, machine.held, machine.snapshot.topology).pods
         needed = 1 if rule.for_roles else gang.minimum

@@ -44,7 +44,7 @@ def shrunk(gang: TrackedGang, spare: Sequence[Pod], reason: effects.Eviction) ->
 
 
 def unowned(own: Sequence[str]) -> str:
-    """Format the warning that the devices in `own` lack Muster's ownership taint."""
+    """Format the warning that the devices in `own` lack the taint that stops other schedulers from allocating them."""
     return (
         f"{reasons.counted(len(own), 'device')} ({reasons.first(own, 1)}) {'lack' if own[1:] else 'lacks'} the taint "
         f"{ownership.TAINT}: any pod can be allocated them; {REMEDY}"

@@ -102,7 +102,10 @@ def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 def _overtaken(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield a cause stating how long lower-priority gangs may overtake a non-preempting gang in the `quick` queue."""
+    """Report how long lower-priority gangs may start ahead of a pending gang that cannot preempt them.
+
+    This applies only in the queue mode `quick`, until nodes are reserved for the gang to prevent its starvation.
+    """
     machine = wait.machine
     entry, config = machine.queue.waiting.get(gang.name), machine.config
     if entry is None or config.mode != "quick" or (config.preempt and gang.preempts):
@@ -195,7 +198,10 @@ def _borrowers(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 def _cooling(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield causes naming victims protected by a cooldown or minimum runtime, if preemption would let the gang fit."""
+    """Report which gangs are temporarily exempt from preemption, and until when, if preemption would let `gang` fit.
+
+    They are exempt during a configured period after their start: a cooldown or a minimum runtime.
+    """
     machine = wait.machine
     if not (machine.config.preempt and gang.preempts and _lacks_capacity(wait, gang)):
         return

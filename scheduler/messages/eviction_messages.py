@@ -13,10 +13,14 @@ from scheduler.objects.pods import Pod
 
 @dataclass(frozen=True, slots=True)
 class EvictionFacts:
-    """One eviction. `detail`, `lost_gpu_s` and `spared` are those of `effects.Evict`.
+    """The facts from which the Event message about an eviction is formatted.
 
     Attributes
     ----------
+    lost_gpu_s : int
+        The GPU-seconds of work lost since the gang's last checkpoint or its start.
+    spared : str
+        Why cheaper victims were not chosen, as a key of `gang_messages.SPARED`.
     stopped : bool
         Whether the gang will not start again.
     nodes_gone : bool

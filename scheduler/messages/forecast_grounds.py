@@ -11,9 +11,10 @@ from scheduler.snapshot import node_masks
 
 
 def founded(state: state_views.StateView, waiting: Iterable[str], ending: Mapping[str, float]) -> set[str]:
-    """Return the waiting gangs for which at least half of the pods on their eligible nodes have run time estimates.
+    """Return the waiting gangs whose start time forecast is reliable.
 
-    `ending` is `PastGangs.ending`. Gangs that never end are not counted.
+    That requires run time estimates for at least half of the gang pods on their eligible nodes. `ending` has the
+    running gangs whose end is already determined. Those that never end (infinity) are not counted.
     """
     fleet = state.scoring.topology
     lead = np.zeros(len(fleet.nodes), dtype=np.int64)

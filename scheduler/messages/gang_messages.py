@@ -99,7 +99,7 @@ def without_group(gang: tracked_gangs.TrackedGang) -> str:
 
 
 def running(gang: tracked_gangs.TrackedGang) -> str:
-    """Return a message prefix that counts a planned gang's running and waiting pods, or "" if it has no plan."""
+    """Return a message prefix that counts a gang's running and waiting pods, or "" if the gang has not been placed."""
     if gang.plan is None:
         return ""
     planned = {pod.uid for pod in gang.plan.pods}  # lost pods stay in the plan until they are replaced
@@ -150,7 +150,7 @@ def planned(gang: tracked_gangs.TrackedGang) -> str:
 
 
 def where(gang: tracked_gangs.TrackedGang, sharing: int = 0) -> str:
-    """Describe a gang's placement. `sharing` counts pods outside the plan that share a planned pod's devices."""
+    """Describe a gang's nodes and devices for an Event. `sharing` counts further pods that share its pods' devices."""
     more = f"; {reasons.counted(sharing, 'more pod shares', 'more pods share')} the devices" if sharing else ""
     if gang.placement is None:
         return "placed"
@@ -192,7 +192,7 @@ def after_others(everyone: Sequence[pods.Pod]) -> str:
 
 
 def promised(gang: tracked_gangs.TrackedGang) -> str:
-    """Describe a gang's placement for Kueue's admission check, adding the follower pods that the Workload counts."""
+    """Describe a gang's placement for Kueue's admission check, with the number of pods that its operator creates later."""
     roles = gang.placement.gang.roles if gang.placement else ()
     later = sum(role.followers.count * (role.count if role.followers.level else 1) for role in roles if role.followers)
     return f"{where(gang)}; {reasons.counted(later, 'more pod follows', 'more pods follow')}" if later else where(gang)

@@ -17,7 +17,7 @@ NAMED = 3
 
 
 def incomplete(ctx: Context, gang: TrackedGang) -> str:
-    """Return a message suffix on why an unplanned gang's missing pods or claims do not appear, or ""."""
+    """Return a message suffix on why the missing pods or claims of a gang that has not started are not created, or ""."""
     why = _clause(_lacks_quota(ctx, gang)) or overdue_messages.text(ctx.overdue, gang.pods)
     if gang.workload.missing and not why:
         why = blocked_names(ctx, gang) or remedy(ctx, gang)
@@ -87,7 +87,7 @@ def ending(ctx: Context, gang: TrackedGang) -> str:
 
 
 def kept_places(ctx: Context, gang: TrackedGang) -> str:
-    """Return a message suffix on how long an invalid gang keeps the devices of its lost pods, or ""."""
+    """Return a message suffix on how long a gang with an invalid spec keeps its lost pods' devices for replacements, or ""."""
     nodeless = _nodeless(ctx, gang)
     gone = [name for name in missing_pods.lost_pods(gang) if name not in nodeless]
     return gang_messages.kept(gang, gone, missing_pods.unusable_s(ctx, gang))
@@ -117,14 +117,14 @@ def former_pods(ctx: Context, gang: TrackedGang) -> str:
 
 
 def blocked_names(ctx: Context, gang: TrackedGang) -> str:
-    """Return a message suffix if terminated StatefulSet pods or a failed leader block the missing pods, else ""."""
+    """Return a message suffix if terminated StatefulSet pods or a failed leader pod block the creation of pods, else ""."""
     if not gang.workload.missing:
         return ""
     return gang_messages.blocked_names(ctx.all_stages(gang)) + failed_leaders(ctx, gang)
 
 
 def failed_leaders(ctx: Context, gang: TrackedGang) -> str:
-    """Return a message suffix if a failed leader pod may prevent a JobSet from creating followers, else ""."""
+    """Return a message suffix if a failed leader pod may prevent a JobSet from creating its Job's other pods, else ""."""
     identity, follower = gang.workload.identity, next(iter(gang.pods), gang.last_pod)
     return operators.of(identity).follower_advice(identity, follower, ctx.objects) if follower else ""
 

@@ -24,7 +24,7 @@ wording.define(
 
 
 def group_minimum(wait: waits.Wait) -> tuple[Cause, ...]:
-    """Return a cause if more pods of an unplanned gang must start together than its PodGroup's minimum states."""
+    """Report if more pods of a pending gang must start together than its PodGroup's minimum states."""
     return (
         ()
         if wait.planned
@@ -33,7 +33,7 @@ def group_minimum(wait: waits.Wait) -> tuple[Cause, ...]:
 
 
 def assignment(wait: waits.Wait) -> tuple[Cause, ...]:
-    """Return a cause if the domains that Kueue or a leader pod assigned to the gang cannot hold it."""
+    """Report if a pending gang does not fit in the domains to which Kueue, or its leader pod's location, restricts it."""
     workload, refusal, compiled = wait.workload, wait.refusal, wait.compiled
     unusable = assigned_domains.advice(workload, compiled.topology, compiled.spellings)
     if unusable or wait.refusal.ends_soon:  # Kueue may have evicted the terminating pods for this gang

@@ -37,7 +37,7 @@ def unserved(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
 
 
 def taken(shortage: plugin_capacity.Shortage) -> str:
-    """Explain why a node lacks the planned plugin devices: its allocatable shrank, or other pods took them."""
+    """Explain why a node lacks the device plugin resources that a gang needs: allocatable shrank, or other pods took them."""
     if not shortage.holders:
         return f"node {shortage.node} has less allocatable {shortage.resource} than was planned"
     holders = reasons.first([pod.key for pod in shortage.holders], NAMED)
@@ -45,7 +45,10 @@ def taken(shortage: plugin_capacity.Shortage) -> str:
 
 
 def outrun(cache: caches.ClusterCache, refused: Sequence[pods.Pod]) -> str:
-    """Explain why pinned pods cannot be bound: their plugin devices are gone, or else kube-scheduler's message."""
+    """Explain why pods cannot be bound to the nodes that Muster chose for them.
+
+    The text names a shortage of device plugin resources there, or else repeats kube-scheduler's message.
+    """
     shortage = next(filter(None, (plugin_capacity.shortage_of(cache, pod) for pod in refused)), None)
     why = taken(shortage) if shortage else refused[0].unbound
     return f"{why}, so {reasons.first([pod.name for pod in refused], NAMED)} can't be bound"

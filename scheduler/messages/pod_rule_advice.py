@@ -85,7 +85,7 @@ def _of_pod(fleet: topologies.Topology, pod: pods.Pod, refusal: reasons.Rejectio
 
 
 def _is_about(refusal: reasons.Rejection, label: str) -> bool:
-    """Return whether a cause of a refusal is a rule over a label, or a selector that reads it."""
+    """Return whether the reasons why a gang cannot be placed include an inter-pod rule or node selector that uses `label`."""
     about = ((cause.fact("label"), cause.fact("nodes")) for cause in causes.walk(refusal.causes))
     return any(
         label == own or (isinstance(nodes, node_constraints.NodeConstraints) and label in nodes.keys)

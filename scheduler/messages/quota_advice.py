@@ -40,7 +40,7 @@ def ignored_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 @waits.when(OUTRANKED)
 def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield a cause if the gang must borrow, and fair sharing puts another tenant's gang first for the same GPU models."""
+    """Report if a pending gang must borrow quota, and fair sharing puts another tenant first for the same GPU models."""
     machine, ledger = wait.machine, wait.machine.ledger
     if not ledger.tree.fair or gang.name not in machine.queue.waiting or ledger.entitled(gang):
         return

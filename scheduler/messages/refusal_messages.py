@@ -18,12 +18,12 @@ WHOLE_FLEET = "cluster"
 
 
 def summary(refusal: Rejection) -> str:
-    """Format a rejection with its reason code and causes, worded in terms of the whole cluster."""
+    """Format why a gang cannot be placed, with the reason code and causes, worded in terms of the whole cluster."""
     return around(refusal, _of_fleet(refusal))
 
 
 def text(refusal: Rejection) -> str:
-    """Format a rejection for users as "Reason: message"."""
+    """Format why a gang cannot be placed for users, as "Reason: message"."""
     return f"{refusal.reason.value}: {message(refusal)}"
 
 
@@ -40,12 +40,12 @@ def message(refusal: Rejection) -> str:
 
 
 def detail(refusal: Rejection) -> str:
-    """Format the causes of a rejection."""
+    """Format the detailed causes why a gang cannot be placed, such as untolerated taints or exhausted quota."""
     return wording.describe(refusal.causes)
 
 
 def around(refusal: Rejection, words: str) -> str:
-    """Format "Reason: words (causes)" for a rejection."""
+    """Format why a gang cannot be placed as "Reason: words (causes)", with the caller's `words` as the main clause."""
     return f"{refusal.reason.value}: {words}{_bracketed(refusal)}"
 
 
@@ -54,7 +54,10 @@ def _bracketed(refusal: Rejection) -> str:
 
 
 def _of_fleet(refusal: Rejection) -> str:
-    """Format a rejection's main clause. It mentions capacity only if that is the reason, since devices may be free."""
+    """Format the main clause of the message on why a gang cannot be placed.
+
+    It mentions capacity only if that is the reason, since devices may be free.
+    """
     gang, missing = refusal.gang, refusal.missing
     match refusal.reason:
         case Reason.QUOTA:

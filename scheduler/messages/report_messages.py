@@ -28,7 +28,7 @@ NO_WORKERS = (
 
 
 def as_given(_: Context, report: Report) -> str:
-    """Return the report's own `detail`, or the message for its `cause`."""
+    """Return the message for a report on a gang's status: its preformatted `detail`, or else its `cause` as text."""
     return report.detail or step_messages.text(report.cause)
 
 
@@ -44,7 +44,7 @@ def claim_replaced(lost: list[pods.Pod]) -> str:
 
 
 def quota_exceeded(excess: inherited_claims.Excess) -> str:
-    """Format the warning that a tenant exceeds its quota because one of its pods inherited a shared claim."""
+    """Format the warning that a tenant exceeds its quota because a shared ResourceClaim is now charged to one of its pods."""
     quota = excess.quota
     return (
         f"ResourceClaim {excess.claim.key} counts for tenant {quota.tenant}, since {excess.pod.name} is its first pod "

@@ -108,7 +108,7 @@ STATES = {Start: "Ready", Wait: "Retry", Reject: "Rejected"}
 
 
 def entry(answer: Answer, workload: kueue.Workload, now: float, retried: bool = False) -> dict[str, Any]:
-    """Build a `status.admissionChecks` entry, without its name. `retried` means that an earlier result was Retry."""
+    """Build a Kueue Workload's `status.admissionChecks` entry, without its name. `retried`: an earlier result was Retry."""
     message = answer.with_quota if retried and isinstance(answer, Wait) and not answer.soon else answer.message
     status: dict[str, Any] = {
         "state": STATES[type(answer)],

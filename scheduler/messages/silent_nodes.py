@@ -83,7 +83,7 @@ def _has_plugin(live: fleet.Fleet, node: str) -> bool:
 
 @lru_cache(maxsize=1)
 def _offers(live: fleet.Fleet, topology: topologies.Topology) -> tuple[tuple[int, str], ...]:
-    """Return (node row, resource) for each advertised extended resource that the webhook converts to claims."""
+    """Return (node index, resource) for each advertised extended resource that the webhook converts to ResourceClaims."""
     nodes = (live.node(node.name) for node in topology.nodes) if live.options.claimed else ()
     offered = ((row, *each) for row, node in enumerate(nodes) if node for each in node.extended)
     return tuple((row, resource) for row, resource, count in offered if count and resource in live.options.claimed)
@@ -91,7 +91,7 @@ def _offers(live: fleet.Fleet, topology: topologies.Topology) -> tuple[tuple[int
 
 @lru_cache(maxsize=1)
 def _rows(live: fleet.Fleet, topology: topologies.Topology) -> tuple[int, ...]:
-    """Return the rows of nodes that have no GPUs although other nodes of the same instance type do."""
+    """Return the indices of nodes that have no GPUs although other nodes of the same instance type do."""
     nodes = (live.node(node.name) for node in topology.nodes)
     types = [dict(node.labels).get(TYPE) if node else None for node in nodes]
     with_gpus = {kind for kind, gpus in zip(types, topology.gpus.tolist(), strict=True) if kind and gpus}

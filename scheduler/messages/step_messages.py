@@ -10,7 +10,7 @@ from scheduler.model.reasons import counted
 
 
 def text(cause: Cause | None) -> str:
-    """Format a cause, or return "" for None."""
+    """Render a structured reason why a gang or pod waits as user-facing text, or return "" for None."""
     return wording.describe([cause] if cause else [])
 
 

@@ -59,6 +59,6 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
 
 
 def describe(problems: Iterable[Cause]) -> str:
-    """Format a tenant's problems, joined by semicolons."""
+    """Format a Tenant's configuration problems, such as an unknown parent, as one message joined by semicolons."""
     templates = ((WORDS[problem.reason], dict(problem.facts)) for problem in problems)
     return "; ".join((each.format if isinstance(each, str) else each)(**facts) for each, facts in templates)

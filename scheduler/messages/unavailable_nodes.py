@@ -24,7 +24,7 @@ wording.define(
 
 
 def reserved(wait: waits.Wait) -> Iterator[Cause]:
-    """Yield causes if nodes that the gang could use are reserved for a starving gang or another gang's followers."""
+    """Report if nodes that a pending gang could use are reserved for a starving gang, or for another gang's future pods."""
     machine, refusal = wait.machine, wait.refusal
     if refusal.reason in NOT_FOR_CAPACITY:
         return

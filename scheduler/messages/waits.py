@@ -64,7 +64,10 @@ GangFinder = Callable[[Wait, gangs.Gang], Iterable[Cause]]
 
 
 def when(among: Collection[reasons.Reason] = frozenset(reasons.Reason)) -> Callable[[GangFinder], Finder]:
-    """Decorate a cause finder to run only for rejection reasons in `among`, and only if the gang could be derived."""
+    """Decorate a function that diagnoses a pending gang, so that it runs only for the rejection reasons in `among`.
+
+    The function also gets the gang's requests as a second argument, and is skipped while these are unknown.
+    """
 
     def decorate(find: GangFinder) -> Finder:
         @functools.wraps(find)

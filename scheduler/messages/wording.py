@@ -12,14 +12,14 @@ TEMPLATES: dict[str, tuple[str, Template]] = {"Note": ("", "{text}")}
 
 
 def define(separator: str = "; ", /, **templates: Template) -> None:
-    """Register message templates by cause reason. Raises `ValueError` if a reason already has one."""
+    """Register the message template for each reason code, and the separator before it. Raises `ValueError` on duplicates."""
     if taken := sorted(templates.keys() & TEMPLATES.keys()):
         raise ValueError(f"{', '.join(taken)}: a reason has only one wording")
     TEMPLATES.update({reason: (separator, template) for reason, template in templates.items()})
 
 
 def describe(causes: Iterable[Cause], after: str = "") -> str:
-    """Render the causes with their templates, and append them to `after` with their separators."""
+    """Render structured reasons, such as why a gang waits, with their message templates, and append the text to `after`."""
     for cause in causes:
         separator, template = TEMPLATES.get(cause.reason, ("; ", cause.reason))  # logs may have old reasons
         words = (template.format if isinstance(template, str) else template)(**dict(cause.facts))
@@ -28,10 +28,10 @@ def describe(causes: Iterable[Cause], after: str = "") -> str:
 
 
 def suffix(causes: Iterable[Cause]) -> str:
-    """Render the causes as a message suffix, in which the first cause also has its leading separator."""
+    """Render structured reasons, such as why a gang waits, as a message suffix that starts with a separator like "; "."""
     return "".join(TEMPLATES[cause.reason][0] + describe([cause]) for cause in causes)
 
 
 def note(text: str) -> tuple[Cause, ...]:
-    """Wrap preformatted text, including its separator, in a tuple of one `Note` cause. Empty text gives no cause."""
+    """Wrap preformatted text, with its separator, as a structured reason that is rendered verbatim. "" gives no reason."""
     return (Cause.of("Note", text=text),) if text else ()

@@ -22,7 +22,7 @@ SPARE_RUNS = 64
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """The times of this update and the previous one. `after_gap` means that the cluster was unobserved in between."""
+    """The times of this update of the job history and of the previous one. `after_gap`: nothing was watched in between."""
 
     now: int
     before: int
@@ -44,9 +44,10 @@ class _Queueing:
 
 
 class JobRecorder:
-    """Keeps `state.jobs` up to date from the mirror, and moves finished jobs to `ended`.
+    """Records when GPU jobs are submitted, start and end, from the cached pods and Kueue Workloads.
 
-    `failed_at` maps the UIDs of failed pods to their containers' finish time, which the mirror does not store.
+    Unfinished jobs are in `state.jobs`, and finished ones move to `ended`. `failed_at` maps the UIDs of failed pods to
+    their containers' finish time, which the cache does not store.
     """
 
     def __init__(self, cache: caches.ClusterCache, state: records.State) -> None:
@@ -136,9 +137,9 @@ class JobRecorder:
                 job.shape = self.shapes.of_pods(identity, own)
 
     def _join(self, gang: str, pod: pods.Pod, moment: Moment) -> records.Job:
-        """Add a pod to its gang's current job and return the job.
+        """Add a pod to the job history entry of its gang's current run, and return that entry.
 
-        A new job begins if all earlier pods are gone or terminating.
+        A new entry begins if all earlier pods are gone or terminating.
         """
         if (job := self._job_of.get(pod.uid)) is not None:
             if job.gang == gang or job.pods[pod.uid] >= 0:
@@ -222,7 +223,7 @@ class JobRecorder:
         self._touched.clear()
 
     def _admit(self, job: records.Job, queueing: _Queueing) -> None:
-        """Credit a Workload's wait in Kueue to a job's submit and ready times, once per admission."""
+        """Include the wait in Kueue in a recorded job, once per admission: submitted when queued, schedulable when admitted."""
         uid = queueing.workload.uid
         is_earlier = not job.pods and 0 < job.end_s < queueing.admitted_s
         if not is_earlier and self._state.admissions.get(uid) != queueing.admitted_s:
@@ -257,7 +258,10 @@ def _ready(job: records.Job, time_s: int) -> None:
 
 
 def _add_run(job: records.Job, run: records.PodRun) -> int:
-    """Append a pod run and return its index. If the job has too many, reopen the node's latest finished run instead."""
+    """Add a pod's time on a node to a recorded job, and return its index in `job.runs`.
+
+    If the job has too many entries, the node's latest finished one is extended instead.
+    """
     if len(job.runs) >= SPARE_RUNS + 2 * job.shape.pods:
         alike = [
             at for at, each in enumerate(job.runs) if each.end_s and (each.node, each.gpus) == (run.node, run.gpus)

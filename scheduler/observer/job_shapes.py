@@ -15,12 +15,15 @@ from scheduler.workloads import observed_gangs, outlines, recognition, roles
 
 
 def whole_gpus(request: requests.PodRequest) -> int:
-    """Return the GPUs of a pod, 0 for partitions and shares."""
+    """Return the number of whole GPUs that a pod requests, which is 0 for MIG partitions and fractions of a GPU."""
     return request.gpus if request.kind is requests.RequestKind.WHOLE else 0
 
 
 class JobShapes:
-    """Derives job shapes (pod counts, requests, constraints) from the mirror. `spellings` maps aliases to level names."""
+    """Derives a job's pod counts, requests and constraints from cached API objects, for the recorded job history.
+
+    `spellings` maps aliases to the names of topology levels.
+    """
 
     def __init__(self, cache: caches.ClusterCache) -> None:
         self._cache, self._view = cache, gang_views.GangView(cache)
@@ -62,12 +65,12 @@ class JobShapes:
         return None
 
     def stages(self, identity: observed_gangs.Identity) -> Sequence[observed_gangs.ObservedGang]:
-        """Derive a workload's gangs from its pods, one for each stage that is scheduled separately."""
+        """Derive a workload's gangs from its pods. There are several if parts of the workload are scheduled separately."""
         members = self._cache.gangs.members(identity.key)
         return recognition.recognize(identity, members, self._view.objects, self.request)
 
     def of_stage(self, stage: observed_gangs.ObservedGang) -> records.Shape | None:
-        """Return a gang's size and requests for the trace, or None if they cannot be derived, as when all pods finished."""
+        """Return a gang's size and requests for the job history, or None if they are unknown, as when all pods finished."""
         gang = self._priorities.apply(stage).gang
         if gang is None or not all(roles.has_devices(role.request) for role in gang.roles):
             return None

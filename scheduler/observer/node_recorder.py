@@ -19,7 +19,7 @@ RawSlice = tuple[str, str, bytes]
 
 
 def read_slice(item: JsonDict) -> RawSlice:
-    """Reduce a ResourceSlice to (node, driver, JSON with only the fields that the record needs)."""
+    """Reduce a ResourceSlice to (node, driver, JSON), keeping only the fields needed to simulate the cluster later."""
     spec, metadata = item["spec"], item["metadata"]
     named = {key: metadata[key] for key in ("name", "annotations") if key in metadata}
     kept = {"apiVersion": item["apiVersion"], "kind": "ResourceSlice", "metadata": named, "spec": spec}
@@ -27,7 +27,7 @@ def read_slice(item: JsonDict) -> RawSlice:
 
 
 class NodeRecorder:
-    """Keeps the nodes of a record up to date."""
+    """Records each accelerator node's hardware and when it was schedulable, so that the cluster can be simulated later."""
 
     def __init__(self, cache: caches.ClusterCache, record: record_folder.RecordFolder) -> None:
         self._cache, self._record = cache, record
@@ -51,9 +51,9 @@ class NodeRecorder:
                 self.touched.add(change.after[0])
 
     def update(self, compiled: fleet.Compiled, moment: job_recorder.Moment) -> None:
-        """Update the descriptions and in-service intervals of changed nodes.
+        """Update the recorded Node and ResourceSlices of each changed node, and the intervals in which it was schedulable.
 
-        A node that appeared or disappeared since the last update counts as in service for that whole period.
+        A node that appeared or disappeared since the last update counts as schedulable for that whole period.
         """
         state = self._record.state
         orders = (order.labels for _, order in sorted(self._cache.store["topologies"].items()))
@@ -72,7 +72,7 @@ class NodeRecorder:
         self.touched.clear()
 
     def _describe(self, node: nodes.Node, compiled: fleet.Compiled) -> bool:
-        """Store a node and its ResourceSlices in the record if it offers accelerators, and return whether it does."""
+        """Save a node and its ResourceSlices for later simulation if it has accelerators, and return whether it does."""
         machine, counts = self._cache.live.machine(node.name), dict(plugin_resources.accelerators(node.extended))
         driver = machine.driver if machine and node.name not in compiled.withdrawn | compiled.flawed else ""
         slices = [data for _, (_, own, data) in sorted(self._slices.get(node.name, {}).items()) if own == driver]
@@ -89,7 +89,7 @@ class NodeRecorder:
 
 
 def _is_whole(slices: list[bytes]) -> bool:
-    """Return whether each pool has all slices of one generation: this watch may lag behind that of the mirror."""
+    """Return whether each pool has all its ResourceSlices of one generation. Their watch may lag behind the main cache."""
     pools = [msgspec.json.decode(data)["spec"]["pool"] for data in slices]
     return all(pools.count(pool) == pool["resourceSliceCount"] for pool in pools)
 

@@ -32,7 +32,7 @@ log = structlog.get_logger()
 
 
 class Observer:
-    """The observer process, which records the cluster and serves the record and health probes."""
+    """The process of observe mode, which records the cluster's GPU jobs and nodes, and serves that history and probes."""
 
     def __init__(self, config: Config, api: client.Client, record: record_folder.RecordFolder) -> None:
         drivers = tuple(dict.fromkeys((*fleet.Options().drivers, *_names(config.extra_drivers))))
@@ -64,9 +64,9 @@ class Observer:
                 await asyncio.gather(*serving, return_exceptions=True)
 
     async def _follow(self) -> None:
-        """Periodically update and commit the record, and serve pending export requests, until cancelled.
+        """Periodically update and persist the cluster's job history, and serve pending download requests, until cancelled.
 
-        Exports go through this loop so that a failed write always terminates the process.
+        Downloads go through this loop so that a failed write always terminates the process.
         """
         log.info("recording", folder=self._config.folder, continued=bool(self._recorder.record.state.observed))
         for turn in itertools.count():
@@ -108,7 +108,7 @@ def _zipped(record: records.Files) -> bytes:
 
 
 async def main(config: Config) -> None:
-    """Lock the record's directory and run the observer until SIGTERM or SIGINT."""
+    """Lock the output directory, and record the cluster's GPU jobs and nodes there until SIGTERM or SIGINT."""
     folder = Path(config.folder)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     log.info("locking the record", folder=config.folder)  # a terminating pod may still hold the lock

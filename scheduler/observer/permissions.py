@@ -13,7 +13,7 @@ class MissingPermissions(bad_input.BadInput):
 
 
 async def check(api: client.Client, kinds: Iterable[mirror.Kind]) -> None:
-    """Raise `MissingPermissions` if listing or watching any kind is forbidden. The mirror retries other failures."""
+    """Raise `MissingPermissions` if listing or watching any kind is forbidden. The watches retry other failures later."""
     paths = sorted({kind.paths[0] for kind in kinds})
     if missing := [each for each in await asyncio.gather(*(_refused(api, path) for path in paths)) if each]:
         remedy = "add them to the ClusterRole muster-observer, as `helm upgrade` does"

@@ -17,10 +17,12 @@ END = records.COLUMNS.index("end_s")
 
 
 class RecordFolder:
-    """The observer's record on disk. The caller modifies `state` and `nodes`, and then calls `commit`.
+    """The on-disk history of a cluster's GPU jobs and nodes.
+
+    The caller modifies `state` and `nodes`, then calls `commit`.
 
     `nodes` maps each node name to the JSON of its Node, followed by its ResourceSlices. The constructor opens or
-    creates the record, and raises `RecordError` or `OSError`.
+    creates the files, and raises `RecordError` or `OSError`.
     """
 
     def __init__(self, folder: Path, limit_bytes: int) -> None:
@@ -79,7 +81,7 @@ class RecordFolder:
             self._trim()
 
     def export(self) -> records.Files:
-        """Return the record's files, with unfinished jobs added to the trace. Call this after `commit`."""
+        """Return the files of the recorded job and node history, including unfinished jobs. Call this after `commit`."""
         state, trace = records.exported(self.state, self._trace.read_bytes())
         return {records.TRACE: trace, records.FLEET: self._fleet(), records.STATE: msgspec.json.encode(state)}
 
@@ -90,7 +92,7 @@ class RecordFolder:
         files.replace(self._folder / records.STATE, msgspec.json.encode(self.state))
 
     def _history_bytes(self) -> int:
-        """Estimate the bytes of the data that grows over time: the trace, removed nodes and time intervals."""
+        """Estimate the bytes of the recorded data that grows over time: the CSV of jobs, removed nodes and time intervals."""
         histories = self.state.nodes
         gone = sum(len(item) for name, items in self.nodes.items() if histories[name].gone_s for item in items)
         intervals = len(self.state.observed) + sum(len(history.in_service) for history in histories.values())

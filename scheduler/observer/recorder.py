@@ -20,7 +20,10 @@ GAP_S = 30
 
 
 class Recorder:
-    """Records a cluster into a folder. The caller runs `cache.store`, and calls `update` while it is in sync."""
+    """Records a cluster's GPU jobs and nodes into a folder, for replay in the simulator.
+
+    The caller runs the watches of `cache.store`, and calls `update` while they are in sync.
+    """
 
     def __init__(self, api: client.Client, record: record_folder.RecordFolder, options: fleet.Options) -> None:
         self.record = record
@@ -49,7 +52,7 @@ class Recorder:
         return pod
 
     def update(self, now: int) -> None:
-        """Apply node and job changes from the mirror to the in-memory record, and extend the observed period to `now`."""
+        """Add the watched node and job changes to the in-memory history, and extend the observed period to `now`."""
         cache, observed = self.cache, self.record.state.observed
         before = observed[-1][1] if observed else now
         now = max(now, before)
@@ -68,9 +71,9 @@ class Recorder:
         self._restarted = False
 
     def commit(self) -> None:
-        """Persist the record as of the last update.
+        """Write the recorded job and node history to disk, as of the last update.
 
-        After an `OSError` the process must exit, because only reopening the record rolls back a partial commit.
+        After an `OSError` the process must exit, because only reopening the files rolls back a partial commit.
         """
         if not self._restarted:
             self.record.commit(self._jobs.ended)

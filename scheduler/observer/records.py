@@ -42,11 +42,11 @@ Files = Mapping[str, bytes]
 
 
 class RecordError(bad_input.BadInput):
-    """The files are not an observer record, or are corrupt."""
+    """The files are not a job history recorded in observe mode, or are corrupt."""
 
 
 class JobState(StrEnum):
-    """The column ``state``. Only an export has jobs that have not ended."""
+    """A job's state in the recorded CSV of jobs. Only an exported copy has jobs that have not ended."""
 
     SUSPENDED = "suspended"
     WAITING = "waiting"
@@ -65,7 +65,7 @@ class PodRun(msgspec.Struct, array_like=True):
 
 
 class Shape(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A job's size, requests and constraints as trace columns. `roles` is JSON, or "" if the other fields suffice."""
+    """A job's size, requests and constraints, as columns of the recorded CSV. `roles` is JSON, or "" if not needed."""
 
     pods: int = 0
     gpus: int = 0
@@ -132,7 +132,7 @@ class NodeHistory(msgspec.Struct, omit_defaults=True):
 
 
 class State(msgspec.Struct):
-    """The content of the record's `STATE` file.
+    """The checkpoint of a recorded job history, stored as ``state.json``, from which recording resumes after a restart.
 
     Attributes
     ----------
@@ -168,7 +168,7 @@ class State(msgspec.Struct):
 
 
 def shape_of(gang: gangs.Gang) -> Shape:
-    """Convert a gang's size, requests and constraints to trace columns."""
+    """Convert a gang's size, requests and constraints to columns of the CSV of jobs that the simulator replays."""
     roles, constraint = gang.roles, gang.constraint
     if len(roles) == 1 and constraint == gangs.TopologyConstraint():
         roles, constraint = (replace(roles[0], constraint=constraint),), roles[0].constraint
@@ -192,7 +192,7 @@ def shape_of(gang: gangs.Gang) -> Shape:
 
 
 def rows(jobs: Iterable[Job], open_until_s: int = 0) -> bytes:
-    """Encode jobs as CSV rows of the trace. A nonzero `open_until_s` writes them as unfinished at that time."""
+    """Encode recorded jobs as CSV rows. A nonzero `open_until_s` writes them as unfinished at that time."""
     text = io.StringIO()
     writer = csv.DictWriter(text, COLUMNS, lineterminator="\n")
     writer.writerows({name: _cell(value) for name, value in _row(job, open_until_s).items()} for job in jobs)
@@ -235,11 +235,9 @@ def _cell(value: object) -> object:
 
 
 def read_state(data: bytes | str, file: str = STATE) -> State:
-    """Decode the file `STATE`.
+    """Decode ``state.json``, the checkpoint of a recorded job history.
 
-    Raises
-    ------
-    RecordError
+    Raises `RecordError` if corrupt or of another version.
     """
     remedy = "use a copy of the record, or move its folder away to start a new one"
     try:
@@ -252,7 +250,7 @@ def read_state(data: bytes | str, file: str = STATE) -> State:
 
 
 def committed(trace: bytes, state: State, file: str = TRACE) -> bytes:
-    """Return the observer's trace without the rows that were not committed.
+    """Truncate the CSV of recorded jobs after the last row that the checkpoint `state` confirms, undoing a partial write.
 
     Raises
     ------
@@ -272,12 +270,12 @@ def committed(trace: bytes, state: State, file: str = TRACE) -> bytes:
 
 
 def exported(state: State, trace: bytes) -> tuple[State, bytes]:
-    """Return a state and trace for export, with the unfinished jobs moved from the state into trace rows."""
+    """Return a job history's checkpoint and CSV for export, with the unfinished jobs moved from the checkpoint into rows."""
     whole = trace + rows(state.jobs.values(), state.observed[-1][1] if state.observed else 0)
     count = whole.count(b"\n") - 1
     return msgspec.structs.replace(state, jobs={}, finished_pods=set(), admissions={}, exported_jobs=count), whole
 
 
 def dump(objects: Sequence[bytes]) -> bytes:
-    """Wrap JSON-encoded API objects in a v1 List, which is the content of the `FLEET` file."""
+    """Wrap JSON-encoded API objects in a v1 List, the format in which recorded Nodes and ResourceSlices are stored."""
     return b'{"apiVersion":"v1","kind":"List","items":[\n' + b",\n".join(objects) + b"\n]}\n"

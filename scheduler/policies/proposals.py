@@ -38,7 +38,7 @@ def checked(sources: Iterable[document.Document], file: str) -> list[Scoped]:
 
 
 def as_object(policy: Scoped) -> dict[str, Any]:
-    """Return a policy and its scope as a manifest for ``kubectl apply``."""
+    """Return a scoring policy, with the cluster or tenants that it applies to, as a manifest for ``kubectl apply``."""
     item = scoring_policies.plain(policy.policy)
     return item | {"spec": {"appliesTo": {"cluster": policy.cluster, "tenants": list(policy.tenants)}, **item["spec"]}}
 
@@ -51,13 +51,13 @@ class Proposal:
 
     @classmethod
     def of(cls, proposed: Sequence[Scoped], existing: Container[str]) -> "Proposal":
-        """Create a proposal. A single new policy without a scope applies to the cluster, as with ``--policy``."""
+        """Prepare scoring policies for a dry run. A single new one that names no tenants becomes the cluster's default."""
         if len(proposed) == 1 and not proposed[0].tenants and proposed[0].name not in existing:
             return cls((replace(proposed[0], cluster=True),))
         return cls(tuple(proposed))
 
     def over(self, in_force: scoring_policies.Assignment) -> scoring_policies.Assignment:
-        """Return the policy assignment that results from applying this proposal on top of `in_force`."""
+        """Return which scoring policy the cluster and each tenant would use if the proposed ones overrode `in_force`."""
         own = scoring_documents.assignment(self.proposed)
         replaced = any(in_force.named.get(name) == in_force.cluster for name in own.named)
         tenants = {tenant: name for tenant, name in in_force.tenants.items() if name not in own.named}

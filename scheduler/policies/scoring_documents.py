@@ -81,7 +81,7 @@ def checked(source: document.Document) -> Scoped:
 
 
 def of_preset(name: str, error: type[bad_input.BadInput]) -> scoring_policies.ScoringPolicy:
-    """Return a preset as a policy, or raise `error`."""
+    """Build a scoring policy from a built-in set of weights, such as "training". Raise `error` for an unknown name."""
     if name not in presets.SPECS:
         raise error("no preset of this name", value=name, remedy=f"there are {', '.join(presets.SPECS)}")
     content = {"metadata": {"name": f"preset-{name}"}, "spec": {"preset": name}}
@@ -89,7 +89,7 @@ def of_preset(name: str, error: type[bad_input.BadInput]) -> scoring_policies.Sc
 
 
 def check_scope(policy: Scoped, others: Iterable[Scoped], error: type[bad_input.BadInput]) -> None:
-    """Raise `error` if the cluster or a tenant would have two policies."""
+    """Raise `error` if the cluster or a tenant would have two default scoring policies."""
     for other in others:
         remedy = f"remove it from spec.appliesTo of {other.name} first"
         if policy.cluster and other.cluster:

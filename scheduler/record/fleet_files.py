@@ -61,7 +61,7 @@ def load(data: bytes) -> topologies.Topology:
 
 
 class _Whole(msgspec.Struct):
-    """A serialised topology like `_Document`, but with its nodes left as raw JSON."""
+    """A serialised cluster topology, with its domain tree decoded and its nodes left as raw JSON."""
 
     levels: tuple[str, ...]
     names: list[str]

@@ -39,7 +39,7 @@ _END = re.compile(rb'"kind":"(?:%s)"' % "|".join(ENDS).encode())
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A logged event with its effects on one gang.
+    """An event from the decision log, with the resulting scheduling actions on one gang.
 
     Attributes
     ----------
@@ -210,7 +210,7 @@ def _add(records: dict[str, GangRecord], key: str, content: dict[str, Any], cont
 
 
 def _effect(content: dict[str, Any], gang: gangs.Gang) -> effects.Effect:
-    """Rebuild an effect from its logged JSON, substituting `gang` for the gang's name."""
+    """Rebuild a scheduling action, such as a start or eviction, from its logged JSON, substituting `gang` for its name."""
     made: effects.Effect = _made(logs.EFFECTS[content["kind"]], content, gang)
     return made
 
@@ -230,7 +230,7 @@ def _made(kind: type, content: dict[str, Any], gang: gangs.Gang) -> Any:
 
 
 def _rejection(content: dict[str, Any]) -> reasons.Rejection:
-    """Rebuild a logged rejection with its causes. Log format 2 has a message instead, which becomes a `Note` cause."""
+    """Rebuild from the log why a gang could not be placed. Log format 2 has plain text instead of structured causes."""
     found = _fact(content.get("causes", []))
     if detail := content.get("detail"):
         found = (causes.Cause.of("Note", text=detail),)
@@ -238,7 +238,10 @@ def _rejection(content: dict[str, Any]) -> reasons.Rejection:
 
 
 def _fact(value: Any) -> Any:
-    """Rebuild a logged cause or one of its facts. The JSON has no type tags, so classes are recognised by their fields."""
+    """Rebuild a structured reason why a gang waits, or one of its parameters, from logged JSON.
+
+    The JSON has no type tags, so classes are recognised by their fields.
+    """
     if isinstance(value, list):
         return tuple(map(_fact, value))
     if not isinstance(value, dict):

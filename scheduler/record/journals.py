@@ -45,7 +45,7 @@ def pack(fleet: topologies.Topology) -> PackedFleet:
 
 @dataclass(slots=True, eq=False)
 class Journal:
-    """Wraps a decision machine and logs each event with its effects.
+    """Wraps the scheduler's state machine, and logs each event with the resulting actions for audit and replay.
 
     Parameters
     ----------
@@ -58,7 +58,7 @@ class Journal:
     most_bytes : int
         The size limit of all logs in the directory.
     filled : callable
-        Called when this log alone exceeds half of that limit. Only a new term can start another log.
+        Called when this log alone exceeds half of that limit. Only a new leadership term can start another log.
     base : PackedFleet, optional
         A recent topology, against which the log's first topology is written as a diff.
 
@@ -90,7 +90,7 @@ class Journal:
     _changes: int = field(default=0, init=False)  # The number of nodes in the diffs since the last full topology.
 
     def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
-        """Pass an event to the decision machine, log it with its effects, and return the effects."""
+        """Pass an event to the scheduler's state machine, log it with the resulting actions, and return those actions."""
         name = self._attempt(lambda: self._before(event)) or ""
         done = self.machine.handle(event, now)
         self._number += 1
@@ -182,7 +182,10 @@ class Journal:
 
 
 def clean(folder: Path, keep: int, most_bytes: int, term: str) -> None:
-    """Delete the oldest logs until at most `keep` others remain and the folder fits `most_bytes`. `term` is never deleted."""
+    """Delete the oldest decision logs until at most `keep` others remain and the folder fits `most_bytes`.
+
+    The log of the current leadership term, `term`, is never deleted.
+    """
     old = [other for other in terms(folder) if other != term]
     _remove_unnamed_fleets(folder)
     while old and (len(old) > keep or sum(path.stat().st_size for path in folder.iterdir()) > most_bytes):
@@ -239,7 +242,7 @@ def terms(folder: Path) -> list[str]:
 
 
 def parts(folder: Path, term: str) -> list[Path]:
-    """Return the files of one log in order."""
+    """Return the files of one leadership term's decision log, in order."""
     return sorted(folder.glob(f"decisions-{term}-[0-9][0-9][0-9][0-9].jsonl"))
 
 

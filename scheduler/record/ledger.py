@@ -18,7 +18,10 @@ from scheduler.snapshot import snapshots, topologies
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """A violation of an invariant in docs/architecture.md by the effects of the event `number`."""
+    """A broken safety rule, such as a device allocated twice, at event `number` of a decision log.
+
+    docs/architecture.md lists the invariants.
+    """
 
     number: int
     invariant: str
@@ -26,7 +29,10 @@ class Violation:
 
 
 def check(log: logs.Log) -> Iterator[Violation]:
-    """Yield the invariant violations in a log, in order. Raise `LogError` if it cannot be read."""
+    """Audit a decision log, and yield each device allocated twice, partly started gang and exceeded quota, in order.
+
+    Raises `LogError` if the log cannot be read.
+    """
     ledger = _Ledger(log.fleet(), log.head.config.quotas, log.head.release == lines.FIRST_RELEASE)
     ledger.tenants = log.head.config.tenants
     for entry in log.entries():
@@ -47,7 +53,7 @@ class _Use:
 
 @dataclass(slots=True)
 class _Account:
-    """The ledger's record of one gang.
+    """What the audit of a decision log tracks about one gang: its specs, quota charge and nodes.
 
     Attributes
     ----------
@@ -88,7 +94,7 @@ class _Ledger:
     used: Counter[str] = field(default_factory=Counter)
 
     def apply(self, entry: logs.Entry) -> _Broken:
-        """Apply a logged event and its effects to the ledger, and yield ``(invariant, detail)`` for each violation."""
+        """Account for a log entry's allocations, and yield ``(invariant, detail)`` for each safety rule that they break."""
         for decision in entry.decisions:
             # The decision machine expires reservations before it handles the event.
             if decision.kind is effects.Expire:
@@ -162,7 +168,7 @@ class _Ledger:
             yield from self._beyond_quota(name, account.placed[0].tenant)
 
     def _versions(self, account: _Account, decision: logs.Decision, event: events.Event) -> tuple[gangs.Gang, ...]:
-        """Return the versions of the gang that a logged decision may refer to."""
+        """Return the versions of a gang's spec, as last submitted or last placed, that a logged decision may refer to."""
         if decision.kind is effects.Start or not account.placed:
             return tuple(dict.fromkeys((*account.asked, *account.placed)))
         if decision.keeps and decision.eviction is None:  # The gang continues without its pods on a lost node.

@@ -35,7 +35,7 @@ LoadFleet = Callable[[str], bytes]
 
 @dataclass(frozen=True, slots=True)
 class Scored:
-    """The logged form of a `Scoring`. `fleet` is the digest of the topology, which is stored in a separate file."""
+    """The node scoring configuration as written to the decision log. `fleet` is the digest of the separate topology file."""
 
     fleet: str
     policy: dict[str, Any]
@@ -45,7 +45,7 @@ class Scored:
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """A log's header line: the decision machine's initial configuration, and the release that wrote the log."""
+    """A decision log's header line: the scheduler's initial configuration, and the release that wrote the log."""
 
     version: int
     scored: Scored
@@ -62,12 +62,12 @@ def running_release() -> str:
 
 
 def scored(scoring: scorings.Scoring, name: str) -> Scored:
-    """Convert a scoring to its logged form, with `name` as the digest of its topology."""
+    """Convert the node scoring configuration for the decision log, with `name` as the digest of the cluster topology."""
     return Scored(name, scoring.policy.model_dump(mode="json", by_alias=True), scoring.target, scoring.seed)
 
 
 def compiled(scored: Scored, load: LoadFleet) -> scorings.Scoring:
-    """Rebuild a `Scoring` from its logged form, reading its topology with `load`."""
+    """Rebuild the node scoring configuration from the decision log, reading the cluster topology with `load`."""
     chosen = scoring_policies.ScoringPolicy.model_validate(scored.policy)
     return scorings.compile_scoring(chosen, fleet_files.load(load(scored.fleet)), scored.target, scored.seed)
 
@@ -90,7 +90,7 @@ def decode_head(line: bytes) -> Head:
 
 
 def begin(line: bytes, load: LoadFleet) -> decision_machine.Machine:
-    """Create a decision machine in the initial state that a log header describes. Raise `ValueError` for a bad header."""
+    """Create the scheduler's state machine as a decision log's header describes it, for a replay. Raises `ValueError`."""
     first = decode_head(line)
     return decision_machine.Machine(compiled(first.scored, load), first.config, first.tiers)
 
@@ -103,7 +103,7 @@ def encode(
     done: Sequence[effects.Effect],
     machine: decision_machine.Machine,
 ) -> bytes:
-    """Encode an event, its effects `done`, and a digest of the resulting state as one log line.
+    """Encode an event, the scheduling actions `done` in response, and a digest of the resulting state as one log line.
 
     `name` is the digest of the new topology for `TopologyChanged`, and otherwise "".
     """
@@ -146,10 +146,10 @@ def decode(line: bytes, load: LoadFleet, version: int | None = None) -> tuple[in
 
 
 def upgraded(gang: gangs.Gang, fields: Mapping[str, Any]) -> gangs.Gang:
-    """Complete a gang that was decoded from the logged `fields`, if these are of log format 2.
+    """Migrate a gang that was decoded from the logged `fields`, if these are of the older log format 2.
 
-    That format called `restart_is_futile` ``anchored``. It had no `parents`: a follower's name began with its leader's
-    and a dot.
+    That format called `restart_is_futile` ``anchored``. It had no `parents`: the name of a gang that depends on another
+    began with that gang's name and a dot.
     """
     if "parents" in fields:
         return gang
@@ -159,7 +159,7 @@ def upgraded(gang: gangs.Gang, fields: Mapping[str, Any]) -> gangs.Gang:
 
 
 def digest(machine: decision_machine.Machine) -> str:
-    """Hash the decision machine's state: occupancy, placed and queued gangs in order, reservation expiries, and quotas."""
+    """Hash the scheduler's state: free resources, placed and queued gangs in order, reservation expiries, and quotas."""
     hasher = hashlib.blake2b(digest_size=16)
     snapshot = machine.snapshot
     arrays = (
@@ -186,7 +186,10 @@ def digest(machine: decision_machine.Machine) -> str:
 
 
 def _effect(effect: effects.Effect) -> dict[str, Any]:
-    """Convert an effect to a dictionary for the log. The gang appears only by name, since an earlier event has it in full."""
+    """Convert a scheduling action, such as a start or eviction, to a dictionary for the decision log.
+
+    The gang appears only by name, since an earlier event has it in full.
+    """
     content: dict[str, Any] = {"kind": type(effect).__name__}
     for field in dataclasses.fields(effect):
         value = getattr(effect, field.name)

@@ -23,7 +23,7 @@ class LogError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """A logged effect without its scores, messages and estimates, which may differ between releases.
+    """A logged scheduling action, without its scores, messages and estimates, which may differ between releases.
 
     Attributes
     ----------
@@ -32,7 +32,7 @@ class Decision:
     gang : str
         The gang's name. An earlier event has the full gang.
     grants : tuple of Grant
-        The grants of the whole gang after a `Start` or `Refill`.
+        The node and devices of each pod, after the gang started or its pods changed.
     eviction : Eviction or None
         Why the gang, or some of its pods, were evicted.
     keeps : tuple of int
@@ -84,7 +84,7 @@ class Log:
         return fleet_files.load(self._load(self.head.scored.fleet))
 
     def machine(self) -> decision_machine.Machine:
-        """Create a decision machine of the running release in the log's initial state."""
+        """Create this release's scheduling state machine in the log's initial state, so that the log can be replayed."""
         try:
             return lines.begin(next(journals.lines(self.folder, self.term)), self._load)
         except (msgspec.MsgspecError, ValueError) as error:
@@ -123,7 +123,7 @@ class Log:
 
 
 def open_log(folder: Path, term: str = "") -> Log:
-    """Open the log of `term` in a folder, by default the newest. Raise `LogError` if it is missing or unreadable."""
+    """Open the decision log of a leadership term, by default the newest. Raise `LogError` if it is missing or unreadable."""
     known = journals.terms(folder) if folder.is_dir() else []
     if not known or (term and term not in known):
         have = f"it has {', '.join(known)}" if known else "it has no decision log"
@@ -136,7 +136,7 @@ def open_log(folder: Path, term: str = "") -> Log:
 
 
 def decisions(line: bytes) -> tuple[Decision, ...]:
-    """Decode the effects recorded in a log line."""
+    """Decode the scheduling actions, such as starts and evictions, in a line of the decision log."""
     return tuple(map(_decision, msgspec.json.decode(line, type=_Line).effects))
 
 

@@ -78,7 +78,7 @@ def replay(folder: Path, term: str = "", step: Callable[[int], None] = lambda _:
 
 
 def _decide(machine: decision_machine.Machine, entry: logs.Entry) -> bytes:
-    """Feed a logged event to the decision machine, and return the log line that results."""
+    """Replay a logged event on the scheduler's state machine, and return the log line that results."""
     done = machine.handle(entry.event, entry.now)
     return lines.encode(entry.number, entry.now, entry.event, entry.fleet, done, machine)
 
@@ -119,6 +119,6 @@ def _words(decision: logs.Decision, fleet: topologies.Topology) -> Iterator[str]
 
 
 def _pod(grant: snapshots.Grant, fleet: topologies.Topology) -> str:
-    """Format a grant as ``node[gpus]``. An unknown node, which `ledger.check` reports, appears as its row number."""
+    """Format a pod's allocation as ``node[gpus]``. A node that is not in the topology appears as ``#index``."""
     node = fleet.nodes[grant.node].name if 0 <= grant.node < len(fleet.nodes) else f"#{grant.node}"
     return f"{node}[{','.join(map(str, grant.gpus))}]"

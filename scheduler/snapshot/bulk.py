@@ -20,7 +20,7 @@ FEW = 16
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Sums:
-    """Per-node totals of several grants. `once` is False if two of the grants use the same GPU or NIC."""
+    """Per-node totals of the resources allocated to several pods. `once` is False if two use the same GPU or NIC."""
 
     nodes: Ints
     pods: Ints
@@ -32,17 +32,17 @@ class _Sums:
 
 
 def take_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
-    """Take several grants as one change.
+    """Atomically mark the devices and other resources of several pods as allocated in the snapshot.
 
     Raises
     ------
     InvariantError
-        Some grant is not free beside the others; the snapshot's content is unchanged then.
+        They are not all free together; the snapshot's content is unchanged then.
 
     Notes
     -----
-    0.4 ms for 512 grants of whole GPUs, where taking them one by one costs 3.5 ms. Shares, partitions, accelerators and
-    other resources go one by one.
+    0.4 ms for 512 pods with whole GPUs, where allocating them one by one costs 3.5 ms. GPU fractions, partitions,
+    accelerators and other resources go one by one.
     """
     if not _plain(grants):
         _take_each(snapshot, grants)
@@ -55,16 +55,16 @@ def take_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) ->
 
 
 def release_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
-    """Release several grants as one change.
+    """Mark the devices and other resources of several pods as free in the snapshot, in bulk.
 
     Raises
     ------
     InvariantError
-        Some grant is not held. Grants that were released one by one before it stay released.
+        A pod's resources are not allocated. Those that were freed one by one before it stay free.
 
     Notes
     -----
-    Shares, partitions, accelerators, other resources and grants on nodes that are down go one by one.
+    GPU fractions, partitions, accelerators, other resources and pods on unschedulable nodes go one by one.
     """
     plain = [g for g in grants if _is_plain(g) and snapshot.up[g.node]]
     plain = plain if len(plain) >= FEW else []
@@ -129,7 +129,7 @@ def hold_copies(
 
 
 def _plain(grants: Sequence[snapshots.Grant]) -> bool:
-    """Return whether the vectorised path applies: there are many grants, and all GPUs in them are whole."""
+    """Return whether these pod allocations can be applied vectorised: there are many, and all GPUs in them are whole."""
     return len(grants) >= FEW and all(map(_is_plain, grants))
 
 
@@ -139,7 +139,7 @@ def _is_plain(grant: snapshots.Grant) -> bool:
 
 
 def _take_each(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
-    """Allocate the grants one by one. If one does not fit, undo the earlier ones and raise."""
+    """Allocate each pod's resources in the snapshot in turn. If one does not fit, undo the earlier ones and raise."""
     for turn, grant in enumerate(grants):
         try:
             snapshot.take(grant)

@@ -21,14 +21,14 @@ A node can have several pairs, because its GPUs may have different static partit
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Demand:
-    """A pod's request, compiled into arrays for one topology.
+    """A pod's request, with precomputed bitmasks of the matching devices on each node of one cluster topology.
 
     Attributes
     ----------
     eligible : ndarray of uint32, shape (N,)
         Each node's GPUs whose model, MIG mode and sharing mode match the request. All bits are set for CPU-only pods,
         and none on nodes that fail the pod's node constraints.
-    partitions : tuple of (int, ...), one entry per node shape
+    partitions : tuple of (int, ...), one entry per node hardware layout
         For MIG requests, the slice masks at which an instance may be put, best first; otherwise (). They describe the
         first GPU that has the profile, whereas `layouts` covers all GPUs.
     admitted : EligibleNodes or None
@@ -39,7 +39,7 @@ class Demand:
         Each node's NICs that match the request, or None if all do.
     parts : tuple of (int, ndarray of uint32, shape (N,))
         For each of the request's `gpu_parts`, its count and its matching GPUs. Only GPUs in `eligible` may be used.
-    layouts : tuple of Layouts, one entry per node shape
+    layouts : tuple of Layouts, one entry per node hardware layout
         Empty unless the request is for MIG partitions.
     """
 
@@ -69,7 +69,7 @@ class Demand:
 
 
 def compile_demand(fleet: topologies.Topology, pod: requests.PodRequest) -> Demand:
-    """Compile `pod` for `fleet`; the caller caches it by request and generation."""
+    """Precompute which GPUs and NICs of each node match a pod's request. The caller caches it by request and topology."""
     compiled = [_compile(shape.machine.gpus, pod) for shape in fleet.shapes]
     eligible = np.array([mask for mask, _ in compiled], dtype=np.uint32)[fleet.shape]
     nics = _close(fleet, pod, pod.nodes.closed, eligible)
@@ -133,7 +133,7 @@ def _close(
 
 
 def _compile(gpus: tuple[devices.Gpu, ...], pod: requests.PodRequest) -> tuple[int, Layouts]:
-    """Return the mask of GPUs that the request accepts on a shape, and the slice masks of its MIG profile."""
+    """Return the bitmask of a node's `gpus` that match a pod's request, and where on them its MIG profile can be placed."""
     if pod.kind is requests.RequestKind.CPU:
         return ALL_GPUS, ()
     suitable = [gpu for gpu in gpus if not pod.gpu_models or gpu.model.name in pod.gpu_models]

@@ -14,7 +14,7 @@ Masks = NDArray[np.uint32]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class DeviceGroups:
-    """For each node shape, the groups of devices that have equal values of a pod's constrained attributes.
+    """Devices grouped by equal attribute values, for a pod's DRA `matchAttribute` and `distinctAttribute` constraints.
 
     Attributes
     ----------
@@ -22,7 +22,7 @@ class DeviceGroups:
         The pod's first constraint, which gives the scope and the sets. The groups reflect the attributes of all
         constraints.
     gpus, nics : ndarray of uint32, shape (S, J)
-        The members of each group, or 0 for groups that a shape does not have.
+        The members of each group, for each node hardware layout, or 0 for groups that a layout does not have.
     """
 
     rule: requests.DeviceConstraint
@@ -31,12 +31,12 @@ class DeviceGroups:
 
     @property
     def parts_kinds(self) -> bool:
-        """Return whether a distinct constraint spans GPUs and NICs, so that no GPU may share a group with a NIC."""
+        """Whether a `distinctAttribute` constraint spans GPUs and NICs, so that no GPU may have the same value as a NIC."""
         return self.rule.distinct and self.rule.gpus and self.rule.nics
 
 
 def groups(fleet: topologies.Topology, pod: requests.PodRequest) -> DeviceGroups | None:
-    """Group each node shape's devices by the attributes that the pod constrains. Return None without constraints."""
+    """Group the devices of each node hardware layout by the attributes in a pod's DRA constraints, or return None if none."""
     if not pod.device_constraints:
         return None
     attributes = tuple(rule.attribute for rule in pod.device_constraints)
@@ -46,7 +46,7 @@ def groups(fleet: topologies.Topology, pod: requests.PodRequest) -> DeviceGroups
 
 @fleet_caches.per_fleet(64)
 def _tables(fleet: topologies.Topology, attributes: tuple[str, ...]) -> tuple[Masks, Masks]:
-    """Return the GPU masks and the NIC masks of the devices with equal `attributes`, indexed by node shape and group."""
+    """Return the GPU and NIC bitmasks of the devices with equal `attributes`, indexed by node hardware layout and group."""
     by_shape = [_grouped(shape.machine, attributes) for shape in fleet.shapes]
     width = max((len(groups) for groups in by_shape), default=0) or 1
     tables = np.zeros((2, len(by_shape), width), dtype=np.uint32)

@@ -49,7 +49,7 @@ class EligibleNodes:
 
     @property
     def both(self) -> Mask:
-        """Return the nodes that satisfy both the permanent and the transient constraints."""
+        """A mask of the nodes that pass all of a pod's checks: selector, affinity, taints and temporary exclusions."""
         return self.lasting if self.open is None else np.asarray(self.lasting & self.open)
 
 
@@ -86,7 +86,7 @@ def of_any_pod(fleet: topologies.Topology, gang: gangs.Gang) -> EligibleNodes:
 
 
 def rows_of(fleet: topologies.Topology, domain: str) -> slice | None:
-    """Return the slice of node rows in the named domain, or None if there is no such domain."""
+    """Return the range of node indices in the named domain, or None if there is no such domain."""
     vertex = trees.vertices(fleet.tree).get(domain)
     return None if vertex is None else slice(fleet.tree.first_node[vertex], fleet.tree.last_node[vertex])
 

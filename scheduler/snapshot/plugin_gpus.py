@@ -12,13 +12,16 @@ from scheduler.snapshot import snapshots
 
 
 def are_on_plugin_node(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> bool:
-    """Return whether a grant has devices of a device plugin."""
+    """Return whether the devices allocated to a pod come from a device plugin rather than a DRA driver."""
     has_devices = grant.mask or grant.accelerators
     return bool(has_devices) and plugin_resources.is_plugin_node(snapshot.topology.nodes[grant.node])
 
 
 def on_free(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> snapshots.Grant:
-    """Remap a grant on a device-plugin node to free GPU indices. Return any other grant unchanged."""
+    """Renumber a pod's GPUs to free indices on a device-plugin node, where only their count is known.
+
+    An allocation on any other node is returned unchanged.
+    """
     if not (grant.mask and are_on_plugin_node(snapshot, grant)):
         return grant
     return _moved(grant, _free(snapshot, grant.node))
@@ -27,12 +30,12 @@ def on_free(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> snapshots.G
 def all_on_free(
     snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant], yielding: Callable[[int], int]
 ) -> tuple[snapshots.Grant, ...]:
-    """Remap the grants on device-plugin nodes to free GPU indices that do not overlap.
+    """Renumber the pods' GPUs on device-plugin nodes, where only their count is known, to distinct free indices.
 
     Parameters
     ----------
     yielding : callable
-        Given a node's row, returns the mask of allocated GPUs that count as free because their holders will give them
+        Given a node's index, returns the mask of allocated GPUs that count as free because their pods will give them
         up.
     """
     free: dict[int, int] = {}
@@ -47,9 +50,9 @@ def all_on_free(
 
 
 def overlap(snapshot: snapshots.Snapshot, grants: Iterable[snapshots.Grant]) -> bool:
-    """Return whether any grant on a device-plugin node uses GPU indices that are no longer free.
+    """Return whether any of these pod allocations on a device-plugin node uses GPU indices that are no longer free.
 
-    That happens when other pods were remapped to the indices after the grants were chosen.
+    The indices are only nominal there, and other pods may have been renumbered to them in the meantime.
     """
     with_gpus = (grant for grant in grants if grant.mask and are_on_plugin_node(snapshot, grant))
     return any(grant.mask & ~int(snapshot.free_mask[grant.node]) for grant in with_gpus)
@@ -61,7 +64,7 @@ def _free(snapshot: snapshots.Snapshot, row: int) -> int:
 
 
 def _moved(grant: snapshots.Grant, free: int) -> snapshots.Grant:
-    """Remap a grant to the lowest GPU indices in `free`. If too few are free, it keeps its size and will not fit."""
+    """Renumber a pod's GPUs to the lowest indices in the bitmask `free`. If too few are free, the result will not fit."""
     count = grant.mask.bit_count()
     indices = sorted(range(max(count, free.bit_length())), key=lambda gpu: not free >> gpu & 1)
     return replace(grant, mask=sum(1 << gpu for gpu in indices[:count]), order=())

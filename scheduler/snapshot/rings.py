@@ -60,7 +60,7 @@ def paths(edges: Ints) -> Ints:
 
 
 def bandwidths(edges: Ints) -> NDArray[np.int32]:
-    """Return the bottleneck ring bandwidth of every subset.
+    """Return, for every subset of a node's GPUs, the bandwidth of the slowest link in its best all-reduce ring.
 
     Returns
     -------

@@ -15,7 +15,7 @@ FULL_ALIGNMENT = 1000
 
 @dataclass(frozen=True, slots=True, eq=False)
 class NodeShape:
-    """A class of machines of identical wiring.
+    """A node hardware layout: the nodes with the same GPUs, NICs and links, and their tables for choosing GPUs.
 
     Attributes
     ----------
@@ -44,18 +44,18 @@ class NodeShape:
 
         Notes
         -----
-        The criteria, in order, are ring bandwidth, total NVLink bandwidth, alignment of PCIe, NUMA and NICs, the
+        The criteria, in order, are ring bandwidth, total NVLink bandwidth, PCIe, NUMA and NIC locality, the
         quality of the GPUs left free (to keep NVLink pairs and islands intact), and the lowest mask. Nodes with up to 8
         GPUs need one lookup. Larger nodes need a memoised search of at most 12,870 subsets.
         """
         return self.tables.best_of(k, free)
 
     def bandwidth(self, mask: int) -> int:
-        """Return the bottleneck bandwidth of the best ring through the GPUs of `mask`, MB/s; 0 for a single GPU."""
+        """Return the MB/s of the slowest link in the best all-reduce ring through the GPUs of `mask`; 0 for a single GPU."""
         return int(self.tables.bandwidth[mask])
 
     def ring(self, mask: int) -> tuple[int, ...]:
-        """Return the GPUs of `mask` in the order of their best ring, from the lowest GPU on."""
+        """Return the GPUs of `mask` in the order of their fastest all-reduce ring, starting at the lowest index."""
         return self.tables.ring(mask)
 
     def alignment(self, mask: int) -> int:
@@ -67,15 +67,15 @@ class NodeShape:
         return FULL_ALIGNMENT * int(self.tables.points[mask]) // (wiring.FULL_CLOSENESS * links)
 
     def nics(self, mask: int, count: int, free: int) -> int:
-        """Return the mask of the `count` NICs that suit the GPUs of `mask` best among those of the mask `free`.
+        """Return the bitmask of the `count` NICs in `free` that are best for the GPUs of `mask`.
 
-        0 if fewer are free, or ``count`` is 0. Rails go before other NICs, and each GPU gets its nearest before any
-        gets a second one.
+        It is 0 if fewer are free, or `count` is 0. NICs of the GPU interconnect (rails) go before other NICs, and each
+        GPU gets its nearest before any gets a second one.
         """
         return self.tables.nics(mask, count, free)
 
     def nic_grade(self, free: int) -> int:
-        """Return the best (lowest) grade among the NICs in `free`. Rail NICs have grade 0, as does an empty mask."""
+        """Return the quality rank of the best NIC in the bitmask `free`. It is 0 for the node's best NICs or an empty mask."""
         grades = self.tables.wires.nic_grade
         return min((grade for nic, grade in enumerate(grades) if free >> nic & 1), default=0)
 
@@ -88,22 +88,22 @@ class NodeShape:
 
     @property
     def best_table(self) -> NDArray[np.uint16]:
-        """``[k, free mask] -> mask`` as `best` gives it, shape (G + 1, 2**G); up to 8 GPUs only."""
+        """A table ``[k, free GPU mask] -> mask`` of the `k` best-connected free GPUs, shape (G + 1, 2**G); up to 8 GPUs."""
         return self.tables.best
 
     @property
     def bandwidth_table(self) -> NDArray[np.int32]:
-        """``[mask] -> MB/s`` of the bottleneck ring, shape (2**G,)."""
+        """A table ``[GPU mask] -> MB/s`` of the slowest link in those GPUs' best all-reduce ring, shape (2**G,)."""
         return self.tables.bandwidth
 
     @property
     def peak_table(self) -> NDArray[np.int32]:
-        """``[k, free mask] -> MB/s`` of the best `k` GPUs of a free mask, -1 if it has fewer, shape (G + 1, 2**G)."""
+        """A table ``[k, free GPU mask] -> MB/s`` of the best all-reduce ring of `k` free GPUs, or -1; shape (G + 1, 2**G)."""
         return self.tables.peak_bandwidth
 
 
 def classify(machines: tuple[nodes.NodeTopology, ...]) -> tuple[tuple[NodeShape, ...], NDArray[np.int32]]:
-    """Group machines of identical wiring.
+    """Group nodes by hardware layout: the same GPUs, NICs and links.
 
     Returns
     -------
@@ -118,7 +118,7 @@ def classify(machines: tuple[nodes.NodeTopology, ...]) -> tuple[tuple[NodeShape,
 def reclassify(
     machines: tuple[nodes.NodeTopology, ...], before: Sequence[NodeShape], known: NDArray[np.int64]
 ) -> tuple[tuple[NodeShape, ...], NDArray[np.int32]]:
-    """Group machines of identical wiring like `classify`, but read the wiring only of new machines.
+    """Group nodes by hardware layout, inspecting only new nodes. Return the layouts, and each node's index into them.
 
     Parameters
     ----------

@@ -18,7 +18,7 @@ FULL = devices.WHOLE_GPU_MILLI
 
 
 class InvariantError(AssertionError):
-    """The occupancy is inconsistent. This always indicates a bug in the scheduler, never bad input."""
+    """The accounting of free and allocated resources is inconsistent. This is always a scheduler bug, never bad input."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class Grant:
 
     @property
     def gpus(self) -> tuple[int, ...]:
-        """Return the GPU indices in rank order, or ascending if the grant has no order."""
+        """The indices of the pod's GPUs in the order of its local ranks, or ascending if no order was chosen."""
         return self.order or tuple(i for i in range(self.mask.bit_length()) if self.mask >> i & 1)
 
     @property
@@ -68,7 +68,7 @@ class Grant:
         return self.milli * self.mask.bit_count() + 125 * sum(slices.bit_count() for _, slices in self.partitions)
 
     def on(self, node: int) -> "Grant":
-        """Return a copy of this grant for another node.
+        """Return a copy of this pod allocation for another node.
 
         This bypasses the frozen constructor, which is six times slower and took a third of the time to place a large
         gang.
@@ -82,7 +82,7 @@ class Grant:
         return cast(Grant, copy)
 
     def __str__(self) -> str:
-        """Format the grant as decision logs have since 0.1.0, omitting `resources` if it is empty."""
+        """Format the pod's allocation as decision logs have since 0.1.0, omitting `resources` if it is empty."""
         return repr(self).replace(", resources=()", "")
 
 
@@ -172,7 +172,7 @@ class Snapshot:
         return int(self.free_in[0])
 
     def take(self, grant: Grant) -> None:
-        """Give the resources of `grant` to a pod.
+        """Mark a pod's devices and other resources as allocated.
 
         Raises
         ------
@@ -183,7 +183,7 @@ class Snapshot:
         self._apply(grant, -1)
 
     def hold(self, grant: Grant) -> None:
-        """Allocate the grant of a running pod, even if its node is unschedulable or short of non-device resources.
+        """Account for a running pod's resources, even if its node is unschedulable or short of non-device resources.
 
         Free CPU, memory and similar amounts may become negative.
 
@@ -204,7 +204,7 @@ class Snapshot:
                 self.set_up(grant.node, False)
 
     def release(self, grant: Grant) -> None:
-        """Free the resources of a grant, exactly undoing `take`.
+        """Mark a pod's devices and other resources as free, exactly undoing their allocation.
 
         Raises
         ------
@@ -242,7 +242,7 @@ class Snapshot:
         self._refresh(node)
 
     def _check_free(self, grant: Grant) -> None:
-        """Raise `InvariantError` unless the grant fits. A zero CPU or memory request fits even an overcommitted node."""
+        """Raise `InvariantError` unless a pod's allocation fits. Zero CPU or memory fits even an overcommitted node."""
         n = grant.node
         free = (
             (self.cpu_free[n] >= grant.cpu_milli or not grant.cpu_milli)
@@ -314,7 +314,7 @@ class Snapshot:
         return FULL - int(self.gpu_free[n, gpu]) if exists and not self.slices_used[n, gpu] else 0
 
     def _apply(self, grant: Grant, sign: int) -> None:
-        """Add a grant to the free resources if `sign` is +1, or subtract it if `sign` is -1."""
+        """Add a pod's allocation to the free resources if `sign` is +1, or subtract it if `sign` is -1."""
         n = grant.node
         self.cpu_free[n] += sign * grant.cpu_milli
         self.memory_free[n] += sign * grant.memory_mib
@@ -339,7 +339,7 @@ class Snapshot:
         self._refresh(n)
 
     def _refresh(self, n: int) -> None:
-        """Bring the node's mask, its domains' counts and its version up to date."""
+        """Recompute node `n`'s bitmask of free GPUs and its domains' free GPU counts, and mark it as changed for caches."""
         mask = 0
         if self.up[n]:
             for g, free in enumerate(self.gpu_free[n].tolist()):
@@ -361,7 +361,10 @@ TAG_PARTITION = 17
 
 
 def _tag(grant: Grant) -> int:
-    """Return the column of `Snapshot.tags` for a grant, -1 for CPU-only pods."""
+    """Return the bucket in which a pod is counted on its node: its number of whole GPUs.
+
+    It is 0 for a fraction of a GPU, `TAG_PARTITION` for MIG partitions, and -1 for a pod without GPUs.
+    """
     if grant.partitions:
         return TAG_PARTITION
     if not grant.mask:

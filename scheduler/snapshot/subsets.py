@@ -25,14 +25,8 @@ PROMISE_SHIFT = 20
 
 
 class Subsets:
-    """Quality of every set of GPUs of one wiring, and the best subset of every set.
+    """Lookup tables of how well each subset of a node's GPUs is interconnected, used to choose the best free GPUs.
 
-    Parameters
-    ----------
-    wires : Wiring
-
-    Notes
-    -----
     All numbers are integers and all orders total, so that equal input gives equal choices on every platform.
     """
 
@@ -45,7 +39,7 @@ class Subsets:
         self._nic_bandwidths: dict[int, int] = {}
 
     def __reduce__(self) -> tuple[Callable[[wiring.Wiring], "Subsets"], tuple[wiring.Wiring]]:
-        """Unpickle through `subsets`, so that equal wirings still share one instance. Caches are keyed by its identity."""
+        """Unpickle so that identically wired nodes still share one instance, because caches are keyed by its identity."""
         return subsets, (self.wires,)
 
     @cached_property
@@ -55,36 +49,37 @@ class Subsets:
 
     @cached_property
     def bandwidth(self) -> NDArray[np.int32]:
-        """The bottleneck bandwidth of each mask's best ring, in MB/s, shape (2**G,)."""
+        """For each bitmask of GPUs, the MB/s of the slowest link in their best all-reduce ring, shape (2**G,)."""
         return rings.bandwidths(_square(self.wires.edge_mbps))
 
     @cached_property
     def points(self) -> Ints:
-        """Alignment points of every mask: closeness of its pairs and of its GPUs to their nearest NICs."""
+        """For each bitmask of GPUs, a score of their PCIe and NUMA locality to each other and to their nearest NICs."""
         return _pair_sums(self.wires.closeness) + _sums(self.wires.nic_closeness or (0,) * self.gpus)
 
     @cached_property
     def quality(self) -> Ints:
-        """A score per mask that ranks subsets of equal size by ring bandwidth, total NVLink bandwidth, then alignment."""
+        """A score per GPU bitmask that ranks sets of equal size by ring bandwidth, NVLink total, then PCIe/NUMA locality."""
         links = _pair_sums(self.wires.nvlink_mbps)
         quality: Ints = (self.bandwidth.astype(np.int64) << BANDWIDTH_SHIFT) + (links << LINKS_SHIFT) + self.points
         return quality
 
     @cached_property
     def peak_quality(self) -> Ints:
-        """Quality of the best subset of k GPUs of every mask, -1 if the mask has fewer, shape (G + 1, 2**G)."""
+        """The interconnect score of the best k GPUs in each GPU bitmask, or -1 if it has fewer, shape (G + 1, 2**G)."""
         return self._peaks(self.quality)
 
     @cached_property
     def peak_bandwidth(self) -> NDArray[np.int32]:
-        """Ring bandwidth of the best subset of k GPUs of every mask, -1 if the mask has fewer."""
+        """The all-reduce ring bandwidth, in MB/s, of the best k GPUs in each GPU bitmask, or -1 if it has fewer."""
         return np.where(self.peak_quality < 0, -1, self.peak_quality >> BANDWIDTH_SHIFT).astype(np.int32)
 
     @cached_property
     def promise(self) -> Ints:
-        """A score of how useful each mask of free GPUs is to later pods, shape (2**G,).
+        """A score of how useful each bitmask of free GPUs is to later pods, shape (2**G,).
 
-        It sums the best ring bandwidth over all subset sizes, and breaks ties by the same sum of alignment.
+        It sums, over all pod sizes, the best all-reduce ring bandwidth that those GPUs offer. Ties are broken by the
+        GPUs' PCIe and NUMA locality to each other and to NICs.
         """
         peaks = np.maximum(self.peak_quality, 0)
         rings_offered = (peaks >> BANDWIDTH_SHIFT).sum(axis=0)
@@ -94,7 +89,7 @@ class Subsets:
 
     @cached_property
     def best(self) -> NDArray[np.uint16]:
-        """The best subset of k GPUs of every mask, or 0 if there is none, shape (G + 1, 2**G).
+        """The k best-connected GPUs in each bitmask of free GPUs, or 0 if there is none, shape (G + 1, 2**G).
 
         Raises
         ------
@@ -112,7 +107,7 @@ class Subsets:
         return table
 
     def best_of(self, k: int, free: int) -> int:
-        """Return the best subset of `k` GPUs of the mask `free`, 0 if there is none."""
+        """Return the bitmask of the `k` best-connected GPUs in the bitmask `free`, or 0 if there are too few."""
         if not 0 < k <= free.bit_count():
             return 0
         if self.gpus <= DENSE_GPUS:
@@ -134,7 +129,7 @@ class Subsets:
         return self._nic_bandwidths[mask]
 
     def ring(self, mask: int) -> tuple[int, ...]:
-        """Return the GPUs of `mask` along their best ring."""
+        """Return the GPUs of `mask` in the order of their fastest all-reduce ring."""
         if mask not in self._rings:
             members = np.flatnonzero(mask >> np.arange(self.gpus) & 1)
             order = rings.ring(_square(self.wires.edge_mbps)[np.ix_(members, members)])
@@ -171,7 +166,7 @@ class Subsets:
 
 @lru_cache(maxsize=512)
 def subsets(wires: wiring.Wiring) -> Subsets:
-    """Return the tables of a wiring; equal wirings share them."""
+    """Return the GPU selection tables for a node's GPU and NIC interconnect. Identically wired nodes share them."""
     return Subsets(wires)
 
 
@@ -196,11 +191,11 @@ def _pair_sums(matrix: wiring.Matrix) -> Ints:
 
 
 def _nearest_nics(wires: wiring.Wiring, mask: int, count: int, free: int) -> int:
-    """Return the mask of `count` NICs from `free` that are nearest to the GPUs of `mask`.
+    """Return the mask of `count` NICs from `free` that are nearest to the GPUs of `mask` on PCIe.
 
-    NICs of the best grade are assigned first, each to the nearest of the GPUs that have the fewest NICs so far. Among
-    equally near NICs a GPU prefers its own rails. Without GPUs, the fastest NICs are chosen. Ties go to the lowest GPU,
-    then the lowest NIC.
+    The node's best class of NICs is assigned first, each to the nearest of the GPUs that have the fewest NICs so far.
+    Among equally near NICs a GPU prefers those paired with it (its rails). Without GPUs, the fastest NICs are chosen.
+    Ties go to the lowest GPU, then the lowest NIC.
     """
     gpus = [g for g in range(len(wires.slot_mbps)) if mask >> g & 1]
     held = dict.fromkeys(gpus, 0)

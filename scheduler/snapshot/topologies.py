@@ -69,7 +69,7 @@ class Topology:
 
 
 def compile_topology(source: fabrics.Fabric, generation: int = 0, tie: Sequence[int] | None = None) -> Topology:
-    """Compile a fabric into the arrays that placement reads.
+    """Convert the graph of a cluster's topology domains and nodes into the arrays that placement reads.
 
     Parameters
     ----------
@@ -85,7 +85,7 @@ def compile_topology(source: fabrics.Fabric, generation: int = 0, tie: Sequence[
 def recompile(
     before: Topology | None, tree: trees.CompiledTree, machines: Mapping[str, NodeTopology], generation: int
 ) -> Topology:
-    """Compile a topology, reusing the rows of unchanged nodes from `before`. Reuse never changes the result."""
+    """Build the cluster's per-node arrays, copying unchanged nodes' entries from `before`, which only saves time."""
     names = list(map(tree.names.__getitem__, tree.vertex.tolist()))
     return _compiled(tree, names, tuple(map(machines.__getitem__, names)), before, generation, None)
 
@@ -110,7 +110,7 @@ def _rows_by_id(fleet: Topology) -> dict[int, int]:
 
 
 def shape_models(fleet: Topology) -> list[str | None]:
-    """Return the model of the first GPU of each node shape, None for a shape without GPUs."""
+    """Return the model of the first GPU of each distinct node hardware layout, or None for a layout without GPUs."""
     return [shape.machine.gpus[0].model.name if shape.gpus else None for shape in fleet.shapes]
 
 
@@ -142,7 +142,7 @@ class _Splice:
     before : Topology or None
         The previous topology. Without one, all nodes are new.
     source : ndarray of intp, shape (N,)
-        The result of `unchanged_rows`.
+        Each node's index in `before`, or -1 if it is new or has changed.
     new : list of NodeTopology
         The nodes whose `source` is -1.
     """

@@ -55,7 +55,7 @@ class CompiledTree:
     ancestor: Ints
 
     def domains_at(self, level: int) -> Ints:
-        """Return the vertices of one level, in preorder."""
+        """Return the indices of all domains of one topology level, such as all racks, in depth-first order."""
         return np.flatnonzero(self.level == level).astype(np.int32)
 
     def level_index(self, name: str) -> int | None:
@@ -84,17 +84,14 @@ class CompiledTree:
 
 @lru_cache(maxsize=8)
 def vertices(tree: CompiledTree) -> dict[str, int]:
-    """Return a map from each domain or node name to its vertex number."""
+    """Map each domain or node name to its index in the topology tree's arrays."""
     return dict(zip(tree.names, itertools.count()))
 
 
 def compile_tree(source: fabrics.Fabric) -> CompiledTree:
-    """Compile a fabric.
+    """Flatten the graph of a cluster's topology domains and nodes into arrays, in depth-first order.
 
-    Returns
-    -------
-    CompiledTree
-        Children keep their insertion order, so node numbers follow the cluster's rank order.
+    Children keep their insertion order, so node numbers follow the cluster's rank order.
     """
     order = [str(v) for v in nx.dfs_preorder_nodes(source.graph, source.root)]
     row = {name: i for i, name in enumerate(order)}
@@ -106,9 +103,10 @@ def compile_tree(source: fabrics.Fabric) -> CompiledTree:
 
 
 def from_paths(paths: Mapping[str, tuple[str, ...]], levels: Sequence[str]) -> CompiledTree:
-    """Compile the tree of `fabrics.from_paths` directly from each node's domain path. The paths must be consistent.
+    """Build the topology tree's arrays directly from each node's path of domains. The paths must be consistent.
 
-    Building and validating the graph takes 30 times as long, which is too slow for every node change.
+    Going through the graph of `fabrics.from_paths` gives the same tree, but takes 30 times as long, which is too slow
+    for every node change.
 
     Raises
     ------

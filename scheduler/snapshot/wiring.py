@@ -50,7 +50,7 @@ Matrix = tuple[tuple[int, ...], ...]
 
 @dataclass(frozen=True, slots=True)
 class Wiring:
-    """The numbers from which the tables of a shape are computed; hashable, the key of their cache.
+    """The bandwidths and PCIe distances between a node's GPUs and NICs. It is the cache key of the GPU selection tables.
 
     Attributes
     ----------
@@ -59,11 +59,11 @@ class Wiring:
     nvlink_mbps : Matrix
         NVLinks alone.
     closeness : Matrix
-        Alignment points of two GPUs.
+        The PCIe and NUMA locality score of two GPUs.
     nic_distance : Matrix
         `Distance` of GPU and NIC, shape (G, K).
     nic_closeness : tuple of int, length G
-        Alignment points of a GPU and its nearest NIC, or rail; () for machines without NICs.
+        The PCIe and NUMA locality score of a GPU and its nearest NIC, or rail; () for machines without NICs.
     nic_mbps : tuple of int, length K
         Line rate; 0 for NICs that collectives don't use.
     slot_mbps : tuple of int, length G
@@ -85,11 +85,11 @@ class Wiring:
     paired_nics: Matrix = ()
 
     def grade(self, nic: int) -> int:
-        """Return the grade of a NIC, 0 for the best."""
+        """Return a NIC's quality rank among its node's NICs, 0 for the best."""
         return self.nic_grade[nic] if self.nic_grade else 0
 
     def turn(self, gpu: int, nic: int) -> int:
-        """Return a NIC's position in the preference order of a GPU's rails. Any other NIC sorts last."""
+        """Return a NIC's position among the NICs paired with a GPU, in order of preference. Any other NIC sorts last."""
         own = self.paired_nics[gpu] if self.paired_nics else ()
         return own.index(nic) if nic in own else len(self.nic_mbps)
 
@@ -121,7 +121,7 @@ def wiring(machine: nodes.NodeTopology) -> Wiring:
 
 
 def _with_rails(wires: Wiring, machine: nodes.NodeTopology) -> Wiring:
-    """Return a wiring in which only the rails count for alignment and bandwidth."""
+    """Return a node's interconnect data with only its best NICs (rails) counting for GPU-to-NIC locality and bandwidth."""
     gpus, nics = machine.gpus, machine.nics
     best, grades = rails.rails(nics), sorted(set(map(rails.grade, nics)))
     return replace(
@@ -148,7 +148,7 @@ def _nic_mbps(nics: tuple[devices.Nic, ...]) -> tuple[int, ...]:
 
 
 def identity(machine: nodes.NodeTopology) -> tuple[object, ...]:
-    """Return a hashable value that is equal exactly for machines of one shape."""
+    """Return a hashable key that is equal exactly for nodes with the same GPUs, NICs and interconnect layout."""
     places = _numbers(d for group in (machine.gpus, machine.nics) for d in group)
     gpus = tuple((g.model, g.numa, g.mig_enabled, g.shareable) for g in machine.gpus)
     nics = tuple((nic.gbps, nic.numa, nic.rdma, nic.link_layer, nic.link_down, nic.driver) for nic in machine.nics)
@@ -163,7 +163,7 @@ def _by_address(group: Iterable[devices.Gpu | devices.Nic]) -> tuple[int, ...]:
 
 
 def _numbers(devices: Iterable[distances.Position]) -> tuple[object, ...]:
-    """Replace the names of switches and roots by the order in which they first appear."""
+    """Describe each device's PCIe root and switches by numbers in order of first appearance, so that names do not matter."""
     seen: dict[tuple[str, str], int] = {}
     places: list[tuple[int, ...]] = []
     for d in devices:

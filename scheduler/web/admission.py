@@ -72,7 +72,7 @@ class ClusterLookup(Protocol):
         """
 
     def decision_id(self, pod: JsonObject, gang: str) -> str:
-        """Return the decision id of the pod's owner or gang where there is one, else a new one."""
+        """Return the ID that correlates the logs and traces of a pod's gang: that of its owner or gang, else a new one."""
 
     def claimed_resources(self, node: str = "") -> Mapping[str, str]:
         """Return the extended resources that the webhook converts to claims, mapped to their DeviceClasses.
@@ -90,7 +90,7 @@ class ClusterLookup(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class GangMembership:
-    """The gang name, decision id and traceparent ("" without tracing) that the webhook assigns to a gated pod."""
+    """The gang name, log correlation ID and traceparent ("" without tracing) that the webhook assigns to a gated pod."""
 
     where: str
     gang: str
@@ -186,7 +186,7 @@ def _claimed(lookup: ClusterLookup, namespace: str, spec: admission_review.Spec)
 
 
 def _asks_plugin(lookup: ClusterLookup, spec: admission_review.Spec) -> bool:
-    """Return whether a pod without `nodeName` requests a device plugin resource that Muster plans."""
+    """Return whether a pod without `nodeName` requests a device plugin resource for which Muster does the scheduling."""
     if spec.node_name or not hasattr(lookup, "plans_on_plugin"):
         return False
     # The API server has written the amounts in their canonical form.
@@ -238,7 +238,10 @@ def _is_scored(lookup: ClusterLookup, namespace: str, spec: admission_review.Spe
 
 
 def _mark(resources: extender_messages.Resources | None) -> Iterator[Operation]:
-    """Yield JSON patch operations that set the first container's request and limit for `names.SCORED` to 0."""
+    """Yield JSON patch operations that make the first container request 0 of the marker resource `names.SCORED`.
+
+    kube-scheduler calls Muster's extender only for pods that name this resource.
+    """
     place = ("spec", "containers", "0", "resources")
     if resources is None:
         yield _add(place, {"limits": {names.SCORED: "0"}, "requests": {names.SCORED: "0"}})
@@ -364,7 +367,7 @@ def _gate(spec: admission_review.Spec) -> Iterator[Operation]:
 
 
 def _freed(before: JsonObject, after: JsonObject) -> Iterator[Operation]:
-    """Yield JSON patch operations that remove an earlier plan's annotations and node pin from a copied pod."""
+    """Yield JSON patch operations that strip Muster's placement annotations and node affinity from a copy of an older pod."""
     notes = before["metadata"].get("annotations") or {}
     for key in former_places.PLANNED:
         if key in notes and key not in after["metadata"]["annotations"]:
@@ -381,7 +384,7 @@ def _spreads(spec: JsonObject) -> Iterator[Operation]:
 def _stamp(
     lookup: ClusterLookup, where: str, metadata: admission_review.Metadata, whole: JsonObject, trace: Trace
 ) -> GangMembership:
-    """Determine a pod's gang, decision id and traceparent, reusing the id and trace in its annotations."""
+    """Determine a pod's gang, log correlation ID and traceparent, reusing the ID and trace in its annotations."""
     annotations, gang = metadata.annotations or {}, lookup.gang(whole)
     decision_id = annotations.get(names.DECISION) or lookup.decision_id(whole, gang)
     given = annotations.get(names.TRACEPARENT, "")

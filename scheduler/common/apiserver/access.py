@@ -228,7 +228,7 @@ def _library() -> ModuleType:
 
 
 def _load(cluster: _Named, user: _Named) -> Any:
-    """Return the ``Configuration`` that the library makes of a cluster and a user."""
+    """Build the official Kubernetes client's ``Configuration`` from a kubeconfig's cluster and user entries."""
     cluster.text("tls-server-name"), user.text("token")  # the library does not check types
     config: dict[str, Any] = {"contexts": [{"name": "chosen", "context": {"cluster": "chosen", "user": "chosen"}}]}
     for kind, entry in (("cluster", cluster), ("user", user)):
@@ -270,7 +270,7 @@ class _Named:
             raise self.error(f"{field}-data", "is no base64 of a PEM text") from error
 
     def acting(self) -> tuple[tuple[str, str], ...]:
-        """Return the headers for ``as``, ``as-uid``, ``as-groups`` and ``as-user-extra``."""
+        """Return the impersonation headers for the user's ``as``, ``as-uid``, ``as-groups`` and ``as-user-extra``."""
         groups, extra = self.fields.get("as-groups") or (), self.fields.get("as-user-extra") or {}
         if not isinstance(groups, list | tuple) or not isinstance(extra, dict):
             raise self.error("as-groups" if isinstance(extra, dict) else "as-user-extra", "must be a list of texts")
@@ -285,7 +285,10 @@ class _Named:
         return tuple(rows)
 
     def own_credentials(self, cluster: _Named) -> credentials.Credentials | None:
-        """Return the credentials that are not left to the library: ``exec``, ``tokenFile``, or else name and password."""
+        """Return this kubeconfig user's exec plugin, token file or basic auth credentials, or None if it has none of them.
+
+        The official Kubernetes client handles static tokens.
+        """
         if "exec" in self.fields:
             return self.program(cluster)
         if self.text("tokenFile"):
@@ -332,7 +335,7 @@ class _Named:
 
 
 class _Merged:
-    """Merged kubeconfig files. The library's errors are suppressed because they quote tokens and keys."""
+    """Merged kubeconfig files. The official client's errors are suppressed because they quote tokens and keys."""
 
     def __init__(self, paths: Sequence[Path]) -> None:
         self._paths, self._merger = paths, _library().KubeConfigMerger("")

@@ -20,7 +20,7 @@ NEW_S = 20.0
 
 @dataclass(slots=True, eq=False)
 class Burst:
-    """Defers events during a burst, keeping the latest handler callback for each object."""
+    """Defers watch events while many arrive at once, so that only the latest event of each object is handled."""
 
     _waiting: dict[Hashable, Callable[[], None]] = field(default_factory=dict)
     _count: int = 0
@@ -28,7 +28,10 @@ class Burst:
     _hurries_until: float = -math.inf
 
     def add(self, about: Hashable, take: Callable[[], None]) -> None:
-        """Call `take` now, or at the end of the period during a burst. It replaces any callback pending for `about`."""
+        """Run a watch event's handler `take` now or, during a burst of events, within `PERIOD_S`.
+
+        It replaces any handler that is still deferred for the object `about`.
+        """
         if not self.count():
             self._waiting.pop(about, None)
             take()
@@ -74,9 +77,10 @@ class Burst:
 
 @dataclass(slots=True, eq=False)
 class Newcomers:
-    """Defers, in groups, the creation events of objects that affect no decision yet.
+    """Defers handling the ADDED watch events of objects that affect no scheduling decision yet.
 
-    Most such objects are updated soon, so their first version never has to be processed.
+    Most such objects are updated soon, so their first version never has to be processed. Events can be flushed by
+    group.
     """
 
     _groups: dict[Hashable, dict[str, Callable[[], None]]] = field(default_factory=dict)

@@ -39,7 +39,7 @@ class Credentials(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class FixedHeader:
-    """A header that never changes."""
+    """Static credentials: an `Authorization` header that never changes."""
 
     value: str = ""
 

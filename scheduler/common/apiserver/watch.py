@@ -59,12 +59,9 @@ class Changed:
     new: bool = False
 
     def whole(self) -> dict[str, Any]:
-        """Return the object with all its fields.
+        """Return the fully decoded object of this watch event.
 
-        Raises
-        ------
-        ValueError
-            A field that was skipped is no JSON.
+        Raises `ValueError` if a field skipped earlier is invalid JSON.
         """
         whole: dict[str, Any] = orjson.loads(self.line)["object"] if self.line else self.item
         return whole

@@ -52,7 +52,7 @@ def data_of(certificates: authorities.Certificates) -> dict[str, str]:
 
 
 def _blocks(data: Mapping[str, str], name: str) -> list[bytes]:
-    """Return the PEM blocks of an entry."""
+    """Decode the Secret's data entry `name`, and split it into PEM blocks."""
     return re.findall(rb"-----BEGIN [^-]+-----.*?-----END [^-]+-----\n?", _decoded(data, name), re.DOTALL)
 
 

@@ -202,13 +202,7 @@ def read_args(body: bytes | bytearray) -> ExtenderArgs:
 
 
 def read_preemption(body: bytes | bytearray) -> ExtenderPreemptionArgs:
-    """Read a request of preempt.
-
-    Raises
-    ------
-    BadRequest
-        Not such a request.
-    """
+    """Decode kube-scheduler's request to the extender's `preempt` verb. Raises `BadRequest` if it is malformed."""
     return decode(_PREEMPTION, body, "body")
 
 

@@ -5,7 +5,7 @@ from scheduler.documents import interfaces
 
 
 def apply(loop: interfaces.Loop, in_force: interfaces.InForce, _now: float) -> None:
-    """Apply the `--fabric` file, and mark the topology for recompilation if it changed."""
+    """Apply the `--fabric` file, which assigns nodes to topology domains, and request a topology rebuild if it changed."""
     if loop.cache.live.set_paths(in_force.file(KIND) or node_domains.Paths()):
         loop.cache.pending.mark_fleet()
 

@@ -6,7 +6,7 @@ from scheduler.policies import quota_documents
 
 
 def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> None:
-    """Send the quotas of the `--quotas` file to the decision machine if they changed."""
+    """Apply the tenant quotas of the `--quotas` file to the running scheduler if they changed."""
     quotas = in_force.file(KIND) or ()
     if quotas != loop.machine.config.quotas:
         loop.reconfigure(events.QuotasChanged(quotas), now)

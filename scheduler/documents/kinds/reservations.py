@@ -56,7 +56,7 @@ RESOURCE = interfaces.Resource(
 
 
 def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> None:
-    """If the Reservations changed, send them to the decision machine, with the bookings stored in their status."""
+    """If the Reservations changed, apply them to the scheduler, with the reserved nodes and times stored in their status."""
     wanted = list(in_force.objects(KIND).values())
     if wanted != [replace(each.wanted, recorded=None) for each in loop.machine.calendar.entries.values()]:
         for each in wanted:

@@ -9,7 +9,7 @@ from scheduler.policies import scoring_documents
 
 
 def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> None:
-    """Send the scoring policies and their scopes to the decision machine if they changed."""
+    """Apply the ScoringPolicies, and their assignment to the cluster and to tenants, to the scheduler if they changed."""
     assignment = scoring_documents.assignment(in_force.objects(KIND).values(), in_force.file(KIND))
     if assignment != loop.machine.scoring.assignment:
         loop.reconfigure(events.PoliciesChanged(assignment), now)

@@ -50,7 +50,7 @@ class Status(pydantic.BaseModel):
 
 
 def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> None:
-    """Send the accepted Tenants to the decision machine if they changed."""
+    """Apply the valid Tenant objects to the running scheduler if they changed."""
     tenants = tuple(tenant for _, tenant in sorted(in_force.objects(KIND).items()))
     if tenants != loop.machine.config.tenants:
         loop.reconfigure(events.TenantsChanged(tenants), now)

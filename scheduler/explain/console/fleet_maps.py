@@ -23,7 +23,7 @@ Ints = NDArray[np.int64]
 
 
 class Origin(NamedTuple):
-    """The scope in which map versions are comparable: one replica, leadership term and topology generation."""
+    """The replica, leadership term and topology generation within which versions of the console's GPU map are comparable."""
 
     identity: str
     leads: bool
@@ -33,7 +33,7 @@ class Origin(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class FleetMap:
-    """One replica's cached map of GPU owners. `version` increases with each rebuild."""
+    """One replica's cached map of which gang uses each GPU, for the web console. `version` increases with each rebuild."""
 
     clock: Callable[[], float] = time.monotonic
     version: int = 0
@@ -46,7 +46,7 @@ class FleetMap:
     _last_number: int = 0
 
     def answer(self, explainer: explain_gangs.Explain, since: str) -> console_types.Map:
-        """Return the whole map, or what has changed since a version of this replica."""
+        """Return the map of which gang uses each GPU: all of it, or only the changes after the client's version `since`."""
         loop = explainer.loop
         topology = loop.machine.snapshot.topology
         origin = Origin(explainer.identity, loop.leads, id(loop), topology.generation)
@@ -85,7 +85,7 @@ class FleetMap:
         )
 
     def _update(self, explainer: explain_gangs.Explain, origin: Origin) -> None:
-        """Rebuild the map and record which nodes changed, unless the cached map is current or was just rebuilt."""
+        """Rebuild the map of GPU owners and record which nodes changed, unless it is current or was just rebuilt."""
         now, loop = self.clock(), explainer.loop
         seen, rest_s = (id(loop.compiled), loop.machine.snapshot.version), REST_S if loop.leads else REST_STANDBY_S
         if origin == self._origin and (seen == self._seen or now < self._looked_at + rest_s):
@@ -136,7 +136,7 @@ class FleetMap:
 
 
 def current_placements(explainer: explain_gangs.Explain) -> list[placements.Placement]:
-    """Return the placements of all gangs: from the decision machine on the leader, from the mirror on a standby."""
+    """Return the placements of all gangs. The leader has them in memory; a standby derives them from cached API objects."""
     if explainer.loop.leads:
         return [holding.placement for holding in explainer.loop.machine.held]
     return [tracked.placement for tracked in explainer.seen() if tracked.placement is not None]
@@ -172,7 +172,7 @@ def _domains(topology: topologies.Topology) -> list[console_types.MapDomain]:
 
 
 def _machines(topology: topologies.Topology) -> list[console_types.MapMachine]:
-    """Return the GPU count and NVLink pairs of each machine shape, indexed by shape number."""
+    """Return the GPU count and the NVLink-connected GPU pairs of each distinct node hardware layout, in `shapes` order."""
     machines = [shape.machine for shape in topology.shapes]
     return [
         console_types.MapMachine(gpus=len(machine.gpus), joints=[(link.a, link.b) for link in machine.nvlinks])

@@ -69,7 +69,10 @@ async def _has(api: client.Client, path: str) -> bool:
 
 
 def _skipped(failed: list[_Probe], into: inputs.Input) -> set[str]:
-    """Return the stores to skip because their probes failed, and add notes on the effect. Raise for required stores."""
+    """Return the resource types to skip because a trial list request failed, and note the effect on the report in `into`.
+
+    Raises if nodes, pods or Jobs cannot be listed.
+    """
     required = [probe for probe in failed if probe.resource.store in permissions.REQUIRED]
     for error in (probe.error for probe in required if probe.error and probe.error.status != 403):
         raise error

@@ -72,7 +72,7 @@ def _held(cluster: clusters.Cluster, job: jobs.Job) -> int:
 
 
 def _taken(cluster: clusters.Cluster, holders: Iterable[str]) -> int:
-    """Sum the milli-GPUs that the decision machine has allocated to `holders`. No GPU is counted twice."""
+    """Sum the milli-GPUs occupied by `holders`, the keys of pods, claims or tainted devices. No GPU is counted twice."""
     return sum(grant.gpu_milli for grant in filter(None, map(cluster.usage.machine.foreign.taken, holders)))
 
 
@@ -82,7 +82,7 @@ def _unavailable(cluster: clusters.Cluster) -> int:
 
 
 def _name(job: jobs.Job) -> tuple[str, str, str]:
-    """Return the namespace, kind and name of a job's user-facing object. The name includes a replica or stage suffix."""
+    """Return the namespace, kind and name of a job's workload. If that has several gangs, a name suffix says which one."""
     identity, owner = job.seen.identity, job.seen.owner
     kind, name = (owner.kind, owner.name)
     if kind in ("", "Pod"):
@@ -110,7 +110,7 @@ def _pending(asked: starts.Submission, answer: placements.Placement | reasons.Re
 
 
 def _verdict(job: jobs.Job, answer: placements.Placement | reasons.Rejection | None) -> dict[str, Any]:
-    """Return the `report_types.Pending` fields that describe whether Muster would start the job, and why."""
+    """Return the report fields that describe whether Muster would start a pending job, and where or why not."""
     if isinstance(answer, placements.Placement):
         some = f"{len(answer.grants)} of its pods " * (len(answer.grants) < answer.gang.size)
         return {

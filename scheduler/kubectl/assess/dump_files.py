@@ -26,12 +26,7 @@ GZIP = b"\x1f\x8b"
 
 
 def read(paths: Sequence[Path], into: inputs.Input) -> None:
-    """Read all objects of some files and folders; ``-`` is standard input.
-
-    Raises
-    ------
-    BadInput
-    """
+    """Read the Kubernetes objects of JSON or YAML files and folders into `into`. ``-`` is standard input. Raises `BadInput`."""
     into.source = reasons.some([_called(path) for path in paths], 3)
     other_versions = Counter[tuple[str, str]]()
     for path in (file for named in paths for file in _files(named)):

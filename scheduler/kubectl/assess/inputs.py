@@ -64,7 +64,10 @@ class Input:
             _partial(self._dump).unlink()
 
     def add(self, resource: listings.Resource, version: str, items: Sequence[JsonDict]) -> None:
-        """Add objects to the listing, and trimmed copies to the dump. They must include `apiVersion` and `kind`."""
+        """Add API objects to the cluster being assessed, and trimmed copies to the dump file.
+
+        They need `apiVersion` and `kind`.
+        """
         self.listing.add(resource, version, items)
         if self._file is not None:
             for item in items:

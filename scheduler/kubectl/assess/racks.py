@@ -14,7 +14,7 @@ from scheduler.snapshot import bulk, trees
 
 @dataclass(frozen=True, slots=True)
 class SpreadJob:
-    """A job in several domains of a level; `fits_in` names one that has the capacity now, or is ""."""
+    """A running job that spans several domains of a level, such as racks. `fits_in` is one that could hold it now, or ""."""
 
     job: jobs.Job
     level: str

@@ -24,7 +24,7 @@ class Value(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Account(Value, frozen=True):
-    """The cluster's GPU counts by category. Each GPU is in exactly one category, so they sum to `total`."""
+    """The cluster's GPU counts by how they are used or wasted. Each GPU is in one category, so they sum to `total`."""
 
     total: Gpus
     partly_started: Gpus

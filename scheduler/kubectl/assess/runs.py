@@ -25,7 +25,7 @@ PAGE_ROWS = 200
 def assess(
     source: Sequence[Path] | scheduler_client.Location, level_labels: tuple[str, ...] = (), dump: Path | None = None
 ) -> report_types.Assessment:
-    """Assess the files of a dump, or a cluster.
+    """Measure the wasted GPU capacity of a live cluster, or of one saved in ``kubectl get`` output files.
 
     Raises
     ------

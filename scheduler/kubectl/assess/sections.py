@@ -35,14 +35,17 @@ def headline(found: report_types.Assessment) -> str:
 
 
 def account(found: report_types.Assessment) -> Iterator[tuple[str, report_types.Gpus, str]]:
-    """Yield (category, GPU count, percentage of all GPUs) for each category of `report_types.Account`."""
+    """Yield (category, GPU count, percentage of all GPUs) for each way that GPUs are used or wasted.
+
+    Examples are idle GPUs, and GPUs allocated to partly started jobs.
+    """
     for name in texts.ACCOUNT if found.gpus.total else ():
         count = getattr(found.gpus, name)
         yield name, count, f"{100 * count / found.gpus.total:.1f}"
 
 
 def of(found: report_types.Assessment) -> Iterator[Section]:
-    """Yield the report's tables: partly started jobs, jobs across racks, stranded GPUs and pending jobs."""
+    """Yield the report's tables: partly started jobs, jobs across racks, free GPUs that no job can use, and pending jobs."""
     defined = found.definitions
     yield Section(
         "Partly started jobs",
@@ -84,7 +87,7 @@ def of(found: report_types.Assessment) -> Iterator[Section]:
 
 
 def show(paper: tables.Paper, found: report_types.Assessment, limit: int) -> None:
-    """Write an assessment for a terminal."""
+    """Print the report on a cluster's wasted GPU capacity for a terminal, with at most `limit` rows per table."""
     paper.line(headline(found))
     paper.line()
     for sentence in found.summary:

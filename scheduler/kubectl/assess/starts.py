@@ -13,7 +13,10 @@ from scheduler.workloads import operators
 
 @dataclass(frozen=True, slots=True)
 class Submission:
-    """The gang to submit for a job: all its pods if `whole`, else the pending ones. It is None if it cannot be planned."""
+    """A job to schedule in a simulation. `gang` has all its pods if `whole`, else the pending ones.
+
+    `gang` is None if the job is incomplete or has no pods to schedule.
+    """
 
     job: jobs.Job
     gang: gangs.Gang | None
@@ -22,7 +25,7 @@ class Submission:
 
 @dataclass(slots=True)
 class Outcome:
-    """The decision machine after all submissions, and each gang's placement or rejection.
+    """The result of simulating the pending jobs: the scheduler's final state, and each gang's placement or rejection.
 
     A waiting gang has an entry only if explanations were requested.
     """
@@ -41,7 +44,10 @@ def is_partly_started(job: jobs.Job) -> bool:
 
 
 def submissions(every: Iterable[jobs.Job], restart: bool) -> list[Submission]:
-    """Return a submission for each waiting job, in Muster's queue order. `restart` resubmits partly started jobs whole."""
+    """List the waiting jobs for a scheduling simulation, in Muster's queue order.
+
+    With `restart`, a partly started job is scheduled again with all its pods, not only the pending ones.
+    """
     waiting = (job for job in every if job.pending or not job.bound or is_partly_started(job))
     asked = (_submission(job, not job.bound or (restart and is_partly_started(job))) for job in waiting)
     return sorted(asked, key=lambda each: (each.job.in_kueue, -priority(each.job), each.job.created, each.job.key))
@@ -62,7 +68,7 @@ def _submission(job: jobs.Job, whole: bool) -> Submission:
 
 
 def serve(cluster: clusters.Cluster, asked: Sequence[Submission], explain: bool) -> Outcome:
-    """Simulate scheduling on a copy of the machine: free the submitted pods' resources, then submit each gang.
+    """Simulate scheduling the jobs on a copy of the cluster state: free their pods' resources, then submit each gang.
 
     Jobs that Kueue has not admitted go last, after the others were explained, so that they cannot affect them.
     """

@@ -25,7 +25,8 @@ def by_obstacle(
 ) -> Iterator[tuple[int, report_types.Stranded]]:
     """Group the GPUs that remain free by the reason why no queued gang can use them, as (milli-GPUs, details).
 
-    `machine` must already have started every gang that fits. Yields nothing if no queued gang needs GPUs.
+    The simulated scheduler `machine` must already have started every gang that fits. Yields nothing if no queued gang
+    needs GPUs.
     """
     snapshot, nodes = machine.snapshot, machine.snapshot.topology.nodes
     roles = (role for entry in machine.queue.waiting.values() for role in entry.gang.roles)

@@ -57,18 +57,19 @@ class Order:
 
 @dataclass(slots=True, eq=False)
 class Answers:
-    """Implements the extender's verbs for one topology. Create a new instance when the topology changes.
+    """Implements the scheduler extender's filter, prioritize and preempt. Create a new one when the topology changes.
 
     The internal cache affects only speed, never results.
 
     Attributes
     ----------
     plans : Mapping
-        The planned node by pod UID, for all members of placed gangs.
+        The node that Muster chose, by pod UID, for all members of placed gangs.
     held : Mapping
-        The eviction unit by UID, for every pod that kube-scheduler may evict. Other planned pods must not be evicted.
+        By UID, for each pod that kube-scheduler may evict, the pods that must go with it. Other gang pods must not be
+        evicted.
     short : Container
-        Nodes that other pods have overcommitted, so that a planned pod may lack CPU or memory.
+        Nodes that other pods have overcommitted, so that a pod assigned there may lack CPU or memory.
     wanted : callable
         Returns a pod's request for Muster's devices, or None.
     """
@@ -134,7 +135,7 @@ class Answers:
         return uids if node in self.short and self._spares_gangs(uids, self._holders({node: uids})) else ()
 
     def _holders(self, victims: Mapping[str, Sequence[str]]) -> dict[str, Holder]:
-        """Map each victim UID to its eviction unit, omitting unknown and protected pods."""
+        """Map each preemption victim's UID to the pods that must be evicted together, omitting unknown and protected pods."""
         holders = ((uid, self.held.get(uid)) for uids in victims.values() for uid in uids)
         return {uid: holder for uid, holder in holders if holder is not None}
 
@@ -183,7 +184,7 @@ class Answers:
         return np.asarray(nodes == row)
 
     def _causes(self, wanted: demands.Demand, nodes: Ints) -> Ints:
-        """Return for each node why it can't take the pod, as a row of `REASONS`."""
+        """Return for each node why the pod does not fit, as an index into the filter failure messages `REASONS`."""
         suited = np.bitwise_count(wanted.eligible[nodes] & self.snapshot.topology.all_gpus[nodes])
         least = wanted.gpus if wanted.kind is requests.RequestKind.WHOLE else min(wanted.gpus, 1)
         bare = self.snapshot
@@ -193,7 +194,7 @@ class Answers:
         return np.select(causes, [0, 1, 2, 3], 4)
 
     def _kept(self, wanted: demands.Demand) -> Order:
-        """Get or create the cache entry for a request, without refreshing it."""
+        """Get or create the cached node scores and ranking for a pod's resource request, without refreshing them."""
         order = self._orders.get(wanted.request)
         if order is None:
             if len(self._orders) >= MAX_ROWS:
@@ -203,22 +204,22 @@ class Answers:
         return order
 
     def _row(self, wanted: demands.Demand) -> cost_rows.Row:
-        """Refresh and return the per-node costs of a request, without ranking the nodes."""
+        """Refresh and return each node's score (lower is better) for a pod's resource request, without ranking the nodes."""
         row = self._kept(wanted).row
         row.refresh(self._rule, self.score.tables)
         return row
 
     def _order(self, wanted: demands.Demand) -> Order:
-        """Return the node ranking for a request, recomputing it if the costs changed."""
+        """Return the ranking of all nodes for a pod's resource request, recomputing it if their scores changed."""
         order, row = self._kept(wanted), self._row(wanted)
         if order.version != row.version:
             order.place, order.version = self._places(row, self.score.scarcity(self.snapshot, wanted)), row.version
         return order
 
     def _places(self, row: cost_rows.Row, scarcity: Ints) -> Ints:
-        """Return each node's rank, best highest, by cost plus scarcity price and then tie-break order, as in the engine.
+        """Return each node's rank for a pod, best highest, by its placement cost plus a penalty on scarce empty nodes.
 
-        `row.ranked` is already in tie-break order, so a stable sort suffices.
+        Ties are broken as in Muster's own placement. `row.ranked` is already in that order, so a stable sort suffices.
         """
         tie = self.snapshot.topology.tie
         dearer = np.empty_like(scarcity)

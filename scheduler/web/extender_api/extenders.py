@@ -128,7 +128,7 @@ class Decisions(Protocol):
 
 
 def step(weight: int) -> int:
-    """Return the score that lies between neighbours, so that one place in the order outweighs all score plugins.
+    """Return the extender score gap between consecutively ranked nodes that outweighs all of kube-scheduler's score plugins.
 
     >>> step(13), step(1001)
     (77, 1)
@@ -137,7 +137,7 @@ def step(weight: int) -> int:
 
 
 def filtered(decisions: Decisions, asked: extender_messages.ExtenderArgs) -> FilterVerdict:
-    """Handle a filter request."""
+    """Handle kube-scheduler's extender filter request: return which of its nodes can take the pod."""
     return decisions.filter(asked.pod, asked.node_names or ())
 
 

@@ -19,9 +19,9 @@ Ints = NDArray[np.int64]
 
 
 def rule(priced: cost_rows.Rule, fleet: topologies.Topology) -> cost_rows.Rule:
-    """Wrap a node scoring rule to price the GPUs that kube-scheduler's first-fit allocator picks, not the best ones.
+    """Wrap a node scoring rule to score the GPUs that kube-scheduler's first-fit allocator picks, not the best ones.
 
-    For whole GPUs the choice affects only the ring bandwidth. For a GPU share it affects all costs.
+    For whole GPUs the choice affects only the all-reduce bandwidth. For a fraction of a GPU it affects all costs.
     """
     orders = tuple(listed(shape.machine) for shape in fleet.shapes)
 
@@ -40,15 +40,15 @@ def listed(machine: nodes.NodeTopology) -> tuple[int, ...]:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FirstFitRings(rings.Rings):
-    """A ring bandwidth table that evaluates the GPUs chosen by first fit, instead of the best free ones.
+    """Predicts the ring all-reduce bandwidth of the first free GPUs, which kube-scheduler allocates, not of the best ones.
 
-    `orders` holds, for each machine shape, its GPU indices in the allocator's order.
+    `orders` holds, for each node hardware layout, its GPU indices in the allocator's order.
     """
 
     orders: tuple[tuple[int, ...], ...]
 
     def speed(self, s: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
-        """Return, for each of `nodes`, the ring bandwidth in MB/s of the GPUs that first fit would allocate."""
+        """Return, for each of `nodes`, the ring all-reduce bandwidth in MB/s of the GPUs that kube-scheduler would allocate."""
         masks = given(s, wanted, nodes, self.orders)
         return rings.Rings.speed(self, replace(s, free_mask=_put(s.free_mask, nodes, masks)), wanted, nodes)
 
@@ -60,9 +60,9 @@ def _rings(best: rings.Rings, orders: tuple[tuple[int, ...], ...]) -> FirstFitRi
 def given(
     s: snapshots.Snapshot, w: demands.Demand, nodes: Ints, orders: Sequence[tuple[int, ...]]
 ) -> NDArray[np.uint32]:
-    """Return the bitmask of GPUs that first fit would allocate on each of `nodes`, which must all be feasible.
+    """Return the bitmask of GPUs that kube-scheduler's first-fit allocator would pick on each of the feasible `nodes`.
 
-    CPU-only and MIG requests get their eligibility mask unchanged, since slice prices already rank partitions.
+    CPU-only and MIG requests get the mask of all matching GPUs, since MIG partitions are scored separately.
     """
     match w.kind:
         case requests.RequestKind.WHOLE:

@@ -36,11 +36,11 @@ class NodeAnswers:
         self._hosts = _objects([*map(_host, quoted), b""])
 
     def row(self, name: str) -> int:
-        """Return a node's row index, or `UNKNOWN`."""
+        """Return a node's index in the list of all node names, or `UNKNOWN`."""
         return self._index.get(name, UNKNOWN)
 
     def rows(self, names: Sequence[str]) -> Ints:
-        """Return each node's row index, or `UNKNOWN`."""
+        """Return each node's index in the list of all node names, or `UNKNOWN`."""
         return np.fromiter(map(self._index.get, names, itertools.repeat(UNKNOWN)), np.int64, len(names))
 
     def quoted(self, names: Sequence[str], rows: Ints) -> Objects:

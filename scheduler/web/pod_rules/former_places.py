@@ -18,7 +18,7 @@ PLANNED = (
 
 
 def without(pod: JsonObject) -> JsonObject:
-    """Return the pod without the annotations and node affinity pin of an earlier plan, if it has any."""
+    """Return a copied or restored pod without the annotations and node affinity that Muster added to the original."""
     annotations = pod["metadata"].get("annotations") or {}
     if not any(key in annotations for key in PLANNED):
         return pod
@@ -36,7 +36,7 @@ def without(pod: JsonObject) -> JsonObject:
 
 
 def _unpinned(terms: Iterable[JsonObject]) -> Iterator[JsonObject]:
-    """Yield each node selector term without the trailing `metadata.name` requirement that a plan appended."""
+    """Yield each node selector term without the `metadata.name` requirement that Muster appended to choose the node."""
     for term in terms:
         fields = list(term.get("matchFields") or ())
         if fields and (fields[-1].get("key"), fields[-1].get("operator")) == ("metadata.name", "In"):

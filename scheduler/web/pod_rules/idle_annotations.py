@@ -12,7 +12,7 @@ REMEDY = "ask for GPUs, or remove it and use pod affinity"
 
 
 def faults(annotations: Mapping[str, str], where: str) -> tuple[bad_input.BadInput, ...]:
-    """Return a fault for each annotation that does nothing without devices."""
+    """Return a validation error for each Muster placement annotation, since these have no effect on pods without devices."""
     return tuple(
         bad_input.BadInput(PROBLEM, file=where, field=f"metadata.annotations[{key}]", remedy=REMEDY)
         for key in PLACING
