@@ -1,7 +1,6 @@
 """Released members of `Executor`, `GangReports` and `Decisions` that are now rows of a table, or belong to a part."""
 
 import operator
-import warnings
 from collections.abc import Callable
 from typing import Any, cast
 
@@ -47,10 +46,6 @@ def _of_problem(channel: report_channels.Channel) -> Callable[..., None]:
     return lambda self, gang, problem: _publish(self, gang, channel, problem)
 
 
-def _ignore_overdue(executor: Any, describe: Any) -> None:
-    warnings.warn("Executor ignores overdue; pass it to Executor.write", DeprecationWarning, stacklevel=3)
-
-
 say_bound = _method("reports.report_bound")
 say_conflict = _method("reports.report_conflict")
 say_expected = _method("reports.report_expected")
@@ -80,7 +75,6 @@ adopted = _method("reports.report_adopted")
 say_unranked = _method("pod_reports.report_unranked")
 say_without_level = _method("pod_reports.report_without_level")
 shrink = _method("evictions.shrink")
-go_on_evicting = _method("evictions.resume", found="workload")
 beside = _method("reporter.beside")
 keeps_for_kueue = _method("reporter.keeps_for_kueue")
 update_idle = _method("reporter.update_idle")
@@ -89,9 +83,23 @@ recount = _method("interpreter.recount")
 say_ending, say_short = _of_text(report_channels.ENDING), _of_text(report_channels.INCOMPLETE)
 say_not_started, say_followed = _of_text(report_channels.NOT_STARTED), _of_text(report_channels.FOLLOWED)
 say_not_bound_yet, say_not_released = _of_problem(report_channels.NOT_BOUND), _of_problem(report_channels.NOT_UNGATED)
-retold, lacking, staying = _field("reports", "retold"), _field("reports", "lacking"), _field("evictions", "staying")
+retold, lacking = _field("reports", "retold"), _field("reports", "lacking")
+declined, told_of_workloads = _field("declines", "gangs"), _field("registry", "_subscribers")
 answers, idle = _field("reporter", "answers"), _field("reporter", "idle")
-overdue = property(lambda _: lambda _pods: "", _ignore_overdue)
+overdue = property(
+    lambda self: vars(self).get("overdue", lambda _: ""), lambda self, describe: vars(self).update(overdue=describe)
+)
+
+
+def listen(planner: Any, check: Any) -> None:
+    planner.check = check
+    planner.start()
+
+
+def go_on_evicting(executor: Any, workload: Any = None, *, found: Any = None) -> None:
+    workload = workload or found
+    if workload.identity.key not in executor.staying:
+        executor.evictions.resume(workload)
 
 
 def say_held(owner: Any, gang: Any, why: str) -> None:
@@ -121,8 +129,13 @@ def evicted(gang: Any, reason: Eviction, lost_gpu_s: int = 0, spared: str = "") 
 def evict(
     executor: Any, gang: Any, reason: Eviction, lost_gpu_s: int = 0, spared: str = "", may_stay: Any = lambda: False
 ) -> None:
+    def is_spared() -> bool:
+        if stays := bool(may_stay()):
+            executor.staying.add(gang.key)
+        return stays
+
     victims = executor.evictions.victims(gang, reason)
-    executor.evictions.evict_gang(EvictionFacts(gang, reason, victims, "", lost_gpu_s, spared), may_stay)
+    executor.evictions.evict_gang(EvictionFacts(gang, reason, victims, "", lost_gpu_s, spared), is_spared)
 
 
 def give_up(executor: Any, gang: Any, members: Any, problem: str, alone: bool = False) -> None:

@@ -1,6 +1,7 @@
 """Released constructors of the control loop's parts, which took fewer collaborators than they do today."""
 
 import functools
+import math
 import time
 from collections.abc import Callable
 from typing import Any
@@ -56,5 +57,39 @@ def usage_updates(init: Init) -> Init:
 def budget_updates(init: Init) -> Init:
     def call(self: Any, core: Any, *given: Any, **named: Any) -> None:
         init(self, core, *given, **{"decide": core.decide, **named})
+
+    return call
+
+
+def control_loop(init: Init) -> Init:
+    """Wrap `ControlLoop.__init__` to connect an executor and a writer that were created without access to the loop's gangs."""
+
+    @functools.wraps(init)
+    def call(self: Any, *given: Any, **named: Any) -> None:
+        init(self, *given, **named)
+        executor = self.executor
+        if executor.tracked is not self.tracked:
+            executor.tracked = executor.reports.tracked = executor.reports.refresh.tracked = self.tracked
+            records = executor.writer.records
+            records.queued_s = lambda key: self.core.places.since_s(key) if hasattr(self, "core") else math.inf
+            records.lasts_s = lambda key: self.core.lasts_s(key) if hasattr(self, "core") else None
+            records.counts = executor.reports.refresh.counts
+
+    return call
+
+
+def reservations(init: Init) -> Init:
+    def call(self: Any, *given: Any, **named: Any) -> None:
+        init(self, *given, **{"make_check": lambda _: None, **named})
+
+    return call
+
+
+def with_assigned_overdue(write: Init) -> Init:
+    """Wrap `Executor.write` so that a function assigned to `Executor.overdue` describes the pods stuck terminating."""
+
+    @functools.wraps(write)
+    def call(self: Any, gang: Any, new: Any, before: Any, overdue: Any = lambda _: "") -> None:
+        write(self, gang, new, before, lambda pods: vars(self).get("overdue", overdue)(pods).removeprefix("; "))
 
     return call

@@ -2,9 +2,10 @@
 
 import functools
 import operator
-from collections.abc import Callable, Iterator, Mapping, MutableMapping
+from collections.abc import Callable
 from typing import Any
 
+from scheduler.compat import record_views
 from scheduler.gang import machine_state, shared_budgets
 from scheduler.gang.parts import cluster_capacity, gang_memory, node_health
 from scheduler.model import gangs
@@ -30,37 +31,11 @@ def _by_gang(
 ) -> property:
     """Return a property that presents one fact of all records as a dictionary. None stands for no entry."""
 
-    class Entries(MutableMapping[str, Any]):
-        def __init__(self, state: State) -> None:
-            self._records = state.records
+    def view(state: State) -> record_views.Entries:
+        records = state.records
+        return record_views.Entries(records, lambda name: read(records.of(name)), functools.partial(write, records))
 
-        def __getitem__(self, name: str) -> Any:
-            if (value := read(self._records.of(name))) is None:
-                raise KeyError(name)
-            return value
-
-        def __setitem__(self, name: str, value: Any) -> None:
-            write(self._records, name, value)
-
-        def __delitem__(self, name: str) -> None:
-            if name not in self:
-                raise KeyError(name)
-            write(self._records, name, None)
-
-        def __iter__(self) -> Iterator[str]:
-            return iter(self.copy())
-
-        def __len__(self) -> int:
-            return len(self.copy())
-
-        def copy(self) -> dict[str, Any]:
-            return {name: self[name] for name in self._records if name in self}
-
-    def assign(state: State, values: Mapping[str, Any]) -> None:
-        for name in {**Entries(state), **values}:
-            write(state.records, name, values.get(name))
-
-    return property(Entries, assign)
+    return record_views.as_property(view)
 
 
 def _set_broken(records: gang_memory.GangMemory, name: str, broken: int | None) -> None:

@@ -1,8 +1,10 @@
 """Released members of `TrackedGang`: fields that moved into its phase or status, and simple setters."""
 
 import math
+from collections import ChainMap
 from typing import Any
 
+from scheduler.compat import record_views
 from scheduler.lifecycle import gang_phases
 from scheduler.lifecycle.detectors import unstartable_pods
 from scheduler.lifecycle.tracked_gangs import State, TrackedGang
@@ -155,13 +157,25 @@ may_grow, runs_for, holds, written_by = map(_assigns, ("growth", "promised", "pl
 ranks, loses_nodes, shows, is_late = map(_assigns, ("ranked", "nodeless", "shown_at", "stays_near"))
 
 
-def _hide(registry: Any, keys: Any) -> None:
-    for key, gang in registry.gangs.items():
-        gang.hidden = key in keys
+def _entries(owner: Any, gangs: dict[str, TrackedGang], name: str, unset: Any) -> record_views.Entries:
+    """Present the field `name` of all tracked gangs as a dictionary. Entries for other keys are stored on `owner`."""
+    others = vars(owner).setdefault(f"_untracked_{name}", {})
+
+    def read(key: str) -> Any:
+        value = getattr(gangs.get(key), name, unset)
+        return others.get(key) if value is unset else value
+
+    def write(key: str, value: Any) -> None:
+        others.pop(key, None)
+        if key in gangs:
+            setattr(gangs[key], name, unset if value is None else value)
+        elif value is not None:
+            others[key] = value
+
+    return record_views.Entries(ChainMap(gangs, others), read, write)
 
 
 PLANNED = frozenset({State.WRITING, State.RUNNING})
-hidden = property(lambda registry: {key for key, gang in registry.gangs.items() if gang.hidden}, _hide)
-late_since = property(
-    lambda executor: {key: gang.late_since for key, gang in executor.tracked.items() if gang.late_since is not None}
-)
+hidden = record_views.as_property(lambda self: record_views.Keys(_entries(self, self.gangs, "hidden", False)))
+late_since = record_views.as_property(lambda self: _entries(self, self.tracked, "late_since", None))
+staying = record_views.as_property(lambda self: record_views.Keys(_entries(self, self.tracked, "spared", False)))

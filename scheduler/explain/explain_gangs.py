@@ -307,7 +307,7 @@ class Explain:
         """
         core = self.loop.core if self.loop.leads else None
         declined = core is not None and not gang.reserver and gang.plan is None and core.is_answered(gang)
-        return self.loop.core.declined[gang.key][1] if declined else gang
+        return self.loop.core.declines.gangs[gang.key][1] if declined else gang
 
     def _state(self, gang: tracked_gangs.TrackedGang) -> str:
         """Return the state to display for a gang. It is `Incomplete` while pods are still missing."""

@@ -1,6 +1,7 @@
 """Connects the admission check to the control loop, which reserves devices for a Workload as a gang without pods."""
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -56,28 +57,33 @@ class Reservations:
 
     Attributes
     ----------
+    make_check : callable
+        Creates `check`, the controller that sends this planner its requests and gets the answers.
     _asked : dict of UID to Gang
         The gang that was last submitted to the control loop for each Workload.
     """
 
     cache: caches.ClusterCache
     loop: Planner | None = None
-    _check: check_controller.Controller | None = field(default=None)
+    make_check: Callable[[check_controller.Planner], check_controller.Controller] = field(kw_only=True)
+    check: check_controller.Controller = field(init=False)
     _looks: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
     _asked: dict[str, gangs.Gang | None] = field(default_factory=dict)
     _renewal: asyncio.TimerHandle | None = None
 
-    def listen(self, check: check_controller.Controller) -> None:
+    def __post_init__(self) -> None:
+        self.check = self.make_check(self)
+
+    def start(self) -> None:
         """Feed all cached Kueue objects to the check controller, and then subscribe it to further changes.
 
         Workloads that a previous leader marked Ready go first, so that they get their devices back.
         """
-        self._check = check
         for change in self.cache.present(kueue.CHECKS, kueue.FLAVORS):
-            check.changed(change)
+            self.check.changed(change)
         present = self.cache.present(kueue.WORKLOADS)
         for change in sorted(present, key=lambda change: not workload_gang.is_promised(change.after, self.cache)):
-            check.changed(change)
+            self.check.changed(change)
         self.cache.listen(self._changed)
 
     def reserve(self, workload: kueue.Workload) -> None:
@@ -93,14 +99,14 @@ class Reservations:
 
         If a required object is not cached yet, poll for it up to the event loop time `until`.
         """
-        assert self.loop is not None and self._check is not None
+        assert self.loop is not None
         self._looks.pop(workload.uid, None)
         self._asked.pop(workload.uid, None)
         runs = workload_gang.runs(workload, self.loop.view)
-        self._check.workloads.pods_run(workload.uid, runs)
+        self.check.workloads.pods_run(workload.uid, runs)
         if runs and workload.admitted:  # its pod counts are from the start, and pods may have succeeded since
             self._cancel_prebuilt(workload)
-            self._check.answer(workload.uid, reservation_answer.Start("", "", "its pods run"))
+            self.check.answer(workload.uid, reservation_answer.Start("", "", "its pods run"))
             self.loop.runs_for(workload_gang.key(workload, self.loop.view), workload.uid)
             return
         try:
@@ -113,13 +119,13 @@ class Reservations:
             return
         except workload_gang.NoGang as note:
             self._cancel_prebuilt(workload)
-            self._check.answer(workload.uid, reservation_answer.Start("", "", str(note)))
+            self.check.answer(workload.uid, reservation_answer.Start("", "", str(note)))
             return
         except workload_gang.Outdated as problem:
-            self._check.answer(workload.uid, reservation_answer.Wait(str(problem)))
+            self.check.answer(workload.uid, reservation_answer.Wait(str(problem)))
             return
         except ValueError as problem:
-            self._check.answer(workload.uid, reservation_answer.Reject(str(problem)))
+            self.check.answer(workload.uid, reservation_answer.Reject(str(problem)))
             return
         running = asyncio.get_running_loop()
         if gang.gang is not None and self._awaits_labels(gang.gang, workload) and running.time() < until:
@@ -151,12 +157,11 @@ class Reservations:
 
     def _wait(self, workload: kueue.Workload, until: float, answer: reservation_answer.Wait) -> None:
         """Schedule another planning attempt shortly, or give `answer` to the check once the deadline `until` has passed."""
-        assert self._check is not None
         running = asyncio.get_running_loop()
         if running.time() < until:
             self._looks[workload.uid] = running.call_later(LOOK_S, self._look, workload, until)
         else:
-            self._check.answer(workload.uid, answer)
+            self.check.answer(workload.uid, answer)
 
     def cancel(self, uid: str) -> None:
         """Stop planning a Workload, and free the devices reserved for its pods that do not exist yet."""
@@ -167,15 +172,14 @@ class Reservations:
         self.loop.cancel(uid)
 
     def _changed(self, change: mirror.Change) -> None:
-        if self._check is not None and change.kind in OF_KUEUE:
-            self._check.changed(change)
+        if change.kind in OF_KUEUE:
+            self.check.changed(change)
         elif change.kind in GROUNDS and self._asked and self._renewal is None:
             self._renewal = asyncio.get_running_loop().call_later(RENEW_S, self._renew)
 
     def _renew(self) -> None:
-        assert self._check is not None
         self._renewal = None
-        self._check.renew(self._asks_otherwise)
+        self.check.renew(self._asks_otherwise)
 
     def _asks_otherwise(self, workload: kueue.Workload) -> bool:
         """Return whether a Workload now converts to a different gang than the one for which devices were reserved."""

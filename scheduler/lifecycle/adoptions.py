@@ -54,8 +54,8 @@ def _take_over(
     workload, crowded = gang.workload, _is_crowded(ctx, running)
     if crowded and gang.plan is None and not any(map(_is_ours, running.members)):
         return  # Its claims still count as foreign usage, limited to the capacity that Muster's pods do not hold.
-    if now < ctx.conflicts.get(gang.key, now):
-        yield WakeAt(gang, ctx.conflicts[gang.key])
+    if (retry_at := ctx.conflicts.until(gang.key, now)) is not None and now < retry_at:
+        yield WakeAt(gang, retry_at)
         return
     gated = ctx.leads and any(names.GATE in member.pod.gates for member in running.members)
     plan = held_devices.standing(ctx.cache, running, ctx.compiled)
@@ -82,7 +82,8 @@ def _take_over(
 
 def is_in_conflict(ctx: Context, key: str, now: float) -> bool:
     """Return whether a gang's adoption is backing off because others held its devices. Its status already reports that."""
-    return key in ctx.conflicts and now <= ctx.conflicts[key]
+    retry_at = ctx.conflicts.until(key, now)
+    return retry_at is not None and now <= retry_at
 
 
 def _note_conflict(ctx: Context, key: str, refused: bool, now: float) -> None:
@@ -90,10 +91,11 @@ def _note_conflict(ctx: Context, key: str, refused: bool, now: float) -> None:
 
     The first refusal may only mean that the mirror was stale.
     """
-    ctx.conflicts = {other: at for other, at in ctx.conflicts.items() if now < at + patience.BEHIND_S}
-    again = ctx.conflicts.pop(key, None) is not None
     if refused:
-        ctx.conflicts[key] = now + (patience.BEHIND_S if again else 0.0)
+        again = ctx.conflicts.until(key, now) is not None
+        ctx.conflicts.start(key, now + (patience.BEHIND_S if again else 0.0))
+    else:
+        ctx.conflicts.stop(key)
 
 
 def adopt_returned(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:

@@ -8,8 +8,8 @@ from typing import Any, Protocol
 from scheduler.cluster import caches, fleet, foreign_usage
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import decision_machine, holdings
-from scheduler.lifecycle import gang_registry, overdue_pods, queue_places
-from scheduler.lifecycle.patience import Patience
+from scheduler.lifecycle import gang_histories, gang_registry, overdue_pods, queue_places
+from scheduler.lifecycle.patience import BEHIND_S, Patience
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import gang_views, workload_priorities
 from scheduler.lifecycle.views.binding import refused_nodes, scheduler_signs
@@ -34,16 +34,13 @@ class Writes(Protocol):
     def abandoned(self) -> Set[str]:
         """Return the UIDs of gated pods whose claims are being deallocated."""
 
-    def take_cancelled_eviction(self, key: str) -> bool:
-        """Return whether a gang's eviction was cancelled. It is True once, for the step that adopts the gang again."""
-
 
 @dataclass(eq=False)
 class Context:
     """The first argument of every step.
 
     Steps yield actions to send events or write to the API, and never do so directly. What ends with a gang belongs in
-    its `TrackedGang`. The tables here have entries that outlive that record.
+    its `TrackedGang`. What outlives that record has an owner here, which also drops it.
 
     Attributes
     ----------
@@ -51,10 +48,6 @@ class Context:
         The cluster's nodes in the decision machine's representation.
     wall_clock : callable
         Returns Unix time. Only for comparisons with API timestamps.
-    declined : dict of gang key to (str, TrackedGang)
-        Gangs without pods whose Kueue admission check was declined, with the UID of the Workload.
-    reported_for_workloads : dict of (namespace, name) to set of gang key
-        For each Kueue Workload, the gangs whose status reports why that Workload waits.
     capacity_appeared : bool
         Whether capacity was freed since the last iteration of the loop.
     evicted : list of Pod
@@ -62,12 +55,10 @@ class Context:
     victims : set of str
         UIDs of evicted pods, from the decision until they are gone. The API shows an eviction only after several
         writes.
-    conflicts : dict of gang key to float
+    conflicts : Pauses
         When to retry the adoption of each gang whose devices are held by others.
-    paused_until : dict of gang key to float
+    yielding : Pauses
         Gangs that stay out of the queue in favour of another PodGroup.
-    exceeded : dict of gang key to (str, float)
-        Jobs that were evicted at their time limit, with the owner's UID and the limit in seconds.
     """
 
     cache: caches.ClusterCache
@@ -81,14 +72,13 @@ class Context:
     patience: Patience
     leads: bool = True
     foreign: foreign_usage.ForeignUsage = field(default_factory=foreign_usage.ForeignUsage)
-    declined: dict[str, tuple[str, TrackedGang]] = field(default_factory=dict)
-    reported_for_workloads: dict[tuple[str, str], set[str]] = field(default_factory=dict)
+    declines: gang_histories.DeclinedGangs = field(default_factory=gang_histories.DeclinedGangs)
     capacity_appeared: bool = False
     evicted: list[pods.Pod] = field(default_factory=list)
     victims: set[str] = field(default_factory=set)
-    conflicts: dict[str, float] = field(default_factory=dict)
-    paused_until: dict[str, float] = field(default_factory=dict)
-    exceeded: dict[str, tuple[str, float]] = field(default_factory=dict)
+    conflicts: gang_histories.Pauses = field(default_factory=lambda: gang_histories.Pauses(BEHIND_S))
+    yielding: gang_histories.Pauses = field(default_factory=gang_histories.Pauses)
+    exceeded: gang_histories.ExceededLimits = field(default_factory=gang_histories.ExceededLimits)
 
     def __post_init__(self) -> None:
         self.overdue = overdue_pods.OverduePods(self.cache, wall_clock=self.wall_clock)
@@ -99,6 +89,14 @@ class Context:
         self._answers: dict[Hashable, Any] = {}
         self.pins = pins.Pins(self.cache)
         self.priorities = workload_priorities.WorkloadPriorities(self.cache)
+
+    def expire(self, now: float) -> None:
+        """Free the memory of expired pauses, node exclusions and queue positions, and of ended gangs' subscriptions."""
+        self.conflicts.expire(now)
+        self.yielding.expire(now)
+        self.refused.expire(now)
+        self.places.expire(now, lambda key: key in self.registry.gangs or key in self.declines)
+        self.registry.drop_ended_subscribers()
 
     def holding(self, gang: TrackedGang) -> holdings.Holding | None:
         """Return the gang's current allocation in the decision machine, or None."""
@@ -119,7 +117,7 @@ class Context:
         That answer explains the wait better than the gate does.
         """
         gates = {gate for pod in gang.pods for gate in pod.gates} - {names.GATE}
-        return bool(gates) if gang.reserver else gang.key in self.declined and well_known.KUEUE_ADMISSION_GATE in gates
+        return bool(gates) if gang.reserver else gang.key in self.declines and well_known.KUEUE_ADMISSION_GATE in gates
 
     def note_evicted(self, leaving: Iterable[pods.Pod]) -> None:
         """Count evicted pods as terminating from now on, for disruption budgets and for preemption decisions."""

@@ -16,7 +16,7 @@ GroupOrder = tuple[int, str, str]
 """The sort key of a PodGroup: higher priority first, then older first."""
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(eq=False)
 class GangRegistry:
     """The tracked gangs, their reconciliation timers, and indexes that spare the loop a scan of all gangs.
 
@@ -41,6 +41,7 @@ class GangRegistry:
     _due: dict[str, float] = field(default_factory=dict)
     _stages: dict[str, set[str]] = field(default_factory=dict)
     _awaited: dict[observed_gangs.Identity, float] = field(default_factory=dict)
+    _subscribers: dict[tuple[str, str], set[str]] = field(default_factory=dict)
 
     def track(self, workload: observed_gangs.ObservedGang) -> tuple[tracked_gangs.TrackedGang, bool]:
         """Get or create the tracked gang for a workload, and return it with whether it was created."""
@@ -101,6 +102,19 @@ class GangRegistry:
     def look_again(self, gang: tracked_gangs.TrackedGang) -> None:
         """Queue a gang and all its stages for reconciliation in the next iteration."""
         self.mark(identities.base(gang.workload.identity))
+
+    def subscribe(self, gang: tracked_gangs.TrackedGang, workload: tuple[str, str]) -> None:
+        """Record that a gang's status reports why the Kueue Workload with this namespace and name waits."""
+        self._subscribers.setdefault(workload, set()).add(gang.key)
+
+    def take_subscribers(self, workload: tuple[str, str]) -> list[tracked_gangs.TrackedGang]:
+        """Return and unsubscribe the gangs whose status reports why a Kueue Workload waits."""
+        return [self.gangs[key] for key in self._subscribers.pop(workload, ()) if key in self.gangs]
+
+    def drop_ended_subscribers(self) -> None:
+        """Unsubscribe ended gangs from Kueue Workloads. A Workload that is never created causes no event that would."""
+        tracked = self.gangs.keys()
+        self._subscribers = {name: left for name, keys in self._subscribers.items() if (left := tracked & keys)}
 
     def look_at(self, gang: tracked_gangs.TrackedGang, due: float) -> None:
         """Schedule a reconciliation at time `due` (infinity for never), unless an earlier one is scheduled."""

@@ -113,6 +113,10 @@ class QueuePlaces:
         if key in self._taken:
             self._kept[key] = _Kept(self._taken[key], until)
 
+    def expire(self, now: float, exists: Callable[[str], bool]) -> None:
+        """Drop the expired saved queue positions of gangs that no longer exist."""
+        self._kept = {key: kept for key, kept in self._kept.items() if now < kept.until or exists(key)}
+
     def leave(self, key: str) -> None:
         """Forget the queue position of a gang that was removed from the decision machine."""
         self._taken.pop(key, None)

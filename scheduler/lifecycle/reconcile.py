@@ -132,7 +132,7 @@ def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step
     if new_owner and not before.runs_in(workload):
         yield from gang_ends.end(ctx, before, now)  # the new workload must queue from scratch
         return False
-    if not workload.evicted and ctx.writes.take_cancelled_eviction(before.key):
+    if not workload.evicted and before.spared:
         for pod in plan_members.evicted_with(ctx.cache, workload):
             ctx.victims.discard(pod.uid)
             ctx.cache.plans.remove_victim(pod.uid)
@@ -180,7 +180,7 @@ def _observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner:
         yield Do(Task.RESTORE_RECORD, gang)
     if workload.complete and _is_alive(workload):
         yield Do(Task.MARK_COMPLETE, gang)
-    if workload.evicted:
+    if workload.evicted and not gang.spared:
         yield Do(Task.RESUME_EVICTION, gang)  # ours, or begun by an earlier leader
     yield from running_gangs.sync_terminating(ctx, gang, now)
 

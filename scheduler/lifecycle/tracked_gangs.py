@@ -107,6 +107,10 @@ class Status:
         Why Kueue's request to grow the gang was declined. Reset when the gang is complete.
     has_own_events : bool
         Whether an Event was recorded on the GangPlacement.
+    obstacle : str or None
+        The last reported reason why the pods do not use the devices that are reserved for Kueue.
+    obstacle_event_at : float
+        When that reason has lasted long enough for an Event. Every start briefly passes through several reasons.
     """
 
     message: str = ""
@@ -124,6 +128,8 @@ class Status:
     retry_at: float = 0.0
     growth: str = ""
     has_own_events: bool = False
+    obstacle: str | None = None
+    obstacle_event_at: float = math.inf
 
 
 @dataclass(slots=True, eq=False)
@@ -182,6 +188,8 @@ class TrackedGang:
         Whether the gang's next reconciliation is the end of a back-off. See `GangRegistry.postpone`.
     late_since : float or None
         When a step first saw that the current write waits unusually long for other pods to free their devices.
+    spared : bool
+        Whether the gang's eviction is being cancelled. It is then adopted again, with a new record.
     _verdict : State
         Why the gang has neither a plan nor a placement: `NEW`, `WAITING` or `REJECTED`.
     _ungating : bool
@@ -221,6 +229,7 @@ class TrackedGang:
     hidden: bool = field(default=False, init=False)
     backs_off: bool = field(default=False, init=False)
     late_since: float | None = field(default=None, init=False)
+    spared: bool = field(default=False, init=False)
     _verdict: State = field(default=State.NEW, init=False)
     _ungating: bool = field(default=False, init=False)
     _timers: dict[str, float] = field(default_factory=dict, init=False)

@@ -1,7 +1,7 @@
 """Carries out and reports evictions, each as its row in `effects.Eviction` says."""
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from scheduler.cluster import caches
 from scheduler.gang import effects
@@ -30,19 +30,12 @@ WAITING_FOR_BUDGETS = frozenset(reason.value for reason in effects.Eviction if r
 
 @dataclass(slots=True, eq=False)
 class GangEvictions:
-    """Starts evictions in the background.
-
-    Attributes
-    ----------
-    staying : set of gang key
-        Gangs whose eviction is being cancelled.
-    """
+    """Starts evictions in the background."""
 
     cache: caches.ClusterCache
     evictor: evictors.Evictor
     reports: gang_reports.GangReports
     tasks: background_writes.BackgroundWrites
-    staying: set[str] = field(default_factory=set, init=False)
 
     def evict_gang(self, facts: EvictionFacts, may_stay: Callable[[], bool] = lambda: False) -> None:
         """Evict all pods of a gang. While no pod could be deleted, this is cancelled as soon as `may_stay` returns True."""
@@ -50,7 +43,7 @@ class GangEvictions:
 
         def is_spared() -> bool:
             if stays := may_stay():
-                self.staying.add(gang.key)
+                self.reports.tracked.get(gang.key, gang).spared = True  # it may have a new record by now
             return stays
 
         self._report(gang, rule.gang_event, rule.status, eviction_messages.of_gang(facts))
@@ -96,18 +89,12 @@ class GangEvictions:
         beside = plan_members.unplanned(self.cache, workload)
         alive += [pod for pod in beside if pod.evicted and not pod.deleting]
         left = [pod for pod in alive if pod.evicted or names.GATE not in pod.gates]
-        if left and workload.identity.key not in self.staying:
+        if left:
             unfinished = {member.pod.uid for member in workload.members if not member.pod.finished}
             whole = not workload.missing and unfinished <= {pod.uid for pod in left}
             politely = whole and workload.evicted in WAITING_FOR_BUDGETS
             rest = self.evictor.evict(left, workload.evicted, politely=politely)
             self.tasks.later(f"evict the rest of {workload.identity.key}", rest)
-
-    def take_cancelled(self, key: str) -> bool:
-        """Return whether a gang's eviction was cancelled, and forget that."""
-        cancelled = key in self.staying
-        self.staying.discard(key)
-        return cancelled
 
     def _evict_alone(self, owner: str, some: Sequence[pods.Pod], reason: effects.Eviction) -> None:
         eviction = self.evictor.evict(some, reason.value, reason.rule.pod_condition, reason.rule.waits_for_budget)

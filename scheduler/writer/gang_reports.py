@@ -318,9 +318,8 @@ class GangReports:
 
     def report_bound(self, gang: tracked_gangs.TrackedGang) -> None:
         """Clear the gang's status message, because all its pods are bound."""
-        behind = self.writer.records.behind
-        if gang.set_message("") or gang.key in behind:
-            behind.discard(gang.key)
+        if gang.set_message("") or gang.key in self.writer.records.behind:
+            self.writer.records.clear_behind(gang.key)
             self._remark(gang, "", "")
 
     def record_again(self, gang: tracked_gangs.TrackedGang) -> None:

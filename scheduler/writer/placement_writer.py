@@ -11,6 +11,7 @@ import orjson
 from scheduler.common import faultpoint
 from scheduler.common.apiserver import errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.lifecycle import gang_histories
 from scheduler.model import names
 from scheduler.workloads import observed_gangs, plans
 from scheduler.writer import fenced_client, gang_placement, status_reasons, write_order
@@ -44,8 +45,8 @@ class PlacementWriter:
         The queue positions that were stored when this leader began.
     forecast : set of gang key
         The gangs that had an estimated start time when this leader began.
-    exceeded : dict of gang key to (str, float)
-        The same dictionary as the life cycle's `Context.exceeded`.
+    exceeded : ExceededLimits
+        The same object as the life cycle's `Context.exceeded`.
     behind : set of gang key
         Gangs whose pods were ungated, but whose status could not be set to Running.
     _waiting : dict of gang key to bytes
@@ -56,25 +57,31 @@ class PlacementWriter:
     api: fenced_client.FencedClient
     trace: Callable[[observed_gangs.ObservedGang], str] = lambda _: ""
     _order: write_order.WriteOrder = field(default_factory=write_order.WriteOrder)
-    queued_s: Callable[[str], float] = field(default=lambda _: math.inf, init=False)
-    lasts_s: Callable[[str], float | None] = field(default=lambda _: None, init=False)
-    counts: Callable[[str], gang_placement.PodCounts | None] = field(default=lambda _: None, init=False)
+    queued_s: Callable[[str], float] = field(default=lambda _: math.inf, kw_only=True)
+    lasts_s: Callable[[str], float | None] = field(default=lambda _: None, kw_only=True)
+    counts: Callable[[str], gang_placement.PodCounts | None] = field(default=lambda _: None, kw_only=True)
     shown: dict[str, Shown] = field(default_factory=dict, init=False)
     inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
     forecast: set[str] = field(default_factory=set, init=False)
-    exceeded: dict[str, tuple[str, float]] = field(default_factory=dict, init=False)
+    exceeded: gang_histories.ExceededLimits = field(default_factory=gang_histories.ExceededLimits, init=False)
     behind: set[str] = field(default_factory=set, init=False)
     _statuses: dict[str, bytes] = field(default_factory=dict, init=False)
     _waiting: dict[str, bytes] = field(default_factory=dict, init=False)
 
-    def follow(
-        self,
-        queued_s: Callable[[str], float],
-        lasts_s: Callable[[str], float | None],
-        counts: Callable[[str], gang_placement.PodCounts | None],
-    ) -> None:
-        """Take queue positions and pod counts from the control loop from now on. Recovery writes before a loop exists."""
-        self.queued_s, self.lasts_s, self.counts = queued_s, lasts_s, counts
+    def inherit(self, listed: list[JsonDict]) -> None:
+        """Load queue positions, exceeded time limits, start estimates and pod counts from the listed GangPlacements."""
+        self.inherited = gang_placement.read_queued(listed)
+        self.exceeded.restore(gang_placement.read_exceeded(listed))
+        self.forecast = {_identity(item).key for item in listed if (item.get("status") or {}).get("starts")}
+        self.note_counts(listed)
+
+    def mark_behind(self, key: str) -> None:
+        """Remember that a gang's pods were ungated, but that its status could not be set to Running."""
+        self.behind.add(key)
+
+    def clear_behind(self, key: str) -> None:
+        """Forget that a gang's status could not be set to Running, because it is being written again."""
+        self.behind.discard(key)
 
     def note_statuses(self, listed: Iterable[JsonDict]) -> None:
         """Store fingerprints of a previous leader's GangPlacements without a plan, to avoid rewriting them unchanged."""
@@ -103,8 +110,13 @@ class PlacementWriter:
         self._statuses.pop(key, None)
 
     def forget_gone(self, gangs: Container[str]) -> None:
-        """Drop the cached GangPlacements of all gangs that are not in `gangs`."""
+        """Drop what is cached about the GangPlacements of all gangs that are not in `gangs`."""
         self._waiting = {key: record for key, record in self._waiting.items() if key in gangs}
+        self._statuses = {key: status for key, status in self._statuses.items() if key in gangs}
+        self.shown = {key: shown for key, shown in self.shown.items() if key in gangs}
+        self.inherited = {key: queued for key, queued in self.inherited.items() if key in gangs}
+        self.forecast = {key for key in self.forecast if key in gangs}
+        self.behind = {key for key in self.behind if key in gangs}
 
     async def write(self, gang: observed_gangs.ObservedGang, new: plans.Plan) -> JsonDict:
         """Store a plan in the gang's GangPlacement and return the object. Raise `fenced_client.Refused` if it is too large."""
@@ -274,7 +286,7 @@ class PlacementWriter:
         body = gang_placement.body(
             gang, planned, self.api.term, self.trace(gang), self.queued_s(key), self.lasts_s(key)
         )
-        owner, limit_s = self.exceeded.get(key, (None, 0.0))
+        owner, limit_s = self.exceeded.get(key) or (None, 0.0)
         if owner == gang.owner.uid:
             body["spec"][gang_placement.EXCEEDED] = limit_s
         return body

@@ -10,6 +10,7 @@ allocated and the term annotation on the claim serves for recovery (ADR 0007).
 import asyncio
 import contextlib
 import functools
+import math
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
@@ -72,6 +73,8 @@ class PlanWriter:
         A last check before ungating. It returns a reason to abort the plan, or "".
     caught_up : callable, optional
         Returns a stopped mirror that reflects all writes before the call. Recovery reads it instead of listing.
+    queued_s, lasts_s, counts : callable
+        Return a gang's queue time, expected run time and pod counts, for its GangPlacement.
     """
 
     api: client.Client
@@ -85,6 +88,9 @@ class PlanWriter:
     uuids: claim_writer.Uuids = field(default=claim_writer.no_uuids, kw_only=True)
     obstacle: Callable[[plans.Plan], str] = field(default=lambda _: "", kw_only=True)
     caught_up: Callable[[], Awaitable[mirror.Mirror]] | None = field(default=None, kw_only=True)
+    queued_s: Callable[[str], float] = field(default=lambda _: math.inf, kw_only=True)
+    lasts_s: Callable[[str], float | None] = field(default=lambda _: None, kw_only=True)
+    counts: Callable[[str], gang_placement.PodCounts | None] = field(default=lambda _: None, kw_only=True)
     fenced: fenced_client.FencedClient = field(init=False)
     claims: claim_writer.ClaimWriter = field(init=False)
     pods: pod_writer.PodWriter = field(init=False)
@@ -96,7 +102,9 @@ class PlanWriter:
         )
         self.claims = claim_writer.ClaimWriter(self.fenced, self.device_class, self.conditions, self.uuids)
         self.pods = pod_writer.PodWriter(self.fenced, self.seen)
-        self.records = placement_writer.PlacementWriter(self.fenced, self.observer.trace)
+        self.records = placement_writer.PlacementWriter(
+            self.fenced, self.observer.trace, queued_s=self.queued_s, lasts_s=self.lasts_s, counts=self.counts
+        )
 
     async def start(self, gang: observed_gangs.ObservedGang, new: plans.Plan, before: plans.Plan | None) -> None:
         """Store the plan `new` in the GangPlacement, then allocate the claims of the pods not in `before` and ungate them.
@@ -245,7 +253,7 @@ class PlanWriter:
         except (*FAILED, fenced_client.Fenced) as error:
             log.warning("status not written", placement=item["metadata"]["name"], problem=fenced_client.in_words(error))
         if (item.get("status") or {}).get("phase") != running.value:
-            self.records.behind.add(key)
+            self.records.mark_behind(key)
 
 
 @contextlib.contextmanager

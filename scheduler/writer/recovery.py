@@ -189,11 +189,7 @@ def _readable_claim(item: JsonDict) -> claims.Claim | None:
 async def recover(writer: plan_writer.PlanWriter) -> int:
     """Finish or undo every unfinished plan; return how many there were."""
     recorded = [(item, gang_placement.read_plan(item)) for item in await _records(writer.fenced)]
-    writer.records.inherited = gang_placement.read_queued(item for item, _ in recorded)
-    writer.records.exceeded |= gang_placement.read_exceeded(item for item, _ in recorded)
-    expected = (item["metadata"] for item, _ in recorded if (item.get("status") or {}).get("starts"))
-    writer.records.forecast = {f"{metadata['namespace']}/{metadata['name']}" for metadata in expected}
-    writer.records.note_counts(item for item, _ in recorded)
+    writer.records.inherit([item for item, _ in recorded])
     writer.records.note_statuses(item for item, plan in recorded if plan is None)
     every = [plan for _, plan in recorded if plan is not None]
     store = await writer.caught_up() if writer.caught_up else None

@@ -204,7 +204,7 @@ async def test_a_refusal_of_a_part_of_a_job_stands_when_the_quota_goes(home: liv
     await evict(home, "ring")
     loop = shell(home)
     await until(lambda: loop.cache.store[kueue.WORKLOADS]["default", "job-ring"].podsets[0].count == 6)
-    assert loop._reservations._unasked["default/job-ring"] > 0
+    assert loop.core.declines._outdated_at["default/job-ring"] > 0
 
 
 async def test_nothing_is_reported_to_wait_for_kueue_whose_pods_were_all_deleted(
@@ -216,7 +216,7 @@ async def test_nothing_is_reported_to_wait_for_kueue_whose_pods_were_all_deleted
     await home.api.patch(workload_path("ring", "status"), {"status": {"conditions": true}}, client.MERGE)
     loop = shell(home)
     await until(lambda: "WaitingForReplacementPods" in loop.cache.store[kueue.WORKLOADS]["default", "job-ring"].true)
-    monkeypatch.setattr(loop._reservations, "_unasked", dict.fromkeys(loop.core.declined, 0.0))
+    monkeypatch.setattr(loop.core.declines, "_outdated_at", dict.fromkeys(loop.core.declines.gangs, 0.0))
     loop.cache.pending.wake.set()
     await no_record(home)
 

@@ -29,7 +29,7 @@ LIMITS = patience.Patience(bind_s=300.0, incomplete_s=30.0, respawn_s=120.0)
 @pytest.fixture
 def ctx():
     cache, machine = caches.ClusterCache(None), small_core.core()
-    writes = SimpleNamespace(unbegun={}, late=set(), abandoned=set(), take_cancelled_eviction=lambda _: False)
+    writes = SimpleNamespace(unbegun={}, late=set(), abandoned=set())
     compiled = fleet.Compiled(machine.scoring, {}, {}, (), (), {})
     signs = scheduler_signs.SchedulerSigns(lambda: 0.0, LIMITS.bind_s)
     registry = gang_registry.GangRegistry(lambda _: None)
@@ -144,13 +144,24 @@ def test_nothing_of_a_gang_stays_in_the_registry(ctx):
     registry.set_group_order(gang, (0, "", "group"))
     registry.postpone(gang, 9.0)
     registry.forget(gang)
-    assert [name for name in registry.__slots__ if getattr(registry, name)] == ["mark"]
+    assert [name for name in vars(registry) if getattr(registry, name)] == ["mark"]
 
 
-def test_the_context_has_tables_only_for_what_outlives_a_gang(ctx):
-    """Anything else is a field of `TrackedGang`."""
-    of_pods = {"victims", "reported_gates"}
-    of_kueue_workloads = {"declined", "reported_for_workloads"}
-    expiring = {"conflicts", "paused_until", "exceeded", "_answers"}
-    tables = {name for name, value in vars(ctx).items() if isinstance(value, dict | set)}
-    assert tables == of_pods | of_kueue_workloads | expiring
+def test_the_context_has_no_plain_table_of_gangs(ctx):
+    """What ends with a gang belongs in its `TrackedGang`, and what outlives it in a class with an expiry."""
+    tables = {name for name, value in vars(ctx).items() if isinstance(value, dict | set | list)}
+    of_pods = {"evicted", "victims", "reported_gates"}
+    assert tables == of_pods | {"_answers"}
+
+
+def test_pauses_and_subscriptions_outlive_a_gang_until_they_expire(ctx):
+    gang = tracked(ctx, observed())
+    ctx.conflicts.start(gang.key, 10.0)
+    ctx.yielding.start(gang.key, 10.0)
+    ctx.registry.subscribe(gang, ("ml", "never-created"))
+    ctx.registry.forget(gang)
+    assert (ctx.yielding.until(gang.key, 9.0), ctx.yielding.until(gang.key, 10.0)) == (10.0, None)
+    ctx.expire(10.0)
+    assert ctx.conflicts.until(gang.key, 10.0) == 10.0
+    ctx.expire(10.0 + patience.BEHIND_S)
+    assert not (ctx.conflicts._until or ctx.yielding._until or ctx.registry._subscribers)

@@ -1,15 +1,18 @@
 """The classes that did the work of the life cycle's steps still do it, and a tracked gang takes its former fields."""
 
+import asyncio
+import copy
 from unittest import mock
 
 import pytest
 
 from scheduler.cluster import fleet
+from scheduler.kueue import reservations
 from scheduler.lifecycle import gang_registry, patience, tracked_gangs
 from scheduler.lifecycle.phases import gang_ends, missing_pods
 from scheduler.lifecycle.views import gang_views
 from scheduler.objects import pods
-from scheduler.service.loop import decisions
+from scheduler.service.loop import control_loop, decisions, executors
 from scheduler.workloads import observed_gangs
 from tests.support import small_core, worlds
 
@@ -42,3 +45,45 @@ def test_former_methods_carry_out_the_actions_of_their_steps():
     gang_ends.GangEnds(core, None, missing).end(gang, 3.0)
     assert not machine.knows(IDENTITY.key) and not registry.gangs
     executor.finished.assert_called_once_with(gang)
+
+
+@pytest.mark.parametrize("state", tracked_gangs.State)
+def test_an_assigned_state_shows_until_the_next_transition(state):
+    gang = tracked_gangs.TrackedGang(WORKLOAD)
+    gang.state = state
+    gang.placement = "somewhere"
+    assert gang.state is copy.deepcopy(gang).state is state
+    gang.reopen()
+    assert gang.state is tracked_gangs.State.NEW
+
+
+def test_changes_to_former_tables_reach_the_gang():
+    executor = executors.Executor(*(mock.Mock() for _ in range(5)))
+    loop = control_loop.ControlLoop(worlds.cache(), None, mock.Mock(), None, executor)
+    registry = gang_registry.GangRegistry(lambda _: None, loop.tracked, set(), {"ml/other"})
+    gang, _ = registry.track(WORKLOAD)
+    registry.hidden.add(gang.key)
+    executor.staying.update([gang.key])
+    executor.late_since[gang.key] = 0.0
+    assert (gang.hidden, gang.spared, gang.late_since) == (True, True, 0.0)
+    assert (registry.hidden, executor.late_since) == ({gang.key, "ml/other"}, {gang.key: 0.0})
+    registry.hidden -= {gang.key}
+    executor.staying.clear()
+    executor.late_since = {}
+    assert (gang.hidden, gang.spared, gang.late_since) == (False, False, None)
+
+
+async def test_an_assigned_function_describes_overdue_pods():
+    executor = executors.Executor(*(mock.Mock() for _ in range(7)))
+    executor.overdue = lambda stuck: f"; {len(stuck)} stuck"
+    with mock.patch.object(executors.Executor, "_write") as write:
+        executor.write(tracked_gangs.TrackedGang(WORKLOAD), mock.Mock(), None)
+        await asyncio.sleep(0)
+    assert (write.call_args.args[-1]([MEMBER.pod]), executor.overdue([])) == ("1 stuck", "; 0 stuck")
+
+
+def test_a_planner_takes_its_check_afterwards():
+    cache, check = mock.Mock(), mock.Mock()
+    cache.present.side_effect = [["a flavor"], []]
+    reservations.Reservations(cache).listen(check)
+    check.changed.assert_called_once_with("a flavor")

@@ -7,7 +7,7 @@ import gc
 import sys
 import types
 import weakref
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 CONTAINERS = (dict, list, set, frozenset, tuple, collections.deque, bytearray)
 FOLLOWED = ("scheduler.", "prometheus_client.", "asyncio.queues", "weakref", "_weakrefset")
@@ -23,18 +23,37 @@ def sizes(*roots: object) -> collections.Counter[str]:
     A container with a maximum size of its own counts as empty, since it may still be filling.
     """
     counts: collections.Counter[str] = collections.Counter()
+    for holder, value in _walk(roots):
+        if isinstance(value, CACHE):
+            counts[holder] += value.cache_info().currsize if value.cache_info().maxsize is None else 0
+        elif isinstance(value, CONTAINERS) and getattr(value, "maxlen", None) is None:
+            counts[holder] += len(value)
+    return counts
+
+
+def holders(root: object, texts: Collection[str], skipped: Collection[str] = ()) -> set[str]:
+    """Return each ``Class.attribute`` that has a string with one of the texts in it. The `skipped` are not entered."""
+    return {
+        holder
+        for holder, value in _walk((root,), skipped)
+        for each in (value if isinstance(value, dict) else (value,))  # the collector leaves out string keys
+        if isinstance(each, str) and any(text in each for text in texts)
+    }
+
+
+def _walk(roots: tuple[object, ...], skipped: Collection[str] = ()) -> Iterator[tuple[str, object]]:
+    """Yield each reachable object with its first holder, and each string with all its holders."""
     todo = collections.deque([*(("root", root) for root in roots), *_globals(), *_locals()])
     seen = {}  # holds the objects, so that no address is used twice
     while todo:
         holder, value = todo.popleft()
-        if id(value) in seen:
+        if id(value) in seen or holder in skipped:
             continue
-        seen[id(value)] = value
-        if isinstance(value, CACHE):
-            counts[holder] += value.cache_info().currsize if value.cache_info().maxsize is None else 0
-        elif isinstance(value, CONTAINERS):
+        yield holder, value
+        if type(value) is not str:
+            seen[id(value)] = value
+        if isinstance(value, CONTAINERS):
             if getattr(value, "maxlen", None) is None:
-                counts[holder] += len(value)
                 todo += ((holder, inner) for inner in gc.get_referents(value))
         elif isinstance(value, types.FunctionType):
             todo += ((value.__qualname__, cell) for cell in value.__closure__ or ())
@@ -42,7 +61,6 @@ def sizes(*roots: object) -> collections.Counter[str]:
             todo += ((holder, inner) for inner in gc.get_referents(value))
         elif type(value).__module__.startswith(FOLLOWED) and not isinstance(value, type | weakref.ref):
             todo += _attributes(value)
-    return counts
 
 
 def _attributes(value: object) -> Iterator[tuple[str, object]]:

@@ -12,9 +12,6 @@ from scheduler.workloads.observed_gangs import ObservedGang
 AGAIN_S = 30.0
 """The recheck interval for a held gang. Raising a tenant's time limit does not trigger a reconciliation."""
 
-REMEMBERED = 10_000
-"""The maximum size of `Context.exceeded`. Owners of gangs without pods vanish unnoticed, so the oldest entries are dropped."""
-
 
 def note(ctx: Context, gang: TrackedGang, ran: gangs.Gang) -> None:
     """Record that a gang has reached its time limit, unless it is a serving workload or no controller would recreate it."""
@@ -22,18 +19,16 @@ def note(ctx: Context, gang: TrackedGang, ran: gangs.Gang) -> None:
     # `ran.serves` is not set for a partially adopted gang.
     serves = ran.serves or operators.of(gang.workload.identity).serves
     if owner.uid and owner.kind != "Pod" and not gang.bare and not serves:
-        ctx.exceeded[gang.key] = owner.uid, gang_times.limits(ctx.machine, ran).limit_s
-        if len(ctx.exceeded) > REMEMBERED:
-            del ctx.exceeded[next(iter(ctx.exceeded))]
+        ctx.exceeded.add(gang.key, owner.uid, gang_times.limits(ctx.machine, ran).limit_s)
 
 
 def hold_until_limit_is_raised(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
     """Hold a gang that was evicted at its time limit until its owner is recreated or the limit is raised."""
-    if gang.key not in ctx.exceeded or workload.gang is None:
+    if (exceeded := ctx.exceeded.get(gang.key)) is None or workload.gang is None:
         return None
-    owner, limit_s = ctx.exceeded[gang.key]
+    owner, limit_s = exceeded
     if owner != workload.owner.uid or gang_times.limits(ctx.machine, workload.gang).limit_s > limit_s:
-        del ctx.exceeded[gang.key]
+        ctx.exceeded.remove(gang.key)
         return None
     own = workload.gang.time_limit_s == limit_s
     why = Cause.of(

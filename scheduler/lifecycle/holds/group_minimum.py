@@ -162,10 +162,9 @@ def _yields(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: lis
     if any(each.workload.share is None and ctx.machine.knows(each.key) for each in peers):
         return True
     holding = ctx.holding(gang)
-    ctx.paused_until = {key: until for key, until in ctx.paused_until.items() if now < until}
     if _is_behind(ctx, workload, others) and holding is not None and now >= holding.since + patience.BEHIND_S:
-        ctx.paused_until[gang.key] = now + PAUSE_S
-    return gang.key in ctx.paused_until
+        ctx.yielding.start(gang.key, now + PAUSE_S)
+    return ctx.yielding.until(gang.key, now) is not None
 
 
 def _is_behind(ctx: Context, workload: ObservedGang, others: list[pods.Pod]) -> bool:

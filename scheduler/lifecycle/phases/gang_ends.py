@@ -22,7 +22,7 @@ def step_terminating(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     is_news = gang.workload.identity.kind != "Pod" or ctx.overdue.any_of(gang.pods)
     if now < report_at:
         yield WakeAt(gang, report_at)
-    elif is_news and not gang.reserver and gang.key not in ctx.declined:
+    elif is_news and not gang.reserver and gang.key not in ctx.declines:
         yield missing_pods.end_report(ctx, gang)
 
 
@@ -59,7 +59,7 @@ def end(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = False) 
     yield CountForeignUsage()
     ctx.capacity_appeared = True
     yield Decide(event(gang.key))
-    if not keep_record or gang.key not in ctx.declined:
+    if not keep_record or gang.key not in ctx.declines:
         gang.set_message("")  # cancel any deferred Event
     if not keep_record:
         yield Do(Task.DELETE_RECORD, gang)

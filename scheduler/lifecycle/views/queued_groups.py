@@ -23,13 +23,4 @@ def workload_key(ctx: Context, gang: TrackedGang) -> tuple[str, str] | None:
 def subscribe(ctx: Context, gang: TrackedGang) -> None:
     """Register a Kueue-gated gang for reconciliation whenever its Workload's reason for waiting changes."""
     if key := workload_key(ctx, gang):
-        if key not in ctx.cache.store[kueue.WORKLOADS]:
-            _forget_ended(ctx)
-        ctx.reported_for_workloads.setdefault(key, set()).add(gang.key)
-
-
-def _forget_ended(ctx: Context) -> None:
-    """Drop subscriptions whose gangs have all ended. A Workload that is never created causes no event to clean them up."""
-    waiting = ctx.reported_for_workloads
-    for key in [key for key, gangs in waiting.items() if ctx.registry.gangs.keys().isdisjoint(gangs)]:
-        del waiting[key]
+        ctx.registry.subscribe(gang, key)

@@ -53,6 +53,9 @@ AGING_S = 60.0
 Without it the loop would spin, because a gang that overruns is expected to end at any moment.
 """
 
+EXPIRY_S = 60.0
+"""The minimum interval between sweeps for expired facts about gangs. The loop does not wake up for them."""
+
 REST_S = 0.01
 """The delay after a wake-up, so that changes which arrive together are handled in one iteration."""
 
@@ -148,6 +151,7 @@ class ControlLoop:
     _evictions: list[events.EvictionRequested] = field(default_factory=list, init=False)
     _announced_fleet: fleet.Compiled | None = None
     _holders_changed: bool = field(default=False, init=False)
+    _expired_at: float = field(default=-math.inf, init=False)
     _aged_at: float = 0.0
     _turned: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -277,6 +281,9 @@ class ControlLoop:
             self._grow_again(now)
             self._show_again(now)
             self._podless.update(now)
+            if now >= self._expired_at + EXPIRY_S:
+                self._expired_at = now
+                self.core.expire(now)
         self.executor.observer.turned(time.perf_counter() - began)
         self._turned.set()
 
@@ -339,7 +346,7 @@ class ControlLoop:
     def declined(self) -> Iterator[tracked_gangs.TrackedGang]:
         """Yield the untracked gangs whose Kueue admission check was declined and whose Workloads still exist."""
         present = {workload.uid for workload in self.cache.store[kueue.WORKLOADS].values()}
-        for key, (reserver, gang) in self.core.declined.items():
+        for key, (reserver, gang) in self.core.declines.gangs.items():
             if reserver in present and key not in self.tracked:
                 yield gang
 
@@ -375,7 +382,6 @@ class ControlLoop:
             count_foreign_usage=self._count_foreign_usage,
         )
         self.core.places.restore(records.inherited, self.clock() + patience.OWNER_S)
-        records.follow(core.places.since_s, core.lasts_s, self.executor.reports.refresh.counts)
         self._usage = usage_updates.UsageUpdates(
             self.cache, self.core, self.foreign, self.verifier, settings.policy, settings.target
         )

@@ -45,6 +45,10 @@ class EqualWaiters:
             self._examples[kind] = seen[0].gang
         return seen
 
+    def drop_examples(self) -> None:
+        """Forget the gangs that served for comparison, once the new leader has read all existing gangs."""
+        self._examples.clear()
+
     def _kind(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> Hashable:
         """Return a key that equivalent waiting gangs share, or None if the gang may hold devices or has no GangPlacement."""
         places, key = self.ctx.places, identity.key

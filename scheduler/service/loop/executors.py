@@ -61,7 +61,7 @@ class WriteResult:
     ungate_refused: bool = False
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(eq=False)
 class Executor:
     """Writes the leader's plans. Reports and evictions are left to `reports`, `pod_reports` and `evictions`.
 
@@ -125,10 +125,6 @@ class Executor:
         """Cancel all pending writes. The next leader completes or rolls back what is unfinished."""
         self.reports.close()
         await self.tasks.close()
-
-    def take_cancelled_eviction(self, key: str) -> bool:
-        """See `context.Writes`."""
-        return self.evictions.take_cancelled(key)
 
     # Plans.
 
@@ -223,7 +219,6 @@ class Executor:
 
     def finished(self, gang: tracked_gangs.TrackedGang) -> None:
         """Cancel an ended gang's pending write, and delete its GangPlacement."""
-        self.evictions.take_cancelled(gang.key)
         if gang.task is not None and not gang.task.done():
             gang.task.cancel()
         if gang.status.recorded or not gang.lone:

@@ -55,6 +55,7 @@ class GangSync:
                     gang.see(workload)
                     core.run(adoptions.adopt(core, gang, now), now)
                     core.run(running_gangs.sync_unevictable(core, gang, now), now)
+        self._waiters.drop_examples()
 
     def apply_write_results(self, results: Iterable[executors.WriteResult], now: float) -> None:
         """Apply the success or failure of finished writes to their gangs, ignoring results for superseded plans."""

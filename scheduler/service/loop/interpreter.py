@@ -129,7 +129,7 @@ class Interpreter:
     def _evict_gang(self, gang: TrackedGang, effect: effects.Evict) -> None:
         """Delete the pods of a gang. Only a victim of another gang is spared when its nodes are no longer needed."""
         evictions, reason = self.executor.evictions, effect.reason
-        victims, stopped = evictions.victims(gang, reason), gang.key in self.ctx.exceeded
+        victims, stopped = evictions.victims(gang, reason), self.ctx.exceeded.get(gang.key) is not None
         facts = EvictionFacts(gang, reason, victims, effect.detail, effect.lost_gpu_s, effect.spared, stopped)
         revocable = reason.rule.preempts and not effect.requested
         evictions.evict_gang(facts, lambda: revocable and outcomes.may_stay(self.ctx, gang))

@@ -25,12 +25,6 @@ class ReservationRequests:
     ----------
     _unreported : dict of gang key to float
         When to report that devices are reserved for a gang.
-    _obstacles : dict of gang key to str
-        The last reported reason why the pods do not use the reserved devices yet.
-    _unrecorded : dict of gang key to float
-        When that reason has lasted long enough for an Event. Every start briefly passes through several reasons.
-    _unasked : dict of gang key to float
-        When to report that a refusal may be outdated.
     _ended : set of str
         UIDs of the Workloads that were finished, deactivated or deleted since the last iteration.
     _offered : dict of UID to tuple of str
@@ -43,10 +37,7 @@ class ReservationRequests:
     updates: gang_updates.GangSync
     asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
     _unreported: dict[str, float] = field(default_factory=dict)
-    _unasked: dict[str, float] = field(default_factory=dict)
     _ended: set[str] = field(default_factory=set)
-    _obstacles: dict[str, str] = field(default_factory=dict)
-    _unrecorded: dict[str, float] = field(default_factory=dict)
     _offered: dict[str, tuple[str, ...]] = field(default_factory=dict)
     _growing: dict[str, str] = field(default_factory=dict, kw_only=True)
     _offer_search: capacity_offers.ImmediateSearch = field(default_factory=capacity_offers.ImmediateSearch)
@@ -57,26 +48,21 @@ class ReservationRequests:
             return
         before, after = (each and kueue_messages.state(each) for each in (change.before, change.after))
         if before != after:
-            for key in self.core.reported_for_workloads.pop(change.key, ()):
-                if key in self.core.registry.gangs:
-                    self.core.registry.look_again(self.core.registry.gangs[key])
-                    self.core.cache.pending.wake.set()
+            for gang in self.core.registry.take_subscribers(change.key):
+                self.core.registry.look_again(gang)
+                self.core.cache.pending.wake.set()
         if change.before is None:
             return
         if change.after is None or change.after.uid != change.before.uid or _has_ended(change.after):
             self._ended.add(change.before.uid)
             self.core.cache.pending.wake.set()
         elif _asks_otherwise(change.before, change.after):
-            self._outdate(change.after.uid)
-        elif self._obstacles and (change.after.true, change.after.checks) != (change.before.true, change.before.checks):
+            self.core.declines.outdate(change.after.uid)
             self.core.cache.pending.wake.set()
-
-    def _outdate(self, reserver: str) -> None:
-        """Make the next iteration report that the last refusal of the Workload `reserver` is outdated."""
-        for key, (uid, _) in self.core.declined.items():
-            if uid == reserver and key in self._unasked:
-                self._unasked[key] = 0.0
-        self.core.cache.pending.wake.set()
+        elif (change.after.true, change.after.checks) != (change.before.true, change.before.checks):
+            reserved = filter(None, map(self.core.registry.gangs.get, self._unreported))
+            if any(gang.status.obstacle is not None for gang in reserved):
+                self.core.cache.pending.wake.set()
 
     def take(self, now: float) -> None:
         """Process the queued reservation requests and cancellations in order."""
@@ -100,10 +86,8 @@ class ReservationRequests:
         """Drop the placeholder gang of a prebuilt Workload, including a GangPlacement that remains from a refusal."""
         if (gang := self._prebuilt(workload, reserver)) is not None:
             self.core.run(kueue_reservations.release(self.core, gang, now), now)
-        for key, (uid, gang) in list(self.core.declined.items()):
-            if uid == reserver and _is_other_job(gang, workload):
-                del self.core.declined[key]
-                self.core.executor.finished(gang)
+        for gang in self.core.declines.take(lambda uid, other: uid == reserver and _is_other_job(other, workload)):
+            self.core.executor.finished(gang)
 
     def _end_growth(self, key: str) -> None:
         """Clear the message about declined growth and requeue the gang, because no pod change may follow."""
@@ -123,8 +107,7 @@ class ReservationRequests:
             if gang is not None and gang.reserver and key not in self.core.machine.held:
                 self.core.executor.answer(gang.reserver, self._with_offer(gang, answer, now))
                 if isinstance(answer, reservation_answer.Wait):
-                    self.core.declined[key] = gang.reserver, gang
-                    self._unasked[key] = now + ASKS_AGAIN_S
+                    self.core.declines.add(gang, now + ASKS_AGAIN_S)
                 self.core.run(kueue_reservations.release(self.core, gang, now, keep_record=True), now)
         self._report_unasked(now)
         self._forget_ended()
@@ -155,24 +138,20 @@ class ReservationRequests:
         ended, self._ended = self._ended, set()
         for uid in ended:
             self._offered.pop(uid, None)
-        for key, (reserver, gang) in list(self.core.declined.items()) if ended else ():
-            if reserver in ended:
-                del self.core.declined[key]
-                if key in self.core.registry.gangs:
-                    self.core.registry.look_again(self.core.registry.gangs[key])
-                else:
-                    self.core.executor.finished(gang)
+        for gang in self.core.declines.take(lambda uid, _: uid in ended) if ended else ():
+            if gang.key in self.core.registry.gangs:
+                self.core.registry.look_again(self.core.registry.gangs[gang.key])
+            else:
+                self.core.executor.finished(gang)
 
     def _report_unasked(self, now: float) -> None:
         """Report on declined gangs that Kueue has not retried, so their last wait reason may be outdated."""
-        for key, due in list(self._unasked.items()):
-            reserver, gang = self.core.declined.get(key, ("", None))
-            if gang is not None and now < due:
+        for reserver, gang, due in self.core.declines.poll(now):
+            if now < due:
                 self.core.registry.look_at(gang, due)
                 continue
-            del self._unasked[key]
-            tracked = self.core.registry.gangs.get(key)
-            if gang is None or reserver in self._ended:
+            tracked = self.core.registry.gangs.get(gang.key)
+            if reserver in self._ended:
                 continue
             if self._is_deserted(gang, reserver):
                 self._ended.add(reserver)
@@ -194,8 +173,6 @@ class ReservationRequests:
             gang = self.core.registry.gangs.get(key)
             if gang is None or not gang.reserver or gang.plan is not None:
                 del self._unreported[key]
-                self._obstacles.pop(key, None)
-                self._unrecorded.pop(key, None)
             elif now < due:
                 self.core.registry.look_at(gang, due)
             elif gang.placement is not None:
@@ -223,26 +200,26 @@ class ReservationRequests:
 
     def _report_obstacle(self, gang: tracked_gangs.TrackedGang, obstacle: str, now: float) -> None:
         """Report why the pods do not use their reserved devices: at once in the status, and in an Event if it persists."""
-        if obstacle != self._obstacles.get(gang.key):
-            if gang.key in self._obstacles:
-                self._unrecorded[gang.key] = now + patience.REPORT_S
-            self._obstacles[gang.key] = obstacle
+        if obstacle != gang.status.obstacle:
+            if gang.status.obstacle is not None:
+                gang.status.obstacle_event_at = now + patience.REPORT_S
+            gang.status.obstacle = obstacle
             self.core.executor.reports.report_reserved(gang, obstacle, quiet=True)
-        due = self._unrecorded.get(gang.key, math.inf)
+        due = gang.status.obstacle_event_at
         if now < due:
             self.core.registry.look_at(gang, due)
         else:
-            del self._unrecorded[gang.key]
+            gang.status.obstacle_event_at = math.inf
             self.core.executor.reports.record_reserved(gang, obstacle)
 
     def _reserve(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
         """Handle one request from Kueue: reserve devices for a gang without pods, or check whether a running gang can grow."""
         self.updates.catch_up(workload, now)
         gang, moves = self.core.run(kueue_reservations.prepare(self.core, workload, reserver, now), now)
-        waited = self.core.declined.pop(gang.key, None) is not None  # its status still shows the refusal
+        waited = self.core.declines.remove(gang.key)  # its status still shows the refusal
         self._unreported[gang.key] = now if waited or moves else now + patience.REPORT_S
-        self._obstacles.pop(gang.key, None)
-        self._unrecorded[gang.key] = now + patience.REPORT_S
+        gang.status.obstacle = None
+        gang.status.obstacle_event_at = now + patience.REPORT_S
         more = kueue_reservations.count_growth(self.core, gang, workload)
         if more:
             refusal = kueue_reservations.refusal_to_grow(self.core, gang, workload)

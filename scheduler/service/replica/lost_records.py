@@ -33,12 +33,12 @@ log = structlog.get_logger()
 async def keep(loop: control_loop.ControlLoop) -> None:
     """Periodically delete orphaned GangPlacements and recreate missing ones, until cancelled."""
     writer = loop.executor.writer
-    known: ChainMap[str, Any] = ChainMap(loop.tracked, loop.core.declined)
+    known: ChainMap[str, Any] = ChainMap(loop.tracked, loop.core.declines.gangs)
     there, relist_at = set[str](), -math.inf
     expected_then: set[str] | None = None
     while True:
         recorded = {key for key, gang in loop.tracked.items() if gang.status.recorded}
-        expected = recorded | {key for key in there if key in known} | loop.core.declined.keys()
+        expected = recorded | {key for key in there if key in known} | loop.core.declines.gangs.keys()
         writer.records.forget_gone(known)
         listed = None
         if (expected != expected_then and loop.clock() >= relist_at) or await _count(writer) != len(expected):

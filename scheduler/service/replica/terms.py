@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 import datetime
+import functools
+import math
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, field
@@ -82,6 +84,7 @@ class Term:
     mounted: files.Files | None = field(default=None, kw_only=True)
     standby: control_loop.ControlLoop | None = field(default=None, kw_only=True)
     documents: in_force.Documents = field(init=False)
+    _loop: control_loop.ControlLoop | None = field(default=None, init=False, repr=False)
 
     def __post_init__(self) -> None:
         self.cache = self.standby.cache if self.standby else caches.ClusterCache(self.api, self._options())
@@ -107,6 +110,10 @@ class Term:
             uuids=lambda claim: self.cache.live.uuids(claim.uid, claim.rows),
             obstacle=lambda plan: devices_free.taken_meanwhile(self.cache, plan),
             caught_up=self._caught_up,
+            # Recovery writes before the loop exists.
+            queued_s=lambda key: self._loop.core.places.since_s(key) if self._loop else math.inf,
+            lasts_s=lambda key: self._loop.core.lasts_s(key) if self._loop else None,
+            counts=lambda key: self._loop.executor.reports.refresh.counts(key) if self._loop else None,
         )
         if await counts_largest_sum(self.api):
             self.cache.count_largest_sums()
@@ -167,7 +174,7 @@ class Term:
             tracked=tracked,
         )
         make = self._journal if self.number else self._machine  # a standby's decisions are not logged
-        loop = control_loop.ControlLoop(
+        loop = self._loop = control_loop.ControlLoop(
             self.cache,
             gang_views.GangView(self.cache),
             self._settings(),
@@ -179,11 +186,12 @@ class Term:
             counted=self.standby.foreign if self.standby else None,
             past_use=past_use,
         )
-        planner = reservations.Reservations(self.cache, loop)
-        check = check_controller.Controller(hasty, self.cache.store.served, planner)
+        make_check = functools.partial(check_controller.Controller, hasty, self.cache.store.served)
+        planner = reservations.Reservations(self.cache, loop, make_check=make_check)
+        check = planner.check
         await loop.begin_in_steps(runs)
         if self.number:
-            planner.listen(check)
+            planner.start()
             inadmissible_workloads.report(self.cache, recorder.record)
         loop.turn()
         self._log_fleet(loop.compiled)

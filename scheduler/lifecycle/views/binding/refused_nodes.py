@@ -162,6 +162,17 @@ class RefusedNodes:
         self._rejections[key, node] = count, now
         return count
 
+    def expire(self, now: float) -> None:
+        """Drop the node exclusions and other restrictions that ended long ago, because their gangs may never return."""
+        old = now - 2 * FORGET_S
+        self._closed_nodes = {
+            key: nodes for key, nodes in self._closed_nodes.items() if any(old < node.until for node in nodes.values())
+        }
+        self._apart = {key: entry for key, entry in self._apart.items() if old < entry[0]}
+        self._held_back = {key: until for key, until in self._held_back.items() if old < until}
+        recent = {key for (key, _), (_, at) in self._rejections.items() if old < at}
+        self._rejections = {row: last for row, last in self._rejections.items() if row[0] in recent}
+
     def hold_back(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Disable preemption for `FORGET_S` for a gang whose pods can't be ungated. A policy may deny that permanently."""
         self._held_back[_key(gang.workload)] = now + FORGET_S
