@@ -34,7 +34,10 @@ UNKNOWN: dict[str, object] = {
 
 
 def _found(finder: Any, *gang: Any, **given: Any) -> list[causes.Cause]:
-    """Run a cause finder on a partial `Wait`. Passing a gang skips the finder's check of the rejection reason."""
+    """Run a function that finds why a gang waits, with defaults for the inputs that are not given.
+
+    Passing a gang skips its check of the rejection reason.
+    """
     return list((finder.__wrapped__ if gang else finder)(SimpleNamespace(**UNKNOWN | given), *gang))
 
 
@@ -134,7 +137,7 @@ def kept_nodes(machine: Any, refusal: Any) -> str:
 
 
 def kept_for_followers(machine: Any, refusal: Any) -> str:
-    """Return a message that names the running gangs for whose later stages nodes are reserved."""
+    """Return a message that names the running gangs for whose future worker pods nodes are reserved."""
     found = _found(unavailable_nodes.reserved, machine=machine, refusal=refusal)
     return wording.suffix(cause for cause in found if cause.reason == "ReservedForFollowers")
 

@@ -51,7 +51,7 @@ def unsettle(self: caches.ClusterCache, namespace: str, named: Iterable[str]) ->
 
 
 def with_plan_index(init: Callable[..., None]) -> Callable[..., None]:
-    """Return a constructor of `Executor` that uses the plan index of its cache by default."""
+    """Wrap `Executor.__init__` so that earlier callers may omit `plan_index`, the index of planned pods and claims."""
 
     @functools.wraps(init)
     def call(self: object, cache: caches.ClusterCache, *args: Any, **kwargs: Any) -> None:

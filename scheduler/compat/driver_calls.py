@@ -40,7 +40,7 @@ def _named(names: str, given: tuple[Any, ...], named: dict[str, Any]) -> dict[st
 
 
 class Watcher(watcher.HealthWatcher):
-    """A `watcher.HealthWatcher` with the constructor signature of release 0.1.0."""
+    """The DRA driver's GPU health monitor, with the constructor signature of release 0.1.0."""
 
     def __init__(self, *given: Any, **named: Any) -> None:
         call = _named("probe machine listed times faults poll_s threads requests", given, named)
@@ -49,7 +49,7 @@ class Watcher(watcher.HealthWatcher):
 
 
 class Instance(instances.DriverInstance):
-    """An `instances.DriverInstance` with the constructor signature of release 0.1.0."""
+    """One running instance of the DRA driver, with the constructor signature of release 0.1.0."""
 
     def __init__(self, *given: Any, **named: Any) -> None:
         call = _named("parts own boot_id health hooks sweep_s mend_s versions", given, named)
@@ -58,7 +58,7 @@ class Instance(instances.DriverInstance):
 
 
 class Scrape(scrape.Scraper):
-    """A `scrape.Scraper` with the constructor signature of release 0.1.0."""
+    """Gathers and encodes the DRA driver's Prometheus metrics, with the constructor signature of release 0.1.0."""
 
     def __init__(self, *given: Any, **named: Any) -> None:
         call = _named("devices found watching store kubelet tenants_of state registry_", given, named)

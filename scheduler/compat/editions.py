@@ -45,7 +45,7 @@ enabled = _fixed(True)
 def disliked(
     gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology
 ) -> Iterator[soft_constraints.Names]:
-    """Yield the sets of domains that `soft_constraints.avoiding` excludes for the first role of a gang."""
+    """Yield the sets of domains that the first role of a gang prefers to avoid because of its soft constraints."""
     first = gang.roles[0]
     for names in soft_constraints._by_role(replace(gang, roles=(first,), min_member=0), held, fleet):
         yield names[first.name]

@@ -6,7 +6,10 @@ from typing import Any
 
 
 def accept_dotted_name(follows: Callable[[Any, str], bool]) -> Callable[[Any, str], bool]:
-    """Wrap `Gang.follows` so that a gang without `parents` follows a leader if its name starts with `<leader>.`."""
+    """Wrap `Gang.follows`, which tests whether a gang has the workers of a leader gang, to accept the former naming rule.
+
+    A gang without `parents` then matches if its name starts with `<leader>.`.
+    """
 
     @functools.wraps(follows)
     def call(self: Any, leader: str) -> bool:

@@ -14,7 +14,7 @@ JSON_DICT = "scheduler.common.apiserver.json_objects.JsonDict"
 
 
 def parse(text: str) -> tuple[dict[str, str], dict[str, dict[str, str]]]:
-    """Return the modules that moved, and the former names in each module."""
+    """Parse the table of renamed Python names into the modules that moved, and the former names in each module."""
     modules: dict[str, str] = {}
     names: dict[str, dict[str, str]] = {}
     for line in text.splitlines():
@@ -32,7 +32,7 @@ def parse(text: str) -> tuple[dict[str, str], dict[str, dict[str, str]]]:
 
 
 def is_path(target: str) -> bool:
-    """Return whether a row's target is a dotted path into another module, rather than a name in the same module."""
+    """Return whether a renamed object's new name is a dotted path into another module, rather than a name in the same module."""
     return "." in target and not target.lstrip("_")[0].isupper()
 
 

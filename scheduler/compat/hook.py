@@ -32,7 +32,7 @@ WORKER = re.compile(rf"from (?:{'|'.join(former_names.PACKAGES)})[\w.]* import (
 
 
 def install() -> None:
-    """Serve the former names from now on."""
+    """Install the import hook that keeps the module and member names of earlier releases working."""
     sys.meta_path.insert(0, Finder(former_names.MODULES, former_names.NAMES))
 
 
@@ -50,7 +50,7 @@ def is_own_program() -> bool:
 
 
 class Finder(importlib.abc.MetaPathFinder):
-    """Finds the modules that a table names, and the packages above them."""
+    """An import finder for modules that have moved or have renamed members, and for the packages above them."""
 
     def __init__(self, modules: Mapping[str, str], names: Mapping[str, Mapping[str, str]]) -> None:
         self._modules, self._names = modules, names
@@ -58,7 +58,7 @@ class Finder(importlib.abc.MetaPathFinder):
         self._packages = {".".join(path[:depth]) for path in paths for depth in range(1, len(path))}
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        """Return how to load a module that the table knows."""
+        """Return the import spec of a module that has moved or has renamed members, or None for other modules."""
         if name not in self._modules and name not in self._names and name not in self._packages:
             return None
         others = (finder.find_spec(name, path, target) for finder in sys.meta_path if finder is not self)

@@ -41,7 +41,7 @@ COLLABORATORS = ("patience", "refused", "signs", "priorities", "foreign", "leads
 
 
 def _run(step: Callable[..., Any]) -> Any:
-    """Wrap a life cycle step in a function that runs it on a `Decisions` object and performs the actions that it yields."""
+    """Turn a generator that reconciles a gang into a plain function, which carries out the actions that it yields."""
     signature = inspect.signature(step)
 
     def run(core: Any, *given: Any, **named: Any) -> Any:
@@ -53,7 +53,7 @@ def _run(step: Callable[..., Any]) -> Any:
 
 
 def _collaborators(former: Any) -> dict[str, Any]:
-    """Collect the `COLLABORATORS` attributes of an adapter object and of the adapters nested in it."""
+    """Collect the dependencies, named in `COLLABORATORS`, that were passed to a released class or to those nested in it."""
     own = {name: getattr(former, name) for name in COLLABORATORS if hasattr(former, name)}
     for name in ("missing", "running", "adoptions"):
         own = (_collaborators(getattr(former, name)) if hasattr(former, name) else {}) | own
@@ -62,7 +62,7 @@ def _collaborators(former: Any) -> dict[str, Any]:
 
 @contextlib.contextmanager
 def _lent(former: Any) -> Iterator[Any]:
-    """Yield an adapter's `Decisions` object, with its dependencies temporarily replaced by the adapter's own."""
+    """Yield the control loop's shared state, with its dependencies temporarily replaced by those of a released class."""
     own, state = _collaborators(former), vars(former.core)
     before = {name: state[name] for name in own}
     state.update(own)
@@ -83,7 +83,7 @@ def _method(step: Callable[..., Any]) -> Any:
 
 
 def _apply(core: Any, gang: Any, workload: Any, now: float, *holds: Any) -> Any:
-    """Apply holds to a gang in order until one makes it wait, and return the updated workload."""
+    """Check a gang's scheduling preconditions in order until one makes it wait, and return the updated workload."""
     for hold in holds:
         if verdict := hold(core, gang, workload, now):
             workload = verdict.workload
@@ -256,7 +256,10 @@ class InheritedClaims:
 
 
 class GangUpdates(gang_updates.GangSync):
-    """A `GangSync` with the released constructor, which permanently installs the given dependencies on `Decisions`."""
+    """Reconciles changed gangs, with an earlier release's constructor.
+
+    The given dependencies permanently replace those in the control loop's shared state.
+    """
 
     core: Any
     usage: Any

@@ -20,7 +20,7 @@ MISSED = Eviction.WEBHOOK_MISSED.rule.pod_condition
 
 
 def _method(path: str, **renamed: str) -> Callable[..., Any]:
-    """Return a method that calls the method of a part, and accepts the former names of its parameters."""
+    """Return a method that forwards to the dotted attribute `path` of its object, and accepts former parameter names."""
 
     def call(self: Any, *given: Any, **named: Any) -> Any:
         return operator.attrgetter(path)(self)(*given, **{renamed.get(name, name): named[name] for name in named})

@@ -41,7 +41,7 @@ def decisions(init: Init) -> Init:
 
 
 def _count_nothing(now: float) -> None:
-    """Stand in until a `UsageUpdates` is created."""
+    """Do nothing. This is the callback for recounting other pods' resource usage until the real one is connected."""
 
 
 def usage_updates(init: Init) -> Init:

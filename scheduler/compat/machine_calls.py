@@ -29,7 +29,10 @@ def _attribute(part: str, name: str) -> property:
 def _by_gang(
     read: Callable[[gang_memory.Record], Any], write: Callable[[gang_memory.GangMemory, str, Any], None]
 ) -> property:
-    """Return a property that presents one fact of all records as a dictionary. None stands for no entry."""
+    """Return a property that presents one field of the per-gang records as a writable dictionary by gang name.
+
+    None stands for no entry.
+    """
 
     def view(state: State) -> record_views.Entries:
         records = state.records

@@ -18,7 +18,10 @@ def resolve(path: str) -> Any:
 
 
 def add_members(module: ModuleType, rows: Mapping[str, str]) -> None:
-    """Add an alias or adapter to the module's classes for each ``Class.old`` row. Existing members are not changed."""
+    """Add an alias or adapter to the module's classes for each former member name ``Class.old`` in `rows`.
+
+    Existing members are not changed.
+    """
     for old, new in rows.items():
         if "(" in old or "." not in old:
             continue
@@ -36,7 +39,7 @@ def add_members(module: ModuleType, rows: Mapping[str, str]) -> None:
 
 
 def add_parameters(module: ModuleType, rows: Mapping[str, str]) -> None:
-    """Wrap each function that has a ``function(old)`` row so that it accepts its former parameters."""
+    """Wrap each function that `rows` lists as ``function(old)``, so that it accepts its former parameters."""
     functions: dict[str, dict[str, str]] = {}
     for old, new in rows.items():
         function, _, parameter = old.removesuffix(")").partition("(")

@@ -35,7 +35,7 @@ _VOLUMES = volume_binding.VolumeBinding.wake_ups
 
 
 def _context(known: caches.ClusterCache) -> framework.Context:
-    """Return the context for a rule that does not read the compiled fleet."""
+    """Return the inputs for a node filter that needs only cached API objects, and not the device inventory."""
     return framework.Context(known, cast(fleet.Compiled, None))
 
 
@@ -96,14 +96,14 @@ def narrowed_by_spread(pod: Pod, known: caches.ClusterCache, compiled: fleet.Com
 
 
 def served(seen: ObservedGang, known: caches.ClusterCache, members: Iterable[Pod] = ()) -> ObservedGang:
-    """Apply the `ServedPools` rule to a gang, using `members` as its pods if it has none."""
+    """Mark a gang as a replica of the inference pool that its pods serve, using `members` as its pods if it has none."""
     every = seen.members or tuple(Member(0, "", 0, pod) for pod in members)
     return replace(seen, gang=served_pools.ServedPools().constrain(replace(seen, members=every), _context(known)).gang)
 
 
 @dataclass(slots=True, eq=False)
 class LoosePods:
-    """Offers the functions of `unpinned_pods` as methods bound to one cluster cache."""
+    """Answers questions about pods that were ungated without a node affinity, with an earlier release's interface."""
 
     known: caches.ClusterCache
 
@@ -115,7 +115,7 @@ class LoosePods:
 
 
 class Owned:
-    """Finds published devices that lack Muster's ownership taint."""
+    """Finds published devices that lack the taint which keeps kube-scheduler from allocating them."""
 
     def missing(self, known: caches.ClusterCache) -> dict[str, tuple[str, ...]]:
         return dict(sorted(known.live.unowned().items()))
@@ -132,7 +132,7 @@ def foreseen(
 
 
 def counted(self: gang_views.GangView, pod: Pod) -> Pod:
-    """Apply the node filters to a pod, except topology spread, which needs the compiled fleet."""
+    """Apply the node filters to a pod, except topology spread, which needs the inventory of all nodes."""
     asked = registry.filter_nodes(replace(pod, spread=(), spreads_of_others=()), _context(self.cache))
     return replace(pod, nodes=asked.nodes, resources=asked.resources)
 

@@ -15,7 +15,7 @@ def _converter() -> Any:
 
 
 def accept_function(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a function so that its `objects` parameter accepts a lookup function as well as an `outlines.Objects`."""
+    """Wrap a function so that `objects`, its source of API objects, may also be a lookup function as in earlier releases."""
     position = list(inspect.signature(function).parameters).index("objects")
 
     @functools.wraps(function)

@@ -48,7 +48,7 @@ TIERS, KAI_TOPOLOGY = "Tiers", "KaiTopology"
 
 
 class _Function(outlines.Objects):
-    """Implements `Objects` with a released lookup function, which cannot find pods, StatefulSets or Queues."""
+    """Looks up API objects through an earlier release's function, which cannot find pods, StatefulSets or Queues."""
 
     def __init__(self, find: Lookup) -> None:
         self._find = find
@@ -96,7 +96,7 @@ class _Function(outlines.Objects):
 
 
 def typed(objects: outlines.Objects | Lookup) -> outlines.Objects:
-    """Wrap a lookup function in an `Objects`. An `Objects` is returned unchanged."""
+    """Adapt an earlier release's lookup function to `Objects`, the interface for reading API objects, unless it is one."""
     return objects if isinstance(objects, outlines.Objects) else _Function(objects)
 
 
@@ -277,7 +277,7 @@ def is_part(pod: pods.Pod, objects: Any) -> bool:
 
 
 def behind_first(stages: Sequence[outlines.GangOutline]) -> list[Identity]:
-    """Return the stages of a JobSet that wait for the first one."""
+    """Return the separately scheduled parts of a JobSet that wait for the first one."""
     return jobsets.JobSet().blocked_stages(stages)
 
 
@@ -372,7 +372,7 @@ PODLESS_STORE, PODLESS_ADVICE = volcano.PodGroup.watch.store, volcano.PodGroup.p
 def _applying(
     hold: holds.Hold,
 ) -> Callable[[Any, Any, observed_gangs.ObservedGang, float], observed_gangs.ObservedGang]:
-    """Return a function that applies a hold to a gang that has not started, and schedules its next evaluation."""
+    """Return a function that checks whether a gang that has not started must wait, and schedules its next evaluation."""
 
     def apply(core: Any, gang: Any, workload: observed_gangs.ObservedGang, now: float) -> observed_gangs.ObservedGang:
         started = gang.plan is not None or any(member.pod.place for member in workload.members)

@@ -7,7 +7,7 @@ from scheduler.common import document
 
 
 def read(path: Path) -> GatewayPolicy:
-    """Read a policy.
+    """Read and validate an inference gateway's policy from a file.
 
     Raises
     ------
@@ -17,7 +17,7 @@ def read(path: Path) -> GatewayPolicy:
 
 
 def parse(file: str, text: str) -> GatewayPolicy:
-    """Read a policy from text; `file` is its name in messages.
+    """Read an inference gateway's policy from text; `file` is its name in messages.
 
     Raises
     ------

@@ -29,7 +29,7 @@ def accept_text(init: Callable[..., None]) -> Callable[..., None]:
 
 
 def quoted(text: str) -> tuple[Cause, ...]:
-    """Wrap a string in a single `Note` cause. An empty string gives no causes."""
+    """Wrap free text as the only cause of a gang's wait or rejection. An empty string gives no causes."""
     return (Cause.of("Note", text=text),) if text else ()
 
 

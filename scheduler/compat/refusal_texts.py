@@ -34,7 +34,7 @@ def refusal_text(rejection: reasons.Rejection) -> str:
 
 
 class Block(reasons.Rejection):
-    """A `Rejection` whose constructor needs no gang name."""
+    """The reason why pods can't be placed, with an earlier release's constructor, which needs no gang name."""
 
     def __init__(
         self,

@@ -45,7 +45,7 @@ class Kept:
 
 @dataclass(frozen=True, slots=True)
 class ShortGang:
-    """Nodes that are reserved for the missing pods or the followers of a running gang."""
+    """Nodes that are reserved for the missing pods or the future worker pods of a running gang."""
 
     gang: gangs.Gang
     stays: tuple[int, ...]
@@ -53,7 +53,7 @@ class ShortGang:
     until: float = math.inf
 
     def running(self, grants: tuple[snapshots.Grant, ...]) -> dict[int, snapshots.Grant]:
-        """Return the grants of the pods that stay, by rank."""
+        """Return the node and devices of each pod that keeps running, by rank."""
         return {rank: grants[old] for rank, old in enumerate(self.stays) if 0 <= old < len(grants)}
 
 
@@ -120,7 +120,7 @@ def keeps_out(self: State, key: queues.Key, lasts_s: int | None) -> bool:
 
 
 def keeping_for_followers(self: State, gang: gangs.Gang, key: queues.Key) -> list[ShortGang]:
-    """Return the node reservations for later stages of running gangs that this gang may not use."""
+    """Return the node reservations for future worker pods of running gangs that this gang may not use."""
     return [_short(each) for each in exclusions.nodes_against(self, gang, key) if each.purpose is Purpose.FOLLOWERS]
 
 

@@ -58,13 +58,13 @@ def _search(call: dict[str, Any]) -> searches.Search:
 
 
 def choose_nodes(*given: Any, **named: Any) -> role_choice.Chosen | None:
-    """Call `role_choice.choose` with the arguments of release 0.1.0."""
+    """Choose nodes for the pods of one role. Takes the arguments of release 0.1.0."""
     call = _named("snapshot pod held need score tiers within", given, named)
     return role_choice.choose(_search(call), call["pod"], call["held"], call["need"])
 
 
 def place_bound(*given: Any, **named: Any) -> Any:
-    """Call `bound_gangs.place_beside` with the arguments of release 0.1.0."""
+    """Place a gang, starting with the roles that have preassigned domains. Takes the arguments of release 0.1.0."""
     call = _named("snapshot gang score tiers within others", given, named)
     others = call["others"]
     return bound_gangs.place_beside(
@@ -73,7 +73,7 @@ def place_bound(*given: Any, **named: Any) -> Any:
 
 
 def opportunity_cost(*given: Any, **named: Any) -> list[default_rule.Scored]:
-    """Call `default_rule.ranked` with the arguments of release 0.1.0."""
+    """Return scored distributions of a role's pods over nodes, cheapest first. Takes the arguments of release 0.1.0."""
     call = _named("snapshot pod held need gangs tiers within", given, named)
     policy = SimpleNamespace(spec=SimpleNamespace(gangs=call["gangs"]))  # all that the rule reads of a scoring
     return default_rule.ranked(
@@ -82,14 +82,14 @@ def opportunity_cost(*given: Any, **named: Any) -> list[default_rule.Scored]:
 
 
 def defragment(*given: Any, **named: Any) -> Any:
-    """Call `defragmentation.find_moves` with the arguments of release 0.1.0."""
+    """Plan moves of running gangs, of any priority, that let a gang fit. Takes the arguments of release 0.1.0."""
     call = _named("snapshot gang score running tiers most trials", given, named)
     limits = (call.get(name, victim_search.NO_LIMIT) for name in ("most", "trials"))
     return defragmentation.find_moves(_search(call), call["gang"], call["running"], *limits)
 
 
 def moves(*given: Any, **named: Any) -> defragmentation.Defragmentation | None:
-    """Call `capacity_search.find_moves` with the arguments of release 0.1.0."""
+    """Find running gangs to move so that a waiting gang fits, or return None. Takes the arguments of release 0.1.0."""
     call = _named("snapshot gang score held tiers before", given, named)
     return capacity_search.find_moves(
         _search(call), call["gang"], capacity_search.Holders(call["held"], quotas.Ledger({}), call["before"])
@@ -97,20 +97,20 @@ def moves(*given: Any, **named: Any) -> defragmentation.Defragmentation | None:
 
 
 def victims(*given: Any, **named: Any) -> Any:
-    """Call `capacity_search.victim_sets` with the arguments of release 0.1.0."""
+    """Return the sets of gangs that a gang could preempt, in the order to try. Takes the arguments of release 0.1.0."""
     call = _named("gang held ledger", given, named)
     return capacity_search.victim_sets(call["gang"], capacity_search.Holders(call["held"], call["ledger"]))
 
 
 def offer(*given: Any, **named: Any) -> capacity_search.Offer | None:
-    """Call `capacity_search.find_offer` with the arguments of release 0.1.0."""
+    """Propose a preemption or move that lets a gang start, or return None. Takes the arguments of release 0.1.0."""
     call = _named("way gang snapshot score held ledger tiers before", given, named)
     holders = capacity_search.Holders(call["held"], call["ledger"], call["before"])
     return capacity_search.find_offer(_search(call), call["gang"], holders, call["way"])
 
 
 def assign_devices(*given: Any, **named: Any) -> Any:
-    """Call `device_assignment.assign` with the arguments of release 0.1.0."""
+    """Distribute the devices chosen for a pod over its ResourceClaims. Takes the arguments of release 0.1.0."""
     call = dict(zip(["specs", "found", "catalog", "own", "grant", "share_ids", "taken"], given, strict=False)) | named
     granted = device_assignment.Granted(call["grant"], call["share_ids"], call.get("taken", ()))
     return device_assignment.assign(call["specs"], call["found"], call["catalog"], call["own"], granted)
@@ -125,13 +125,13 @@ def nodes_without(
 
 
 def overdue(usage: foreign_usage.ForeignUsage, uids: Container[str]) -> Iterator[events.Event]:
-    """Call `ForeignUsage.not_ending` for every allocation that is used only by the pods in `uids`."""
+    """Mark the allocations that only the terminating pods `uids` use as stuck, so that gangs stop waiting for them."""
     users = {holder: usage.users_of(holder) for holder in usage.reported.keys() - usage.stuck}
     return usage.not_ending([holder for holder, own in users.items() if own and all(uid in uids for uid in own)])
 
 
 def planned(*given: Any, **named: Any) -> Any:
-    """Call `plan_builder.build`, accepting `found` as an alias of `placement`."""
+    """Turn a gang's placement into a plan that assigns devices to each claim. `found` is an alias of `placement`."""
     return plan_builder.build(
         *given, **{"placement" if name == "found" else name: value for name, value in named.items()}
     )

@@ -8,5 +8,5 @@ from simulator.packing_study import studies
 def run(
     folder: Any, policies: Any, seeds: Any, workloads: Any = (), progress: Any = str, *pool: Any, **named: Any
 ) -> studies.Study:
-    """Call `studies.study`, collecting the remaining arguments in a `studies.Pool`."""
+    """Run a study in the simulator, with the worker pool's settings as separate arguments, as in earlier releases."""
     return studies.study(folder, policies, seeds, workloads, progress, studies.Pool(*pool, **named))

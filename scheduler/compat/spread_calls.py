@@ -27,7 +27,7 @@ def share(
     rules: Sequence[Rule],
     runs: Sequence[spread_distribution.Runs],
 ) -> list[tuple[int, int]]:
-    """Call `spread_distribution.distribute` after converting each `Rule` to a `SpreadCounter`."""
+    """Distribute pods over domains so that all topology spread constraints, given in an earlier release's form, hold."""
     spreads = []
     for rule in rules:
         pods = dict(zip(rule.domains.tolist(), rule.pods.tolist(), strict=True))

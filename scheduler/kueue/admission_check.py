@@ -115,7 +115,7 @@ Effect = Reserve | Cancel | Write
 
 @dataclass(slots=True)
 class _Case:
-    """The state of one Workload's reservation request to the planner.
+    """The state of the request to reserve devices for one Kueue Workload.
 
     Attributes
     ----------
@@ -165,7 +165,7 @@ class CheckedWorkloads:
 
     @property
     def open(self) -> tuple[str, ...]:
-        """Return the UIDs of the Workloads whose check is Ready or is awaiting the planner's answer."""
+        """Return the UIDs of the Workloads whose check is Ready or is awaiting the result of a device reservation."""
         return tuple(uid for uid, case in self._cases.items() if _is_standing(case))
 
     def check_changed(self, check: kueue.AdmissionCheck, now: float) -> list[Effect]:
@@ -213,7 +213,7 @@ class CheckedWorkloads:
             self._without_quota.add(uid)
 
     def _update_case(self, case: _Case, workload: kueue.Workload, states: set[str], now: float) -> list[Effect]:
-        """Handle an update of a Workload that has quota and was already submitted to the planner."""
+        """Handle an update of a Workload that has quota and for which a device reservation was already requested."""
         uid = workload.uid
         before, case.workload = case.workload, workload
         if before.unclaimed and not workload.unclaimed and _is_standing(case):
@@ -260,9 +260,10 @@ class CheckedWorkloads:
         return effects + [effect for workload in there.values() for effect in self.changed(workload, now)]
 
     def answered(self, uid: str, answer: reservation_answer.Answer, now: float) -> list[Effect]:
-        """Apply the planner's answer to a Workload's check. A reservation that arrives too late is cancelled.
+        """Apply the result of a device reservation to a Workload's check.
 
-        `Wait` or `Reject` after `Start` withdraws the reservation, unless the Workload is already admitted.
+        A reservation that arrives too late is cancelled. `Wait` or `Reject` after `Start` withdraws the reservation,
+        unless the Workload is already admitted.
         """
         case = self._cases.get(uid)
         starts = isinstance(answer, reservation_answer.Start)
@@ -355,7 +356,7 @@ class CheckedWorkloads:
         return [cancel, *self._take(case, reservation_answer.Wait(message), now)]
 
     def _take(self, case: _Case, answer: reservation_answer.Answer, now: float) -> list[Effect]:
-        """Record the planner's answer and return its status write, or schedule a retry if the check must stay Pending."""
+        """Record a reservation's result and return its status write, or schedule a retry if the check must stay Pending."""
         if case.runs and isinstance(answer, reservation_answer.Reject):
             answer = reservation_answer.Wait(answer.message)
         if isinstance(answer, reservation_answer.Wait):
@@ -409,7 +410,7 @@ class CheckedWorkloads:
         return [Report(case.workload, tuple({"name": check.name, **entry} for check in stale))]
 
     def _report(self, case: _Case, now: float) -> list[Effect]:
-        """Return the status write that records the planner's answer, or [] if the Workload already shows it."""
+        """Return the status write that records a device reservation's result, or [] if the Workload already shows it."""
         assert case.answer is not None
         own = [check for check in case.workload.checks if check.name in self.checks]
         if not any(_is_stale(check, case.answer, case.reworded) for check in own):
@@ -421,7 +422,7 @@ class CheckedWorkloads:
 
 
 def _is_standing(case: _Case) -> bool:
-    """Return whether the planner has answered `Start`, or its answer is still outstanding."""
+    """Return whether a Workload's request for devices has succeeded, or is not answered yet."""
     return (case.answer is None and case.again_at is None) or isinstance(case.answer, reservation_answer.Start)
 
 
@@ -436,7 +437,7 @@ def _is_kept(case: _Case) -> bool:
 
 
 def _is_stale(check: kueue.Check, answer: reservation_answer.Answer, reworded: bool) -> bool:
-    """Return whether a check's state, or its message about the reserved devices, differs from the planner's answer."""
+    """Return whether a check's state, or its message about the reserved devices, differs from the reservation's result."""
     if check.state != reservation_answer.STATES[type(answer)]:
         return True
     follows = isinstance(answer, reservation_answer.Start) and (bool(answer.gang) or reworded)

@@ -79,7 +79,7 @@ class Controller:
                 self._do(workloads.flavor_changed(flavor.name, now))
 
     def answer(self, uid: str, answer: reservation_answer.Answer) -> None:
-        """Apply the planner's answer for a Workload, and queue the resulting status write."""
+        """Apply the result of the device reservation for a Workload, and queue the resulting status write."""
         self._do(self.workloads.answered(uid, answer, self.clock()))
 
     def renew(self, is_outdated: Callable[[kueue.Workload], bool]) -> None:

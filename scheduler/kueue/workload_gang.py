@@ -78,7 +78,7 @@ def of(asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compile
 
 
 def key(asked: kueue.Workload, view: gang_views.GangView) -> str:
-    """Return the key of a Workload's gang, or of its first stage; "" for none."""
+    """Return the key of a Workload's gang, or of the first if its parts are scheduled separately; "" for none."""
     raw = _raw(asked, view)
     identity = identities.of_workload(raw) if raw is not None else None
     return identity.key if identity is not None else ""
@@ -358,7 +358,7 @@ def _completed(asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView
 
 
 def _without_old_pins(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kueue.Workload:
-    """Remove Muster's node pins from the templates of a pod group's Workload.
+    """Remove the node affinities that Muster added (pins) from the templates of a pod group's Workload.
 
     Kueue copies each template from an existing pod. If that pod was already placed, its pin does not apply to new pods.
     """
@@ -511,10 +511,11 @@ def _flavored(
 def _of_owner(
     identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
 ) -> tuple[observed_gangs.ObservedGang, dict[str, pods.Pod]] | None:
-    """Predict a gang from the Workload's owner object. Return its first stage with devices, and each role's template.
+    """Predict a gang from the Workload's owner object.
 
-    Return None if Kueue admitted different pod counts, or spread leaders and their followers over several domains or
-    flavors. Capacity is then reserved for all pod sets as assigned, until the leaders exist.
+    Return its first separately scheduled part with devices, and each role's template. Return None if Kueue admitted
+    different pod counts, or spread leaders and their followers over several domains or flavors. Capacity is then
+    reserved for all pod sets as assigned, until the leaders exist.
     """
     defaults = view.cache.pod_defaults(asked.namespace)
 

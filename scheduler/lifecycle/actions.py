@@ -46,7 +46,7 @@ class Postpone:
 
 @dataclass(slots=True)
 class Requeue:
-    """Reconcile a gang and all its stages in the next iteration of the control loop.
+    """Reconcile a gang, and all other gangs of the same workload, in the next iteration of the control loop.
 
     With `when_bound`, a gang that only waits for kube-scheduler is reconciled once its pods are bound, or after a short
     delay.
@@ -75,7 +75,7 @@ class Task(enum.Enum):
 
 @dataclass(slots=True)
 class Do:
-    """Carry out a `Task` for a gang."""
+    """A request to the control loop to carry out one operation on a gang, such as deleting its GangPlacement."""
 
     task: Task
     gang: TrackedGang
@@ -83,7 +83,7 @@ class Do:
 
 @dataclass(slots=True)
 class Write:
-    """Write a plan to the API server once no other claim holds its devices."""
+    """Allocate a gang's claims and ungate its pods as planned, once no other claim holds the devices."""
 
     gang: TrackedGang
     plan: plans.Plan
@@ -100,7 +100,7 @@ class IndexPlan:
 
 @dataclass(slots=True)
 class UnindexPlan:
-    """Undo `IndexPlan`, so that the plan's pods and claims count as usage outside Muster's plans again.
+    """Remove a plan's pods and claims from the cache's index, so that they count as usage outside Muster's plans.
 
     `staying` holds the UIDs of pods that remain indexed because they are in the next plan too.
     """

@@ -19,10 +19,10 @@ from scheduler.workloads.observed_gangs import ObservedGang
 
 
 def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
-    """Adopt a gang whose claims are already allocated, or its running part. Return False if there is nothing to adopt.
+    """Start managing a gang whose claims are already allocated, as by a previous leader, or the part of it that runs.
 
-    Devices for the remaining pods are requested in the next iteration. If a pod uses devices that are currently
-    unpublished, adoption is deferred until they return, and the result is True.
+    Return False if no part has devices. Devices for the remaining pods are requested in the next iteration. If a pod
+    uses devices that are currently unpublished, adoption is deferred until they return, and the result is True.
     """
     running, view, compiled = gang.workload, ctx.view, ctx.compiled
     _note_nodeless(ctx, gang)
@@ -49,7 +49,7 @@ def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
 def _take_over(
     ctx: Context, gang: TrackedGang, running: ObservedGang, grants: tuple[snapshots.Grant, ...], now: float
 ) -> Step[None]:
-    """Rebuild a plan from the claims of the gang's `running` part, and register the grants with the decision machine."""
+    """Rebuild a plan from the claims of the gang's `running` part, and register its devices with the decision machine."""
     assert running.gang is not None
     workload, crowded = gang.workload, _is_crowded(ctx, running)
     if crowded and gang.plan is None and not any(map(_is_ours, running.members)):
@@ -81,13 +81,16 @@ def _take_over(
 
 
 def is_in_conflict(ctx: Context, key: str, now: float) -> bool:
-    """Return whether a gang's adoption is backing off because others held its devices. Its status already reports that."""
+    """Return whether Muster backs off from taking over an already allocated gang, because others held its devices.
+
+    Its status already reports that.
+    """
     retry_at = ctx.conflicts.until(key, now)
     return retry_at is not None and now <= retry_at
 
 
 def _note_conflict(ctx: Context, key: str, refused: bool, now: float) -> None:
-    """Record the result of an adoption attempt, and back off from the second consecutive refusal on.
+    """Record whether taking over an already allocated gang failed, and back off from the second failure in a row.
 
     The first refusal may only mean that the mirror was stale.
     """
@@ -99,7 +102,7 @@ def _note_conflict(ctx: Context, key: str, refused: bool, now: float) -> None:
 
 
 def adopt_returned(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Adopt a gang again if one of its pods runs outside its plan.
+    """Rebuild a gang's plan from its actual allocations if one of its pods runs outside the plan.
 
     This happens when a lost node returns, or when kube-scheduler binds a pod with device plugin resources to an
     unplanned node.
@@ -128,7 +131,7 @@ def _strayed(gang: TrackedGang) -> set[str]:
 
 
 def withdraw_if_bound(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Dequeue a gang that has no plan but already has a pod running on devices, so that the gang can be adopted.
+    """Dequeue a gang that has no plan but already has a pod running on devices, so that it is taken over as it runs.
 
     kube-scheduler binds a pod that missed the gate as soon as its claim is allocated, even if the rest of the plan then
     fails.
@@ -156,7 +159,7 @@ def _note_nodeless(ctx: Context, gang: TrackedGang) -> None:
 
 
 def _stays_foreign(ctx: Context, workload: ObservedGang) -> bool:
-    """Return whether a pod must not be adopted because kube-scheduler allocated it unequal shares of several GPUs.
+    """Return whether a pod must stay out of plans, because kube-scheduler allocated it unequal shares of several GPUs.
 
     A plan would hold the largest share on every GPU, while kube-scheduler allocates the difference to other pods.
     """
@@ -225,7 +228,7 @@ def _wait_for(ctx: Context, gang: TrackedGang, node: str) -> Step[None]:
 
 
 def _vacated(ctx: Context, namespace: str, planned: plans.PlannedPod) -> Iterator[str]:
-    """Stop counting an adopted pod and its claims as foreign usage, and yield the holder names that they had."""
+    """Stop counting a pod and its claims as usage outside Muster's plans, and yield the names of those usage entries."""
     own = plan_members.pods_of(ctx.cache, namespace, [planned])
     gone = [event for pod in own for event in ctx.foreign.pod(pod, ours=True)]
     for claim in plan_members.claims_of(ctx.cache, namespace, [planned]):
@@ -239,7 +242,7 @@ def _is_ours(member: observed_gangs.Member) -> bool:
 
 
 def _kept_pods(running: ObservedGang) -> int:
-    """Return how many members to adopt, leaving out trailing terminating pods above the gang's minimum.
+    """Return how many pods of a running gang to take over, omitting trailing terminating pods above its minimum.
 
     The previous leader may have reassigned their devices, and adopting them would get this gang preempted again.
     """

@@ -20,7 +20,7 @@ from scheduler.workloads import holds, identities, observed_gangs, outlines, pla
 
 
 class Writes(Protocol):
-    """The state of the writes to the API."""
+    """A read-only view of the claim allocations and deallocations that are still in progress."""
 
     @property
     def unbegun(self) -> Mapping[object, plans.Plan | None]:
@@ -37,7 +37,7 @@ class Writes(Protocol):
 
 @dataclass(eq=False)
 class Context:
-    """The first argument of every step.
+    """The shared state that the functions which reconcile a gang (steps) get as their first argument.
 
     Steps yield actions to send events or write to the API, and never do so directly. What ends with a gang belongs in
     its `TrackedGang`. What outlives that record has an owner here, which also drops it.
@@ -108,7 +108,7 @@ class Context:
         return {pod.uid for pod in map(self.cache.pod_of, gang.ranked) if pod is not None and not pod.finished}
 
     def all_stages(self, gang: TrackedGang) -> list[pods.Pod]:
-        """Return the pods of all stages of a gang, including those without claims."""
+        """Return all pods of the gang's workload, including separately scheduled parts and pods without claims."""
         return self.members(identities.base(gang.workload.identity).key)
 
     def is_answered(self, gang: TrackedGang) -> bool:

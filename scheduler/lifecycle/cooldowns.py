@@ -5,5 +5,5 @@ from scheduler.workloads.groups import batch_pod_groups
 
 
 def ends_at(workload: observed_gangs.ObservedGang) -> float:
-    """Return the Unix time at which the last preemption cooldown of the gang's pods ends, or 0 if they have none."""
+    """Return the Unix time until which the gang's recently started pods are protected from preemption, or 0."""
     return batch_pod_groups.cooldown_ends(member.pod for member in workload.members)

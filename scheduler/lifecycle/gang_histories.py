@@ -92,7 +92,10 @@ class DeclinedGangs:
                 self._outdated_at[key] = 0.0
 
     def poll(self, now: float) -> Iterator[tuple[str, TrackedGang, float]]:
-        """Yield each refusal's Workload UID, gang, and the time when it is outdated. An outdated one is yielded only once."""
+        """Yield the Workload UID and gang of each declined admission check, and the time when its reason is outdated.
+
+        Once that time has passed, the entry is yielded for the last time.
+        """
         for key, at in list(self._outdated_at.items()):
             if key not in self.gangs or now >= at:
                 del self._outdated_at[key]

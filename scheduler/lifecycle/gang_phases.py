@@ -19,7 +19,7 @@ class Phase:
 
 
 class New(Phase):
-    """The gang is complete, but has not yet been adopted or submitted to the decision machine."""
+    """All pods and claims of the gang exist, but it is neither queued nor counted as running yet."""
 
 
 class Queued(Phase):
@@ -35,7 +35,7 @@ class Writing(Phase):
 
 
 class Running(Phase):
-    """The gang is complete and its plan is written. Until its pods are bound, it also has a `Binding`."""
+    """All pods of the gang exist, and its claims are allocated and its pods ungated. They may not be bound yet."""
 
 
 @dataclass(slots=True)
@@ -49,14 +49,14 @@ class Degraded(Phase):
             self.incomplete_since = None
 
     def start_incomplete(self, now: float) -> float:
-        """Set `incomplete_since` to `now` if it is unset, and return it."""
+        """Start timing how long the gang has been unable to be planned, unless that timer runs, and return its start."""
         if self.incomplete_since is None:
             self.incomplete_since = now
         return self.incomplete_since
 
 
 class Incomplete(Degraded):
-    """Pods, claims or volumes are missing, or a hold applies."""
+    """The phase of a gang that lacks pods, claims or volumes, or that a precondition keeps from being scheduled."""
 
 
 class Terminating(Degraded):
@@ -156,7 +156,7 @@ class Recovery:
     grace_until: float = -math.inf
 
     def start_unplaced(self, now: float) -> float:
-        """Set `unplaced_since` to `now` if it is unset, and return it."""
+        """Start timing how long replacement pods have lacked devices, unless that timer runs, and return its start."""
         if self.unplaced_since is None:
             self.unplaced_since = now
         return self.unplaced_since

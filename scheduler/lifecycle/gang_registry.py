@@ -66,11 +66,11 @@ class GangRegistry:
         self._group_holders.pop(gang.key, None)
 
     def stages(self, key: str) -> list[tracked_gangs.TrackedGang]:
-        """Return all tracked stages of a gang, given the key of its first stage."""
+        """Return the tracked gangs of a workload whose parts are scheduled separately, given the key of the first."""
         return [self.gangs[stage] for stage in sorted(self._stages.get(key, ()))]
 
     def ended_stages(self, identity: observed_gangs.Identity, seen: Iterable[str]) -> list[tracked_gangs.TrackedGang]:
-        """Return the tracked stages of a gang whose keys are not in `seen`."""
+        """Return the tracked gangs of a workload, one per separately scheduled part, whose keys are not in `seen`."""
         present = set(seen)
         return [gang for gang in self.stages(identity.key) if gang.key not in present]
 
@@ -93,14 +93,17 @@ class GangRegistry:
             self._group_holders[gang.key] = order
 
     def partial_groups(self, holds_devices: Callable[[str], bool]) -> Iterable[GroupOrder]:
-        """Return the recorded orders of the gangs that still hold devices, and forget the others."""
+        """Return the sort keys (priority, age) of the PodGroups in which only some gangs have devices.
+
+        Gangs that no longer hold devices are forgotten.
+        """
         self._group_holders = {key: order for key, order in self._group_holders.items() if holds_devices(key)}
         return self._group_holders.values()
 
     # Scheduling of reconciliations.
 
     def look_again(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Queue a gang and all its stages for reconciliation in the next iteration."""
+        """Queue a gang and the other gangs of its workload for reconciliation in the next iteration."""
         self.mark(identities.base(gang.workload.identity))
 
     def subscribe(self, gang: tracked_gangs.TrackedGang, workload: tuple[str, str]) -> None:
@@ -131,7 +134,7 @@ class GangRegistry:
         gang.backs_off = True
 
     def postponed(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
-        """Return whether a back-off from `postpone` still runs. A `look_at` timer, maybe minutes away, does not count."""
+        """Return whether the gang is still backing off. An ordinary reconciliation timer does not count."""
         return gang.backs_off and self._due.get(gang.key, now) > now
 
     def next_due(self) -> float:

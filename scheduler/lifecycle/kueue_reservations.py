@@ -18,7 +18,10 @@ from scheduler.workloads.observed_gangs import ObservedGang
 
 
 def prepare(ctx: Context, workload: ObservedGang, reserver: str, now: float) -> Step[tuple[TrackedGang, bool]]:
-    """Track the gang of a reservation request. Return it, and whether an unsuitable earlier allocation was dropped."""
+    """Track the gang for which Kueue's admission check wants devices reserved.
+
+    Return it, and whether an unsuitable earlier allocation was dropped.
+    """
     gang = yield from transitions.track(ctx, workload)
     if _is_superseded(gang, workload) and gang.placement is not None and workload.gang is not None:
         # Swap the reservation in one step if possible. Waiting gangs would take any devices that were freed first.

@@ -18,7 +18,7 @@ class LateWrites:
     _searched: dict[str, bool] = field(default_factory=dict)
 
     def step(self, ctx: Context, now: float) -> Step[None]:
-        """Try to place each blocked gang elsewhere.
+        """Try to place elsewhere each gang whose planned devices other pods are slow to vacate.
 
         A search runs when the gang becomes late, when it starts to accept a less compact placement, and whenever
         capacity is freed.

@@ -29,7 +29,7 @@ from scheduler.workloads import interfaces, plans, replacements
 
 
 def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -> Step[None]:
-    """Apply, in order, the effects that the decision machine returned for one event."""
+    """Carry out, in order, the scheduling decisions (start, wait, evict and others) that resulted from one event."""
     for turn, effect in enumerate(decided):
         if isinstance(effect, effects.EvictPods) and effect.reason.rule.untracked:
             yield EvictUntracked(

@@ -65,7 +65,7 @@ class OverduePods:
         self.cache.listen(self.take)
 
     def take(self, change: mirror.Change) -> None:
-        """Update the set of terminating pods with devices from a change in the mirror."""
+        """Update the set of terminating pods with devices from a watch event."""
         if change.kind != "pods":
             return
         pod = change.after
@@ -75,7 +75,7 @@ class OverduePods:
             self._ending.discard(change.key)
 
     def update(self, now: float) -> list[mirror.Key]:
-        """Recompute which pods are overdue and why, and return the keys of the pods for which that changed."""
+        """Recompute which pods are stuck terminating and why, and return the keys of the pods for which that changed."""
         before, self._late, self.next_due = self._late, {}, math.inf
         for key in sorted(self._ending):
             pod = self.cache.store["pods"][key]
@@ -124,7 +124,10 @@ class OverduePods:
         return [self._late[key] for key in keys if key in self._late]
 
     def on_nodes_of(self, gang: gangs.Gang, fleet: topologies.Topology) -> list[pods.Pod]:
-        """Return the overdue pods on nodes that the gang selects. Taints are ignored, because dead nodes are tainted."""
+        """Return the pods stuck terminating on nodes that the gang selects.
+
+        Taints are ignored, because dead nodes are tainted.
+        """
         if not self._late:
             return []
         chosen = node_masks.of_any_pod(fleet, gang).selected

@@ -132,7 +132,7 @@ class QueuePlaces:
         return self._kept[key].lasts_s if key in self._kept else None
 
     def is_inherited(self, key: str) -> bool:
-        """Return whether a previous leader recorded the gang, and this leader has neither queued nor adopted it yet."""
+        """Return whether the gang has a queue position from a previous leader that this leader has not used yet."""
         return key in self._kept and self._kept[key].inherited
 
     def waited_s(self, key: str) -> float:

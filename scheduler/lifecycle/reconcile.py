@@ -93,7 +93,7 @@ def update_terms(ctx: Context, seen: list[ObservedGang]) -> Step[None]:
 
 
 def stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
-    """Reconcile one stage of a gang: track it, apply the holds, choose its phase, and run the step of that phase."""
+    """Reconcile one separately scheduled part of a workload: track it, check its preconditions, and act on its phase."""
     new_owner = yield from _end_if_superseded(ctx, workload, now)
     before = ctx.registry.gangs.get(workload.identity.key)
     terminating = gang_ends.is_terminating(ctx, workload, displaced=before is None or before.plan is None)
@@ -121,7 +121,7 @@ def stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
 
 
 def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step[bool]:
-    """End the tracked gang of this name if a new workload has replaced it, or if it must be adopted again.
+    """End the tracked gang of this name if a new workload has replaced it, or if its eviction was cancelled.
 
     Return whether its pods keep running under a recreated owner.
     """
@@ -164,7 +164,7 @@ def _take_over_pods(ctx: Context, workload: ObservedGang, now: float) -> Step[No
 
 
 def _observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner: bool, now: float) -> Step[None]:
-    """Apply the holds, store the observed workload in the gang, and make the updates that are common to all phases."""
+    """Check the gang's preconditions, store its observed workload, and make the updates that are common to all phases."""
     ctx.places.meet(workload, now)
     if workload.gang is not None:
         if not workload.gang.preempts and (delay_s := ctx.refused.delay_s(workload)):
@@ -186,7 +186,7 @@ def _observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner:
 
 
 def _split_by_stage(ctx: Context, workload: ObservedGang) -> list[ObservedGang]:
-    """Split a workload's pods by the tracked stage that each last belonged to.
+    """Split a workload's pods by the separately scheduled part (stage) that each last belonged to.
 
     A suspended, finished or deleted owner no longer defines the stages, and no stage holds devices for another.
     """

@@ -241,7 +241,7 @@ class TrackedGang:
 
     @property
     def state(self) -> State:
-        """Return the gang's progress, which follows from what it holds."""
+        """Return the gang's scheduling state, such as waiting or running, derived from its plan and placement."""
         if self.plan is not None:
             return State.WRITING if self._ungating else State.RUNNING
         return self._verdict if self.placement is None else State.RESERVED
@@ -474,7 +474,7 @@ class TrackedGang:
         self.evicted_at = None
 
     def start_late(self, now: float) -> float:
-        """Set `late_since` to `now` if it is unset, and return it."""
+        """Start timing the wait for other pods to vacate the gang's devices, unless that timer runs; return its start."""
         if self.late_since is None:
             self.late_since = now
         return self.late_since
@@ -510,7 +510,7 @@ class TrackedGang:
             self.unwritten = True
 
     def stays(self, uids: tuple[str, ...], retry: bool = False) -> tuple[int, ...]:
-        """Return for each pod in `uids` the index of its current grant in the decision machine, or -1 if it has none.
+        """Return for each pod in `uids` its index among the gang's current per-pod allocations, or -1 if it has none.
 
         With `retry`, pods whose devices could not be written count as having none.
         """
@@ -519,7 +519,7 @@ class TrackedGang:
         return tuple(ranks.get(uid, -1) for uid in uids)
 
     def busy(self, uids: tuple[str, ...], alive: Container[str], retry: bool = False) -> tuple[int, ...]:
-        """Return the indices of the gang's grants whose devices a terminating pod still occupies.
+        """Return the indices of the gang's per-pod allocations whose devices a terminating pod still occupies.
 
         These are the grants of pods that are `alive` but no longer in `uids`, and with `retry` the grants that could
         not be written.
@@ -535,12 +535,12 @@ class TrackedGang:
         return tuple(occupied)
 
     def count_ranked(self, workload: observed_gangs.ObservedGang) -> int:
-        """Count the members of `workload` that already have a grant in the decision machine."""
+        """Count the members of `workload` to which a node and devices are already assigned."""
         ranked = set(self.ranked)
         return sum(member.pod.uid in ranked for member in workload.members)
 
     def idle(self, alive: Container[str]) -> tuple[snapshots.Grant, ...]:
-        """Return the grants that are reserved for pods which the owner has not created yet."""
+        """Return the nodes and devices that are reserved for pods which the owner has not created yet."""
         grants = self.placement.grants if self.placement is not None and not self.reserver else ()
         if self.plan is None:
             return () if self.workload.complete else grants

@@ -69,12 +69,12 @@ def _lacks_its_nodes(ctx: Context, key: str) -> bool:
 
 
 def is_withdrawable(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether the gang is in the decision machine but has neither a plan nor a Kueue reservation."""
+    """Return whether the gang is queued or placed, but has neither a plan nor a Kueue reservation."""
     return gang.plan is None and not gang.reserver and ctx.machine.knows(gang.key)
 
 
 def withdraw(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Remove an unplanned gang from the decision machine and reset it, so that it can be submitted or adopted again."""
+    """Take a gang without a plan out of scheduling and reset it, so that it is treated as new again."""
     gang.reopen()
     yield from cancel(ctx, gang)
 
@@ -86,7 +86,7 @@ def cancel(ctx: Context, gang: TrackedGang) -> Step[None]:
 
 
 def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Turn the placement of a gang into a plan and have it written."""
+    """Assign the gang's chosen devices to its claims, and start allocating those claims and ungating the pods."""
     assert gang.placement is not None
     try:
         plan = plan_builder.build(ctx.view, gang, gang.placement, ctx.compiled, ctx.registry.plans_but(gang))
@@ -147,7 +147,10 @@ def cancel_unbegun_write(ctx: Context, gang: TrackedGang) -> Step[None]:
 
 
 def drop_plan(ctx: Context, gang: TrackedGang) -> Step[None]:
-    """Drop the gang's plan. Devices that its claims still hold count as foreign usage from the next update on."""
+    """Drop the gang's plan.
+
+    Devices that its claims still hold count as usage outside Muster's plans from the next update on.
+    """
     if (plan := gang.drop_plan()) is not None:
         yield UnindexPlan(plan)
 

@@ -71,7 +71,7 @@ class UnschedulableNodes:
                     yield from transitions.place_again(self.ctx, gang, now)
 
     def _crowding(self, gang: TrackedGang) -> frozenset[str]:
-        """Return the holder names of the foreign pods that use node capacity which the gang's still gated pods need."""
+        """Return the usage entry names of pods outside Muster's plans that take capacity which the gang's gated pods need."""
         holding, machine = self.ctx.holding(gang), self.ctx.machine
         if holding is None:
             return frozenset()
@@ -83,7 +83,10 @@ class UnschedulableNodes:
         return frozenset().union(*each)
 
     def _is_other(self, holder: str) -> bool:
-        """Return whether `holder` is a pod that requests none of Muster's devices. Other pods may be preemption victims."""
+        """Return whether the usage entry `holder` stands for a pod that requests none of Muster's devices.
+
+        Other pods may be preemption victims.
+        """
         pod = self.ctx.cache.pod_of(holder.rpartition("pod/")[2])
         return pod is not None and ownership.foreign(pod, self.ctx.cache)
 

@@ -140,7 +140,7 @@ class Scheduler:
             await loop.catch_up()
 
     async def _term(self, number: int, leads: Callable[[], bool] = fenced_client.always) -> None:
-        """Run one term until it ends or is cancelled: as the leader if `number` is positive, otherwise as a standby."""
+        """Run until leadership changes or this is cancelled: as the leader if `number` is positive, otherwise as a standby."""
         standby, self._standby = self._standby, None
         observer = self._observer() if number else observers.Observer()
         term = terms.Term(

@@ -219,12 +219,12 @@ class Config(pydantic.BaseModel):
 
     @property
     def further_drivers(self) -> tuple[str, ...]:
-        """Return the names in `extra_drivers`."""
+        """Return the names of the additional DRA drivers that the setting `extra_drivers` lists."""
         return tuple(name.strip() for name in self.extra_drivers.split(",") if name.strip())
 
     @property
     def patience(self) -> float:
-        """Return the starvation deadline in seconds for `QueueConfig.patience_s`, with the queue mode's default applied."""
+        """Return how many seconds a gang may wait before nodes are reserved for it, with the queue mode's default applied."""
         if self.patience_s is None:
             return 0.0 if self.queue == "quick" else PATIENCE_S
         return self.patience_s

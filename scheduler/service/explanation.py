@@ -206,7 +206,7 @@ class Explainer:
         return ask
 
     def _explainer(self, asked: explain_routes.ExplainRequest) -> explain_gangs.Explain:
-        """Return an `Explain` for this request on the running control loop. Raise `NotSynced` if there is none."""
+        """Return the object that explains scheduling decisions for this request. Raise `NotSynced` if no control loop runs."""
         loop = self.loop()
         if loop is None:
             raise problems.NotSynced("this replica is not synced with the API server yet; retry in a second")

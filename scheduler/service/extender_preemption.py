@@ -16,7 +16,7 @@ from scheduler.web.extender_api import answers
 
 @dataclass(frozen=True, slots=True)
 class HoldersByPod(Mapping[str, answers.Holder]):
-    """A live mapping from a preemptible pod's UID to the pods that are evicted with it and the grants that this frees.
+    """A live mapping from a preemptible pod's UID to the pods that are evicted with it and the capacity that this frees.
 
     A gang member maps to its whole gang, and is present only if the gang is preemptible and all its devices are
     accounted for. Any other pod maps to itself. The devices of a shared claim stay allocated while any of its pods
@@ -57,7 +57,10 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         return answers.Holder(tuple(alive), held[key].placement.grants)
 
     def _recognised(self, pod: pods.Pod) -> answers.Holder:
-        """Return a pod's entry on a standby replica, deriving its gang from the mirror. Raise `KeyError` if it is protected."""
+        """Return, on a standby replica, the pods that are evicted with a pod and the capacity that this frees.
+
+        Raise `KeyError` if the pod is protected from preemption.
+        """
         identity = self.loop.cache.gangs.gang_of((pod.namespace, pod.name))
         for workload in self.loop.view.see(identity, self.loop.compiled) if identity else ():
             alive = [entry.pod for entry in workload.members if not entry.pod.gone]
@@ -78,7 +81,7 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         return answers.Holder((pod.uid,), tuple(self._grants(pod)))
 
     def _grants(self, pod: pods.Pod) -> Iterator[snapshots.Grant]:
-        """Yield the grants that are accounted as foreign usage for the pod and for the claims that only it uses."""
+        """Yield the resources that a pod outside Muster's plans holds, itself and through claims that only it uses."""
         cache, books = self.loop.cache, self.loop.machine.foreign
         holders = [f"pod/{pod.uid}"]
         for ref in pod.claims:

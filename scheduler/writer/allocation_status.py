@@ -77,7 +77,7 @@ def given(item: Mapping[str, Any]) -> tuple[Allocation, ...]:
 
 
 def _requests(item: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """Yield requests and alternatives under the names that results use."""
+    """Yield a ResourceClaim's requests and subrequests under the names that allocation results use."""
     for request in item["spec"]["devices"].get("requests") or ():
         for alternative in request.get("firstAvailable") or ():
             yield f"{request['name']}/{alternative['name']}", alternative

@@ -29,7 +29,7 @@ def no_uuids(_: plans.PlannedClaim) -> str:
 
 @dataclass(frozen=True, slots=True)
 class ClaimWriter:
-    """Writes the claims of one leader.
+    """Allocates and deallocates ResourceClaims during one leadership term.
 
     Parameters
     ----------

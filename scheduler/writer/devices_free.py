@@ -101,7 +101,7 @@ async def wait(
 
 
 def _may_still_terminate(cache: caches.ClusterCache, holding: list[Holder]) -> bool:
-    """Return whether a pod of these holders is terminating and has not used up its `awaited_s`."""
+    """Return whether a pod that occupies these devices is terminating, and the wait for it has not timed out."""
     return any(pod.ends and awaited_s(cache, pod) > 0 for pod in occupied_devices.users(cache, holding))
 
 
@@ -118,7 +118,10 @@ def _timeout_error(cache: caches.ClusterCache, new: plans.Plan, holding: list[Ho
 
 
 def _remaining(cache: caches.ClusterCache, new: plans.Plan, holding: list[Holder]) -> list[Holder]:
-    """Return the holders whose claims are unchanged. Plugin devices are interchangeable, so their holders are recomputed."""
+    """Return the occupants of planned devices whose claims are unchanged.
+
+    A device plugin's devices are interchangeable, so their occupants are recomputed.
+    """
     if any(holder.claim is None for holder in holding):
         return occupied_devices.holders(cache, new) or _in_the_way(cache, new)
     return [
@@ -127,7 +130,7 @@ def _remaining(cache: caches.ClusterCache, new: plans.Plan, holding: list[Holder
 
 
 def _in_the_way(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
-    """Return holders for the gang's preemption victims that still block its pods, by node resources or anti-affinity."""
+    """Return the gang's preemption victims that still block its pods, by node resources or anti-affinity."""
     if not cache.plans.leaving:
         return []
     places = [(pod, each.node) for each in new.pods if (pod := cache.pod_of(each.uid)) is not None and not pod.node]
@@ -185,6 +188,6 @@ def awaited_s(cache: caches.ClusterCache, pod: pods.Pod) -> float:
 
 
 def _holders_of(cache: caches.ClusterCache, holder: Holder) -> list[str]:
-    """Return display names for the pods of a holder, or for its claim if it has no pods."""
+    """Return display names for the pods that occupy some devices, or for the claim if it has no pods."""
     users = [f"pod {pod.name}" for pod in occupied_devices.users(cache, [holder])]
     return users or [f"claim {'/'.join(holder.key)}"]

@@ -96,12 +96,12 @@ Latest = Callable[[int], Awaitable[bool]]
 
 
 async def unknown(_: int) -> bool:
-    """Return False. This `Latest` is for when there is no Lease to check, so every later term counts as a real leader's."""
+    """Return False, for "a later leader may exist". This is the default check when there is no Lease to read."""
     return False
 
 
 async def unopposed(_: int) -> bool:
-    """Return True. This `Latest` is for running without leader election, where no later leader can exist."""
+    """Return True, for "no later leader exists". This is the check when leader election is off."""
     return True
 
 
@@ -138,7 +138,10 @@ class FencedClient:
         return await self._ask(lambda: self.api.get(path, **params))
 
     async def get_same(self, path: str, uid: str) -> Any:
-        """Read an object for an update. Raise `Gone` if it is terminating or has another UID, or `Fenced` as `check` does."""
+        """Read an object for an update.
+
+        Raise `Gone` if it is terminating or has another UID, or `Fenced` if a later leader has annotated it.
+        """
         item = await self.get(path)
         await self.drop_foreign_stamp(item)
         self.same(path, item, uid)
@@ -219,7 +222,10 @@ class FencedClient:
             raise min(errors_of, key=refused)
 
     async def is_foreign(self, term: int) -> bool:
-        """Return whether `term` is later than this leader's although the Lease shows no later leader, as after a restore."""
+        """Return whether a leadership term number is above this leader's although the Lease shows no later leader.
+
+        That happens after a restore.
+        """
         if term <= self.term:
             return False
         try:
@@ -228,16 +234,19 @@ class FencedClient:
             return False
 
     async def drop_foreign_stamp(self, item: Mapping[str, Any]) -> None:
-        """Remove a later term annotation from the in-memory object if no real leader wrote it, so that `check` passes."""
+        """Remove a later leadership term's annotation from the in-memory object if no real leader wrote it.
+
+        It would otherwise stop this leader's writes.
+        """
         if await self.is_foreign(_stamp(item)):
             del item["metadata"]["annotations"][TERM]
 
     def check(self, item: Mapping[str, Any]) -> None:
-        """Raise `Fenced` if the object is annotated with a later leader's term."""
+        """Raise `Fenced`, to stop a former leader's write, if the object is annotated with a later leadership term."""
         self.compare(_stamp(item))
 
     def compare(self, term: int) -> None:
-        """Raise `Fenced` if `term` is later than this leader's term."""
+        """Raise `Fenced`, to stop a former leader's write, if `term` is later than this process's leadership term."""
         if term > self.term:
             self.fenced()
             raise Fenced(f"the leader of term {term} has taken over from that of term {self.term}")

@@ -227,7 +227,7 @@ def read_counts(item: Mapping[str, Any]) -> PodCounts | None:
 
 
 def term(item: Mapping[str, Any]) -> int:
-    """Return the term of the leader that wrote a GangPlacement's plan, or 0 if it has no plan."""
+    """Return the number of the leadership term in which a GangPlacement's plan was written, or 0 if it has no plan."""
     return int((item["spec"].get("plan") or {}).get("epoch") or 0)
 
 

@@ -104,7 +104,7 @@ class GangReports:
     def publish(
         self, gang: tracked_gangs.TrackedGang, channel: Channel, text: str, about: MessageFacts = NO_FACTS
     ) -> None:
-        """Write a message to the gang's status, and to an Event within the channel's limit, unless it is unchanged."""
+        """Write a message to the gang's status, and to an Event within the rate limit of `channel`, unless it is unchanged."""
         event, word, limit, lacks_pods = channel
         if lacks_pods:
             self.lacking.add(gang.key)
@@ -132,7 +132,7 @@ class GangReports:
         return changed
 
     def keep_lacking(self, keys: Iterable[str]) -> None:
-        """Reduce `lacking` to the gangs that still hold idle devices."""
+        """Narrow the set of gangs reported as missing pods to `keys`, which still have unused devices reserved."""
         self.lacking = set(keys)
 
     def report_planned(self, gang: tracked_gangs.TrackedGang) -> None:
@@ -164,7 +164,7 @@ class GangReports:
             self.recorder.record(subject, kubernetes_events.Reason.QUOTA_NOT_APPLIED, text)
 
     def report_adopted(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Update the status of an adopted gang, in the GangPlacement of the previous leader if there is one."""
+        """Update the status of a gang that was found running, in the GangPlacement of the previous leader if there is one."""
         gang.gets_record()
         self.report_bound(gang)
 
@@ -361,7 +361,10 @@ class GangReports:
             self.record(gang, kubernetes_events.Reason.GANG_PLANNED, text)
 
     def report_hidden(self, gang: tracked_gangs.TrackedGang, node: str) -> None:
-        """Report that the gang can't be adopted until `node` publishes its devices. The previous leader's plan is preserved."""
+        """Report that Muster can't manage an already allocated gang until `node` publishes its devices.
+
+        The previous leader's plan is preserved.
+        """
         state = "runs" if any(member.pod.node for member in gang.workload.members) else "has its devices"
         text = f"the gang {state}; Muster manages it again when node {node} publishes its devices"
         if not gang.set_message(text):

@@ -68,7 +68,7 @@ class Lease:
     sleep: Callable[[float], Awaitable[None]] = field(default=asyncio.sleep, kw_only=True)
 
     async def acquire(self) -> int:
-        """Wait until this process leads, and return its term."""
+        """Wait until this process leads, and return the number of its leadership term."""
         while True:
             try:
                 before = self.clock()

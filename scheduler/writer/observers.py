@@ -26,7 +26,10 @@ WRITE = "write"
 
 
 class Listener:
-    """The base class for receivers of the observer's notifications. Every method does nothing by default."""
+    """The base class for receivers of scheduling notifications, such as metrics and tracing.
+
+    Every method does nothing by default.
+    """
 
     def turned(self, seconds: float) -> None:
         """Handle the end of a control loop iteration that took `seconds`."""
@@ -56,7 +59,7 @@ class Listener:
         """Handle a failure to write a gang's plan."""
 
     def ended(self, timeline: timelines.Timeline) -> None:
-        """Handle the end of a gang's timeline, because the gang was evicted or is no longer tracked."""
+        """Handle the notification that a gang was evicted or is no longer tracked."""
 
     def fenced(self) -> None:
         """Handle a write that was refused because this process is no longer the leader."""
@@ -99,7 +102,7 @@ class Stage:
 
 @dataclass(slots=True, eq=False)
 class Observer:
-    """Maintains the timeline of each gang during one term, and forwards the leader's activity to listeners.
+    """Records when each gang reaches the milestones of its start, and notifies listeners such as metrics and tracing.
 
     Parameters
     ----------
@@ -123,7 +126,7 @@ class Observer:
             listener.turned(seconds)
 
     def met(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Begin the timeline of a gang."""
+        """Begin recording the milestones of a newly seen gang's start, for metrics and traces."""
         self.by_gang.setdefault(gang.key, timelines.Timeline(gang.key, time.monotonic()))
 
     def completed(self, gang: tracked_gangs.TrackedGang) -> None:
@@ -202,7 +205,7 @@ class Observer:
             listener.recovered(plans)
 
     def changed(self, change: mirror.Change) -> None:
-        """Update a gang's timeline if a change in the mirror shows that one of its planned pods is bound."""
+        """Record the binding time if a watch event shows that a gang's planned pod is bound."""
         if change.kind != BOUND or change.after is None or not change.after.node:
             return
         key = self._gang_of.pop(change.after.uid, None)

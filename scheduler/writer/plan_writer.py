@@ -57,7 +57,7 @@ FAILED = (*errors.FAILED, fenced_client.Refused, StartFailed, LookupError)
 
 @dataclass(slots=True, eq=False)
 class PlanWriter:
-    """Writes plans to the API server for one leadership term.
+    """Starts gangs during one leadership term: it stores each plan, allocates the claims and ungates the pods.
 
     Parameters
     ----------

@@ -9,7 +9,7 @@ from scheduler.workloads import plans
 
 
 def ungate_planned(pod: JsonDict, gang: str, planned: plans.PlannedPod, size: int = 1, domain: str = "") -> None:
-    """Annotate a pod object with its plan, pin it to its node and remove Muster's gate, all in place.
+    """Annotate a pod object with its plan, tie it to its node by affinity and remove Muster's gate, all in place.
 
     The spec of a pod without the gate is immutable and stays unchanged. The device taint stops kube-scheduler from
     choosing other devices for it, and its allocated claims allow only the planned node.
@@ -26,9 +26,10 @@ def ungate_planned(pod: JsonDict, gang: str, planned: plans.PlannedPod, size: in
 
 
 def patch(pod: pods.Pod, gang: str, planned: plans.PlannedPod, size: int = 1, domain: str = "") -> JsonDict | None:
-    """Return a merge patch that annotates, pins and ungates the cached pod, or None if the full pod must be read first.
+    """Return a merge patch that annotates the cached pod, ties it to its node by affinity, and ungates it.
 
-    A merge patch replaces whole lists, so it includes the resourceVersion to ensure that the other gates are unchanged.
+    Return None if the full pod must be read first. A merge patch replaces whole lists, so it includes the
+    resourceVersion to ensure that the other gates are unchanged.
     """
     if names.GATE not in pod.gates or pod.affine or pod.node:
         return None
@@ -52,7 +53,7 @@ def _annotations(planned: plans.PlannedPod, size: int) -> dict[str, str]:
 
 
 def unplanned(pod: pods.Pod) -> JsonDict:
-    """Return a merge patch that removes the plan's annotations from an unpinned pod, conditional on its resourceVersion."""
+    """Return a merge patch that removes the plan's annotations from a pod, conditional on its resourceVersion."""
     notes = dict.fromkeys((names.PLANNED_RANK, names.PLANNED_SIZE, names.PLANNED_DEVICES, names.PLANNED_NODE))
     return {"metadata": {"uid": pod.uid, "resourceVersion": pod.version, "annotations": notes}}
 

@@ -18,7 +18,7 @@ Seen = Callable[[mirror.Key], pods.Pod | None]
 
 
 def nothing(_: mirror.Key) -> None:
-    """Return None. This is the default pod lookup when there is no mirror."""
+    """Return None. This is the default pod lookup when there is no watch cache."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +29,9 @@ class PodWriter:
     seen: Seen = nothing
 
     async def ungate_all(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod]) -> None:
-        """Pin and ungate the `planned` pods concurrently. One failure does not stop the others.
+        """Tie the `planned` pods to their nodes by affinity and ungate them, concurrently.
+
+        One failure does not stop the others.
 
         Raises
         ------
@@ -39,7 +41,9 @@ class PodWriter:
         await self.api.all(self._ungate(whole, pod) for pod in planned)
 
     async def let_go(self, pod: pods.Pod, avoided: tuple[str, ...] = ()) -> None:
-        """Ungate a pod without pinning it, with a preference against the `avoided` nodes. Deleted pods are ignored.
+        """Ungate a pod without tying it to a node, with a preference against the `avoided` nodes.
+
+        Deleted pods are ignored.
 
         Raises
         ------
@@ -59,7 +63,7 @@ class PodWriter:
                 faultpoint.reach("gate-dropped")
 
     async def unplan(self, pod: pods.Pod) -> None:
-        """Remove the plan's annotations from an unpinned pod, unless the pod has changed since it was cached."""
+        """Remove the plan's annotations from a pod that is not tied to a node, unless the pod has changed since it was cached."""
         await self._try_patch(pod, pod_patch.unplanned(pod))
 
     async def set_terms(self, pod: pods.Pod, terms: str) -> None:
@@ -114,7 +118,7 @@ class PodWriter:
             faultpoint.reach("pod-released")
 
     async def _patched(self, path: str, whole: plans.Plan, planned: plans.PlannedPod) -> bool:
-        """Try to pin and ungate a pod with a single patch based on the mirror's copy, and return whether that worked."""
+        """Try to set a pod's node affinity and ungate it in one patch based on its cached copy; return whether that worked."""
         pod = self.seen((whole.identity.namespace, planned.name))
         if pod is None or pod.uid != planned.uid:
             return False

@@ -38,7 +38,7 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class KnownPlan:
-    """A recorded plan together with the current state of its pods and claims.
+    """A plan that a previous leader stored in a GangPlacement, together with the current state of its pods and claims.
 
     Attributes
     ----------
@@ -121,7 +121,10 @@ Claims = dict[str, claims.Claim]
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """The pods, claims and DeviceClasses that recovery works on. `read` fills only the parsed forms of pods and claims."""
+    """The pods, claims and DeviceClasses from which a new leader finishes or undoes half-written plans.
+
+    `read` fills only the parsed forms of pods and claims.
+    """
 
     pods: list[JsonDict]
     claims: list[JsonDict]
@@ -150,7 +153,7 @@ class Cluster:
     async def mirrored(
         cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan], store: mirror.Mirror
     ) -> "Cluster":
-        """Take the `recorded` plans' pods and all claims from an up-to-date mirror, and list only the DeviceClasses."""
+        """Take the `recorded` plans' pods and all claims from an up-to-date watch cache, and list only the DeviceClasses."""
         named = (store["pods"].get((plan.identity.namespace, pod.name)) for plan in recorded for pod in plan.pods)
         read_pods = {pod.uid: pod for pod in named if pod is not None}
         read_claims = {claim.uid: claim for claim in store["claims"].values()}
@@ -187,7 +190,7 @@ def _readable_claim(item: JsonDict) -> claims.Claim | None:
 
 
 async def recover(writer: plan_writer.PlanWriter) -> int:
-    """Finish or undo every unfinished plan; return how many there were."""
+    """Finish or undo every gang start that a previous leader left half-written, and return how many there were."""
     recorded = [(item, gang_placement.read_plan(item)) for item in await _records(writer.fenced)]
     writer.records.inherit([item for item, _ in recorded])
     writer.records.note_statuses(item for item, plan in recorded if plan is None)
@@ -269,7 +272,7 @@ async def _records(api: fenced_client.FencedClient) -> list[JsonDict]:
 
 
 async def _touch_begun(api: fenced_client.FencedClient, listed: Claims) -> int:
-    """Annotate with this term the standalone pods' claims that a leader began to allocate, and return their number.
+    """Write this leadership term's number on standalone pods' claims that a leader began to allocate, and count them.
 
     This makes the previous leader's allocation fail if it is still in flight.
     """
@@ -315,7 +318,10 @@ async def _resolve(writer: plan_writer.PlanWriter, known: KnownPlan, there: Clus
 
 
 async def _touch(api: fenced_client.FencedClient, known: KnownPlan) -> None:
-    """Annotate a plan's unallocated claims and gated pods with this term, so that the previous leader's writes conflict."""
+    """Write this leadership term's number on a plan's unallocated claims and gated pods.
+
+    The previous leader's writes then conflict.
+    """
     space = known.plan.identity.namespace
     planned = [known.claims[claim.uid] for claim in known.unallocated if claim.uid in known.claims]
     gated = [pod for pod in known.pods.values() if names.GATE in pod.gates]

@@ -21,7 +21,10 @@ class Limit(Enum):
 
 
 class Channel(NamedTuple):
-    """Where a message goes. `lacks_pods` means that the gang may hold devices for pods that do not exist."""
+    """The Event reason, status reason and rate limit for one kind of message about a gang.
+
+    `lacks_pods` means that the gang may hold devices for pods that do not exist.
+    """
 
     event: Reason | None
     status: str

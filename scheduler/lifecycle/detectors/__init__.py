@@ -16,6 +16,6 @@ Detector = Callable[[Context, TrackedGang, float], Step[None]]
 
 
 def load() -> tuple[Detector, ...]:
-    """Import the modules of this package, and return their steps."""
+    """Import the modules of this package, and return their `detect` functions, which find reasons to evict a gang."""
     names = sorted(module.name for module in pkgutil.iter_modules(__path__))
     return tuple(importlib.import_module(f"{__name__}.{name}").detect for name in names)

@@ -28,13 +28,13 @@ Hold = Callable[[Context, TrackedGang, ObservedGang, float], Verdict | None]
 def hold_until_devices_are_distinct(
     ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float
 ) -> Verdict | None:
-    """Hold a gang while another driver publishes too few distinct devices for it."""
+    """Keep a gang waiting while another driver publishes too few distinct devices for it."""
     why = foreign_devices.too_few_distinct(ctx.cache, workload.gang) if workload.gang else ""
     return holds.wait(workload, why, release=True) if why else None
 
 
 def _before_start(hold: Hold) -> Hold:
-    """Wrap a hold so that it applies only to a complete gang that has no plan and no pod assigned to a node."""
+    """Restrict a scheduling precondition to complete gangs that have no plan and no pod assigned to a node."""
 
     def guarded(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
         if gang.plan is not None or not workload.complete or any(member.pod.place for member in workload.members):
@@ -64,7 +64,7 @@ HOLDS: tuple[Hold, ...] = (
 
 
 def apply(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Step[ObservedGang]:
-    """Apply all holds in order, schedule their rechecks, and return the possibly modified gang."""
+    """Run all checks that may delay or restrict a gang, schedule their rechecks, and return the adjusted gang."""
     for hold in HOLDS:
         if verdict := hold(ctx, gang, workload, now):
             workload = verdict.workload

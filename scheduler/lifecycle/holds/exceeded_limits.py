@@ -23,7 +23,7 @@ def note(ctx: Context, gang: TrackedGang, ran: gangs.Gang) -> None:
 
 
 def hold_until_limit_is_raised(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
-    """Hold a gang that was evicted at its time limit until its owner is recreated or the limit is raised."""
+    """Keep a gang that was evicted at its time limit waiting until its owner is recreated or the limit is raised."""
     if (exceeded := ctx.exceeded.get(gang.key)) is None or workload.gang is None:
         return None
     owner, limit_s = exceeded

@@ -46,7 +46,7 @@ def ungate(ctx: Context, identity: observed_gangs.Identity, now: float) -> Step[
 def _not_held(
     ctx: Context, identity: observed_gangs.Identity, gated: list[pods.Pod], now: float
 ) -> Step[list[pods.Pod]]:
-    """Return the members that no operator holds, and report once why the others wait."""
+    """Return the pods that no operator-specific rule keeps gated, and report once why the others wait."""
     free = []
     for member in gated:
         verdicts = (hold(ctx, identity, member, now) for each in operators.registry().all for hold in each.pod_holds)

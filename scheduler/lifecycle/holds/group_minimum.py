@@ -28,7 +28,7 @@ PAUSE_S = 60.0
 
 
 def hold_until_group_minimum(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
-    """Hold a gang that has not started until enough gangs of its PodGroup have devices."""
+    """Delay a gang's start until enough gangs of its PodGroup have devices."""
     ctx.registry.set_group_order(gang, None)
     share = workload.share
     if share is None or gang.plan is not None or not workload.complete or workload.gang is None:
@@ -168,20 +168,20 @@ def _yields(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: lis
 
 
 def _is_behind(ctx: Context, workload: ObservedGang, others: list[pods.Pod]) -> bool:
-    """Return whether a higher-priority or older PodGroup holds a partial reservation."""
+    """Return whether a higher-priority or older PodGroup has devices reserved for only some of its gangs."""
     partial = ctx.registry.partial_groups(lambda key: key in ctx.machine.held)
     turn = _turn(workload, others)
     return any(other < turn and other[-1] != turn[-1] for other in partial)
 
 
 def _has_capacity(ctx: Context, pod: pods.Pod) -> bool:
-    """Return whether a peer's pod counts towards the group's minimum, which includes having devices merely reserved."""
+    """Return whether a pod of another gang in the PodGroup counts towards its minimum. Reserved devices suffice."""
     gang = _gang_of(ctx, pod)
     return _is_certain(ctx, pod) or (gang is not None and ctx.holding(gang) is not None)
 
 
 def _is_certain(ctx: Context, pod: pods.Pod) -> bool:
-    """Return whether a peer's pod need not be waited for, for example because it has a node or needs no devices."""
+    """Return whether a pod of another gang in the PodGroup need not be waited for, as when it has a node already."""
     identity = ctx.gang_of(pod)
     # The gang of the group's remaining pods is complete only once its peers run, so they must not wait for it.
     return bool(pod.place) or not pod.has_devices or identity is None or operators.of(identity).is_group

@@ -26,7 +26,7 @@ class Held(NamedTuple):
 
 
 def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods.Pod, now: float) -> Held | None:
-    """Hold a gated member without devices if kube-scheduler would preempt a higher-priority gang to fit it.
+    """Keep a pod without devices gated if kube-scheduler would preempt a higher-priority gang to fit it.
 
     The caller must poll, because no pod of the gang changes when capacity is freed.
     """

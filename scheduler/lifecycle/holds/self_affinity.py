@@ -76,7 +76,7 @@ def restart_if_tied(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def _tying(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> list[TrackedGang]:
-    """Return the stages (the gang itself or its followers) to whose running pods the gang's new pods have required affinity.
+    """Return the gangs of this workload to whose running pods the gang's new pods have required affinity.
 
     The result is empty unless all these stages can be restarted.
     """
@@ -154,7 +154,7 @@ def confine_to_peer_volumes(ctx: Context, gang: TrackedGang, workload: ObservedG
 
 
 def is_beside_volumes(workload: ObservedGang) -> bool:
-    """Return whether `confine_to_peer_volumes` has restricted the workload's nodes."""
+    """Return whether a pod was restricted to nodes near the volumes of the pods that must be co-located with it."""
     roles = workload.gang.roles if workload.gang else ()
     return any(each.source is causes.Source.PEER_VOLUMES for role in roles for each in role.request.nodes.selector)
 
@@ -250,7 +250,7 @@ def _unmade(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[pods.Pod]:
 def _requests(
     ctx: Context, first: pods.Pod, own: requests.PodRequest, peers: Iterable[pods.Pod]
 ) -> Iterator[requests.PodRequest]:
-    """Yield each peer's request, substituting `own` if the peer can't be read yet or requests no devices."""
+    """Yield the request of each pod to co-locate, substituting `own` if it can't be read yet or has no devices."""
 
     def kind(pod: pods.Pod) -> Hashable:
         claims = tuple(ref.template or ref.claim for ref in pod.claims)
@@ -267,7 +267,7 @@ def _requests(
 
 
 def _kept_for(ctx: Context, waiting: Iterable[pods.Pod]) -> list[snapshots.Grant]:
-    """Return the grants that are reserved for the `waiting` standalone pods, such as those of the pods they replace."""
+    """Return the nodes and devices reserved for the `waiting` standalone pods, such as those of the pods they replace."""
     own = {gang.key for pod in waiting if (gang := ctx.cache.gangs.gang_of((pod.namespace, pod.name))) is not None}
     held = (ctx.machine.held[key].placement.grants for key in sorted(own) if key in ctx.machine.held)
     return [grants[0] for grants in held if len(grants) == 1]
@@ -293,7 +293,7 @@ def _with_most_capacity(
     wanted = list(_requests(ctx, pod, first.request, peers))
 
     def with_most(tie: Tie, least: int) -> gangs.Gang | None:
-        """Return a gang of the pod and as many peers as fit under `tie`, or None if it has fewer than `least` pods."""
+        """Return a gang of the pod and as many peers as fit in the domain or nodes `tie`, or None below `least` pods."""
         possible = {request for request in set(wanted) if fit([request], tie)}
         able = [request for request in wanted if request in possible]
         if len(able) < least - 1 or not fit(able[: least - 1], tie):
@@ -310,7 +310,7 @@ def _with_most_capacity(
     ]
 
     def at_most(tie: Tie) -> int:
-        """Return a cheap upper bound on the pods that fit under `tie`.
+        """Return a cheap upper bound on the pods that fit together in the domain or on the nodes that `tie` names.
 
         There may be hundreds of ties, and each full search reads all nodes.
         """

@@ -82,7 +82,7 @@ class SubgroupEvictions:
             return {}
 
     def _is_needed(self, gang: TrackedGang, rest: list[pods.Pod]) -> bool:
-        """Return whether a waiting gang needs the capacity of the pods `rest`, alone or with other stale subgroups."""
+        """Return whether a waiting gang needs the capacity of the pods `rest`, alone or with other incomplete subgroups."""
         machine, tracked = self.ctx.machine, self.ctx.registry.gangs
         if not (own := self._spare(gang, rest)):
             return False
@@ -91,7 +91,7 @@ class SubgroupEvictions:
         return wanted_capacity.is_needed(machine, machine.held[gang.key].gang, own, idle)
 
     def _spare(self, gang: TrackedGang, rest: list[pods.Pod]) -> list[snapshots.Grant]:
-        """Return the grants of a subgroup's remaining pods `rest`, or nothing if they may not be evicted."""
+        """Return the allocations of a subgroup's remaining pods `rest`, or nothing if they may not be evicted."""
         holding = self.ctx.holding(gang)
         if (
             holding is None
@@ -202,7 +202,7 @@ def _tied(
 
 
 def _is_stale(ctx: Context, workload: ObservedGang, minimum: int) -> bool:
-    """Return whether a stage is below its minimum while pods of this or another stage are running."""
+    """Return whether a gang is below its minimum size while pods of it, or of another part of its workload, run."""
     if ctx.machine.lacks_pods(workload.identity.key):
         return True
     everyone = ctx.members(identities.base(workload.identity).key)

@@ -42,7 +42,7 @@ SIGNS = subscriptions.Topic(of_pod=lambda pod: (sign := _sign(pod)) and (pod.uid
 
 
 def hold_until_scheduler_answers(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
-    """Hold a gang whose scheduler has never bound or refused a pod, and is ignoring an ungated pod."""
+    """Keep a gang waiting if its scheduler has never bound or refused a pod, and is ignoring an ungated pod."""
     scheduler = workload.members[0].pod.scheduler
     if not (ignored := ignored_pods(ctx, scheduler)):
         return None

@@ -40,7 +40,7 @@ Refusals before filtering, as from gang plugins, do not match, because they may 
 
 
 def hold_for_late_pod(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
-    """Hold a gang briefly until its operator has created the last pod set, whose capacity other gangs might take."""
+    """Delay a gang briefly until its operator has created the last pod set, whose capacity other gangs might take."""
     living = _living(ctx, gang)
     late = {pod.annotations.get(names.LATE_POD, "") for pod in living} - {""}
     newest = pods.newest_created(living) if late and names.THIS_POD not in late else ""
@@ -51,7 +51,7 @@ def hold_for_late_pod(ctx: Context, gang: TrackedGang, workload: ObservedGang, n
 def hold_while_member_would_preempt(
     ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float
 ) -> Verdict | None:
-    """Hold a gang for whose members kube-scheduler would preempt pods of a higher-priority gang."""
+    """Keep a gang waiting if, to fit its members, kube-scheduler would preempt pods of a higher-priority gang."""
     assert workload.gang is not None
     unplaced, spare = _needing_nodes(ctx, gang, workload)
     held = list(filter(None, (outranked_gangs.hold_member(ctx, gang, workload.gang, pod, now) for pod in unplaced)))
@@ -66,7 +66,7 @@ def hold_while_member_would_preempt(
 
 
 def hold_until_members_fit(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
-    """Hold a gang whose devices would stand idle because members without devices have no node."""
+    """Keep a gang waiting if its devices would stand idle because members without devices have no node."""
     unplaced, spare = _needing_nodes(ctx, gang, workload)
     if not unplaced:
         return None
@@ -107,7 +107,7 @@ def _until_verdict_s(ctx: Context, gang: TrackedGang, pending: list[pods.Pod], n
 def _beyond_evictions(
     ctx: Context, workload: ObservedGang, unplaced: list[pods.Pod], spare: int, now: float
 ) -> Verdict | None:
-    """Hold a preempting gang if more than `spare` of its `unplaced` members would fit no node even after preemption.
+    """Delay a preempting gang if more than `spare` of its `unplaced` members would fit no node even after preemption.
 
     Muster has to predict this, because kube-scheduler sees these pods only after the evictions.
     """

@@ -101,7 +101,7 @@ class _Unbound:
             yield from self._wait()
 
     def _is_mirrored(self) -> bool:
-        """Return whether the mirror has had time to see what was written."""
+        """Return whether the watch cache has had time to see the gang's allocated claims and ungated pods."""
         return self.now >= self.binding.ungated_at + patience.REPORT_S
 
     def _deadline(self) -> float:
@@ -134,10 +134,11 @@ class _Unbound:
         return {uid: why for uid, why in lost.items() if why}
 
     def _fails_to_bind(self) -> bool:
-        """Return whether the node of a standalone pod without a pin or a controller passes the filters, and binding fails.
+        """Return whether binding fails for a standalone pod although its node passes kube-scheduler's filters.
 
-        kube-scheduler then takes the pod out of its claim's `reservedFor`. It never frees that claim, which leads it to the
-        same node again.
+        This applies only to a pod without a controller that Muster has not tied to its node by affinity. kube-scheduler
+        then takes the pod out of its claim's `reservedFor`. It never frees that claim, which leads it to the same node
+        again.
         """
         pod, asked = self.waiting[0], self.gang.workload.gang
         if not (self.gang.lone and pod.loose and pod.claims and is_refused(pod)) or (asked and asked.movable):
@@ -146,10 +147,10 @@ class _Unbound:
         return claim is not None and claim.rows is not None and not claim.reserved
 
     def _are_deallocated(self) -> bool:
-        """Return whether all waiting pods are unpinned pods with topology spread whose claims kube-scheduler deallocated.
+        """Return whether kube-scheduler has deallocated the claims of all waiting pods, and all have topology spread.
 
-        kube-scheduler does that when it tries a pod before the others of its spread. The pods can't recover, but their
-        replacements will be gated.
+        This applies only to pods that Muster has not tied to a node by affinity. kube-scheduler does that when it tries
+        a pod before the others of its spread. The pods can't recover, but their replacements will be gated.
         """
         asked = self.gang.workload.gang
         if self.gang.lone or not (asked and asked.movable and self._is_mirrored()):
@@ -223,7 +224,7 @@ class _Unbound:
         )
 
     def _stranded(self) -> list[str]:
-        """Return the UIDs of pinned pods whose node is unschedulable, or that stay refused on a node that another gang needs."""
+        """Return the UIDs of unbound pods tied to a node that is unschedulable, or that refuses them and is needed."""
         ctx, gang, machine = self.ctx, self.gang, self.ctx.machine
         pinned = {pod.uid: pod.nodes for pod in self.waiting if not (pod.loose or pod.deleting)}
         planned = (pod for pod in gang.planned_pods if pod.uid in pinned)
@@ -237,7 +238,7 @@ class _Unbound:
         return excluded + [uid for uid, grant in own.items() if grant.node in needed]
 
     def _long_refused(self, gang: TrackedGang) -> dict[str, snapshots.Grant]:
-        """Map pod UID to grant for the gang's pinned pods that kube-scheduler still refuses after `bind_s`."""
+        """Map pod UID to allocation for the pods tied to a node that kube-scheduler still refuses after the timeout."""
         ctx = self.ctx
         late_s = -math.inf if gang.binding is None else self.now - gang.binding.ungated_at - ctx.patience.bind_s
         if late_s < 0 or (holding := ctx.holding(gang)) is None:
@@ -348,9 +349,10 @@ class _Unbound:
             yield GiveUp(report, only=[pod for pod in self.waiting if not pod.gone] if gang.under_way else None)
 
     def _give_up_stranded(self, timeout: Report) -> Step[None]:
-        """Handle a binding timeout for a gang that can't restart: evict only pods stranded for `bind_s`, and report the rest.
+        """Handle a binding timeout for a gang that can't restart.
 
-        The evicted pods have never run, so no work is lost. Their replacements get a new plan.
+        Evict only the pods that have been tied to an unusable node for `bind_s`, and report the rest. The evicted pods
+        have never run, so no work is lost. Their replacements get a new plan.
         """
         ctx, gang, now, waiting = self.ctx, self.gang, self.now, timeout.pods
         unanswered, stranded = (yield from self._ask_again(waiting)), self.binding.stranded_since
@@ -365,7 +367,7 @@ class _Unbound:
         yield WakeAt(gang, min((at for at in deadlines.values() if at > now), default=math.inf))
 
     def _ask_again(self, waiting: list[Pod]) -> Step[set[str]]:
-        """Make kube-scheduler confirm its refusal of stranded pods, and return the UIDs of the pods not yet confirmed.
+        """Make kube-scheduler confirm that it still refuses unbound pods, and return the UIDs not yet confirmed.
 
         A refusal may be outdated if the scheduler is down.
         """

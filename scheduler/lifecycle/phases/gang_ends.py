@@ -140,7 +140,7 @@ def _kept_s(ctx: Context, gang: TrackedGang) -> float:
 
 
 def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
-    """Return how many seconds a follower stage without pods keeps its devices.
+    """Return how many seconds a gang of workers, which are created after their leader pod, keeps devices without pods.
 
     Replacement leader pods rely on these devices, and the followers are recreated only once the leaders run.
     """
@@ -163,7 +163,10 @@ def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
 
 
 def _leaders_wait(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether the leader pods of this follower stage are queued. They need capacity for the followers too."""
+    """Return whether the leader pods after which this gang's pods are created are queued.
+
+    They need capacity for this gang too.
+    """
     waiting = ctx.machine.queue.waiting
     return any(
         role.followers

@@ -19,7 +19,7 @@ from scheduler.objects import pods
 
 
 def step_incomplete(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Adopt the running pods of an incomplete gang, and wait for its missing pods, claims or volumes."""
+    """Account for the running pods of an incomplete gang, and wait for its missing pods, claims or volumes."""
     if transitions.is_withdrawable(ctx, gang) and any(
         shared_claims.pending_holder(pod, ctx.cache) for pod in gang.pods
     ):

@@ -24,7 +24,7 @@ from scheduler.objects import claims, pods
 
 
 class Excess(NamedTuple):
-    """An inherited claim that puts its tenant over quota, and the pod that it is charged to."""
+    """A shared claim that outlived its first pod and now puts another pod's tenant over quota, with that pod."""
 
     claim: claims.Claim
     pod: pods.Pod
@@ -52,7 +52,7 @@ class ClaimInheritance:
     _reported: dict[tuple[str, str], str] = field(default_factory=dict)
 
     def count(self) -> Step[None]:
-        """Charge orphaned shared claims to their heirs' tenants by means of placeholder gangs.
+        """Charge each shared claim that outlives its first pod to a remaining user's tenant, as a placeholder gang.
 
         This must run before the original pod's gang frees its quota, or a waiting gang would start on that quota.
         """
@@ -66,7 +66,7 @@ class ClaimInheritance:
         self._counted = set(counted)
 
     def heirs(self) -> Iterator[tuple[str, TrackedGang]]:
-        """Yield the placeholder name and the inheriting gang for each claim that a running gang inherits."""
+        """Yield (placeholder gang name, running gang) for each shared claim that passes to that gang from an ended pod."""
         cache = self.ctx.cache
         for claim in self._unsettled() if self._counted else ():
             heir = shared_claims.heir(claim, cache) if _name(claim) in self._counted else None
@@ -80,7 +80,10 @@ class ClaimInheritance:
                 yield _name(claim), gang
 
     def pass_on(self, name: str, gang: TrackedGang) -> Step[None]:
-        """Drop an inheriting gang's plan and merge the claim's placeholder `name` into it. The caller must adopt it at once."""
+        """Charge a shared claim to the gang that still uses it, in place of the placeholder gang `name`.
+
+        This drops the gang's plan, which the caller must rebuild at once.
+        """
         held = self.ctx.machine.held[gang.key].gang
         both = replace(held, roles=(*held.roles, *self.ctx.machine.records.hidden[name].gang.roles))
         # This order keeps the tenant's usage the same in every scheduling pass.
@@ -94,7 +97,10 @@ class ClaimInheritance:
         self._counted.remove(name)
 
     def new_excesses(self) -> Iterator[Excess]:
-        """Yield, once each, the inherited claims that put a tenant over quota. Call this after reconciling all gangs."""
+        """Yield, once each, the shared claims that outlived their first pod and put the next user's tenant over quota.
+
+        Call this after reconciling all gangs.
+        """
         cache, quotas = self.ctx.cache, self.ctx.machine.ledger.quotas
         seen, self._seen = self._seen, set()
         self._reported = {key: uid for key, uid in self._reported.items() if key in cache.claim_index.standalone}
@@ -156,7 +162,7 @@ class ClaimInheritance:
         return ours and bool(staying) and cache.plans.receivers.get(claim.uid) not in staying
 
     def _orphans(self) -> Iterator[gangs.Gang]:
-        """Yield a one-pod placeholder gang for each shared claim that is passing to an heir."""
+        """Yield a one-pod placeholder gang for each shared claim that outlives its first pod and still has users."""
         cache, held = self.ctx.cache, self.ctx.machine.held
         for claim in self._unsettled():
             pod = shared_claims.heir(claim, cache)

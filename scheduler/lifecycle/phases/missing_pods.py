@@ -184,7 +184,7 @@ def expire_unusable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def unusable_s(ctx: Context, gang: TrackedGang) -> float:
-    """Return the timeout of `expire_unusable` in seconds, or 0 for none."""
+    """Return how many seconds lost pods' devices stay reserved while replacements can't use them, or 0 for no timeout."""
     return _reserved_s(ctx, gang) if _any_left(ctx, gang) else patience.REMAKE_S
 
 

@@ -78,7 +78,7 @@ def _bound_at(ctx: Context, gang: TrackedGang, pod: Pod, now: float) -> float:
 
 
 def _may_be_starting(ctx: Context, gang: TrackedGang, now: float) -> bool:
-    """Guess whether an adopted gang was still waiting for replacements in its first start under the previous leader.
+    """Guess whether a gang was still waiting for replacements in its first start under the previous leader.
 
     No object records whether a gang was ever complete. A recently bound gang that lacks pods has little work to lose.
     """
@@ -88,7 +88,7 @@ def _may_be_starting(ctx: Context, gang: TrackedGang, now: float) -> bool:
 
 
 def _outrun(ctx: Context, gang: TrackedGang) -> list[Pod]:
-    """Return the pinned pods that kube-scheduler refuses, without preempting, because their plugin devices were taken."""
+    """Return the pods that kube-scheduler refuses, without preempting, because others took their node's plugin devices."""
     waiting = unbound_pods.ungated(gang) if gang.binding is not None else ()
     refused = (pod for pod in waiting if scheduler_signs.is_refused(pod) and not (pod.nominated or pod.loose))
     return [pod for pod in refused if plugin_capacity.shortage_of(ctx.cache, pod)]

@@ -12,14 +12,20 @@ from scheduler.workloads import identities, operators
 
 
 def reserve_again(ctx: Context, now: float) -> Step[None]:
-    """Restore the node reservations for the followers of adopted gangs. Call this once all usage has been counted."""
+    """After a failover, reserve nodes again for worker pods that are created only once their leader pod runs.
+
+    Call this once all usage has been counted.
+    """
     for gang in filter(_leads, list(ctx.registry.gangs.values())):
         if not any(pod.phase == "Succeeded" for pod in ctx.all_stages(gang)):  # else the followers may have finished
             yield Decide(events.FollowersAwaited(gang.key))
 
 
 def report(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
-    """Report the nodes reserved for a bound leader's followers, or that they never appeared. Return whether it reported."""
+    """Report the nodes reserved for the workers that a bound leader pod has yet to get, or that they never appeared.
+
+    Return whether it reported.
+    """
     holding, identity = ctx.holding(gang), gang.workload.identity
     if holding is None or not _leads(gang) or any(pod.deleting for pod in gang.pods):
         return False

@@ -124,7 +124,10 @@ def sync_terminating(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def sync_unevictable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Update in the decision machine whether the gang is exempt from preemption, by a cooldown or because its pods hang."""
+    """Update in the decision machine whether the gang is exempt from preemption.
+
+    It is during a protected period after its start, or if its pods would get stuck terminating.
+    """
     holding = ctx.holding(gang)
     if holding is None:
         return

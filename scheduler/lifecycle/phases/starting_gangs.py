@@ -12,7 +12,7 @@ from scheduler.lifecycle.views.planning import write_checks
 
 
 def step_new(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Submit a new gang to the queue, unless it can be adopted or kube-scheduler allocates its devices."""
+    """Submit a new gang to the queue, unless its claims are already allocated or kube-scheduler allocates its devices."""
     workload = gang.workload
     if workload.evicted or (yield from adoptions.adopt(ctx, gang, now)) or ctx.view.left_alone(workload):
         return

@@ -42,13 +42,13 @@ class GangView:
     cache: caches.ClusterCache
 
     def context(self, compiled: fleet.Compiled) -> framework.Context:
-        """Return the context for evaluating node rules."""
+        """Return the cluster data that the rules which restrict a pod's nodes, like kube-scheduler's filters, read."""
         return framework.Context(self.cache, compiled, self.objects)
 
     def see(
         self, identity: observed_gangs.Identity, compiled: fleet.Compiled, without: Container[str] = ()
     ) -> Iterator[observed_gangs.ObservedGang]:
-        """Yield a gang for each stage of `identity`, ignoring the pod UIDs in `without`.
+        """Yield a gang for each separately scheduled part of the workload `identity`, ignoring the pod UIDs in `without`.
 
         Pods that request none of Muster's devices form no gang.
         """
@@ -177,7 +177,10 @@ class GangView:
     def unranked(
         self, identity: observed_gangs.Identity, seen: Sequence[observed_gangs.ObservedGang]
     ) -> list[pods.Pod]:
-        """Return the pods that have only Muster's gate but belong to no stage in `seen`. Empty while a stage can't be read."""
+        """Return the workload's pods that have only Muster's gate but belong to none of its gangs in `seen`.
+
+        The result is empty while one of those gangs can't be read.
+        """
         if not seen or any(stage.gang is None for stage in seen):
             return []
         ranked = {member.pod.uid for stage in seen for member in stage.members}
@@ -233,7 +236,7 @@ class GangView:
         return []
 
     def _empty_classes(self, pod: pods.Pod, where: str) -> list[str]:
-        """Return the DeviceClasses of the request at `where` (see `needs.place`) if all exist but match no device."""
+        """Return the DeviceClasses of the claim request that `where` names, provided that all exist but match no device."""
         classes, catalog = self.cache.device_classes(), self.cache.live.catalog()
         with contextlib.suppress(needs.RequestError, device_catalog.SelectorError):
             specs = pod_requests.asked(pod, self.cache.store["claims"], self.cache.store["templates"])

@@ -20,7 +20,7 @@ def claims_of(cache: caches.ClusterCache, pod: pods.Pod) -> dict[str, claims.Cla
 def grants(
     cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
 ) -> tuple[snapshots.Grant, ...] | None:
-    """Return the grants that the gang's pods already hold, in rank order, or None unless every pod has its devices."""
+    """Return the node and devices that each pod already has, in rank order, or None unless every pod has its devices."""
     if workload.gang is None or len(workload.members) < workload.gang.minimum:
         return None
     asked = {rank: role.request for rank, role, _ in workload.gang.ranks()}
@@ -62,7 +62,7 @@ def grant_of(
 def _of_plugin(
     cache: caches.ClusterCache, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
 ) -> snapshots.Grant | None:
-    """Return the grant for a pod's device plugin resources on the node to which it is bound or pinned, or None."""
+    """Return a pod's allocation of device plugin resources on the node to which it is bound or tied by affinity, or None."""
     row, machine = compiled.topology.row.get(pod.place), cache.live.machine(pod.place)
     if pod.gone or row is None or machine is None:
         return None
@@ -87,7 +87,7 @@ def standing(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, 
 
 
 def _has_only_nics(claim: claims.Claim) -> bool:
-    """Return whether a claim holds only NICs of a network driver. Such a claim is accounted separately from grants."""
+    """Return whether a claim holds only NICs of a network driver. Such a claim is accounted separately from its pod."""
     return bool(claim.rows) and all(row.driver in vendors.NICS for row in claim.rows or ())
 
 

@@ -134,7 +134,10 @@ def _smaller(gang: gangs.Gang, left: Sequence[observed_gangs.Member]) -> gangs.G
 
 
 def _fewer(role: gangs.Role, indices: Sequence[int]) -> gangs.Role:
-    """Return the role reduced to the pods at `indices`. Its segment is dropped if they don't fill whole segments."""
+    """Return the role reduced to the pods at `indices`.
+
+    Its split into fixed-size groups is dropped unless they fill whole groups.
+    """
     segment = None if role.segment and len(indices) % role.segment.size else role.segment
     return replace(role, count=len(indices), segment=segment, places=role.places_of(indices))
 

@@ -26,7 +26,7 @@ class WorkloadPriorities:
             self.take(change)
 
     def take(self, change: mirror.Change) -> None:
-        """Update the index of Workloads by owner from a change in the mirror."""
+        """Update the index of Workloads by owner from a watch event."""
         if change.kind != kueue.WORKLOADS:
             return
         if change.before is not None and (keys := self._by_owner.get(change.before.owner.uid)):

@@ -34,7 +34,7 @@ class BudgetUpdates:
             self.take(change)
 
     def take(self, change: mirror.Change) -> None:
-        """Update the index of budgets by namespace from a change in the mirror."""
+        """Update the index of PodDisruptionBudgets by namespace from a watch event."""
         if change.kind != BUDGETS:
             return
         namespace, name = change.key
@@ -47,7 +47,7 @@ class BudgetUpdates:
             del self._budgets[namespace]
 
     def update(self, now: float) -> None:
-        """Re-evaluate the budgets of all gangs in the namespaces where a budget changed or pods were evicted."""
+        """Re-evaluate the PodDisruptionBudgets of all gangs in the namespaces where a budget changed or pods were evicted."""
         evicted, self.core.evicted = self.core.evicted, []
         for pod in evicted:
             self._leaving.setdefault(pod.namespace, set()).add(pod.uid)
@@ -63,12 +63,12 @@ class BudgetUpdates:
                         self.core.registry.look_at(gang, now + patience.RENEW_S)
 
     def follow_progress(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Re-evaluate a gang's budgets, if its namespace has any, after its pods were bound, started or became ready."""
+        """Re-evaluate a gang's PodDisruptionBudgets, if any, after its pods were bound, started or became ready."""
         if gang.workload.identity.namespace in self._budgets:
             self.update_gang(gang, now)
 
     def update_gang(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Evaluate the budgets that cover a running gang, and send any changes to the decision machine."""
+        """Evaluate the PodDisruptionBudgets that cover a running gang, and send any changes to the decision machine."""
         machine = self.core.machine
         namespace = gang.workload.identity.namespace
         budgets = self._corrected.get(namespace) or list(self._budgets.get(namespace, {}).values())
@@ -90,7 +90,7 @@ class BudgetUpdates:
                 self.decide(events.BudgetAllows(key, allowed), now)
 
     def _correct(self, namespace: str) -> None:
-        """Subtract recent evictions from a namespace's budgets, until their status reflects those evictions."""
+        """Subtract recent evictions from a namespace's PodDisruptionBudgets, until their status reflects those evictions."""
         cache, leaving = self.core.cache, self._leaving[namespace]
         there = cache.indexed.in_namespace(namespace)
         budgets = list(self._budgets.get(namespace, {}).values())

@@ -26,7 +26,9 @@ BEHIND_S = 0.5
 
 @dataclass(slots=True, eq=False)
 class OfferSearch:
-    """Schedules the searches for offers at the head of the queue, and status refreshes for the other waiting gangs.
+    """Schedules the searches for offers: preemptions or moves that would let a gang at the head of the queue start.
+
+    It also schedules status refreshes for the other waiting gangs.
 
     Attributes
     ----------
@@ -47,7 +49,7 @@ class OfferSearch:
     _next_at: float = -math.inf
 
     def due(self, core: decision_machine.MachineView) -> float:
-        """Return the time of the next search or status refresh, or infinity."""
+        """Return the time of the next search for helpful preemptions or moves, or status refresh, or infinity."""
         first = max(self._free_at, min((at for _, at in self._waiting(core)), default=math.inf))
         news = len(core.queue.waiting) > LOOKED and self._announced_fleet != _fleet(core)
         return min(first, self._next_at) if news or self._behind else first
@@ -55,9 +57,10 @@ class OfferSearch:
     def turn(
         self, core: decision_machine.MachineView, now: float
     ) -> Iterator[tuple[str, capacity_search.Offer | None]]:
-        """Run at most one search if the rate limit allows, and yield (gang name, offer) for each status to refresh.
+        """Run at most one rate-limited search for a preemption or move that would start a waiting gang (an offer).
 
-        The offer is None if no preemption or move helps, or if the gang is too far back to get a search.
+        Yield (gang name, offer) for each status to refresh. The offer is None if no preemption or move helps, or if the
+        gang is too far back to get a search.
         """
         for name in [name for name in self._asked if name not in core.queue.waiting]:
             del self._asked[name]
@@ -91,16 +94,19 @@ class OfferSearch:
         return ""
 
     def pause(self, now: float) -> None:
-        """Suspend searches for `GAP_S`."""
+        """Suspend for `GAP_S` the searches for preemptions or moves that would start a waiting gang."""
         self._free_at = max(self._free_at, now + GAP_S)
 
     def forget(self) -> None:
-        """Mark all waiting gangs for a new search or refresh. Their messages can change even if capacity does not."""
+        """Mark all waiting gangs for a new preemption search or status refresh.
+
+        Their messages can change even if capacity does not.
+        """
         self._announced_fleet = -1
         self._asked = {name: (-1, at) for name, (_, at) in self._asked.items()}
 
     def _waiting(self, core: decision_machine.MachineView) -> Iterator[tuple[str, float]]:
-        """Yield the gangs at the head of the queue whose last search is outdated, each with the earliest time for the next."""
+        """Yield the first waiting gangs whose preemption search is outdated, each with the earliest time for the next."""
         for _, entry in zip(range(LOOKED), core.queue.in_order(), strict=False):
             asked, at = self._asked.get(entry.gang.name, (-1, -math.inf))
             if asked != _state(core):
@@ -109,7 +115,7 @@ class OfferSearch:
 
 @dataclass(slots=True, eq=False)
 class ImmediateSearch:
-    """Searches for offers without delay, for gangs that are queued only until Kueue's admission check is answered.
+    """Searches at once for preemptions or moves that would start a gang whose Kueue admission check awaits an answer.
 
     These requests come in bursts, so searches may use the time budget (`SHARE`) of the next `AGAIN_S` in advance.
     """
@@ -144,7 +150,7 @@ def _fleet(core: decision_machine.MachineView) -> int:
 
 
 def _state(core: decision_machine.MachineView) -> int:
-    """Return a hash of the inputs of an offer: free capacity, reservations, the head of the queue and possible victims."""
+    """Hash the inputs of a preemption search: free capacity, reservations, the head of the queue and possible victims."""
     starving = core.reservations.starving
     kept = starving and (starving.owner.name, starving.nodes), frozenset(core.reservations.of(Purpose.QUOTA))
     timed = core.next_deadline() if core.calendar.entries else 0.0, len(core.held.past_soft_limit)

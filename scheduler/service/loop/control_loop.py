@@ -77,7 +77,7 @@ RESPAWN_S = patience.RESPAWN_S
 
 
 class IllegalState(AssertionError):
-    """The loop and the machine contradict each other about a gang."""
+    """The control loop and the decision machine, which places gangs, disagree about whether a gang has devices."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,16 +166,16 @@ class ControlLoop:
 
     @property
     def journal(self) -> journals.Journal | decision_machine.Machine:
-        """Return the journal that logs the machine's decisions, or the bare machine if there is no decision log."""
+        """Return the wrapper that logs scheduling decisions, or the bare decision machine if there is no decision log."""
         return self.core.journal
 
     @property
     def machine(self) -> decision_machine.MachineView:
-        """Return the decision machine. Only this loop may send it events."""
+        """Return a read-only view of the decision machine, which queues and places gangs. Only this loop may send it events."""
         return self.core.machine
 
     def begin(self, runs: tuple[run_times.KnownRuns, ...] = ()) -> None:
-        """Create the decision machine and load the current state: unavailable devices, running gangs and foreign usage.
+        """Create the decision machine and load the current state: unavailable devices, running gangs and other pods.
 
         Waiting gangs are queued only in the first iteration, so that existing Kueue reservations are restored before
         them. `runs` has the run times that previous leaders recorded.
@@ -184,7 +184,7 @@ class ControlLoop:
             pass
 
     async def begin_in_steps(self, runs: tuple[run_times.KnownRuns, ...] = ()) -> None:
-        """Run `begin` while yielding to other tasks, so that liveness probes are still answered."""
+        """Load the cluster's state while yielding to other tasks, so that liveness probes are still answered."""
         try:
             for _ in self._beginning(runs):
                 await asyncio.sleep(0)
@@ -288,7 +288,7 @@ class ControlLoop:
         self._turned.set()
 
     async def catch_up(self) -> None:
-        """Process the pod events that the mirror has deferred, and wait up to `TURN_S` for the loop to apply them.
+        """Process the pod events that the watch cache has deferred, and wait up to `TURN_S` for the loop to apply them.
 
         If the extender refused a pod on stale data, kube-scheduler might not retry for minutes.
         """
@@ -440,7 +440,7 @@ class ControlLoop:
             self.offer_search.forget()
 
     def _tick(self, now: float) -> None:
-        """Send the decision machine a `Tick` or `QueueAged` event if the corresponding timer has expired."""
+        """Notify the decision machine that time has passed, if one of its timeouts or a waiting gang's deadline is reached."""
         if self.machine.next_tick() <= now:
             self.core.decide(events.Tick(), now)
         if self.leads and self._aged_at + AGING_S <= now and self._ages_at() <= now:

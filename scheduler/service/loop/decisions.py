@@ -32,7 +32,9 @@ TAKES_CAPACITY = events.Occupied | events.NodeCordoned
 
 @dataclass(eq=False, kw_only=True)
 class Decisions(context.Context):
-    """The life cycle's `Context`, extended with the journal and the executor, which only the control loop may use.
+    """The state for reconciling gangs, plus the means to make, log and carry out scheduling decisions.
+
+    Only the control loop may use the latter.
 
     Attributes
     ----------
@@ -56,7 +58,7 @@ class Decisions(context.Context):
         )
 
     def run(self, step: actions.Step[actions.Result], now: float) -> actions.Result:
-        """Carry out the actions of a step, each before the step goes on, and return its result."""
+        """Run a generator that reconciles a gang, carry out each action that it yields, and return its result."""
         while True:
             try:
                 action = next(step)

@@ -20,7 +20,7 @@ from scheduler.workloads import observed_gangs
 
 @dataclass(slots=True, eq=False)
 class EqualWaiters:
-    """Deduplicates the derivation of identical waiting gangs when a leader starts.
+    """Speeds up a new leader's start by reading only one of several identical waiting gangs from its pods.
 
     Attributes
     ----------
@@ -33,7 +33,7 @@ class EqualWaiters:
     _examples: dict[Hashable, gangs.Gang] = field(default_factory=dict)
 
     def see(self, identity: observed_gangs.Identity) -> list[observed_gangs.ObservedGang]:
-        """Derive and return a gang's stages, or return nothing for a waiting gang that is equivalent to an earlier one."""
+        """Read a workload's gangs from its pods, or return nothing for a waiting gang that is equivalent to an earlier one."""
         ctx = self.ctx
         members = ctx.members(identity.key)
         kind = self._kind(identity, members)

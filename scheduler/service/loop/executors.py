@@ -42,7 +42,7 @@ Overdue = Callable[[Sequence[pods.Pod]], str]
 
 @dataclass(frozen=True, slots=True)
 class WriteResult:
-    """The result of writing a plan.
+    """The result of allocating a gang's claims and ungating its pods.
 
     Attributes
     ----------
@@ -63,7 +63,9 @@ class WriteResult:
 
 @dataclass(eq=False)
 class Executor:
-    """Writes the leader's plans. Reports and evictions are left to `reports`, `pod_reports` and `evictions`.
+    """Allocates claims and ungates pods in background tasks, as the leader has planned.
+
+    Reports and evictions are left to `reports`, `pod_reports` and `evictions`.
 
     Parameters
     ----------
@@ -133,7 +135,7 @@ class Executor:
         self.plan_index.add(plan, key)
 
     def forget(self, plan: plans.Plan) -> None:
-        """Remove a plan's pods and claims from the index, so that they count as foreign usage."""
+        """Remove a plan's pods and claims from the index, so that they count as usage outside Muster's plans."""
         self.plan_index.remove(plan)
 
     def write(

@@ -46,7 +46,7 @@ class GangSync:
         self._waiters = equal_waiters.EqualWaiters(self.core)
 
     def adopt_running(self, now: float) -> None:
-        """Adopt at startup the gangs that already have devices, before any other gang is placed."""
+        """Take over at startup the gangs that already have devices, before any other gang is placed."""
         core = self.core
         for identity in list(core.cache.pending.gangs.values()):
             for workload in map(core.priorities.apply, self._waiters.see(identity)):
@@ -207,7 +207,7 @@ class GangSync:
 
 
 def report_excesses(core: decisions.Decisions, inherited: inherited_claims.ClaimInheritance) -> None:
-    """Record an Event on each pod whose inherited claim keeps its tenant above the quota."""
+    """Record an Event on each pod whose tenant is above its quota because a shared claim passed to it from an ended pod."""
     for excess in inherited.new_excesses():
         subject, text = kubernetes_events.Subject.pod(excess.pod), report_messages.quota_exceeded(excess)
         core.executor.recorder.record(subject, kubernetes_events.Reason.QUOTA_EXCEEDED, text)

@@ -22,7 +22,7 @@ from scheduler.writer.pod_reports import PodReports
 
 @dataclass(slots=True, eq=False)
 class Interpreter:
-    """Hands each action to the part that carries it out. The two callables serve `Decide` and `CountForeignUsage`."""
+    """Carries out the actions that reconciling a gang yields, such as API writes, evictions, reports and timers."""
 
     ctx: Context
     executor: Executor
@@ -119,7 +119,7 @@ class Interpreter:
                 assert_never(task)
 
     def recount(self, namespace: str, planned: Iterable[plans.PlannedPod]) -> None:
-        """Mark planned pods and their claims for re-evaluation in the next update of foreign usage."""
+        """Mark planned pods and their claims for re-evaluation in the next update of usage outside Muster's plans."""
         entries = list(planned)
         for pod in plan_members.pods_of(self.ctx.cache, namespace, entries):
             self.ctx.cache.pending.requeue_pod(pod)

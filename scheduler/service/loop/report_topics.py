@@ -12,7 +12,10 @@ from scheduler.writer import report_channels
 
 
 class Row(NamedTuple):
-    """How a topic is reported. `target` is a function if the topic needs more than a status and an Event."""
+    """How one kind of report about a gang is worded and where it goes.
+
+    `target` is a function if the topic needs more than a status and an Event.
+    """
 
     target: report_channels.Channel | Callable[[Reporter, Report, str], None]
     wording: Callable[[Context, Report], str] = report_messages.as_given
@@ -93,12 +96,12 @@ if _missing := [topic.name for topic in Topic if topic not in ROWS]:
 
 
 def describe(ctx: Context, report: Report) -> str:
-    """Format a report's message."""
+    """Return the text that users read for a report about a gang."""
     return ROWS[report.topic].wording(ctx, report)
 
 
 def deliver(reporter: Reporter, report: Report) -> None:
-    """Format a report's message, and send it to its topic's target."""
+    """Format a report about a gang, and send it where its topic requires, usually to the status and an Event."""
     target, wording = ROWS[report.topic]
     text = wording(reporter.ctx, report)
     if isinstance(target, report_channels.Channel):

@@ -106,7 +106,7 @@ class Reporter:
         )
 
     def update_idle(self) -> bool:
-        """Recompute the grants that gangs hold for missing pods, and return whether they changed."""
+        """Recompute the devices that gangs keep reserved for missing pods, and return whether they changed."""
         before, lacking = self.idle, filter(None, map(self.ctx.registry.gangs.get, self.reports.lacking))
         self.idle = {gang.key: grants for gang in lacking if (grants := gang.idle(self.ctx.running(gang)))}
         self.reports.keep_lacking(self.idle)
@@ -149,10 +149,10 @@ class Reporter:
         self.answers[key] = answer
 
     def drop_answer(self, key: str) -> None:
-        """Discard a gang's queued refusal."""
+        """Discard the refusal that was queued for a gang's Kueue admission check."""
         self.answers.pop(key, None)
 
     def take_answers(self) -> dict[str, reservation_answer.Answer]:
-        """Return the refusals that were queued since the last call."""
+        """Return the refusals for Kueue's admission checks that were queued since the last call."""
         answers, self.answers = self.answers, {}
         return answers

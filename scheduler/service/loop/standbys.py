@@ -23,18 +23,21 @@ AT_ONCE = 50
 
 @dataclass(slots=True, eq=False)
 class Preparation:
-    """Keeps a standby's cache of derived gangs warm. The leader validates each entry, so a stale one only costs time."""
+    """Groups pods into gangs ahead of time on a standby replica, so that a failover is quick.
+
+    The leader validates each entry, so a stale one only costs time.
+    """
 
     core: decisions.Decisions
     _free_at: float = -math.inf
 
     @property
     def next_due(self) -> float:
-        """Return when gangs are derived next; infinite for never."""
+        """Return when the standby next reads changed gangs from their pods, or infinity."""
         return self._free_at if self.core.cache.pending.gangs else math.inf
 
     def step(self, now: float) -> None:
-        """Derive some of the gangs that have changed, if it is time."""
+        """Read some of the changed gangs from their pods to warm the standby's cache, if it is time."""
         core, pending = self.core, self.core.cache.pending
         pending.take_starting()
         if now < self.next_due:
@@ -68,7 +71,10 @@ def take_over(cache: caches.ClusterCache, counted: foreign_usage.ForeignUsage) -
 
 
 def count_plain(core: decisions.Decisions, plain: list[list[events.Occupied]], now: float) -> Iterator[None]:
-    """Send the usage from `take_over` to the decision machine, yielding after each group. The cluster may change meanwhile."""
+    """Send the resource usage of ordinary pods, as a standby counted it, to the decision machine, yielding after each group.
+
+    The cluster may change meanwhile.
+    """
     for group in plain:
         core.decide(core.foreign.inherit(group), now)
         yield

@@ -28,7 +28,7 @@ CROWD = 1000
 
 @dataclass(slots=True, eq=False)
 class UsageUpdates:
-    """Compares the fleet and its usage with what was last reported to the machine."""
+    """Sends changes of nodes, devices and other pods' resource usage to the decision machine, which places gangs."""
 
     cache: caches.ClusterCache
     core: decisions.Decisions
@@ -127,7 +127,10 @@ class UsageUpdates:
         self._report_bound(list(self.cache.pending.moved_pods), now)
 
     def count_crowd(self, now: float) -> Iterator[None]:
-        """Run `update_bound_pods` in batches if there are many pods, yielding in between. The cluster may change meanwhile."""
+        """Report the resource usage of newly bound pods in batches if there are many, yielding in between.
+
+        The cluster may change meanwhile.
+        """
         uids = list(self.cache.pending.moved_pods)
         if len(uids) <= CROWD:
             return
@@ -151,7 +154,7 @@ class UsageUpdates:
             self.core.decide(event, now)
 
     def _is_ours(self, uid: str, pod: pods.Pod) -> bool:
-        """Return whether a pod is not foreign usage, because it is deleted or accounted to a gang."""
+        """Return whether a pod needs no usage entry of its own, because it is deleted or accounted to a gang."""
         planned = self.cache.plans.holders
         if uid in planned or uid not in self.cache.by_uid:
             return True
@@ -160,7 +163,7 @@ class UsageUpdates:
         )
 
     def _changes(self, pod: pods.Pod, ours: bool, now: float) -> Iterator[events.Event]:
-        """Yield the events that update the pod's foreign usage in the decision machine."""
+        """Yield the events that update, in the decision machine, the resource usage of a pod outside Muster's plans."""
         identity = self.cache.gangs.gang_of((pod.namespace, pod.name))
         gang = identity.key if identity is not None and identity.kind != "Pod" else ""
         yield from self.foreign.pod(registry.with_resources(pod, self.cache), ours, self.cache.live, gang)
@@ -210,7 +213,7 @@ class UsageUpdates:
             self.core.decide(event, now)
 
     def _update_volumes(self, changed: Iterable[str], now: float) -> None:
-        """Report the volumes that some nodes have attached beyond those that the machine counts with their pods."""
+        """Report to the decision machine the volumes attached to nodes beyond those already counted with their pods."""
         for node in sorted(changed):
             used, unused = Counter[str](), []
             for driver, there in node_volume_limits.attached(node, self.cache).items():
@@ -222,7 +225,10 @@ class UsageUpdates:
                 self.core.decide(event, now)
 
     def _update_foreign_devices(self, now: float) -> None:
-        """Report the unavailable devices of other drivers. Terminating usage goes first, so that it never appears free."""
+        """Report to the decision machine how many of other DRA drivers' devices new pods can't get.
+
+        Terminating usage goes first, so that it never appears free.
+        """
         ending = foreign_devices.ending(self.cache, self._counted)
         missing = foreign_devices.missing(self.cache, self._counted)
         for event in (*self.foreign.leaving_devices(ending, now), *self.foreign.foreign_devices(missing)):
@@ -232,7 +238,7 @@ class UsageUpdates:
         return any((pod.namespace, ref.claim) in self.cache.claim_index.foreign_claims for ref in pod.claims)
 
     def _counted(self, uid: str) -> tuple[tuple[str, int], ...]:
-        """Return the resources that the machine counts with a pod."""
+        """Return the named resources, such as volume attachments, that the scheduler already counts as used by a pod."""
         gang = self.core.registry.gangs.get(self.cache.plans.holders.get(uid, ""))
         if gang is not None and gang.placement is not None:
             rank, grants = gang.ranked.index(uid) if uid in gang.ranked else math.inf, gang.placement.grants

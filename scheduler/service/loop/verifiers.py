@@ -32,7 +32,7 @@ def silent(subject: kubernetes_events.Subject, reason: kubernetes_events.Reason,
 
 @dataclass(slots=True, eq=False)
 class Verifier:
-    """Reports doubly allocated devices, and devices that lack the ownership taint.
+    """Reports doubly allocated devices, and devices that lack the taint which keeps kube-scheduler from allocating them.
 
     Parameters
     ----------
@@ -70,7 +70,10 @@ class Verifier:
         yield from foreign.conflicts(_closed(twice, self.cache))
 
     def taints(self) -> None:
-        """If published devices have changed, report the devices of Muster's driver that lack the ownership taint."""
+        """If published devices have changed, report the devices of Muster's driver that lack the ownership taint.
+
+        That taint keeps kube-scheduler from allocating them.
+        """
         if not self.owned or not self.cache.pending.take_device_change():
             return
         # Another driver's devices lack the taint unless an administrator has asked for it.
@@ -92,7 +95,7 @@ class Verifier:
             )
 
     def recount(self, nodes: Iterable[str] | None = None) -> None:
-        """Make the next call of `devices` recheck the claims on `nodes` (all by default), whose devices may have changed."""
+        """Make the next check for double allocations cover `nodes` (all by default), whose devices may have changed."""
         self.cache.pending.add_pools(
             self.cache.claim_index.on_pool if nodes is None else self.cache.claim_index.on_pool.keys() & nodes
         )
@@ -140,7 +143,7 @@ def _within(claim: claims.Claim, pool: str) -> claims.Claim:
 def _closed(
     conflicts: Iterable[double_allocation.Conflict], cache: caches.ClusterCache
 ) -> dict[tuple[str, str], snapshots.Grant]:
-    """Return, by node and device name, a grant that blocks the remaining capacity of each conflicting device.
+    """Return, by node and device name, a placeholder allocation that blocks the rest of each doubly allocated device.
 
     Accelerators need none. They are only counted, so a doubly allocated one already counts twice.
     """

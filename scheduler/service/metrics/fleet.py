@@ -100,7 +100,7 @@ def by_state(
     failed_of: Masks | None = None,
     elsewhere: Mapping[str, Masks] | None = None,
 ) -> Counts:
-    """Count GPUs by model and state, shape (M, len(STATES))."""
+    """Count GPUs in an array with one row for each GPU model and one column for each of `STATES`."""
     bits = np.arange(snapshot.topology.width, dtype=np.uint32)
     masks = snapshot.failed_gpus if failed_of is None else failed_of
     failed = (masks[:, None] >> bits & 1).astype(np.bool_)
@@ -157,7 +157,7 @@ def _free_domains(snapshot: snapshots.Snapshot, kinds: Models) -> Iterator[metri
 
 
 def _by_domain(fleet: topologies.Topology, of: NDArray[np.int16], which: NDArray[np.bool_], count: int) -> Counts:
-    """Count GPUs by model and domain, shape (M, V)."""
+    """Count GPUs in an array with one row for each GPU model and one column for each topology domain."""
     per_node = [((of == m) & which).sum(axis=1).astype(np.int64) for m in range(count)]
     return np.array([fleet.tree.sums(counts) for counts in per_node], dtype=np.int64).reshape(
         count, len(fleet.tree.names)

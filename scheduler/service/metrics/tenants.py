@@ -34,7 +34,7 @@ def tenants(core: decision_machine.MachineView) -> Mapping[str, str]:
 def families(
     core: decision_machine.MachineView, tracked: Iterable[tracked_gangs.TrackedGang], now: float
 ) -> Iterator[metrics_core.Metric]:
-    """Yield the gauges of gangs and tenants; `now` is on the machine's clock."""
+    """Yield the Prometheus gauges of gangs and tenants. `now` is on the control loop's clock, not Unix time."""
     called = tenants(core)
     states = Counter(map(gang_statuses.state, tracked))
     rows = ((state.value, states[state]) for state in tracked_gangs.State)

@@ -14,7 +14,7 @@ from scheduler.service.metrics.gauges import gauge
 
 
 class Watches(registry.Collector):
-    """A Prometheus collector for watch events. The mirror calls `heard` for each event.
+    """A Prometheus collector for watch events. The watch cache calls `heard` for each event.
 
     Parameters
     ----------
@@ -63,7 +63,7 @@ class Watches(registry.Collector):
         self._broken.pop(kind, None)
 
     def began(self) -> None:
-        """Clear the recorded interruptions, because a new term starts new watches."""
+        """Clear the recorded interruptions, because a change of leadership starts new watches."""
         self._broken.clear()
 
     def collect(self) -> Iterator[metrics_core.Metric]:

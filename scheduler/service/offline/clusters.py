@@ -22,7 +22,7 @@ class Cluster:
 
 
 def read(listing: listings.Listing) -> Cluster:
-    """Build a `Cluster` from a complete listing, with the default scoring policy."""
+    """Read a cluster's nodes, jobs and usage from a complete list of its API objects, with the default scoring policy."""
     cache, policy = listing.cache, policies.load(policies.DEFAULT)
     cache.look_for(ANY_TAINT)
     with_devices = [pod for pod in cache.store["pods"].values() if jobs.asks_for_devices(pod)]

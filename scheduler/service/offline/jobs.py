@@ -25,7 +25,7 @@ KUEUE_GATES = (well_known.KUEUE_ADMISSION_GATE, well_known.KUEUE_TOPOLOGY_GATE)
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """One stage of a gang that requests devices, whichever scheduler it uses.
+    """A workload that requests devices, or one separately scheduled part of it, whichever scheduler it uses.
 
     Attributes
     ----------
@@ -85,7 +85,10 @@ def has_volumes(cache: caches.ClusterCache) -> bool:
 
 
 class JobReader:
-    """Derives the jobs of a listing. Check `pending.fleet_changed` afterwards, because a job may need more node labels."""
+    """Finds the jobs in a one-time list of a cluster's objects.
+
+    Check `pending.fleet_changed` afterwards, because a job may need more node labels.
+    """
 
     def __init__(self, cache: caches.ClusterCache, compiled: fleet.Compiled) -> None:
         self._cache, self._compiled = cache, compiled
@@ -201,7 +204,7 @@ class JobReader:
                     yield from ((identity, item) for identity in operator.gangs(namespace, name, item))
 
     def _of_templates(self, identity: observed_gangs.Identity, item: JsonObject) -> observed_gangs.ObservedGang | None:
-        """Derive from the pod templates of an owner without pods its first stage that requests devices, or None."""
+        """Predict from the pod templates of an owner without pods its first gang that requests devices, or None."""
         admitted = pod_defaults.applied(item, self._cache.pod_defaults(identity.namespace))
         objects = mirrored_objects.MirroredObjects(
             self._supposed, lambda kind, namespace, name, stored: admitted if stored is item else stored

@@ -22,7 +22,7 @@ LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """An API resource that the mirror reads.
+    """An API resource that the scheduler watches, and that offline tools therefore list.
 
     Attributes
     ----------
@@ -44,7 +44,7 @@ class Resource:
 
     @property
     def store(self) -> str:
-        """Return the name of the first mirror store that the resource fills."""
+        """Return the name of the first collection in the object cache that holds this resource's objects."""
         return self.kinds[0].name
 
     def path(self, version: str) -> str:
@@ -85,16 +85,17 @@ class Listing:
         return self._resources.get((api_version.rpartition("/")[0], _plural(kind)))
 
     def add(self, resource: Resource, version: str, items: Iterable[JsonDict]) -> None:
-        """Load objects into the mirror, possibly mutating them. The resource counts as served even if `items` is empty.
+        """Load objects into the object cache, possibly mutating them.
 
-        Objects that can't be parsed end up in `Mirror.unreadable`.
+        The resource counts as served even if `items` is empty. Objects that can't be parsed end up in
+        `Mirror.unreadable`.
         """
         complete = [self._completed(resource, item) for item in items]
         for kind in self._resources[resource.group, resource.plural].kinds:
             self.cache.store.load(kind, resource.path(version), complete)
 
     def has(self, store: str) -> bool:
-        """Return whether the objects of a store were listed."""
+        """Return whether the kind of API object with this name in the cache was listed."""
         return store in self.cache.store.served
 
     def _read_pod(self, item: JsonDict) -> pods.Pod:

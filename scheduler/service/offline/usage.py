@@ -11,7 +11,7 @@ from scheduler.snapshot import snapshots
 
 
 class Usage:
-    """A decision machine loaded with a listed cluster's usage, and the holder names under which that usage is recorded."""
+    """The resource usage of a listed cluster, loaded into a decision machine with one named entry for each user."""
 
     def __init__(self, cache: caches.ClusterCache, compiled: fleet.Compiled) -> None:
         self._cache, self._foreign = cache, foreign_usage.ForeignUsage()
@@ -20,7 +20,7 @@ class Usage:
             self.machine.handle(event, 0.0)
 
     def holders(self, members: Sequence[pods.Pod]) -> list[str]:
-        """Return the decision machine's holder names for the usage of `members`, except claims shared with other pods."""
+        """Return the names of the usage entries for the pods `members` and their claims, except claims shared with others."""
         uids, foreign = {pod.uid for pod in members}, self._foreign
         named = (self._cache.claim(pod.namespace, ref.claim) for pod in members for ref in pod.claims)
         claims = {claim.uid for claim in named if claim is not None}
@@ -35,7 +35,7 @@ class Usage:
         return sorted((held | {f"pod/{uid}" for uid in uids}) & foreign.reported.keys())
 
     def tainted(self) -> list[str]:
-        """Return the holder names under which the decision machine blocks tainted devices."""
+        """Return the names of the placeholder usage entries that keep tainted devices from being allocated."""
         return [holder for holder in self._foreign.reported if holder.startswith("taint/")]
 
     def _events(self, compiled: fleet.Compiled) -> Iterator[events.Event]:
@@ -60,7 +60,7 @@ class Usage:
 
 
 def _together(several: Sequence[pods.Pod]) -> snapshots.Grant:
-    """Sum the requests of a node's pods without devices into one grant, which is as cheap to process as a single pod."""
+    """Sum the requests of a node's pods without devices into one entry, which is as cheap to process as a single pod."""
     resources = Counter[str]()
     for name, amount in (each for pod in several for each in pod.resources):
         resources[name] += amount

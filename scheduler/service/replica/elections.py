@@ -90,7 +90,7 @@ async def take_part(candidate: Candidate, run: RunTerm) -> None:
 
 
 async def _stand_by(candidate: Candidate, run: RunTerm) -> int:
-    """Run as a standby until this replica acquires the Lease, and return the new term number."""
+    """Run as a standby until this replica acquires the Lease, and return the number of its leadership term."""
     standing = asyncio.create_task(run(0, fenced_client.always), name="standby")
     acquiring = asyncio.create_task(candidate.acquire(), name="election")
     try:

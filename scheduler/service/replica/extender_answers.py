@@ -18,7 +18,7 @@ REMEMBERED = 100_000
 
 @dataclass(slots=True, eq=False)
 class ExtenderAnswers:
-    """Provides the extender's `Answers` object, and rebuilds it when the term or the topology changes.
+    """Caches the object that answers kube-scheduler's extender calls, until leadership or the cluster's topology changes.
 
     Parameters
     ----------
@@ -31,7 +31,7 @@ class ExtenderAnswers:
     _requests: dict[str, requests.PodRequest | None] = field(default_factory=dict)
 
     def current(self) -> answers.Answers | None:
-        """Return the extender's `Answers` for the current snapshot, or None before the first sync."""
+        """Return the object that answers kube-scheduler's extender calls from current state, or None before the first sync."""
         loop = self.loop()
         if loop is None:
             return None
@@ -50,11 +50,11 @@ class ExtenderAnswers:
         return self._answers
 
     def reset(self) -> None:
-        """Discard the cached `Answers` of the previous term."""
+        """Discard the cached object that answers extender calls, after a change of leadership."""
         self._answers = None
 
     def requested(self, pod: extender_messages.Pod) -> requests.PodRequest | None:
-        """Return a pod's request for Muster's devices, or None if it has none or the mirror's copy is stale.
+        """Return a pod's request for Muster's devices, or None if it has none or the cached copy is stale.
 
         For a pod that is not in the mirror, the request is read from its containers' ``nvidia.com/gpu``.
         """
@@ -81,7 +81,7 @@ class ExtenderAnswers:
         return request
 
     def changed(self, cache: caches.ClusterCache, change: mirror.Change) -> None:
-        """Invalidate the cached pod requests that a change in the mirror may affect."""
+        """Invalidate the cached pod requests that a watch event may affect."""
         last = change.after if change.after is not None else change.before
         match change.kind:
             case "classes" | "templates":
@@ -95,7 +95,7 @@ class ExtenderAnswers:
 
 @dataclass(frozen=True, slots=True)
 class PlannedNodes(Mapping[str, str]):
-    """Maps pod UIDs to planned nodes, from this replica's plans or from the pin and allocation that a leader wrote."""
+    """Maps pod UIDs to planned nodes, from this replica's plans or from the node affinity and allocation that a leader wrote."""
 
     loop: control_loop.ControlLoop
 

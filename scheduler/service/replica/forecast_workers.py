@@ -85,7 +85,7 @@ class Worker:
 
 @dataclass(slots=True)
 class Fleet:
-    """Holds the topology that the subprocess received last."""
+    """Holds the cluster topology that the forecast subprocess received last, so that it need not be sent again."""
 
     topology: topologies.Topology | None = None
 

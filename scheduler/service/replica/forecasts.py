@@ -82,7 +82,7 @@ class Forecasts(observers.Listener):
             self._expires = min(self._expires, self.loop.machine.now + QUIET_S)
 
     async def run(self) -> None:
-        """Forecast until cancelled."""
+        """Keep the estimated start times of waiting gangs up to date until cancelled."""
         self._reported = dict.fromkeys(self.loop.executor.writer.records.forecast)
         observer = self.loop.executor.observer
         observer.listeners += (self,)  # only now, so that the inherited queue does not count as arrivals
@@ -170,7 +170,7 @@ class Forecasts(observers.Listener):
         return ending
 
     def _leaving(self) -> dict[str, float]:
-        """Map each terminating holder of foreign usage to the seconds until it is gone, omitting overdue ones."""
+        """Map each terminating pod or claim outside Muster's plans to the seconds until it is gone, omitting stuck ones."""
         foreign, leaving = self.loop.foreign, {}
         for holder in foreign.ending:
             users = filter(None, map(self.loop.cache.pod_of, foreign.users_of(holder)))

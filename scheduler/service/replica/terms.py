@@ -126,7 +126,7 @@ class Term:
                 yield loop
 
     async def _caught_up(self) -> mirror.Mirror:
-        """Return the mirror once it reflects all writes so far. A standby's mirror catches up, and a new mirror lists."""
+        """Return the watch cache once it reflects all writes so far. A standby's cache catches up, and a new one lists."""
         store = self.cache.store
         store.invalidate()
         async with _running(store.run(), "mirror"):

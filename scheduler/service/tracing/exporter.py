@@ -44,7 +44,7 @@ class Tracing:
 
 
 def begin(endpoint: str, identity: str, registry: prometheus_client.CollectorRegistry) -> Tracing:
-    """Start to export.
+    """Start exporting OpenTelemetry traces.
 
     Parameters
     ----------

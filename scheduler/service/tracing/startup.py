@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 def begin(
     endpoint: str, identity: str, registry: prometheus_client.CollectorRegistry, environment: Mapping[str, str]
 ) -> "exporter.Tracing | None":
-    """Start to export, None if no endpoint is set.
+    """Start exporting OpenTelemetry traces and return the exporter, or None if no endpoint is set.
 
     Raises
     ------

@@ -149,7 +149,7 @@ class RefusedNodes:
                 self.learn(gang, (pod.uid,), now)
 
     def is_first_disorder(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
-        """Record that kube-scheduler tried the gang's unpinned pods out of order, and return whether it is the first time.
+        """Record that kube-scheduler tried the gang's pods out of the planned order, and return whether it is the first time.
 
         The same may happen to their replacements.
         """
@@ -178,7 +178,7 @@ class RefusedNodes:
         self._held_back[_key(gang.workload)] = now + FORGET_S
 
     def mark_ungated(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Undo `hold_back` now that the gang's pods were ungated, so that it may preempt again."""
+        """Allow the gang to preempt again, now that its pods could be ungated."""
         self._held_back.pop(_key(gang.workload), None)
 
     def _spares_until(self, key: str) -> float:
@@ -228,7 +228,7 @@ class RefusedNodes:
         return self._closed(_key(workload), now)
 
     def has_learned(self, workload: observed_gangs.ObservedGang, now: float) -> bool:
-        """Return whether an earlier refusal still restricts the gang's placement."""
+        """Return whether an earlier refusal by kube-scheduler or a kubelet still restricts the gang's placement."""
         return bool(self.closed(workload, now)) or self._is_apart(_key(workload), now)
 
     def restrictions(self, workload: observed_gangs.ObservedGang, now: float) -> tuple[tuple[Cause, ...], float]:

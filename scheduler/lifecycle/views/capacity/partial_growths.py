@@ -75,14 +75,20 @@ def contested(
 
 
 def _is_grouped(seen: observed_gangs.ObservedGang) -> bool:
-    """Return whether new pods can only join all at once, because of assigned domains or segments of a non-elastic owner."""
+    """Return whether a gang's new pods can only join all at once.
+
+    That is so if they have preassigned domains, or if a non-elastic owner splits them into fixed-size groups.
+    """
     assert seen.gang is not None
     rigid = operators.of(seen.identity).whole_roles and not seen.gang.min_member
     return any(role.places or (rigid and _has_segments(role)) for role in seen.gang.roles)
 
 
 def _has_segments(role: gangs.Role) -> bool:
-    """Return whether a role has segments, other than the one by which a PodGroup starts with its minimum or not at all."""
+    """Return whether a role is split into fixed-size groups of pods (segments) that are each placed together.
+
+    One group of the whole role without a topology level does not count: it only makes a PodGroup start all or nothing.
+    """
     return role.segment not in (None, gangs.Segment(role.count, roles.ANYWHERE))
 
 

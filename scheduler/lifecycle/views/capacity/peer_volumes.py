@@ -51,11 +51,12 @@ class _Nodes:
 
 
 def reached(pod: pods.Pod, peers: Iterable[pods.Pod], cache: caches.ClusterCache) -> tuple[tuple[str, ...], str] | None:
-    """Return the nodes for `pod` at which the most peers can join it, and one such peer's name. None means any node.
+    """Return the nodes for `pod` at which the most peers can join it, and one such peer's name.
 
-    The nodes are empty if most peers have their volumes in a domain that currently has no node. A peer is ignored if it
-    can't run anyway, because of a selector, a claim, or the single node of its volume. If `pod` has a bound volume, a
-    peer counts only if its nodes are a proper subset of the pod's, so that no two pods wait for each other.
+    None means any node. Peers are pods with volumes that must be co-located with `pod`. The nodes are empty if most
+    peers have their volumes in a domain that currently has no node. A peer is ignored if it can't run anyway, because
+    of a selector, a claim, or the single node of its volume. If `pod` has a bound volume, a peer counts only if its
+    nodes are a proper subset of the pod's, so that no two pods wait for each other.
     """
     tied: dict[tuple[volumes.Terms, volumes.Terms, tuple[str, ...]], list[str]] = defaultdict(list)
     for other in peers:
@@ -112,7 +113,7 @@ def _usable(pod: pods.Pod, places: volumes.Terms) -> volumes.Terms:
 
 
 def _may_come(usable: volumes.Terms, own: volumes.Terms) -> bool:
-    """Return whether a new node could suit both a peer and the first pod."""
+    """Return whether a new node could suit both the first pod and a pod that must be co-located with it."""
     return any(
         not _names_node(term) and not volume_binding.exclude(term, (*term, *other))
         for term, other in itertools.product(usable, own or ((),))

@@ -33,7 +33,7 @@ def is_needed(
     own: Sequence[snapshots.Grant],
     idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
 ) -> bool:
-    """Return whether a waiting gang needs the idle grants `own` of `holder`.
+    """Return whether a waiting gang needs the unused allocations `own` of the gang `holder`.
 
     That gang must be allowed to evict `holder`, fit only once the `idle` grants are freed, and then use a node of
     `own`.
@@ -47,7 +47,7 @@ def needed_nodes(
     own: Sequence[snapshots.Grant],
     idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
 ) -> set[int]:
-    """Return the nodes of the `own` grants that the smallest waiting gang which needs them would use. See `is_needed`."""
+    """Return the nodes of the unused allocations `own` that the smallest waiting gang which needs them would use."""
 
     def nodes(gang: gangs.Gang, kept: replacements.Kept, freed: Sequence[snapshots.Grant]) -> set[int]:
         entry = machine.queue.waiting.get(gang.name)
@@ -75,7 +75,7 @@ def _may_evict(gang: gangs.Gang, holder: gangs.Gang) -> bool:
 
 
 def _lacking(machine: decision_machine.MachineView, holder: str) -> Iterator[tuple[gangs.Gang, replacements.Kept]]:
-    """Yield the other gangs that have quota but wait for capacity, each with the grants of its running pods."""
+    """Yield the other gangs that have quota but wait for capacity, each with the allocations of its running pods."""
     yield from ((entry.gang, {}) for entry in machine.queue.waiting.values() if machine.ledger.allows(entry.gang))
     for name, short in machine.reservations.of(Purpose.MISSING_PODS).items():
         if name != holder and name in machine.held:

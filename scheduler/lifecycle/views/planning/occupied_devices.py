@@ -83,7 +83,7 @@ def _milli(rows: Iterable[claims.Allocation], device: str) -> int:
 
 
 def users(cache: caches.ClusterCache, holding: list[Holder]) -> list[pods.Pod]:
-    """Return the existing pods that use the given holders' devices."""
+    """Return the existing pods that use the devices of the given claims or device plugin allocations."""
     several = (cache.gangs.users(holder.claim) if holder.claim else (holder.key,) for holder in holding)
     keys = dict.fromkeys(key for own in several for key in own)
     return [pod for pod in map(cache.pod, keys) if pod is not None]

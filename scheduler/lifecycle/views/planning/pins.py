@@ -25,12 +25,12 @@ kube-scheduler filters every node for an unpinned pod, and it filters this many 
 
 @dataclass(slots=True, eq=False)
 class Pins:
-    """Decides which standalone pods are ungated without being pinned to their node."""
+    """Decides which standalone pods are ungated without a required node affinity (a pin) for their planned node."""
 
     cache: caches.ClusterCache
 
     def loosened(self, plan: plans.Plan, workload: observed_gangs.ObservedGang, full: Container[str]) -> plans.Plan:
-        """Return the plan without the node pin if it is for a standalone pod that is better off unpinned.
+        """Return the plan without the required node affinity (the pin) if its standalone pod is better off without one.
 
         The pin stays on `full` nodes. kube-scheduler must preempt there, and would deallocate the claim first.
         """
@@ -39,7 +39,7 @@ class Pins:
         return replace(plan, pods=(replace(plan.pods[0], pinned=False),))
 
     def _needs_none(self, pod: pods.Pod) -> bool:
-        """Return whether a node pin would harm the pod, and its claim alone leads it to the planned node.
+        """Return whether a required node affinity would harm the pod, and its claim alone leads it to the planned node.
 
         kube-scheduler may bind replicas out of the planned order, and would refuse one whose topology spread depends on
         that order. Such replicas keep their pin unless they opt out.
@@ -51,7 +51,7 @@ class Pins:
 
 
 def is_displaced(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-    """Return whether an ungated, unpinned pod is pending and its claim has lost the allocation that Muster wrote.
+    """Return whether a pod that was ungated without a node affinity is pending, and its claim has lost Muster's allocation.
 
     A claim without Muster's annotation is allocated by kube-scheduler, or the mirror has not seen the writes yet. But a
     pod that Muster ungated did have devices, so if its claim is in no plan, the claim was recreated.

@@ -81,7 +81,7 @@ def build(
 def _assigned(
     view: gang_views.GangView, pod: pods.Pod, node: str, grant: snapshots.Grant, held: Collection[str]
 ) -> tuple[plans.PlannedClaim, ...]:
-    """Distribute the devices of a grant over the pod's claims."""
+    """Distribute the devices chosen for a pod over its claims."""
     machine = view.cache.live.machine(node)
     if machine is None:
         raise Unplannable(f"pod {pod.key}: node {node} has left the cluster")

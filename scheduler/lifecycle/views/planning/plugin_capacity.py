@@ -85,7 +85,7 @@ def _shortages(
 
 
 def _is_leaving(cache: caches.ClusterCache, pod: pods.Pod) -> bool:
-    """Return whether a pod terminates, or is about to: the mirror sees an eviction only after the decision."""
+    """Return whether a pod terminates, or is about to: the watch cache sees an eviction only after the decision."""
     dropped = pod.ungated and pod.uid not in cache.plans.planned
     return bool(pod.deleting or pod.evicted or dropped) or pod.uid in cache.plans.leaving
 
