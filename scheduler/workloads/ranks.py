@@ -91,7 +91,7 @@ def as_ungated(
 def kept(stages: Sequence[observed_gangs.ObservedGang]) -> list[observed_gangs.ObservedGang]:
     """Renumber a workload's gangs that share a rank sequence, so that pods keep the ranks they were ungated with.
 
-    If a new pod's rank is taken, it gets the nominal rank of the pod that holds it, and so on. The result is unused,
+    If a new pod's rank is taken, it gets the nominal rank of the pod that holds it, and so on. That rank is free,
     does not depend on other new pods, and gives a replacement the rank of the lost pod.
     """
     members = [member for stage in stages for member in stage.members]
