@@ -151,7 +151,6 @@ async def live_run(team: teams.Team) -> None:
     await team.empty()
 
 
-@pytest.mark.proof
 @pytest.mark.timeout(600)
 async def test_the_simulator_decides_what_a_live_run_did(team: teams.Team, logged: Path, tmp_path: Path) -> None:
     await live_run(team)
