@@ -3,6 +3,7 @@
 Such a gang belongs to a subclass until its next transition, so that other gangs pay nothing for this.
 """
 
+import copy
 import functools
 import sys
 from collections.abc import Callable
@@ -42,7 +43,15 @@ def _assign(gang: Any, state: Any) -> None:
 
 
 def assignable(init: Callable[..., None]) -> Callable[..., None]:
-    """Give `TrackedGang.state` a setter, and return the class's constructor unchanged."""
+    """Give `TrackedGang.state` a setter, and keep the result of `dataclasses.replace` apart from its original."""
     owner = sys.modules[init.__module__].TrackedGang
     owner.state = owner.state.setter(_assign)
-    return init
+
+    @functools.wraps(init)
+    def call(*args: Any, **kwargs: Any) -> None:
+        if "_verdict" in kwargs:  # only `replace` passes it
+            for part in ("phase", "binding", "startup", "recovery", "status", "_timers"):  # these hold former fields
+                kwargs[part] = copy.copy(kwargs[part])
+        init(*args, **kwargs)
+
+    return call

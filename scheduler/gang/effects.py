@@ -19,6 +19,8 @@ class Eviction(Enum):
     rule: EvictionRule
 
     def __new__(cls, code: str, rule: EvictionRule) -> "Eviction":
+        if not rule.requeues and code != "TimeLimitExceeded":
+            raise ValueError(f"eviction {code}: requeues=False works only for the time limit; write a hold instead")
         reason = object.__new__(cls)
         reason._value_, reason.rule = code, rule
         return reason

@@ -29,8 +29,10 @@ class EvictionRule:
         Whether the eviction waits while a PodDisruptionBudget protects the first pod. Otherwise the pods are deleted.
     uses_budget : bool
         Whether single pods count against their budgets from the decision on. The pods of a whole gang always do.
+        Only pods that count are in `Context.victims`.
     requeues : bool
         Whether a job may start again. If not, `holds.exceeded_limits` keeps it out until its time limit is raised.
+        No other reason has such a hold, so only the time limit may set this to False.
     chosen : bool
         Whether the victim is selected among several candidates, by least lost work.
     preempts : bool

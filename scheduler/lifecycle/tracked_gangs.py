@@ -230,9 +230,9 @@ class TrackedGang:
     backs_off: bool = field(default=False, init=False)
     late_since: float | None = field(default=None, init=False)
     spared: bool = field(default=False, init=False)
-    _verdict: State = field(default=State.NEW, init=False)
-    _ungating: bool = field(default=False, init=False)
-    _timers: dict[str, float] = field(default_factory=dict, init=False)
+    _verdict: State = State.NEW
+    _ungating: bool = False
+    _timers: dict[str, float] = field(default_factory=dict)
 
     @property
     def key(self) -> str:

@@ -1,7 +1,7 @@
 """Fills in the Event messages of the table `effects.Eviction`."""
 
 import string
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
 from scheduler.gang import effects
@@ -96,3 +96,22 @@ PLACEHOLDERS: dict[str, Callable[[EvictionFacts], str]] = {
     "claim_replaced": lambda facts: report_messages.claim_replaced(list(facts.pods)),
 }
 """What the messages of an `EvictionRule` may contain in braces."""
+
+
+def _check_message(code: str, template: str, allowed: Collection[str]) -> None:
+    try:
+        template.format_map(dict.fromkeys(allowed, ""))
+    except (LookupError, AttributeError, TypeError, ValueError) as error:
+        known = ", ".join(sorted(allowed))
+        raise ValueError(f"eviction {code}: cannot fill in {template!r} ({error}); use only {known}") from error
+
+
+def _check_messages() -> None:
+    """Refuse at import a message that would otherwise stop the control loop at the first eviction."""
+    for reason in effects.Eviction:
+        rule = reason.rule
+        _check_message(reason.value, rule.gang_message, PLACEHOLDERS)
+        _check_message(reason.value, rule.pods_message, ("names", "why") if rule.untracked else PLACEHOLDERS)
+
+
+_check_messages()

@@ -2,11 +2,12 @@
 
 import asyncio
 import copy
+import dataclasses
 from unittest import mock
 
 import pytest
 
-from scheduler.cluster import fleet
+from scheduler.cluster import caches, fleet
 from scheduler.kueue import reservations
 from scheduler.lifecycle import gang_registry, patience, tracked_gangs
 from scheduler.lifecycle.phases import gang_ends, missing_pods
@@ -87,3 +88,22 @@ def test_a_planner_takes_its_check_afterwards():
     cache.present.side_effect = [["a flavor"], []]
     reservations.Reservations(cache).listen(check)
     check.changed.assert_called_once_with("a flavor")
+
+
+@pytest.mark.parametrize("state", [tracked_gangs.State.WAITING, tracked_gangs.State.REJECTED])
+def test_replace_keeps_the_former_fields_of_a_gang_and_leaves_the_original_alone(state):
+    gang = tracked_gangs.TrackedGang(WORKLOAD, state=state, said="before", driverless_since=3.0)
+    other = dataclasses.replace(gang, said="after")
+    assert (other.state, other.said, other.driverless_since) == (state, "after", 3.0)
+    assert dataclasses.replace(gang, state=tracked_gangs.State.NEW).state is tracked_gangs.State.NEW
+    assert (gang.state, gang.said) == (state, "before")
+
+
+@pytest.mark.parametrize("flag", ["fleet_changed", "devices_changed", "foreign_changed"])
+def test_a_shallow_copy_of_a_world_has_its_own_flags(flag):
+    world = caches.World(None)
+    other = copy.copy(world)
+    setattr(other, flag, False)
+    assert (getattr(world, flag), getattr(other, flag)) == (True, False)
+    assert other.store is world.store
+    assert other.moved_pods is world.moved_pods

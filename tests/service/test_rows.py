@@ -34,3 +34,24 @@ def test_a_topic_without_a_row_is_an_error(monkeypatch):
     monkeypatch.setattr(reports, "Topic", enum.Enum("Topic", [*reports.Topic.__members__, "FORGOTTEN"]))
     with pytest.raises(LookupError, match="FORGOTTEN"):
         runpy.run_path(report_topics.__file__)
+
+
+def test_only_the_time_limit_may_keep_a_job_out_of_the_queue():
+    with pytest.raises(ValueError, match="PodHung: requeues=False"):
+        effects.Eviction._new_member_(effects.Eviction, "PodHung", effects.EvictionRule("it hangs", requeues=False))
+
+
+@pytest.mark.parametrize(
+    "columns",
+    [
+        {"gang_message": "{typo}"},
+        {"pods_message": "{typo}"},
+        {"pods_message": "{}"},
+        {"pods_message": "{why"},
+        {"pods_message": "{nodes}", "untracked": True},
+    ],
+)
+def test_a_message_that_cannot_be_filled_in_is_an_error_at_import(monkeypatch, columns):
+    monkeypatch.setattr(effects.Eviction.NOT_BOUND, "rule", effects.EvictionRule("it hangs", **columns))
+    with pytest.raises(ValueError, match="NotBound: cannot fill in"):
+        runpy.run_path(eviction_messages.__file__)

@@ -65,6 +65,8 @@ class Record(NamedTuple):
 
 EMPTY = Record()
 
+_POSITIONS = {key: position for position, key in enumerate(Record._fields)}
+
 INDEXED = ("back_off", "hidden", "broken_budgets", "cover", "claimed_share")
 """The fields that few gangs have. An index finds those gangs without a scan, in the order in which they got a value."""
 
@@ -96,7 +98,11 @@ class GangMemory:
 
     def _set(self, name: str, key: str, value: Any) -> None:
         """Change one field of a gang's scheduling history, and update the index of the gangs that have the field set."""
-        record = self._records[name] = self.of(name)._replace(**{key: value})
+        values, position = list(self._records.get(name, EMPTY)), _POSITIONS[key]
+        if values[position] is value:
+            return
+        values[position] = value  # `_replace` is too slow for every submission
+        record = self._records[name] = Record._make(values)
         if record == EMPTY:
             del self._records[name]
         if (index := self._indexes.get(key)) is None:

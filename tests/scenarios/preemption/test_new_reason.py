@@ -45,6 +45,8 @@ def test_a_new_reason_evicts_and_is_reported_in_its_own_words(tmp_path, monkeypa
         assert (cluster.made["train"], scenarios.count_running(cluster, "train")) == (2 + deleted, 2)
         assert "a pod has hung for ten minutes" in scenarios.last_event(cluster, "train", event)
         assert not scenarios.last_event(cluster, "train", "GangNotBound")
+        metrics = cluster.home.scheduler.meters.registry
+        assert metrics.get_sample_value("muster_evictions_total", {"reason": "PodHung"}) == (None if arguments else 1)
 
     add_example(tmp_path, monkeypatch, arguments)
     scenarios.run(tmp_path, monkeypatch, play)
