@@ -22,7 +22,7 @@ LOCKS := requirements/dev.txt $(shell command -v gcc cc clang >/dev/null 2>&1 ||
 UV := $(shell uv --version >/dev/null 2>&1 && command -v uv)
 
 .PHONY: help setup demo check test test-ci test-all test-cluster durations test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-assess bench-gateway bench-rivals bench-churn gateway-demo envoy-gateway test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests reference docs release clean
-.PHONY: stages stage-lint stage-arch stage-types stage-collection stage-released stage-quick-computing stage-quick-waiting stage-computing stage-waiting stage-installation stage-testbed
+.PHONY: stages stage-lint stage-arch stage-types stage-collection stage-parts stage-released stage-quick-computing stage-quick-waiting stage-computing stage-waiting stage-installation stage-testbed
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-17s %s\n", $$1, $$2}'
@@ -64,15 +64,17 @@ test-fast: stages ## the tests of `make test`, without lint and types
 # tests/stages.py gives each test one tier and one stage. Several targets in one command share their stages.
 TIERS.test := quick
 TIERS.test-fast := quick
+TIERS.stage-quick-computing := quick
+TIERS.stage-quick-waiting := quick
 TIERS.test-ci := ci
 TIERS.test-cluster := ci long
 TIERS.test-all := quick ci long
 TIERS := $(or $(sort $(foreach goal,$(MAKECMDGOALS),$(TIERS.$(goal)))),$(TIERS.test-all))
 STATIC := $(if $(ONLY),,$(if $(filter test test-all,$(MAKECMDGOALS)),lint arch types))
 STAGES := $(STATIC) collection computing waiting released $(if $(filter-out quick,$(TIERS)),testbed installation)
-FOLDERS := $(or $(ONLY:/=),scheduler simulator dra_driver muster_gateway tests)
+FOLDERS := $(or $(patsubst $(CURDIR)/%,%,$(abspath $(ONLY))),scheduler simulator dra_driver muster_gateway tests)
 RELEASED := $(if $(filter tests,$(FOLDERS)),tests/released,$(filter tests/released%,$(FOLDERS)))
-PARTS := $(if $(filter-out quick,$(TIERS)),parts)
+PARTS := $(if $(filter-out quick,$(TIERS)),stage-parts)
 KERNELS := $(if $(filter long,$(TIERS)),$(if $(filter tests tests/simulator% tests/bench%,$(FOLDERS)),kernels))
 
 # Each stage records its result instead of failing, so that one failure hides no later stage.
@@ -86,9 +88,11 @@ stages: $(STAMP)
 
 name = $(@:stage-%=%)
 PYTEST = $(BIN)/python -m pytest -q -rfEs --continue-on-collection-errors $(addprefix --tier=,$(TIERS))
-PYTEST_FOLDERS = $(PYTEST) -p tests.without_compat --stage-files=build/stages $(filter-out tests/released%,$(FOLDERS))
+PYTEST_FOLDERS = $(PYTEST) -p tests.without_compat -p tests.stages --stage-files=build/stages $(filter-out tests/released%,$(FOLDERS))
 # A stage imports only the files that stage-collection has listed for it, and does not start if there are none.
-pytest_stage = { test ! -s build/stages/$(name).files || $(2) $(PYTEST_FOLDERS) --stage=$(name) --junitxml=build/junit/$(name).xml $(1) $(PYTEST_FLAGS); }
+pytest_stage = if test "$$(wc -l <build/stages/$(name).files)" -eq 0; then echo "no tests"; else $(2) $(PYTEST_FOLDERS) --stage=$(name) --junitxml=build/junit/$(name).xml $(1) $(PYTEST_FLAGS); fi
+# pytest exits with 5 if the folders have no test of the tiers.
+OR_EMPTY = || { test $$? = 5 && echo "no tests"; }
 record = echo "$$(test $$code = 0 && echo passed || echo FAILED) in $$SECONDS s" >build/stages/$(name).result; exit $(if $(RECORD_ONLY),0,$$code)
 # One stage at a time prints as it goes; those beside it print their output in one piece, when they end.
 shown = mkdir -p build/stages; printf '\n== %s\n' $(name); $(1) 2>&1 | tee build/stages/$(name).log; code=$${PIPESTATUS[0]}; $(record)
@@ -102,8 +106,11 @@ stage-types: $(STAMP)
 	@$(call aside,nice $(BIN)/mypy)
 
 stage-collection: $(STAMP)
-	@mkdir -p build/stages && rm -f build/stages/*.files
-	@$(call aside,$(if $(filter-out tests/released%,$(FOLDERS)),$(PYTEST_FOLDERS) --collect-only -q | sed '/\.py: [0-9]*$$/d',true))
+	@mkdir -p build/stages && for name in computing waiting testbed installation parts; do : >build/stages/$$name.files; done
+	@$(call aside,$(if $(filter-out tests/released%,$(FOLDERS)),$(PYTEST_FOLDERS) --collect-only -q | sed '/\.py: [0-9]*$$/d' $(OR_EMPTY),true))
+
+stage-parts: stage-collection
+	@test ! -s build/stages/parts.files || $(MAKE) --no-print-directory parts
 
 stage-computing: stage-collection $(KERNELS)
 	@$(call shown,$(call pytest_stage,-n 2 --dist worksteal --timeout 1800,nice))
@@ -114,17 +121,16 @@ stage-waiting: stage-collection $(KERNELS) $(PARTS)
 
 # This is the only stage that loads the wrappers of scheduler/compat.
 stage-released: stage-collection $(KERNELS)
-	@$(call aside,$(if $(RELEASED),$(PYTEST) --junitxml=build/junit/$(name).xml $(RELEASED),true))
+	@$(call aside,$(if $(RELEASED),$(PYTEST) --junitxml=build/junit/$(name).xml $(RELEASED) $(PYTEST_FLAGS) $(OR_EMPTY),echo "no tests"))
 
-stage-installation: stage-collection parts
+stage-installation: stage-collection stage-parts
 	@$(call aside,$(call pytest_stage,-s))
 
 # Real clusters have leases and time limits of their own, so they start after the other stage that needs the processor on time.
-stage-testbed: stage-collection parts $(filter stage-waiting,$(MAKECMDGOALS))
+stage-testbed: stage-collection stage-parts $(filter stage-waiting,$(MAKECMDGOALS))
 	@$(call aside,$(call pytest_stage,-n 3 --dist loadgroup))
 
-stage-quick-computing stage-quick-waiting:
-	@$(MAKE) --no-print-directory $(subst quick-,,$@) TIERS=quick
+stage-quick-computing stage-quick-waiting: stage-quick-%: stage-%
 
 durations: $(STAMP) ## after a run of the tests: update the list of those that are too slow for `make test`
 	$(BIN)/python -m tests.durations $(wildcard $(foreach name,computing waiting released,build/junit/$(name).xml))
@@ -140,8 +146,8 @@ nightly: $(STAMP) ## `make test-all` with 2,000 new random examples for every pr
 	HYPOTHESIS_PROFILE=nightly $(MAKE) test-all PYTEST_FLAGS="--timeout 7200"
 	$(MAKE) test-live
 
-test-live: $(STAMP) ## the end-to-end tests alone, on the newest Kubernetes and the oldest, and with each branch of the GPU driver
-	MUSTER_TESTBED_REQUIRED=1 MUSTER_FLOOR=1 MUSTER_ROUNDS=200 $(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/live tests/driver/publish/test_first_fit_live.py tests/driver/on_nodes/test_limits.py tests/driver/on_nodes/test_every_branch.py
+test-live: $(STAMP) ## the end-to-end tests alone, on the newest Kubernetes and the oldest, under larger loads
+	MUSTER_TESTBED_REQUIRED=1 MUSTER_FLOOR=1 MUSTER_ROUNDS=200 $(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/live tests/driver/publish/test_first_fit_live.py tests/driver/on_nodes/test_limits.py
 
 test-install: $(STAMP) ## images, chart and first gang on real kubelets, then upgrade, rollback and uninstall; needs buildah and mmdebstrap
 	$(BIN)/python -m pytest -q -rs -s -m installation tests/installation tests/installation_on_nodes

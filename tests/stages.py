@@ -31,6 +31,7 @@ REAL_TIME = (
     "simulator/test_workers.py",
 )
 """The exceptions in those folders: they wait for other processes, or for real time to pass."""
+ON_REAL_PARTS = ("external", "testbed", "installation")
 EXTERNAL_FIXTURES = {"page", "traces"}
 
 
@@ -47,7 +48,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def tier_of(item: pytest.Item) -> str:
     marks = {mark.name for mark in item.iter_markers()}
-    if not marks & {"slow", "external", "testbed", "installation"}:
+    if not marks & {"slow", *ON_REAL_PARTS}:
         return "quick"
     return "ci" if marks & {"proof", "regression"} else "long"
 
@@ -80,9 +81,10 @@ def _listed(file: Path) -> frozenset[Path]:
 
 def pytest_collection_finish(session: pytest.Session) -> None:
     if session.config.getoption("--collect-only") and (folder := session.config.getoption("--stage-files")):
-        files = sorted({(stage_of(item), item.path) for item in session.items})
-        for stage in STAGES:
-            (folder / f"{stage}.files").write_text("".join(f"{path}\n" for each, path in files if each == stage))
+        files = {(stage_of(item), item.path) for item in session.items}
+        files |= {("parts", item.path) for item in session.items if any(map(item.get_closest_marker, ON_REAL_PARTS))}
+        for name in (*STAGES, "parts"):
+            (folder / f"{name}.files").write_text("".join(f"{path}\n" for each, path in sorted(files) if each == name))
 
 
 @pytest.hookimpl(tryfirst=True)  # before marks select tests, and groups distribute them

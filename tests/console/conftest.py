@@ -7,13 +7,14 @@ import pytest
 
 from tests.console import browser
 from tests.support import live
+from tests.testbed import fixtures
 from tests.testbed.machine import ports
 
 
 @pytest.fixture
 async def page() -> AsyncIterator[browser.Page]:
     if not browser.program():
-        pytest.skip("no Chromium: install it, or name it by MUSTER_CHROMIUM")
+        fixtures.missing("no Chromium: install it, or name it by MUSTER_CHROMIUM")
     async with browser.opened() as page:
         await page.resize(1400, 900)
         yield page

@@ -266,6 +266,7 @@ ARRIVALS = strategies.lists(
 )
 
 
+@pytest.mark.regression
 @pytest.mark.parametrize("mode", ["fifo", "skip", "easy", "quick"])
 @settings(max_examples=40, deadline=None)
 @given(arrivals=ARRIVALS)

@@ -30,6 +30,7 @@ def given(
     return device_choice.grants(snapshot, wanted, 0, count, rule)
 
 
+@pytest.mark.proof
 def test_best_subset_takes_a_bridged_pair_where_first_fit_breaks_two() -> None:
     bridged = shape("a100-pcie-pairs")
     (ours,) = given("a100-pcie-pairs", gpus=2, taken=0b0001)

@@ -70,6 +70,7 @@ def test_a_log_with_selectors_taints_and_given_places_replays(tmp_path: Path, se
     assert replayed.difference is None and replayed.starts > 0 and replayed.refusals > 0
 
 
+@pytest.mark.proof
 @pytest.mark.parametrize("seed", range(8))
 def test_any_log_replays(tmp_path: Path, seed: int) -> None:
     written = run(tmp_path, seed)

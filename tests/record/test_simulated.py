@@ -62,6 +62,7 @@ async def logged(tmp_path: Path, gangs: int, pause_s: float = 0.0) -> arrivals.L
     return arrivals.read(tmp_path / "audit")
 
 
+@pytest.mark.proof
 async def test_the_simulator_decides_what_a_live_run_did(tmp_path: Path) -> None:
     log = await logged(tmp_path, GANGS)
     assert arrivals.simulated(log, log.machine.scoring) == log.decided()

@@ -43,7 +43,12 @@ def require(real_nodes: bool) -> None:
 
     if lacking := doctor.lacking(real_nodes):
         reason = "; ".join(f"{check.what}: {check.remedy}" for check in lacking)
-        (pytest.fail if REQUIRED else pytest.skip)(f"no testbed here: {reason}")
+        missing(f"no testbed here: {reason}")
+
+
+def missing(reason: str) -> None:
+    """Skip a test that lacks a prerequisite, or fail it where the testbed is required."""
+    (pytest.fail if REQUIRED else pytest.skip)(reason)
 
 
 @pytest.fixture(scope="session")

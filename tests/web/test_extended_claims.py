@@ -46,6 +46,7 @@ def devices_of(spec, part):
     strategies.lists(strategies.integers(0, 8), min_size=1, max_size=4),
     strategies.lists(strategies.tuples(strategies.integers(0, 12), strategies.booleans()), max_size=3),
 )
+@pytest.mark.proof
 def test_each_container_sees_as_many_devices_as_it_asked_for(main, initial):
     spec = {
         "containers": [container(gpus) for gpus in main],

@@ -145,6 +145,7 @@ async def test_an_instance_that_another_owner_makes_in_the_same_place_after_a_re
     assert rig.instances() == [foreign]
 
 
+@pytest.mark.proof
 @pytest.mark.parametrize("decision", [PLUGIN, ownership.UNOBSERVED])
 @pytest.mark.parametrize("lost", [False, True])
 async def test_standing_by_it_keeps_its_claims_takes_no_new_one_and_changes_nothing(rig, decision, lost):

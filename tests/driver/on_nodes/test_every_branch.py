@@ -5,7 +5,6 @@ The newest branch is also that of all other tests on real nodes. With ``MUSTER_R
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -18,13 +17,12 @@ from tests.testbed import clusters, fixtures
 
 ISLAND = f"{live.DRIVER}/nvlinkIsland"
 INDEX = f"device.attributes['{live.DRIVER}'].index"
-EVERYTHING = int(os.environ.get("MUSTER_ROUNDS", "0")) >= 200
 TURNS = ("turn-0", "turn-1")
 """Pods whose programs take turns on one GPU, without MPS."""
 SHARED = 5
 
 
-@pytest.fixture(params=library.BRANCHES if EVERYTHING else library.BRANCHES[:1])
+@pytest.fixture(params=library.BRANCHES)
 def node(request: pytest.FixtureRequest, real_nodes: clusters.Cluster, tmp_path: Path) -> Iterator[live.Driver]:
     """The driver on ``real-1``, an HGX H100 with one GPU in MIG mode."""
     for device_class in live.classes([setups.WHOLE]):

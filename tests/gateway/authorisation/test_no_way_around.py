@@ -63,6 +63,7 @@ def with_field(body: bytes, key: str, value: str, place: int) -> bytes:
     return (f"{{{field},{text[1:]}" if place % 2 else f"{text[:-1]},{field}}}").encode() if text else b""
 
 
+@pytest.mark.regression
 @settings(max_examples=400)
 @given(
     rules=strategies.sampled_from(list(RULES)),

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import json
-import os
 import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
@@ -28,8 +27,7 @@ SETTLED_S = 5.0
 PAUSE_S = 1.0
 STRUCK_S = 90.0
 """For every rule to strike while gangs come and go."""
-EVERYTHING = int(os.environ.get("MUSTER_ROUNDS", "0")) >= 200
-"""`make test-live` stalls the watches of pods and claims too, which takes another `watch.STALL_S`."""
+
 
 ALIVE = 4
 SIZE = 2
@@ -205,8 +203,7 @@ async def test_it_converges_through_every_fault(ill: Ill) -> None:
         for kind in KINDS:
             took[kind] = await ill.through(kind)
             print(f"{kind}: settled {took[kind]:.2f} s after the faults", flush=True)
-        if EVERYTHING:
-            took["stalled watches"] = await stalled(ill)
+        took["stalled watches"] = await stalled(ill)
         await ill.team.empty()
         ill.alive.clear()
         await hears_of_the_nodes(ill)

@@ -43,7 +43,7 @@ def on_plugin(seed: int) -> episodes.Episode:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_random_episode(seed, monkeypatch):
+def test_a_random_episode_on_the_device_plugin(seed, monkeypatch):
     lacking, overbooked = controllers.Controllers._lacking, []
 
     def counted(self, pod, node):

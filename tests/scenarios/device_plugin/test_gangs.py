@@ -10,6 +10,7 @@ from tests.support import invariants, mock_clusters, scenarios
 from tests.support.scenarios import count_running, machine, message, nodes, nodes_of
 
 
+@pytest.mark.proof
 def test_a_gang_starts_whole_or_waits_whole_and_no_claim_is_written(tmp_path, monkeypatch):
     async def play(cluster):
         cluster.submit(gang("first", "job", 2))

@@ -147,6 +147,7 @@ async def test_a_new_leader_decides_nothing_while_a_watch_lags(home, monkeypatch
         assert standby.lists().isdisjoint({"pods", "resourceclaims", "nodes", "resourceslices"})
 
 
+@pytest.mark.proof
 async def test_a_plan_that_was_half_written_is_finished_and_seen_before_the_first_decision(home, monkeypatch):
     await home.bound(*await gang(home, "old", 1))
     async with second(home, monkeypatch) as standby:

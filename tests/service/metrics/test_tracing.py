@@ -101,6 +101,7 @@ async def spans(home: live.Cluster, kept: in_memory_span_exporter.InMemorySpanEx
     return {span.name: span for span in kept.get_finished_spans()}
 
 
+@pytest.mark.proof
 async def test_a_gang_has_one_trace_from_its_first_pod_to_its_binding(
     home: live.Cluster, memory: in_memory_span_exporter.InMemorySpanExporter
 ) -> None:

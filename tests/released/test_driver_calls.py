@@ -12,9 +12,11 @@ from dra_driver.kubelet import instances, sockets
 from dra_driver.metrics import own, scrape, tenants, users
 from dra_driver.probe import probes
 from tests.driver import host
-from tests.driver.conftest import Node
+from tests.driver.conftest import Node, make_node
 from tests.driver.health import fake_probes
 from tests.driver.publish.slice_api import Api
+
+__all__ = ["make_node"]  # a fixture
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
