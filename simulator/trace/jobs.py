@@ -24,6 +24,9 @@ Texts = NDArray[Any]
 
 TEXT = np.dtypes.StringDType()
 
+_DIGEST_NAMES = {"NodeConstraints": "Admission"}
+"""The names under which classes enter the digest of a generated trace. Stored results name their trace by that digest."""
+
 LATER = frozenset(
     {
         *("resources", "caps", "device_constraints", "alternatives", "closed", "apart", "preempts"),
@@ -384,13 +387,14 @@ def _text(value: Any) -> str:
         return f"({', '.join(map(_text, value))}{',' if len(value) == 1 else ''})"
     if not is_dataclass(value):
         return repr(value)
-    kind = type(value).__name__
+    kind = _DIGEST_NAMES.get(type(value).__name__, type(value).__name__)
     there = [
         row
         for row in fields(value)
         if LATER.isdisjoint((row.name, f"{kind}.{row.name}")) or getattr(value, row.name) != row.default
     ]
-    return f"{kind}({', '.join(f'{row.name}={_text(getattr(value, row.name))}' for row in there)})"
+    arguments = ", ".join(f"{row.name}={_text(getattr(value, row.name))}" for row in there)
+    return f"{kind}({arguments})"
 
 
 def _digest(columns: dict[str, NDArray[Any]], shapes: Iterable[str], tenants: Iterable[str]) -> str:
