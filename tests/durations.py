@@ -11,9 +11,11 @@ from xml.etree import ElementTree
 
 ROOT = Path(__file__).parents[1]
 LIST = ROOT / "tests/slow.txt"
-LIMIT_S = 0.5
+LIMIT_S = 0.15
 """The processor time that the cases of a test function may take on average."""
-HEAD = "# Too slow for `make test`; `make test-cluster` runs them. Written by `make durations`.\n"
+FILE_LIMIT_S = 1.0
+"""The cheapest function of each file may take this long for all its cases, so that `make test` visits most files."""
+HEAD = "# Too slow for `make test`. Written by `make durations`.\n"
 
 Costs = Mapping[str, list[float]]
 """The processor time of each case, by test function."""
@@ -40,9 +42,17 @@ def read(report: Path) -> Costs:
 
 
 def updated(listed: Iterable[str], costs: Costs, limit_s: float) -> list[str]:
-    """Return the new list. A function that was not measured stays on it while its file exists."""
-    unmeasured = {name for name in listed if name not in costs and (ROOT / name.partition("::")[0]).exists()}
-    return sorted(unmeasured | {name for name, cases in costs.items() if statistics.mean(cases) > limit_s})
+    """Return the new list. A function that was not measured stays on it while it exists."""
+    unmeasured = {name for name in listed if name not in costs and _exists(name)}
+    dearest_first = sorted(costs, key=lambda name: sum(costs[name]), reverse=True)
+    cheapest = {name.partition("::")[0]: name for name in dearest_first if sum(costs[name]) < FILE_LIMIT_S}
+    slow = {name for name, cases in costs.items() if statistics.mean(cases) > limit_s}
+    return sorted(unmeasured | slow.difference(cheapest.values()))
+
+
+def _exists(function: str) -> bool:
+    file, name, *_ = function.split("::")
+    return (ROOT / file).exists() and name in (ROOT / file).read_text()
 
 
 def main() -> None:

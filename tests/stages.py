@@ -31,6 +31,14 @@ REAL_TIME = (
     "simulator/test_workers.py",
 )
 """The exceptions in those folders: they wait for other processes, or for real time to pass."""
+IN_CI = (
+    # The rules of the source tree, and what the releases stored and offered.
+    *("architecture/", "manual/test_reference.py", "released/"),
+    # Many of these scenarios reproduce a fault that Muster once had.
+    *("scenarios/device_plugin/", "scenarios/episodes/", "scenarios/lost_pods/", "scenarios/node_failures/"),
+    *("scenarios/preemption/", "scenarios/starting/", "scenarios/waiting/"),
+)
+"""CI runs the slow tests below these paths too, unless they need real parts."""
 ON_REAL_PARTS = ("external", "testbed", "installation")
 EXTERNAL_FIXTURES = {"page", "traces"}
 
@@ -50,7 +58,8 @@ def tier_of(item: pytest.Item) -> str:
     marks = {mark.name for mark in item.iter_markers()}
     if not marks & {"slow", *ON_REAL_PARTS}:
         return "quick"
-    return "ci" if marks & {"proof", "regression"} else "long"
+    listed = item.nodeid.removeprefix("tests/").startswith(IN_CI) and marks.isdisjoint(ON_REAL_PARTS)
+    return "ci" if listed or marks & {"proof", "regression"} else "long"
 
 
 def stage_of(item: pytest.Item) -> str:
