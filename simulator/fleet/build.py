@@ -178,20 +178,20 @@ class Builder:
     def _add_nodes(self, members: list[Member]) -> None:
         """Name the nodes, build their machines and hang them into the graph."""
         sizes = Counter(member.place for member in members)
-        seats: dict[str, int] = {}
+        positions: dict[str, int] = {}
         numbers: dict[document.Place, int] = {}
         for member in members:
             number = numbers[member.place] = numbers.get(member.place, -1) + 1
-            seat = seats[member.domain] = seats.get(member.domain, -1) + 1
-            name = self._name(member, number, sizes[member.place], seat)
+            position = positions[member.domain] = positions.get(member.domain, -1) + 1
+            name = self._name(member, number, sizes[member.place], position)
             if name in self.graph:
                 raise self.source.fault((*member.place, "name"), "two nodes or domains have this name", name)
             self.graph.add_node(name, level=fabrics.NODE_LEVEL, topology=self._machine(member, name))
             self.graph.add_edge(member.domain, name)
 
-    def _name(self, member: Member, number: int, of: int, seat: int) -> str:
+    def _name(self, member: Member, number: int, of: int, position: int) -> str:
         if not member.group.name:
-            return f"{member.domain.replace('/', '-')}-node-{seat}"
+            return f"{member.domain.replace('/', '-')}-node-{position}"
         return member.group.name if of == 1 else f"{member.group.name}-{number:0{len(str(of - 1))}d}"
 
     def _machine(self, member: Member, name: str) -> nodes.NodeTopology:

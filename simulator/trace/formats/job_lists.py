@@ -90,7 +90,7 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
     kinds = list(zip(listed.gpus[rows].tolist(), models, own[rows].tolist(), needed, strict=True))
     distinct = {kind: number for number, kind in enumerate(dict.fromkeys(kinds))}
     tenants = [listed.tenants[row] or "default" for row in rows.tolist()] if listed.tenants else ["default"] * len(rows)
-    seats = {tenant: number for number, tenant in enumerate(dict.fromkeys(tenants))}
+    tenant_indexes = {tenant: number for number, tenant in enumerate(dict.fromkeys(tenants))}
     began_s = _beginning(listed.submit_s[rows])
     return jobs.build(
         name,
@@ -105,8 +105,8 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
         eligible_s=None if listed.eligible_s is None else listed.eligible_s[rows] - began_s,
         start_s=None if listed.start_s is None else listed.start_s[rows] - began_s,
         shape=[distinct[kind] for kind in kinds],
-        tenant=[seats[tenant] for tenant in tenants],
-        tenants=list(seats),
+        tenant=[tenant_indexes[tenant] for tenant in tenants],
+        tenants=list(tenant_indexes),
         priority=None if listed.priority is None else listed.priority[rows],
         sha256=sha256,
         notes=notes,

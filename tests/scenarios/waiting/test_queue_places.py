@@ -40,6 +40,7 @@ async def test_an_evicted_gang_stays_before_a_later_one(
         elif restart != "before the eviction":
             await cluster.restart()
         await asyncio.sleep(30)
+        assert cluster.store.get(mock_clusters.RECORDS, "default", "job-old"), "a waiting gang has a status"
         cluster.end("vip")
         await asyncio.sleep(30)
         assert _runs(cluster) == {"later" if restart == "as other work" else "old"}
