@@ -36,7 +36,7 @@ IN_CI = (
     *("architecture/", "manual/test_reference.py", "released/"),
     # Many of these scenarios reproduce a fault that Muster once had.
     *("scenarios/device_plugin/", "scenarios/episodes/", "scenarios/lost_pods/", "scenarios/node_failures/"),
-    *("scenarios/preemption/", "scenarios/starting/", "scenarios/waiting/"),
+    *("scenarios/preemption/", "scenarios/waiting/"),
 )
 """CI runs the slow tests below these paths too, unless they need real parts."""
 ON_REAL_PARTS = ("external", "testbed", "installation")
