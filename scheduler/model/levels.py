@@ -10,6 +10,9 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from scheduler.model import nodes
 
+LAYERS = range(16)
+"""The numbers that a label of a network layer may end in. AWS counts from the top, and Topograph from the leaf."""
+
 COARSE = ("topology.kubernetes.io/region", "topology.kubernetes.io/zone")
 FINE = (
     "network.topology.nvidia.com/datacenter",
@@ -17,10 +20,8 @@ FINE = (
     "network.topology.nvidia.com/spine",
     "network.topology.nvidia.com/block",
     "network.topology.nvidia.com/leaf",
-    *(f"fabric.topograph.run/tier-{tier}" for tier in range(5, -1, -1)),
-    "topology.k8s.aws/network-node-layer-1",
-    "topology.k8s.aws/network-node-layer-2",
-    "topology.k8s.aws/network-node-layer-3",
+    *(f"fabric.topograph.run/tier-{tier}" for tier in reversed(LAYERS)),
+    *(f"topology.k8s.aws/network-node-layer-{layer}" for layer in LAYERS),
     "cloud.google.com/gce-topology-block",
     "cloud.google.com/gce-topology-subblock",
     "oci.oraclecloud.com/rdma.hpc_island_id",
@@ -73,8 +74,9 @@ def merge(orders: Iterable[Sequence[str]]) -> tuple[str, ...]:
             _insert(merged, key, max(behind) if behind else _ahead(merged, order[i + 1 :], len(merged)))
     for i, key in reversed(list(enumerate(COARSE))):
         _insert(merged, key, _ahead(merged, COARSE[i + 1 :], 0))
+    given = [(i, key) for i, key in enumerate(FINE) if key in merged]
     for i, key in enumerate(FINE):
-        _insert(merged, key, _ahead(merged, FINE[i + 1 :], len(merged)))
+        _insert(merged, key, _ahead(merged, [finer for j, finer in given if j > i], len(merged)))
     return tuple(merged)
 
 
