@@ -127,14 +127,14 @@ def text(effect: effects.Effect) -> str:
         case effects.Start(_, placement):
             return gang_messages.placed(placement)
         case effects.Refill(_, placement, shrunk=effects.Eviction() as reason):
-            return gang_messages.shrunk(reason, len(placement.grants))
+            return gang_messages.shrunk(reason, len(placement.grants)) + gang_messages.for_whom(effect.by)
         case effects.Refill(_, placement, ranks):
             return f"{len(ranks)} more {'pod' if len(ranks) == 1 else 'pods'}; now {gang_messages.placed(placement)}"
         case effects.Wait(_, rejection) | effects.Reject(_, rejection):
             return refusal_messages.text(rejection)
         case effects.Evict(_, placement, reason, _, lost_gpu_s, spared):
             why = gang_messages.why_evicted(reason, lost_gpu_s, spared)
-            return f"{_with_detail(why, effect.detail)}; it held {_held(placement)}"
+            return f"{_with_detail(why, effect.detail)}; it held {_held(placement)}{gang_messages.for_whom(effect.by)}"
         case effects.EvictPods(_, pods, reason, _, detail):
             deleted = reasons.counted(len(pods), "pod is deleted", "pods are deleted")
             return f"{deleted}: {_with_detail(gang_messages.why_evicted(reason, 0), detail)}"

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Literal
 
-from scheduler.gang import effects, holdings, queue_config, quotas, run_limits, shared_budgets
+from scheduler.gang import effects, holdings, protections, queue_config, quotas, run_limits, shared_budgets
 from scheduler.gang.constraints import blocking_gangs, pool_replicas, separate_roles, spread_placement
 from scheduler.gang.tenants import accounts, borrowers
 from scheduler.model import gangs, reasons
@@ -128,19 +128,19 @@ class Holders:
     def past_soft_limit(self, gang: gangs.Gang) -> list[victim_search.Running]:
         """Return the running gangs that `gang` may preempt because they have exceeded their soft time limit.
 
-        Gangs of higher priority, and gangs within another tenant's quota, are excluded. A workload that was itself
-        preempted this way gets no candidates, or two long jobs would evict each other forever.
+        Another tenant's gangs must be borrowing, and other gangs must have no higher priority, or they would return at
+        once. A workload that was itself preempted this way gets no candidates, or two long jobs would take turns forever.
         """
         if not self.held.past_soft_limit or run_limits.workload(gang) in self.overran:
             return []
-        ledger, staying = self.ledger, {gang.name, *pool_replicas.warm(self.held)}
+        ledger = self.ledger
 
         def yields(holding: holdings.Holding) -> bool:
-            tenant = holding.gang.tenant
-            open_ = not ledger.quotas or tenant == gang.tenant or (self.held_back is None and ledger.borrows(tenant))
-            return open_ and holding.may_leave and holding.gang.victim_priority <= gang.priority
+            if ledger.quotas and holding.gang.tenant != gang.tenant:
+                return holding.may_leave and self.held_back is None and ledger.borrows(holding.gang.tenant)
+            return holding.may_leave and holding.gang.victim_priority <= gang.priority
 
-        able = filter(yields, (self.held[name] for name in sorted(self.held.past_soft_limit - staying)))
+        able = filter(yields, (self.held[name] for name in sorted(self.held.past_soft_limit - {gang.name})))
         return [
             self.running(each.gang, replace(each.gang, priority=gang.priority - 1, top_priority=None)) for each in able
         ]
@@ -227,7 +227,7 @@ def victim_sets(
 
     Gangs past their soft time limit come first, then lower-priority gangs, then gangs that run on borrowed quota. With
     quotas, priority only applies within a tenant, because across tenants it could undo every reclaim. Each reclaim set
-    adds the next higher priority, up to the gang's own. A gang blocked by its tenant's limit can reclaim only if
+    adds the next higher priority, and protected gangs last. A gang blocked by its tenant's limit can reclaim only if
     lower-priority gangs of that tenant are evicted too. A gang that must borrow may only preempt tenants above their
     fair share; see `borrowers`.
 
@@ -268,6 +268,10 @@ class _Candidates:
     gang: gangs.Gang
     holders: Holders
     spare: Mapping[str, victim_search.Running]
+    overridden: frozenset[str] = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.overridden = protections.overridden(self.holders.held, self.holders.ledger, self.gang)
 
     def of_lower_priority(self) -> list[victim_search.Running]:
         """Return the preemptible gangs of lower priority. With quotas, only the preemptor's tenant is considered."""
@@ -295,8 +299,8 @@ class _Candidates:
         """
         gang, ordered = self.gang, self._in_reclaim_order()
         others = [other for other in ledger.borrowed(ordered, by=gang) if self._is_eligible(other)]
-        for priority in sorted({other.victim_priority for other in others}):
-            yield leaving + [self._as_candidate(other) for other in others if other.victim_priority <= priority]
+        for rank in sorted(set(map(self._rank, others))):
+            yield leaving + [self._as_candidate(other) for other in others if self._rank(other) <= rank]
         if widely and others:
             whose = gang.tenant, ledger.claims(gang)
             eligible = filter(self._is_eligible, ordered)
@@ -313,24 +317,30 @@ class _Candidates:
 
     def _in_reclaim_order(self) -> list[gangs.Gang]:
         """Sort all running gangs by which counts as borrowing first: evictable, then lowest priority, then newest."""
-        held, broken, spare = self.holders.held, self.holders.broken, self.spare
+        held, broken = self.holders.held, self.holders.broken
         ordered = [holding.counted() for holding in sorted(held, key=lambda holding: -holding.decision)]
         ordered.sort(key=lambda other: other.priority)
-        # Attribute a tenant's own quota first to gangs that cannot be evicted, then to those protected by budgets.
-        ordered.sort(key=lambda each: (not self._is_eligible(each), each.name in spare, bool(broken.get(each.name))))
+        # Attribute a tenant's own quota first to gangs that cannot be evicted, then to those that users protect.
+        ordered.sort(
+            key=lambda each: (not self._is_eligible(each), held[each.name].user_protected, bool(broken.get(each.name)))
+        )
         return ordered
 
     def _is_eligible(self, other: gangs.Gang) -> bool:
-        """Return whether a running gang is preemptible, belongs to another tenant and has no higher priority."""
-        preemptible = self.holders.held[other.name].may_leave or other.name in self.spare
-        return other.tenant != self.gang.tenant and preemptible and other.victim_priority <= self.gang.priority
+        """Return whether a running gang belongs to another tenant, and can be preempted if that tenant borrows."""
+        holding = self.holders.held[other.name]
+        unprotected = not holding.user_protected or other.name in self.spare or other.name in self.overridden
+        return other.tenant != self.gang.tenant and holding.reclaimable and unprotected
+
+    def _rank(self, other: gangs.Gang) -> tuple[bool, int]:
+        return other.name in self.overridden, other.victim_priority
 
     def _as_candidate(self, other: gangs.Gang) -> victim_search.Running:
-        # `preempt` only evicts lower priorities, but a borrower of equal priority must be eligible too.
+        # `preempt` only evicts preemptible gangs of lower priority, but every borrower must be eligible.
         priority = min(other.priority, self.gang.priority - 1)
-        if part := self.spare.get(other.name):
+        if other.name not in self.overridden and (part := self.spare.get(other.name)):
             return replace(part, gang=replace(part.gang, priority=priority), cost=part.price)
-        return self.holders.running(other, replace(other, priority=priority))
+        return self.holders.running(other, replace(other, priority=priority, preemptible=True))
 
 
 def _least_loss(gang: gangs.Gang, holders: Holders, shrink: bool) -> gangs.Gang | None:
@@ -579,7 +589,7 @@ def open_nodes(
 ) -> preemption.Preemption | None:
     """Choose victims whose pods exclude a gang from nodes by anti-affinity or spread; None if evicting them would not help."""
     priority = {victim.gang.name: holders.held[victim.gang.name].importance for victim in weaker}
-    whole = [victim for victim in weaker if holders.held[victim.gang.name].gang.preemptible]
+    whole = [victim for victim in weaker if not holders.pods_left(victim)]
     return blocking_gangs.LeavingGangs(search, asked, holders.held, priority, holders.lacking(weaker)).find(whole)
 
 

@@ -219,11 +219,11 @@ class Machine(machine_state.MachineState):
                 if changes:
                     self.held.ends(name, ending)
                 return changes and not ending  # Gangs that waited for its capacity may preempt now.
-            case events.GangHangs(name, hangs):
-                changes = name in self.held and self.held[name].hangs != hangs
+            case events.GangHangs(name, hangs, cooldown):
+                changes = name in self.held and (self.held[name].hangs, self.held[name].cooldown) != (hangs, cooldown)
                 if changes:
-                    self.held.hang(name, hangs)
-                return changes and not hangs
+                    self.held.hang(name, hangs, cooldown)
+                return changes and (cooldown or not hangs)
             case _:
                 return self._note_settings_or_time(event, now)
 

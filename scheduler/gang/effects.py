@@ -277,6 +277,18 @@ class Reject:
 
 
 @dataclass(frozen=True, slots=True)
+class Claimant:
+    """The gang, with its tenant, for which others are evicted. For a tenant's reservation, `gang` is ""."""
+
+    gang: str
+    tenant: str
+
+    @classmethod
+    def of(cls, gang: gangs.Gang) -> "Claimant":
+        return cls(gang.name, gang.tenant)
+
+
+@dataclass(frozen=True, slots=True)
 class Evict:
     """The decision to evict all pods of a gang. Its devices already count as free, and it keeps its queue position.
 
@@ -293,6 +305,8 @@ class Evict:
         its time limit, which the caller cancels meanwhile unless it is a service.
     detail : str
         The request's detail, the time limit, or the name of the advance reservation that needs the nodes.
+    by : Claimant or None
+        For whom the gang is evicted. None for a failure, a hard time limit or maintenance.
     """
 
     gang: gangs.Gang
@@ -303,6 +317,7 @@ class Evict:
     spared: str = ""
     requested: bool = False
     detail: str = ""
+    by: Claimant | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -350,6 +365,8 @@ class Refill:
         If the gang shrinks, the previous ranks of its remaining pods. Otherwise ().
     shrunk : Eviction or None
         The reason to evict the removed pods, if another gang gets their devices.
+    by : Claimant or None
+        That other gang.
     """
 
     gang: gangs.Gang
@@ -359,6 +376,7 @@ class Refill:
     because: str
     keeps: tuple[int, ...] = ()
     shrunk: Eviction | None = None
+    by: Claimant | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -67,13 +67,15 @@ class BindFailed:
 class EvictionRequested:
     """A request to evict a gang or some of its pods for an external cause, such as a volume or a failed binding.
 
-    `detail` is text for users. `pods` has the UIDs of the affected pods, or is None for the whole gang.
+    `detail` is text for users. `pods` has the UIDs of the affected pods, or is None for the whole gang. `by` is the gang
+    for which a whole gang is evicted, if any.
     """
 
     name: str
     reason: effects.Eviction
     detail: str = ""
     pods: tuple[str, ...] | None = None
+    by: effects.Claimant | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -296,11 +298,12 @@ class GangHangs:
     """Sets or clears a running gang's temporary exemption from preemption.
 
     A gang is exempt while its pods would not terminate if deleted, and during the period set by Volcano's cooldown-time
-    annotation.
+    annotation. `cooldown` says that only the latter applies, which the administrator's settings override.
     """
 
     name: str
     hangs: bool = True
+    cooldown: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,7 +31,7 @@ class Holding:
         How long it ran before `since`, on other devices or under another leader.
     saved_at : float
         The time of its last reported checkpoint.
-    ending, hangs : bool
+    ending, hangs, cooldown : bool
         See `events.GangEnding` and `events.GangHangs`.
     protected, past_soft_limit : bool
         Whether it is still within its minimum runtime, and whether it has exceeded its soft time limit.
@@ -53,6 +53,7 @@ class Holding:
     protected: bool = False
     past_soft_limit: bool = False
     check_at: float = math.inf
+    cooldown: bool = False
 
     @property
     def started_at(self) -> float:
@@ -60,11 +61,19 @@ class Holding:
         return self.since - self.earlier_s
 
     @property
+    def reclaimable(self) -> bool:
+        """Whether a quota, a soft time limit or a reservation can evict the gang now. No user's setting changes this."""
+        return (self.cooldown or not self.hangs) and (self.ending or not self.protected)
+
+    @property
+    def user_protected(self) -> bool:
+        """Whether its user has exempted the gang from preemption. `protections` says where that ends."""
+        return (self.cooldown or not self.gang.preemptible) and not self.past_soft_limit
+
+    @property
     def may_leave(self) -> bool:
-        """Whether the gang can currently be preempted."""
-        return (
-            (self.gang.preemptible or self.past_soft_limit) and not self.hangs and (self.ending or not self.protected)
-        )
+        """Whether nothing protects the gang from preemption now."""
+        return self.reclaimable and not self.user_protected
 
     @property
     def importance(self) -> float:
@@ -183,9 +192,9 @@ class Holdings:
         """Record whether all pods of a gang are terminating."""
         self._by_name[name] = replace(self._by_name[name], ending=ending)
 
-    def hang(self, name: str, hangs: bool) -> None:
+    def hang(self, name: str, hangs: bool, cooldown: bool = False) -> None:
         """Record whether a gang is temporarily exempt from preemption; see `events.GangHangs`."""
-        self._by_name[name] = replace(self._by_name[name], hangs=hangs)
+        self._by_name[name] = replace(self._by_name[name], hangs=hangs, cooldown=cooldown)
 
     def expired(self, now: float) -> list[Holding]:
         """Return the unconfirmed allocations that have expired by `now`, oldest first."""

@@ -324,26 +324,45 @@ class MachineState:
         return holding
 
     def evict(
-        self, holding: holdings.Holding, why: effects.Eviction, now: float, spared: str = "", detail: str = ""
+        self,
+        holding: holdings.Holding,
+        why: effects.Eviction,
+        now: float,
+        spared: str = "",
+        detail: str = "",
+        by: effects.Claimant | None = None,
     ) -> None:
         """Free a gang's devices, requeue it at its former position, and emit `Evict`."""
         lost_gpu_s = self.holders(now).lost_gpu_s(holding.gang.name) if why in effects.CHOSEN else 0
         self.release(holding.gang.name)
-        self.requeue(holding, why, now, lost_gpu_s, spared if lost_gpu_s else "", detail)
+        self.requeue(holding, why, now, lost_gpu_s, spared if lost_gpu_s else "", detail, by)
 
     def preempt(
-        self, holding: holdings.Holding, pods: int, why: effects.Eviction, now: float, spared: str = ""
+        self,
+        holding: holdings.Holding,
+        pods: int,
+        why: effects.Eviction,
+        now: float,
+        spared: str = "",
+        by: effects.Claimant | None = None,
     ) -> None:
         """Preempt a running gang: shrink it to `pods` pods, or evict it entirely if `pods` is 0."""
         if holding.past_soft_limit and not holding.ending:
             why = effects.Eviction.SOFT_LIMIT
             self.disruptions.add_overrun(holding.gang)
         if pods:
-            self.shrink(holding, pods, why, now)
+            self.shrink(holding, pods, why, now, by)
         else:
-            self.evict(holding, why, now, spared)
+            self.evict(holding, why, now, spared, by=by)
 
-    def shrink(self, holding: holdings.Holding, pods: int, why: effects.Eviction, now: float) -> None:
+    def shrink(
+        self,
+        holding: holdings.Holding,
+        pods: int,
+        why: effects.Eviction,
+        now: float,
+        by: effects.Claimant | None = None,
+    ) -> None:
         """Shrink a running gang to its first `pods` pods, free the devices of the rest, and emit the decision."""
         gang, before = holding.gang, holding.placement
         rest = replacements.located(self.snapshot.topology, gang, before.grants[:pods], self.scoring, self.tiers)
@@ -352,9 +371,11 @@ class MachineState:
         self.capacity.give_back(before.grants[pods:])
         self.count_decision()
         self.keep(replace(holding, placement=rest), confirmed=True)
-        self.outbox.emit(effects.Refill(gang, rest, (), self.decisions, self.outbox.because, tuple(range(pods)), why))
+        self.outbox.emit(
+            effects.Refill(gang, rest, (), self.decisions, self.outbox.because, tuple(range(pods)), why, by)
+        )
 
-    def requeue(
+    def requeue(  # noqa: PLR0913 - the fields of `Evict`
         self,
         holding: holdings.Holding,
         why: effects.Eviction,
@@ -362,12 +383,15 @@ class MachineState:
         lost_gpu_s: int = 0,
         spared: str = "",
         detail: str = "",
+        by: effects.Claimant | None = None,
     ) -> None:
         """Requeue a gang whose devices are already freed at its former position, and emit `Evict`."""
         self.enqueue(holding.gang, holding.number, now)
         self.queue.waiting[holding.gang.name].absent = self.config.awaits_pods
         self.outbox.emit(
-            effects.Evict(holding.gang, holding.placement, why, self.outbox.because, lost_gpu_s, spared, detail=detail)
+            effects.Evict(
+                holding.gang, holding.placement, why, self.outbox.because, lost_gpu_s, spared, detail=detail, by=by
+            )
         )
 
     def check_invariants(self) -> None:

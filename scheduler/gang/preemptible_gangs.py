@@ -2,7 +2,7 @@
 
 from collections.abc import Set
 
-from scheduler.gang import decision_machine
+from scheduler.gang import decision_machine, protections
 from scheduler.model import gangs
 from scheduler.placement import engine
 from scheduler.snapshot import node_masks, snapshots
@@ -13,17 +13,20 @@ def names(machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool 
 
     With `partly`, include gangs of which only some pods are preemptible.
     """
-    ledger = machine.ledger
+    ledger, overridden = machine.ledger, protections.overridden(machine.held, machine.ledger, gang)
 
     def yields(other: gangs.Gang) -> bool:
         if not ledger.quotas or other.tenant == gang.tenant:
             return other.victim_priority < gang.priority
-        return other.victim_priority <= gang.priority and ledger.entitled(gang) and ledger.borrows(other.tenant)
+        return ledger.entitled(gang) and ledger.borrows(other.tenant)
 
     able = (
         each.gang
         for each in machine.held
-        if each.gang.preemptible or each.past_soft_limit or (partly and each.gang.protected_pods)
+        if each.gang.preemptible
+        or each.past_soft_limit
+        or each.gang.name in overridden
+        or (partly and each.gang.protected_pods)
     )
     return {other.name for other in able if yields(other)} | {each.gang.name for each in machine.held if each.ending}
 

@@ -420,7 +420,9 @@ class SchedulingPass:
             self.search_again_at = min(self.search_again_at, entry.search_after)
             return False
         for move in plan.moves:
-            state.evict(state.held[move.running.gang.name], effects.Eviction.MOVED, now)
+            state.evict(
+                state.held[move.running.gang.name], effects.Eviction.MOVED, now, by=effects.Claimant.of(entry.gang)
+            )
         gang_starts.start(state, entry, replace(plan.placement, gang=entry.gang), now)
         for move in plan.moves:
             moved = state.queue.waiting[move.running.gang.name]

@@ -253,7 +253,14 @@ class Preemptor:
             state.records.set_claimed_share(self.gang.name)
         for name, pods in left.items():
             holding = state.held[name]
-            state.preempt(holding, pods, reason.between(holding.gang, self.gang), self.now, why[name])
+            state.preempt(
+                holding,
+                pods,
+                reason.between(holding.gang, self.gang),
+                self.now,
+                why[name],
+                effects.Claimant.of(self.gang),
+            )
         return {name for name, pods in left.items() if not pods}
 
     # Pods without devices that are evicted with their gangs.

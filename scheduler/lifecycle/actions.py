@@ -131,6 +131,7 @@ class EvictPods:
     reason: effects.Eviction
     detail: str = ""
     surplus: bool = False
+    by: effects.Claimant | None = None
 
 
 @dataclass(slots=True)

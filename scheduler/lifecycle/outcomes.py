@@ -83,7 +83,11 @@ def may_stay(ctx: Context, gang: TrackedGang) -> bool:
         return False
     keys = {*machine.queue.waiting, *ctx.registry.short} - {gang.key}
     lacking = (each.workload.gang for key, each in ctx.registry.gangs.items() if key in keys)
-    rivals = (other for other in lacking if other and other.priority >= asked.victim_priority)
+    rivals = (
+        other
+        for other in filter(None, lacking)
+        if other.priority >= asked.victim_priority or (machine.ledger.quotas and other.tenant != asked.tenant)
+    )
     rivals = (other for other in rivals if preemptible_gangs.selects_any(machine, other, nodes))
     if any(other.name in machine.held or preemptible_gangs.gains(machine, other, asked) for other in rivals):
         return False
@@ -174,7 +178,7 @@ def _run_on(ctx: Context, gang: TrackedGang, effect: effects.Refill) -> Step[Non
             gang.shrinks(frozenset(pod.uid for pod in spare), unwritten)
             if spare:
                 ctx.note_evicted(spare)
-                yield EvictPods(gang, spare, effect.shrunk, surplus=True)
+                yield EvictPods(gang, spare, effect.shrunk, surplus=True, by=effect.by)
     yield Requeue(gang)
 
 

@@ -10,10 +10,8 @@ NAMED = 4
 """The maximum number of reservations, nodes or gangs listed in a message."""
 
 PROTECTIONS = {
-    "NotPreemptible": "not preemptible",
-    "DisruptionBudget": "protected by a PodDisruptionBudget or an annotation",
     "MinRuntime": "within its minimum runtime",
-    "CooldownOrTerminating": "in its cooldown, or its pods do not terminate",
+    "Terminating": "its pods do not terminate",
 }
 """Descriptions of why a gang cannot be evicted from reserved nodes, by `calendars.protection` code."""
 

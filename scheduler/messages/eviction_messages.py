@@ -35,11 +35,12 @@ class EvictionFacts:
     spared: str = ""
     stopped: bool = False
     nodes_gone: bool = False
+    by: effects.Claimant | None = None
 
 
 def of_gang(facts: EvictionFacts) -> str:
     """Format the message for the eviction of a whole gang."""
-    return _fill(facts.reason.rule.gang_message, facts)
+    return _fill(facts.reason.rule.gang_message, facts) + gang_messages.for_whom(facts.by)
 
 
 def of_pods(facts: EvictionFacts) -> str:

@@ -530,6 +530,13 @@ def shrunk(reason: effects.Eviction, pods: int) -> str:
     return f"{reason.rule.why}; the gang continues with {reasons.counted(pods, 'pod')}, and grows again when it can"
 
 
+def for_whom(by: effects.Claimant | None) -> str:
+    """Format the last clause of a message about an eviction, which names who gets the capacity, or "" if nobody does."""
+    if by is None:
+        return ""
+    return f"; evicted for gang {by.gang} of tenant {by.tenant}" if by.gang else f"; evicted for tenant {by.tenant}"
+
+
 def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> str:
     """Describe an eviction reason. If work was lost, add how much, and why this victim was chosen."""
     if not lost_gpu_s:

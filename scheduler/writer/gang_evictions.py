@@ -10,6 +10,7 @@ from scheduler.lifecycle.views.planning import plan_members
 from scheduler.messages import (
     event_messages,
     eviction_messages,
+    gang_messages,
 )
 from scheduler.messages.eviction_messages import EvictionFacts
 from scheduler.model import names
@@ -74,9 +75,15 @@ class GangEvictions:
             self.reports.recorder.record(subject, EVENTS[reason.rule.pods_event], text)
             self._evict_alone(f"{owner.kind} {owner.name}", own, reason)
 
-    def shrink(self, gang: tracked_gangs.TrackedGang, spare: Sequence[pods.Pod], reason: effects.Eviction) -> None:
+    def shrink(
+        self,
+        gang: tracked_gangs.TrackedGang,
+        spare: Sequence[pods.Pod],
+        reason: effects.Eviction,
+        by: effects.Claimant | None = None,
+    ) -> None:
         """Preempt the `spare` pods of a gang, while its other pods keep running."""
-        text = event_messages.shrunk(gang, spare, reason)
+        text = event_messages.shrunk(gang, spare, reason) + gang_messages.for_whom(by)
         self.reports.record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
         self.tasks.later(f"shrink {gang.key}", self.evictor.evict(spare, reason.value, evictors.SPARE))
 

@@ -199,7 +199,7 @@ class Ledger:
                 )
             case effects.Eviction.RECLAIMED:
                 quota = self.quotas.get(gang.tenant, queue_config.Quota(gang.tenant, 0))
-                assert gang.preemptible and self.used()[gang.tenant] > quota.nominal * 1000
+                assert self.used()[gang.tenant] > quota.nominal * 1000
             case effects.Eviction.NODE_REMOVED:
                 assert any(
                     pod.node not in self.nodes or any(gpu >= len(self.nodes[pod.node].gpus) for gpu in _touched(pod))

@@ -183,11 +183,10 @@ def test_a_protected_gang_is_evicted_once_it_may_be():
     days.submit(gang("all", 6))
     days.send(events.BudgetsChanged("all", 1))
     days.book(SERVICE)
-    days.until(1300)
-    assert calendars.protection(days.machine, days.machine.held["all"]) == "DisruptionBudget"
-    days.send(events.BudgetsChanged("all", 0))
+    days.until(1050)
+    assert calendars.protection(days.machine, days.machine.held["all"]) == "MinRuntime"
     days.until(2500)
-    assert days.history() == [("all", 0, 1300, Eviction.RESERVED), ("all", 2000, INF, None)]
+    assert days.history() == [("all", 0, 1100, Eviction.RESERVED), ("all", 2000, INF, None)]
 
 
 def test_a_tenant_gets_its_nodes_first_and_idle_ones_are_chosen():

@@ -61,7 +61,9 @@ def evict_on_request(state: machine_state.MachineState, event: events.EvictionRe
         return False
     if name in state.held:
         gang, placement = state.held[name].gang, state.held[name].placement
-        state.outbox.emit(effects.Evict(gang, placement, reason, state.outbox.because, requested=True, detail=detail))
+        state.outbox.emit(
+            effects.Evict(gang, placement, reason, state.outbox.because, requested=True, detail=detail, by=event.by)
+        )
     return back_off(state, name, now)
 
 
@@ -83,7 +85,9 @@ def reconsider(state: machine_state.MachineState, name: str, yielding: tuple[str
         return False
     for other in yielding:
         if other in state.held:
-            state.evict(state.held[other], effects.Eviction.PREEMPTED, now)
+            state.evict(
+                state.held[other], effects.Eviction.PREEMPTED, now, by=effects.Claimant.of(state.held[name].gang)
+            )
     holding = state.release(name)
     state.enqueue(holding.gang, holding.number, now)
     entry = state.queue.waiting[name]

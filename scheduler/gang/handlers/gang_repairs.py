@@ -70,7 +70,7 @@ def _clear_for(state: machine_state.MachineState, event: events.GangChanged, now
     """Preempt other gangs so that a running gang's new pods fit; return whether any were preempted."""
     leaving = growing_gangs.Growth(state, event.gang, event.stays).leaving(now)
     for other in leaving:
-        state.preempt(state.held[other.name], other.pods, other.reason, now)
+        state.preempt(state.held[other.name], other.pods, other.reason, now, by=effects.Claimant.of(event.gang))
     return bool(leaving)
 
 
@@ -122,7 +122,7 @@ def _end_standstill(state: machine_state.MachineState, name: str, now: float) ->
         free = state.capacity.open_to(asks.owner, leaves.placement.grants)
         asked = placing.asked(state, asks.owner, gone=(leaves.gang.name,))
         if isinstance(refilling.fill_in(state, free, asked, kept, gone=(leaves.gang.name,)), placements.Placement):
-            state.evict(leaves, effects.Eviction.MEMBER_LOST, now)
+            state.evict(leaves, effects.Eviction.MEMBER_LOST, now, by=effects.Claimant.of(stays.gang))
             return True
     return False
 
@@ -175,11 +175,17 @@ def _preempt_one(state: machine_state.MachineState, event: events.GangChanged, k
         others.sort(key=lambda other: (not state.held[other.gang.name].ending, other.gang.priority, other.burden))
         for victim in others[:VICTIMS]:
             holding = state.held[victim.gang.name]
-            gone = (victim.gang.name,) if holding.gang.preemptible else ()
+            gone = (victim.gang.name,) if len(victim.grants) == len(holding.placement.grants) else ()
             free, asked = state.capacity.open_to(event.gang, victim.grants), placing.asked(state, event.gang, gone=gone)
             answer = refilling.fill_in(state, free, asked, kept, gone=gone)
             if isinstance(answer, placements.Placement):
-                state.preempt(holding, _may_keep(state, victim, event.gang, kept, now), reason, now)
+                state.preempt(
+                    holding,
+                    _may_keep(state, victim, event.gang, kept, now),
+                    reason,
+                    now,
+                    by=effects.Claimant.of(event.gang),
+                )
                 return True
     return False
 
@@ -227,6 +233,7 @@ def _exchange(
         earlier_s=ran_s,
         saved_at=holding.saved_at,
         hangs=holding.hangs,
+        cooldown=holding.cooldown,
     )
     state.keep(changed, confirmed=True)  # The gang is running, so its allocation must not expire.
     if new:

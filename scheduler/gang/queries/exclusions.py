@@ -42,9 +42,10 @@ def calendar_against(state: state_views.StateView, gang: gangs.Gang) -> list[Res
         return []
     holding = state.held[gang.name] if gang.name in state.held else None  # noqa: SIM401
     ran_s, own = (holding.ran_s(state.now), state.capacity.nodes_of(holding.placement.grants)) if holding else (0.0, [])
-    run_s, left_s = gang_times.known_run_s(state, gang) - ran_s, gang_times.limits(state, gang).limit_s - ran_s
-    tenants = state.lineage(gang.tenant)
-    found = state.reservations.calendar_against(tenants, run_s if run_s > 0 else math.inf, left_s, state.now)
+    run_s, limits = gang_times.known_run_s(state, gang), gang_times.limits(state, gang)
+    # A gang that overruns its estimate could not be evicted during its minimum runtime.
+    run_s = max(run_s, limits.min_runtime_s) - ran_s if run_s > ran_s else math.inf
+    found = state.reservations.calendar_against(state.lineage(gang.tenant), run_s, limits.limit_s - ran_s, state.now)
     return [each for each in found if each.needed_at <= state.now or each.nodes.isdisjoint(own)]
 
 

@@ -16,12 +16,7 @@ from scheduler.model import gangs, requests
 from scheduler.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.model.causes import Cause
 
-LASTING = ("NotPreemptible", "DisruptionBudget")
-"""The results of `protection` that do not expire with time."""
-
-LIFTS_PROTECTION = (
-    events.Adopted | events.GangChanged | events.GangHangs | events.BudgetsChanged | events.TenantsChanged
-)
+LIFTS_PROTECTION = events.Adopted | events.GangChanged | events.GangHangs | events.TenantsChanged
 """Events after which there may be a gang to evict from the nodes of an advance reservation."""
 
 
@@ -94,11 +89,11 @@ def _conflicts(wanted: AdvanceReservation, other: Booking, today: float) -> bool
 
 
 def _busy(state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float) -> dict[int, int]:
-    """Return the nodes that others will still use when a reservation starts: 1 if they can be evicted, 2 if not."""
+    """Return the nodes that others will still use when a reservation starts: 2 if they are protected, otherwise 1."""
     start, busy = wanted.start - epoch_s, dict[int, int]()
     for holding in state.held:
         if wanted.tenant not in state.lineage(holding.gang.tenant) and not _ends_by(state, holding, start, state.now):
-            cost = 2 if protection(state, holding) in LASTING else 1
+            cost = 2 if holding.user_protected or holding.gang.name in state.records.broken_budgets else 1
             for row in holding.placement.nodes:
                 busy[row] = max(busy.get(row, 0), cost)
     rows = state.scoring.topology.row
@@ -128,21 +123,18 @@ def intruders(state: state_views.StateView, reserved: Reservation) -> Iterator[h
 
 
 def protection(state: state_views.StateView, holding: holdings.Holding) -> str:
-    """Return why a gang may not be evicted for a reservation, as a code; "" if it may."""
-    if not (holding.gang.preemptible or holding.past_soft_limit):
-        return "NotPreemptible"
-    if holding.gang.name in state.records.broken_budgets:
-        return "DisruptionBudget"
-    if holding.protected:
-        return "MinRuntime"
-    return "CooldownOrTerminating" if holding.hangs else ""
+    """Return why a gang may not be evicted for a reservation, as a code; "" if it may. No user's setting counts."""
+    if holding.reclaimable:
+        return ""
+    return "MinRuntime" if holding.protected else "Terminating"
 
 
 def staying(state: state_views.StateView, reserved: Reservation, now: float) -> Iterator[tuple[str, str]]:
     """Yield each unevictable gang on a reservation's nodes, now or at its start, by name and with a code for the reason."""
     for holding in intruders(state, reserved):
         why = protection(state, holding)
-        lasts = why in LASTING and not _ends_by(state, holding, reserved.needed_at, now)
+        protected_until = holding.started_at + gang_times.limits(state, holding.gang).min_runtime_s
+        lasts = protected_until > reserved.needed_at and not _ends_by(state, holding, reserved.needed_at, now)
         if why and (lasts or reserved.needed_at <= now):
             yield holding.gang.name, why
 
@@ -160,7 +152,8 @@ def _enforce(state: machine_state.MachineState, now: float) -> bool:
     for reserved in (each for each in booked if each.needed_at <= now):
         for holding in intruders(state, reserved):
             if not protection(state, holding):
-                state.evict(holding, effects.Eviction.RESERVED, now, detail=reserved.owner.name)
+                by = effects.Claimant("", reserved.owner.tenant) if reserved.owner.tenant else None
+                state.evict(holding, effects.Eviction.RESERVED, now, detail=reserved.owner.name, by=by)
                 evicted = True
     starts = (each.needed_at for each in booked if each.needed_at > now)
     state.calendar = replace(state.calendar, check_at=min(starts, default=math.inf))
@@ -170,7 +163,7 @@ def _enforce(state: machine_state.MachineState, now: float) -> bool:
 def _check_again(state: machine_state.MachineState) -> None:
     """If an advance reservation is active, make the next tick check its nodes for gangs to evict.
 
-    The check is deferred because a new leader learns a gang's disruption budgets only after adopting it.
+    The check is deferred because a new leader learns only after adopting a gang whether its pods are stuck.
     """
     if any(each.needed_at <= state.now for each in state.reservations.of(Purpose.CALENDAR).values()):
         state.calendar = replace(state.calendar, check_at=state.now)

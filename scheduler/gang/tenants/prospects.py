@@ -22,7 +22,7 @@ class Prospects:
         The lowest priority among each tenant's preemptible gangs.
     lowest_elastic : float
         The lowest priority of any elastic gang.
-    shares : dict of parent tenant to dict of priority to (float, float)
+    shares : dict of parent tenant to (float, float)
         The highest share that any child would still have after losing one borrowing gang, without and with history.
     """
 
@@ -31,7 +31,7 @@ class Prospects:
     claimed_share: Collection[str]
     lowest: dict[str, int] = field(default_factory=dict)
     lowest_elastic: float = math.inf
-    shares: dict[str, dict[int, tuple[float, float]]] = field(default_factory=dict)
+    shares: dict[str, tuple[float, float]] = field(default_factory=dict)
     _answers: dict[tuple[object, ...], bool] = field(default_factory=dict)
     _counted: set[tuple[object, ...]] = field(default_factory=set)
 
@@ -55,16 +55,16 @@ class Prospects:
         if self.lowest.get(gang.tenant, math.inf) < gang.priority:
             return True
         if ledger.entitled(gang):
-            return any(priority <= gang.priority for priority in self.shares.get(ROOT, ())) or ledger.tree.by_model
+            return ROOT in self.shares or ledger.tree.by_model
         if not node.is_object or gang.name in self.claimed_share:
             return False
         with_gang = ledger.trial()
         with_gang.charge(quotas.minimum(gang), +1)
         for name, parent in zip(node.path, (*node.path[1:], ROOT), strict=True):
-            offers = [best for priority, best in self.shares.get(parent, {}).items() if priority <= gang.priority]
-            present, with_past = self._shares(with_gang, name) if offers else (math.inf, math.inf)
-            if not present or any(present <= theirs and with_past <= their_past for theirs, their_past in offers):
-                return True
+            if best := self.shares.get(parent):
+                present, with_past = self._shares(with_gang, name)
+                if not present or (present <= best[0] and with_past <= best[1]):
+                    return True
         return False
 
     def add(self, holding: holdings.Holding) -> None:
@@ -75,18 +75,18 @@ class Prospects:
         gang, ledger = holding.gang, self.ledger
         if gang.min_member:
             self.lowest_elastic = min(self.lowest_elastic, gang.priority)
-        if not (holding.may_leave or gang.protected_pods):
+        if holding.may_leave or gang.protected_pods:
+            self.lowest[gang.tenant] = min(self.lowest.get(gang.tenant, gang.victim_priority), gang.victim_priority)
+        if not holding.reclaimable:
             return
         alike = (
             gang.tenant,
-            gang.victim_priority,
             None if gang.min_member else ledger.need(holding.counted()),
             ledger.on_models.get(gang.name),
         )
         if alike in self._counted:
             return
         self._counted.add(alike)
-        self.lowest[gang.tenant] = min(self.lowest.get(gang.tenant, gang.victim_priority), gang.victim_priority)
         node = ledger.tree[gang.tenant]
         if not (node.has_children or ledger.borrows(gang.tenant)):
             return
@@ -94,9 +94,8 @@ class Prospects:
         if not gang.min_member:
             without.charge(holding.counted(), -1)
         for name, parent in zip(node.path, (*node.path[1:], ROOT), strict=True):
-            offers = self.shares.setdefault(parent, {})
-            before, (present, with_past) = offers.get(gang.victim_priority, (0.0, 0.0)), self._shares(without, name)
-            offers[gang.victim_priority] = max(before[0], present), max(before[1], with_past)
+            before, (present, with_past) = self.shares.get(parent, (0.0, 0.0)), self._shares(without, name)
+            self.shares[parent] = max(before[0], present), max(before[1], with_past)
 
     def _shares(self, trial: quotas.Ledger, name: str) -> tuple[float, float]:
         return self.ledger.shares.as_if(trial.use, name, self.now)

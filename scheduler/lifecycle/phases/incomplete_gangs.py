@@ -53,7 +53,10 @@ def wait_for_rest(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if any(shared_claims.given_up(pod, ctx.cache) for pod in gang.pods):
         yield WakeAt(gang, now + patience.REPORT_S)  # its node may become schedulable again, which wakes no gang
     for key in holders_of_volumes(ctx).leaving(gang, now):
-        yield Decide(events.EvictionRequested(key, effects.Eviction.PREEMPTED), Cause.of("VolumeNeeded", gang=gang.key))
+        by = effects.Claimant(gang.key, ctx.view.tenant(gang.workload))
+        yield Decide(
+            events.EvictionRequested(key, effects.Eviction.PREEMPTED, by=by), Cause.of("VolumeNeeded", gang=gang.key)
+        )
     if transitions.is_withdrawable(ctx, gang):
         yield from _leave_queue_if_idle(ctx, gang, since, now)
     yield from _report_in_time(ctx, gang, since, now)

@@ -133,8 +133,10 @@ def sync_unevictable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         return
     if (left_s := cooldowns.ends_at(gang.workload) - ctx.wall_clock()) > 0:
         yield WakeAt(gang, now + left_s + patience.BEHIND_S)
-    if (left_s > 0 or ctx.overdue.hangs(gang.workload)) != holding.hangs:
-        yield Decide(events.GangHangs(gang.key, not holding.hangs))
+    stuck = ctx.overdue.hangs(gang.workload)
+    exempt = stuck or left_s > 0, left_s > 0 and not stuck
+    if exempt != (holding.hangs, holding.cooldown):
+        yield Decide(events.GangHangs(gang.key, *exempt))
 
 
 def _may_stay_short(ctx: Context, gang: TrackedGang) -> bool:

@@ -432,7 +432,9 @@ class ControlLoop:
         changed = self.core.overdue.update(now)
         for gang in self.tracked.values() if hanging != self.core.overdue.hanging else ():
             holding = self.core.holding(gang)
-            if holding is not None and holding.hangs != self.core.overdue.hangs(gang.workload):
+            if holding is not None and (holding.hangs and not holding.cooldown) != self.core.overdue.hangs(
+                gang.workload
+            ):
                 self.core.registry.look_again(gang)
         for identity in filter(None, map(self.cache.gangs.gang_of, changed)):
             self._mark(identity)

@@ -66,7 +66,7 @@ class Interpreter:
             case actions.EvictGang(gang, effect):
                 self._evict_gang(gang, effect)
             case actions.EvictPods(gang, some, reason, surplus=True):
-                executor.evictions.shrink(gang, some, reason)
+                executor.evictions.shrink(gang, some, reason, action.by)
             case actions.EvictPods(gang, some, reason, detail):
                 executor.evictions.evict_pods(gang, some, reason, detail)
             case actions.EvictUntracked(some, reason):
@@ -130,7 +130,9 @@ class Interpreter:
         """Delete the pods of a gang. Only a victim of another gang is spared when its nodes are no longer needed."""
         evictions, reason = self.executor.evictions, effect.reason
         victims, stopped = evictions.victims(gang, reason), self.ctx.exceeded.get(gang.key) is not None
-        facts = EvictionFacts(gang, reason, victims, effect.detail, effect.lost_gpu_s, effect.spared, stopped)
+        facts = EvictionFacts(
+            gang, reason, victims, effect.detail, effect.lost_gpu_s, effect.spared, stopped, by=effect.by
+        )
         revocable = reason.rule.preempts and not effect.requested
         evictions.evict_gang(facts, lambda: revocable and outcomes.may_stay(self.ctx, gang))
 
