@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 from scheduler.cluster import mirror, pending_changes, plan_progress
 from scheduler.cluster.subscriptions import PUBLISHED_DEVICES, Subscriptions
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names
 from scheduler.objects import claims, kueue, pods
 from scheduler.workloads import derivations, identities, observed_gangs, operators, outlines, watched_kinds, well_known
@@ -48,6 +49,7 @@ class GangIndex:
     _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
     _linking: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
     _single: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
+    _standalone: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))  # by Job
     _labelled: dict[tuple[str, str, str], set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _identity: dict[mirror.Key, observed_gangs.Identity] = field(default_factory=dict)
     _members: dict[str, dict[mirror.Key, pods.Pod]] = field(default_factory=dict)
@@ -90,6 +92,7 @@ class GangIndex:
             case watched_kinds.Affects.OWNED:
                 if (own := watch.pod_group(change.after))[0] and own != watch.pod_group(change.before):
                     self._regroup(self._grouped.get((namespace, own[0]), ()))
+                self._regroup(self._independent(watch.kind, change))
                 self._mark(self._named.get(change.key, ()))
             case watched_kinds.Affects.MEMBERS:
                 self._regroup(self._grouped.get(change.key, ()))
@@ -101,6 +104,15 @@ class GangIndex:
                 self._mark_grouped()
             case watched_kinds.Affects.TIERS:
                 self._tier(change)
+
+    def _independent(self, kind: str, change: mirror.Change) -> list[mirror.Key]:
+        """Return the pods of a new or edited owner that were independent of each other, or have become so."""
+        owning = operators.registry().workloads.get(kind)
+        if owning is None or change.after is None or _settings(change.before) == _settings(change.after):
+            return []
+        members = self._members.get(owning.identity(*change.key).key, {})
+        leaving = (key for key, pod in members.items() if owning.is_independent(pod, self.objects))
+        return [*self._standalone.get(change.key, ()), *leaving]
 
     def _workload(self, change: mirror.Change) -> None:
         """Handle a changed Kueue Workload: track the pod quota of elastic jobs, and queue the affected gangs.
@@ -255,11 +267,7 @@ class GangIndex:
 
         The coscheduling plugin rewrites the status for each pod.
         """
-        before, after = (
-            item and (item.get("spec"), outlines.annotations(item), outlines.labels(item))
-            for item in (change.before, change.after)
-        )
-        if before != after:
+        if _settings(change.before) != _settings(change.after):
             self._regroup(self._naming(*change.key))
         self._mark(sorted({*self._named.get(change.key, ()), *self._linking.get(change.key, ())}))
 
@@ -282,7 +290,7 @@ class GangIndex:
         new: observed_gangs.Identity | None
         if after is None:
             new = None
-        elif old is not None and _has_only_progressed(before, after):
+        elif old is not None and (_has_only_progressed(before, after) or _ends_alone(old, before, after)):
             new = old
         else:  # the pod exists, so its controller has given it an index or never will
             new = identities.gang_of(after, self.objects) or identities.standalone(*key)
@@ -395,11 +403,17 @@ class GangIndex:
         self._mark([other for other in gangs if other != gang.key])
 
     def _count_single(self, pod: pods.Pod | None, exists: bool) -> None:
-        """Add or remove a standalone pod in the index of its Kueue pod group.
+        """Add or remove a standalone pod in the indexes of its Job and its Kueue pod group.
 
         The gang of the group's other pods depends on whether such a pod exists, so it is queued when that may have
         changed.
         """
+        if pod is not None and pod.owner.kind in operators.registry().workloads:
+            job, key = (pod.namespace, pod.owner.name), (pod.namespace, pod.name)
+            if exists:
+                self._standalone[job].add(key)
+            else:
+                _discard(self._standalone, job, key)
         name = identities.kueue_group_of(pod) if pod is not None else ""
         if pod is None or not name:
             return
@@ -487,6 +501,16 @@ def _is_bystander(pod: pods.Pod | None) -> bool:
 def _has_only_progressed(before: pods.Pod | None, after: pods.Pod) -> bool:
     """Return whether an unfinished pod changed only in status, claims or node, so that its gang stays the same."""
     return before is not after and not after.finished and _alike(before, after, *pods.STATUS, "claims", "node")
+
+
+def _ends_alone(gang: observed_gangs.Identity, before: pods.Pod | None, after: pods.Pod) -> bool:
+    """Return whether a standalone pod is terminating. It joins no gang, although the Job that made it so may be gone."""
+    return gang.kind == identities.STANDALONE and after.deleting and before is not None and before.uid == after.uid
+
+
+def _settings(item: JsonObject | None) -> object:
+    """Return what users write on an object, as opposed to its status."""
+    return item and (item.get("spec"), outlines.annotations(item), outlines.labels(item))
 
 
 def _is_routine_update(before: pods.Pod, after: pods.Pod) -> bool:

@@ -318,7 +318,8 @@ def _of_other_gangs(
     """
     if (operator := operators.of(identity)).uniform:
         pod = replace(asked.podsets[0].template, namespace=asked.namespace, owner=asked.owner)
-        return any(each is not operator for each in operators.owning(pod)) or operator.is_part(pod, view.objects)
+        nested = any(each is not operator for each in operators.owning(pod))
+        return nested or operator.is_part(pod, view.objects) or operator.is_independent(pod, view.objects)
     if identity.kind not in PLAIN:
         return False
     owners = (owner["name"] for owner in raw["metadata"].get("ownerReferences") or () if owner.get("kind") == "Pod")

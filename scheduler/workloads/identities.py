@@ -34,6 +34,8 @@ def gang_of(pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity
     operator, identity = _identified(pod)
     if operator.is_part(pod, objects) or not operator.is_readable(objects):
         operator, identity = _identified(replace(pod, owner=pods.Owner()))
+    elif operator.is_independent(pod, objects):
+        return standalone(pod.namespace, pod.name) if pod.name else None
     for other in operators.registry().gangs.values():
         if adopted := other.adopt(operator, pod, objects):
             return adopted

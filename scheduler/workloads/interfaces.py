@@ -199,6 +199,10 @@ class GangOperator(Operator, ABC):
         """Return whether the pod's owner is only one part of a larger gang."""
         return False
 
+    def is_independent(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+        """Return whether the pod works independently of its owner's other pods, and is therefore a standalone pod."""
+        return False
+
     def is_readable(self, objects: outlines.Objects) -> bool:
         """Return whether Muster can watch this operator's owner objects. If not, their pods are treated as ownerless."""
         return True

@@ -18,6 +18,7 @@ from tests.support.statuses import status
 __all__ = ["check_time", "home"]
 
 JOB = paths.of("batch/v1", "jobs", "default", "ring")
+GANG = {"metadata": {"annotations": {names.REQUIRED_LEVEL: "cluster"}}}
 ADMITTED = [{"type": name, "status": "True", "reason": "x", "message": ""} for name in ("QuotaReserved", "Admitted")]
 
 
@@ -237,7 +238,8 @@ async def test_the_next_pods_of_a_job_that_outgrew_its_quota_start_together_with
     """The pods name its first Workload, which has finished. The second has quota for three pods, and the third none."""
     await home.start()
     owner = await fake_kueue.job(home, "ring", 1)
-    await home.api.patch(JOB, {"spec": {"parallelism": 4, "completions": 9, "completionMode": mode, "suspend": False}})
+    spec = {"parallelism": 4, "completions": 9, "completionMode": mode, "suspend": False}
+    await home.api.patch(JOB, {**GANG, "spec": spec})
     finished = [*ADMITTED, {"type": "Finished", "status": "True"}]
     for name, count, conditions in (("ring", 1, finished), ("second", 3, ADMITTED), ("third", 4, [])):
         if name != "ring":
@@ -280,7 +282,7 @@ async def test_the_check_of_a_job_that_could_not_grow_is_answered_when_no_pod_ru
     await home.start()
     await runs(home, "other", 2)
     owner = await runs(home, "ring", 2)
-    await home.api.patch(JOB, {"spec": {"parallelism": size, "completions": 20}})
+    await home.api.patch(JOB, {**GANG, "spec": {"parallelism": size, "completions": 20}})
     await fake_kueue.job(home, "larger", size)
     await home.api.patch(fake_kueue.workload_path("larger"), {"metadata": {"ownerReferences": [owner]}})
     await fake_kueue.admit(home, "larger", size)

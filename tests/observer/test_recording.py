@@ -136,7 +136,7 @@ def test_claims_of_dra_drivers(tmp_path, driver):
 
 
 def test_the_row_of_a_job_with_many_completions_is_bounded(cluster):
-    cluster.start().job("a", 2, completions=100).bind(a_0="n0", a_1="n1")
+    cluster.start().job("a", 2, {"muster.dev/min-member": "2"}, completions=100).bind(a_0="n0", a_1="n1")
     for index in range(2, 100):
         cluster.at(index).finish(f"a-{index - 1}").job_pods("a", [index]).bind(**{f"a_{index}": "n1"})
         cluster.at(index).delete("pods", f"a-{index - 1}")

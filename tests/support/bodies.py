@@ -102,6 +102,10 @@ def template(annotations: Mapping[str, str] | None = None) -> JsonDict:
     return {"metadata": {"annotations": dict(annotations or {})}, "spec": {"containers": [{"name": "main"}]}}
 
 
+AS_GANG = {names.REQUIRED_LEVEL: "cluster"}
+"""Annotations that make a gang of a Job with more completions than parallelism."""
+
+
 def job_spec(parallelism: int, completions: int | None = None, **more: Any) -> JsonDict:
     """Return the spec of an Indexed Job."""
     done = parallelism if completions is None else completions

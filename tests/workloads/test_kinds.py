@@ -29,7 +29,7 @@ def test_a_job_has_its_completion_indices_as_ranks() -> None:
 
 
 def test_a_job_with_more_completions_keeps_its_size_until_the_last_are_on_their_way() -> None:
-    spec = bodies.job_spec(3, 5)
+    spec = bodies.job_spec(3, 5, notes=bodies.AS_GANG)
     pods = bodies.job_pods("j", range(5))
     done = [replace(pod, phase="Succeeded") for pod in pods]
     for finished, expected in (
@@ -56,7 +56,7 @@ def test_the_status_of_a_job_and_its_pods_count_alike() -> None:
 def test_a_job_may_have_more_completions_than_a_gang_has_pods(first: int) -> None:
     status = {"completedIndexes": f"0-{first},{first + 2}", "failedIndexes": str(first + 3)}
     running = [first + 1, first + 4, first + 5]
-    gang = bodies.Cluster(bodies.job("j", bodies.job_spec(3, 2_000_000_000), status)).gang(
+    gang = bodies.Cluster(bodies.job("j", bodies.job_spec(3, 2_000_000_000, notes=bodies.AS_GANG), status)).gang(
         *bodies.job_pods("j", running)
     )
     assert gang.complete and bodies.names_by_rank(gang) == [f"j-{index}-x" for index in running]
@@ -111,7 +111,7 @@ def test_a_pod_without_index_that_is_being_deleted_gives_way() -> None:
 @pytest.mark.parametrize("mode", ["Indexed", "NonIndexed"])
 def test_a_job_that_is_scaled_down_keeps_the_pods_that_its_controller_keeps(mode: str) -> None:
     """It deletes those that became ready last, whatever their index; until then all of them run."""
-    spec = {**bodies.job_spec(2, 4), "completionMode": mode}
+    spec = {**bodies.job_spec(2, 4, notes=bodies.AS_GANG), "completionMode": mode}
     pods = bodies.job_pods("j", range(4), node="n", gates=())
     cluster = bodies.Cluster(bodies.job("j", spec))
     assert len(cluster.gang(*pods).members) == 4
@@ -127,7 +127,7 @@ def test_an_index_runs_again_that_had_succeeded_before_its_job_was_scaled_down_a
 
 
 def test_a_work_queue_that_runs_dry_asks_for_no_more_pods() -> None:
-    spec = {"parallelism": 3, "template": bodies.template()}
+    spec = {"parallelism": 3, "template": bodies.template(bodies.AS_GANG)}
     pods = [bodies.pod(f"j-{name}", owner=bodies.owner("Job", "j")) for name in "abc"]
     cluster = bodies.Cluster(bodies.job("j", spec))
     assert cluster.gang(*pods[:2]).missing == 1

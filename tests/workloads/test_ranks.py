@@ -28,7 +28,9 @@ def test_the_completion_index_stays_the_rank_when_lower_indices_finish() -> None
 
 def test_a_job_with_more_completions_than_pods_at_once_has_ranks_beyond_its_size() -> None:
     done = [replace(pod, phase="Succeeded") for pod in bodies.job_pods("j", range(2))]
-    gang = bodies.Cluster(bodies.job("j", bodies.job_spec(2, 5))).gang(*done, *bodies.job_pods("j", [2, 3]))
+    gang = bodies.Cluster(bodies.job("j", bodies.job_spec(2, 5, notes=bodies.AS_GANG))).gang(
+        *done, *bodies.job_pods("j", [2, 3])
+    )
     assert _written(gang) == {"j-2-x": 2, "j-3-x": 3}
 
 

@@ -101,6 +101,9 @@ def _of_unknown_kinds(cluster: clusters.Cluster, read: inputs.Input) -> Iterator
     """Yield a note about owners whose GPU pods are not recognized as a gang, such as a TFJob or an undumped MPIJob."""
     cache = cluster.cache
     owned = (pod for pod in cache.store["pods"].values() if pod.owner.kind not in REPLICATING and not pod.gone)
+    owned = (
+        pod for pod in owned if not any(each.is_independent(pod, cache.gangs.objects) for each in operators.owning(pod))
+    )
     alone = (pod for pod in owned if (gang := cache.gang_of(pod)) and gang.kind == identities.STANDALONE)
     counts = Counter(
         f"{pod.owner.kind} {pod.namespace}/{pod.owner.name}" for pod in alone if jobs.asks_for_devices(pod)

@@ -55,6 +55,7 @@ class WorkloadPriorities:
         named = [
             (namespace, member.pod.annotations.get(well_known.KUEUE_WORKLOAD, "")) for member in workload.members[:1]
         ]
-        keys = (*named, *sorted(self._by_owner.get(workload.owner.uid, ())))
+        owners = workload.owner, *(member.pod.owner for member in workload.members[:1])  # an independent pod's Job
+        keys = (*named, *(key for owner in owners for key in sorted(self._by_owner.get(owner.uid, ()))))
         theirs: list[kueue.Workload] = [store[key] for key in keys if key in store]
         return min(theirs, key=lambda each: "Finished" in each.true, default=None)

@@ -1,9 +1,10 @@
 """Treats a Job as a gang of the unfinished pods that it runs concurrently.
 
-``parallelism`` pods run at a time. With more ``completions``, the next index replaces a finished one, so the gang keeps
-its size until the last indexes start. ``spec.scheduling`` (Kubernetes 1.37) may set a topology level and a minimum. A
-Job is a gang even without a gang policy, because a pod that starts alone would hold devices while waiting for its
-peers.
+``parallelism`` pods run at a time. ``spec.scheduling`` (Kubernetes 1.37) may set a topology level and a minimum. A Job
+is a gang even without a gang policy, because a pod that starts alone would hold devices while waiting for its peers.
+
+With more ``completions``, the pods are standalone unless the Job declares a gang (see `independent_pods`). The next
+index then replaces a finished one, so the gang keeps its size until the last indexes start.
 """
 
 import bisect
@@ -18,6 +19,7 @@ from scheduler.objects import kueue, pods
 from scheduler.workloads import (
     disruptions,
     identities,
+    independent_pods,
     interfaces,
     kueue_domains,
     observed_gangs,
@@ -130,6 +132,11 @@ class Job(interfaces.WorkloadOperator):
         group, count = share(objects.get(KIND, pod.namespace, pod.owner.name))
         return group == pod.group and 0 < count < (outlines.gang_rule(own).get("minCount") or 0)
 
+    def is_independent(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+        # kube-scheduler binds the pods of a native PodGroup together, whatever its policy.
+        item = None if pod.group else objects.get(KIND, pod.namespace, pod.owner.name)
+        return item is not None and independent_pods.are_standalone(item, pod.annotations)
+
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
@@ -161,6 +168,8 @@ class Job(interfaces.WorkloadOperator):
         scheduling = spec.get("scheduling") or {}
         gang = (scheduling.get("schedulingPolicy") or {}).get("gang") or {}
         least = outlines.amount(gang.get("minCount"), 0, where, "spec.scheduling.schedulingPolicy.gang.minCount")
+        if independent_pods.start_alone(item, *(pod.annotations for pod in own)):
+            least = 1
         if least and disruptions.only_whole(scheduling):
             least = max(least, disruptions.running(indexed.pod for indexed in left.indexed_pods))
         return (
@@ -218,8 +227,7 @@ class Job(interfaces.WorkloadOperator):
         return f"{identity.where} has ended" if ended(item.get("status") or {}) else ""
 
     def runs_in_waves(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-        spec = (self.owner(identity, objects) or {}).get("spec") or {}
-        return bool((spec.get("completions") or 0) > (spec.get("parallelism") or 1))
+        return independent_pods.runs_in_waves(self.described(identity, objects).get("spec") or {})
 
     def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
         return (

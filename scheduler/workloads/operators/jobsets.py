@@ -18,7 +18,16 @@ from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import annotations, gangs
 from scheduler.objects import kueue, pods
-from scheduler.workloads import identities, interfaces, observed_gangs, outlines, ranks, watched_kinds, well_known
+from scheduler.workloads import (
+    identities,
+    independent_pods,
+    interfaces,
+    observed_gangs,
+    outlines,
+    ranks,
+    watched_kinds,
+    well_known,
+)
 from scheduler.workloads.operators import jobs
 
 KIND = "JobSet"
@@ -412,6 +421,10 @@ def _part(
         segment=_own_level(spec, where, empty.full),
         slice_size=empty.full,
     )
+    # JobSet makes its Jobs Indexed by default, so a missing `completions` does not mean a work queue.
+    template = {**(job.get("template") or {}), "spec": {"completionMode": "Indexed", **spec}}
+    if independent_pods.start_alone(template, outlines.annotations(item)) and not _exclusive(item, job, where):
+        part = replace(part, least=min(1, len(slots)))
     return part, stride
 
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.objects import pods
-from scheduler.workloads import identities, interfaces, observed_gangs, outlines
+from scheduler.workloads import identities, interfaces, observed_gangs, operators, outlines
 from scheduler.workloads.groups import group_outlines
 
 
@@ -30,7 +30,11 @@ class StandalonePod(interfaces.GangOperator):
         owner = next((group_outlines.as_owner(member) for member in members), pods.Owner())
         # A cleanup pod inherits a larger gang's minimum, so it counts as that gang's last stage.
         whole = outlines.MAX_COMPLETIONS if any(map(identities.is_cleanup, members)) else 0
-        return (outlines.GangOutline(identity, owner, where, (part,), in_all_stages=whole),)
+        item = _inherited(members, objects)
+        return (outlines.GangOutline(identity, owner, where, (part,), item, in_all_stages=whole),)
+
+    def described(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> JsonObject:
+        return _inherited(objects.members(identity), objects)
 
     def replacement(
         self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: outlines.Objects
@@ -38,3 +42,12 @@ class StandalonePod(interfaces.GangOperator):
         """Return ``AT_ONCE`` if a controller, such as a StatefulSet, recreates the pod under the same name, else ``NONE``."""
         same_name = controllers.complete and not controllers.renamed
         return interfaces.Replacement.AT_ONCE if same_name else interfaces.Replacement.NONE
+
+
+def _inherited(members: Sequence[pods.Pod], objects: outlines.Objects) -> JsonObject:
+    """Return the metadata of an independent pod's Job, whose tenant, limits and protection apply to the pod, or {}."""
+    for pod in members:
+        operator = operators.registry().workloads.get(pod.owner.kind)
+        if operator and operator.is_independent(pod, objects):
+            return {"metadata": outlines.required(objects, operator.kind, pod.namespace, pod.owner.name)["metadata"]}
+    return {}

@@ -36,7 +36,10 @@ def home(kubernetes_version):
         spec = dumps.Dump().pod_spec(8, restartPolicy="Never", tolerations=[{"operator": "Exists"}])
         job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "train"}}
         home.kubectl(
-            "create", "-f", "-", stdin=json.dumps(job | {"spec": {"parallelism": 3, "template": {"spec": spec}}})
+            "create",
+            "-f",
+            "-",
+            stdin=json.dumps(job | {"spec": {"parallelism": 3, "completions": 3, "template": {"spec": spec}}}),
         )
         for _ in process.until(60):
             pods = json.loads(home.kubectl("get", "pods", "-o", "json"))["items"]

@@ -137,7 +137,7 @@ def test_an_annotated_gang_keeps_its_devices_while_its_controller_makes_all_pods
             await create_and_wait(cluster, pod, wait_s=1)
 
     async def play(cluster: mock_clusters.MockCluster) -> None:
-        cluster.create("jobs.batch", {"metadata": {"name": "train"}, "spec": {"parallelism": 2}})
+        cluster.create("jobs.batch", {"metadata": {"name": "train"}, "spec": {"parallelism": 2, "completions": 2}})
         await run(cluster, 0)
         cluster.submit(Gang("next", "job", 1, 8))
         await lose_all(cluster)

@@ -179,6 +179,7 @@ async def test_followers_of_an_exclusive_topology_join_their_leader(space: Space
 
 async def test_a_job_and_its_workload_are_one_gang(space: Space) -> None:
     spec = {**_job(3), "completions": 5}
+    spec["template"]["metadata"] = {"annotations": {"muster.dev/min-member": "3"}}
     await space.create("batch/v1", "Job", "ring", spec, labels=QUEUE)
     gangs = await space.complete("job-ring")
     assert await space.reserved(1) == ["job-ring"]
