@@ -3,7 +3,10 @@
 import re
 from dataclasses import astuple, dataclass
 
+from scheduler.model import durations
+
 UNITS_S = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
+_UNITS = {unit: size * durations.SECOND for unit, size in UNITS_S.items()}
 
 MAX_S = 10 * 365 * 86_400
 
@@ -56,10 +59,10 @@ def duration_s(text: str) -> float:
     ------
     ValueError
     """
-    match = DURATION.fullmatch("0s" if text == "0" else text)
-    if not text or match is None:
+    total = durations.nanoseconds(text, _UNITS) if text == "0" or DURATION.fullmatch(text) else None
+    if total is None:
         raise ValueError(REMEDY)
-    seconds = sum(float(amount or 0) * unit for amount, unit in zip(match.groups(), UNITS_S.values(), strict=True))
+    seconds = total / durations.SECOND
     if seconds > MAX_S:
         raise ValueError("write at most 3650d")
     return seconds

@@ -1,12 +1,11 @@
 """The base class for other schedulers' PodGroups. Each `BatchScheduler` subclasses it for its own fields."""
 
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, NamedTuple
 
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
-from scheduler.model import names
+from scheduler.model import durations, names
 from scheduler.objects import pods
 from scheduler.workloads import outlines, topology_requests, watched_kinds, well_known
 from scheduler.workloads.groups import task_minimums
@@ -19,11 +18,6 @@ OWN_WORDS = (names.ROLE, names.RANK, *topology_requests.KEYS)
 
 SYSTEM_CLASSES = "system-"
 """The prefix of system PriorityClasses. Clusters restrict these with ResourceQuotas, which do not cover PodGroups."""
-
-UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
-
-AMOUNT = re.compile(rf"([0-9]{{1,10}}(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(UNITS_S)})")
-"""Matches one number and unit in a Go duration such as ``1h30m``."""
 
 LONGEST_S = 2**63 / 1e9
 """The longest duration that Go can parse."""
@@ -219,12 +213,5 @@ def has_level(notes: Mapping[str, str]) -> bool:
 
 def duration_s(text: object) -> float | None:
     """Parse a Go duration into seconds. Return None for an invalid value, which KAI and Volcano ignore."""
-    if not isinstance(text, str):
-        return None
-    amounts = text[1:] if text.startswith(("-", "+")) else text
-    if not amounts or AMOUNT.sub("", amounts):
-        return 0.0 if amounts == "0" else None
-    total_s = sum(float(number) * UNITS_S[unit] for number, unit in AMOUNT.findall(amounts))
-    if total_s > LONGEST_S:
-        return None
-    return -total_s if text.startswith("-") else total_s
+    total = durations.nanoseconds(text) if isinstance(text, str) else None
+    return None if total is None or abs(total) > LONGEST_S * durations.SECOND else total / durations.SECOND

@@ -15,14 +15,13 @@ from typing import Any
 
 from scheduler.claims.selectors import cel_device
 from scheduler.claims.selectors.cel_device import CelError, Duration, Timestamp
+from scheduler.model import durations
 
-SECOND = 10**9
-UNITS = {"ns": 1, "us": 1000, "µs": 1000, "μs": 1000, "ms": 10**6, "s": SECOND, "m": 60 * SECOND, "h": 3600 * SECOND}
+SECOND, UNITS = durations.SECOND, durations.GO_UNITS
 EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 FIRST_S, LAST_S = -62_135_596_800, 253_402_300_799
 """The range of valid timestamps in Unix seconds, from the year 1 to the year 9999."""
 
-_PART = re.compile(rf"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(UNITS)})")
 _MOMENT = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:[.,](\d+))?(Z|[-+]\d\d:[0-5]\d)", re.ASCII)
 
 
@@ -34,14 +33,10 @@ def duration(value: Any) -> Duration:
     """
     if isinstance(value, Duration):
         return value
-    rest, total = value[1:] if value.startswith(("+", "-")) else value, 0
-    at = 1 if rest == "0" else 0
-    while at < len(rest) or not rest:
-        part = _PART.match(rest, at)
-        if part is None:
-            raise CelError(f"{value!r} is no duration")
-        total, at = total + int(Fraction(part[1]) * UNITS[part[2]]), part.end()
-    return _duration(-total if value.startswith("-") else total)
+    total = durations.nanoseconds(value)
+    if total is None:
+        raise CelError(f"{value!r} is no duration")
+    return _duration(total)
 
 
 def _duration(ns: int) -> Duration:
