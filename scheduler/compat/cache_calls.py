@@ -5,41 +5,34 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from scheduler.cluster import caches
+from scheduler.compat.members import of_part
 
-
-def _moved(part: str, name: str) -> property:
-    return property(
-        lambda whole: getattr(getattr(whole, part), name),
-        lambda whole, value: setattr(getattr(whole, part), name, value),
-    )
-
-
-wake = _moved("pending", "wake")
-moved_pods = _moved("pending", "moved_pods")
-moved_claims = _moved("pending", "moved_claims")
-moved_pools = _moved("pending", "moved_pools")
-fleet_changed = _moved("pending", "fleet_changed")
-devices_changed = _moved("pending", "devices_changed")
-foreign_changed = _moved("pending", "foreign_changed")
-unsettled = _moved("pending", "unsettled")
-planned = _moved("plans", "planned")
-holders = _moved("plans", "holders")
-receivers = _moved("plans", "receivers")
-leaving = _moved("plans", "leaving")
-kept_volumes = _moved("plans", "kept_volumes")
-thought_away = _moved("plans", "thought_away")
-rejected_gone = _moved("plans", "rejected_gone")
-unreleased = _moved("plans", "unreleased")
-with_quota = _moved("admission", "with_quota")
-unmade = _moved("admission", "unmade")
-on_pool = _moved("claim_index", "on_pool")
-standalone = _moved("claim_index", "standalone")
-foreign_claims = _moved("claim_index", "foreign_claims")
-device_kinds = _moved("claim_index", "device_kinds")
-dirty = _moved("pending", "gangs")
-starting = _moved("pending", "starting")
-members = _moved("plan_index", "holders")
-members_node = _moved("plan_index", "planned")
+wake = of_part("pending", "wake")
+moved_pods = of_part("pending", "moved_pods")
+moved_claims = of_part("pending", "moved_claims")
+moved_pools = of_part("pending", "moved_pools")
+fleet_changed = of_part("pending", "fleet_changed")
+devices_changed = of_part("pending", "devices_changed")
+foreign_changed = of_part("pending", "foreign_changed")
+unsettled = of_part("pending", "unsettled")
+planned = of_part("plans", "planned")
+holders = of_part("plans", "holders")
+receivers = of_part("plans", "receivers")
+leaving = of_part("plans", "leaving")
+kept_volumes = of_part("plans", "kept_volumes")
+thought_away = of_part("plans", "thought_away")
+rejected_gone = of_part("plans", "rejected_gone")
+unreleased = of_part("plans", "unreleased")
+with_quota = of_part("admission", "with_quota")
+unmade = of_part("admission", "unmade")
+on_pool = of_part("claim_index", "on_pool")
+standalone = of_part("claim_index", "standalone")
+foreign_claims = of_part("claim_index", "foreign_claims")
+device_kinds = of_part("claim_index", "device_kinds")
+dirty = of_part("pending", "gangs")
+starting = of_part("pending", "starting")
+members = of_part("plan_index", "holders")
+members_node = of_part("plan_index", "planned")
 
 
 def replanned(self: caches.ClusterCache, uid: str) -> None:

@@ -1,4 +1,4 @@
-"""Gives a shallow copy of `World` its own flags, such as `fleet_changed`, which are in `PendingChanges` today."""
+"""Gives a shallow copy of `World` its own fields, such as `fleet_changed`, which are in its parts today."""
 
 import copy
 import sys
@@ -11,7 +11,8 @@ def _copy(cache: Any) -> Any:
     for attributes in cache.__getstate__():  # the dictionary of a subclass, and the slots
         for name, value in (attributes or {}).items():
             setattr(twin, name, value)
-    twin.pending = copy.copy(cache.pending)
+    for part in ("pending", "plans", "claim_index", "admission"):
+        setattr(twin, part, copy.copy(getattr(cache, part)))
     return twin
 
 

@@ -5,7 +5,7 @@ import operator
 from collections.abc import Callable
 from typing import Any
 
-from scheduler.compat import record_views
+from scheduler.compat import members, record_views
 from scheduler.gang import machine_state, shared_budgets
 from scheduler.gang.parts import cluster_capacity, gang_memory, node_health
 from scheduler.model import gangs
@@ -19,11 +19,6 @@ def _method(part: str, method: Callable[..., Any]) -> Callable[..., Any]:
         return method(operator.attrgetter(part)(self), *args, **kwargs)
 
     return call
-
-
-def _attribute(part: str, name: str) -> property:
-    owner = operator.attrgetter(part)
-    return property(lambda state: getattr(owner(state), name), lambda state, value: setattr(owner(state), name, value))
 
 
 def _by_gang(
@@ -73,9 +68,9 @@ taint = _method("capacity", cluster_capacity.ClusterCapacity.taint)
 take = _method("capacity", cluster_capacity.ClusterCapacity.take)
 take_down = _method("capacity.health", node_health.NodeHealth.take_down)
 
-entrances = _attribute("capacity.health", "entrances")
-pressing = _attribute("capacity.assumed", "preemptor")
-pressed = _attribute("capacity.assumed", "gone")
+entrances = members.of_part("capacity.health", "entrances")
+pressing = members.of_part("capacity.assumed", "preemptor")
+pressed = members.of_part("capacity.assumed", "gone")
 
 submitted = _by_gang(lambda record: record.submitted, gang_memory.GangMemory.set_submitted)
 lasts_s = _by_gang(lambda record: record.lasts_s, gang_memory.GangMemory.set_estimate)

@@ -4,6 +4,7 @@ import dataclasses
 import functools
 import importlib
 import inspect
+import operator
 from collections.abc import Mapping
 from types import ModuleType
 from typing import Any
@@ -58,6 +59,12 @@ def _alias(holder: type, name: str) -> object:
 
 def _forwarded(name: str) -> property:
     return property(lambda owner: getattr(owner, name), lambda owner, value: setattr(owner, name, value))
+
+
+def of_part(part: str, name: str) -> property:
+    """Return a property that reads and writes the attribute `name` of the object's `part`, which is a dotted path."""
+    owner = operator.attrgetter(part)
+    return property(lambda whole: getattr(owner(whole), name), lambda whole, value: setattr(owner(whole), name, value))
 
 
 class _Adapter:

@@ -107,3 +107,11 @@ def test_a_shallow_copy_of_a_world_has_its_own_flags(flag):
     assert (getattr(world, flag), getattr(other, flag)) == (True, False)
     assert other.store is world.store
     assert other.moved_pods is world.moved_pods
+
+
+@pytest.mark.parametrize("name", ["planned", "leaving", "standalone"])
+def test_a_field_that_is_assigned_on_a_copy_of_a_world_stays_in_the_original(name):
+    world = caches.World(None)
+    before = getattr(world, name)
+    setattr(copy.copy(world), name, {})
+    assert getattr(world, name) is before
