@@ -149,11 +149,14 @@ class Recovery:
         Since when the gang has been below its minimum, if it has a grace period.
     grace_until : float
         When the grace period ends.
+    subgroups_since : dict of str to float
+        Since when each optional subgroup has been below its minimum.
     """
 
     unplaced_since: float | None = None
     below_minimum_since: float | None = None
     grace_until: float = -math.inf
+    subgroups_since: dict[str, float] = field(default_factory=dict)
 
     def start_unplaced(self, now: float) -> float:
         """Start timing how long replacement pods have lacked devices, unless that timer runs, and return its start."""

@@ -39,25 +39,25 @@ class SubgroupEvictions:
 
     Attributes
     ----------
-    _since : dict of gang key to dict of str to float
-        Since when each subgroup has been below its minimum.
     _due : dict of gang key to list
         The remaining pods of each subgroup whose grace period is over.
     """
 
     ctx: Context
-    _since: dict[str, dict[str, float]] = field(default_factory=dict)
     _due: dict[str, list[list[pods.Pod]]] = field(default_factory=dict)
 
     def step(self, identity: observed_gangs.Identity, now: float) -> Step[None]:
         """Update the timers of a gang's subgroups, and evict at most one expired subgroup whose capacity is needed."""
-        before, gang = self._since.pop(identity.key, {}), self.ctx.registry.gangs.get(identity.key)
         self._due.pop(identity.key, None)
-        if gang is None or not operators.of(identity).of_batch_scheduler or gang.plan is None or gang.workload.evicted:
+        gang = self.ctx.registry.gangs.get(identity.key)
+        if gang is None:
+            return
+        before, gang.recovery.subgroups_since = gang.recovery.subgroups_since, {}
+        if not operators.of(identity).of_batch_scheduler or gang.plan is None or gang.workload.evicted:
             return
         if not self.ctx.machine.config.preempt or not (stale := self._stale(identity)):
             return
-        since = self._since[identity.key] = {name: before.get(name, now) for name in stale}
+        since = gang.recovery.subgroups_since = {name: before.get(name, now) for name in stale}
         grace_s = {name: batch_pod_groups.grace_s(rest, self.ctx.objects) for name, rest in stale.items()}
         due = {name: since[name] + max(SUBGROUP_GRACE_S, grace_s[name]) for name in stale}
         self._due[identity.key] = [rest for name, rest in stale.items() if now >= due[name]]
@@ -66,7 +66,7 @@ class SubgroupEvictions:
             if now >= due[name] and self._is_needed(gang, rest):
                 yield actions.request_eviction(gang, effects.Eviction.STALE_SUBGROUP, name, only=rest)
                 # The freed devices may complete another subgroup, so restart the other grace periods.
-                self._since[identity.key] = dict.fromkeys(stale, now)
+                gang.recovery.subgroups_since = dict.fromkeys(stale, now)
                 return
 
     def _stale(self, identity: observed_gangs.Identity) -> dict[str, list[pods.Pod]]:
