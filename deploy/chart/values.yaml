@@ -193,6 +193,11 @@ certificates:
 # server, on Kubernetes 1.36 and later. `none`: the chart installs neither.
 gate: webhook
 
+# Whether to refuse GPU pods of managed namespaces that bypass the queue, for example with `nodeName` or by losing their
+# gate. `auto`: Muster's webhook does so while there are quotas, time limits or reservations. `true`: a
+# ValidatingAdmissionPolicy always does so, also with `gate: policy` and while Muster is down. `false`: nothing does.
+protectQueue: auto
+
 # Extended resources that the webhook turns into claims in managed namespaces, each with its DeviceClass. Manifests
 # written for NVIDIA's device plugin then get exact devices without a change. Gangs that run on the device plugin need
 # no entry. Namespaces with the label muster.dev/device-plugin=true stay on the plugin regardless.

@@ -138,6 +138,16 @@ rules:
   - apiGroups: [ray.io]
     resources: [rayjobs]
     verbs: [list, watch]
+  # A job that reaches its hard time limit is marked as failed.
+  - apiGroups: [jobset.x-k8s.io]
+    resources: [jobsets/status]
+    verbs: [get, patch]
+  - apiGroups: [batch]
+    resources: [jobs/status]
+    verbs: [get, patch]
+  - apiGroups: [kubeflow.org]
+    resources: [mpijobs/status, pytorchjobs/status, tfjobs/status, jaxjobs/status, xgboostjobs/status, paddlejobs/status]
+    verbs: [get, patch]
   # Whether a terminating pod gets a replacement.
   - apiGroups: [apps]
     resources: [statefulsets]

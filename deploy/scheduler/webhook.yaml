@@ -109,3 +109,34 @@ webhooks:
   # The labels and finalizers of a wrong object can still be changed.
   - name: changes-the-spec
     expression: request.operation == 'CREATE' || !has(object.spec) || !has(oldObject.spec) || object.spec != oldObject.spec
+# Refuses pods that bypass the queue, but only while there are quotas, time limits or reservations. It changes none.
+- name: queue.muster.dev
+  clientConfig:
+    service: {namespace: muster-system, name: muster-scheduler, path: /review-bypasses, port: 443}
+  admissionReviewVersions: [v1]
+  sideEffects: None
+  failurePolicy: Ignore
+  timeoutSeconds: 2
+  matchPolicy: Equivalent
+  rules:
+  - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE, UPDATE], scope: Namespaced}
+  namespaceSelector:
+    matchExpressions:
+    - {key: muster.dev/managed, operator: In, values: ["true"]}
+    - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, muster-system]}
+  matchConditions:
+  - name: bypasses-the-queue
+    expression: >-
+      !request.userInfo.groups.exists(group, group in ['system:nodes', 'system:serviceaccounts:muster-system'])
+      && (request.operation == 'CREATE'
+      ? (object.spec.?nodeName.orValue('') != ''
+      || object.spec.?schedulerName.orValue('') in ['yunikorn', 'volcano', 'kai-scheduler', 'runai-scheduler'])
+      && [object.spec.containers, object.spec.?initContainers.orValue([])].exists(several, several.exists(container,
+      container.?resources.?limits.orValue({}).exists(name, string(container.resources.limits[name]) != '0'
+      && name.matches('^(nvidia[.]com/gpu|amd[.]com/gpu|gpu[.]intel[.]com/i915|gpu[.]intel[.]com/xe|habana[.]ai/gaudi|aws[.]amazon[.]com/neuron|aws[.]amazon[.]com/neurondevice|google[.]com/tpu|nvidia[.]com/(mig-.+|gpu[.]shared)|amd[.]com/[a-z]px_nps[0-9]|aws[.]amazon[.]com/neuroncore)$'))))
+      : oldObject.spec.?schedulingGates.orValue([]).exists(gate, gate.name == 'muster.dev/placement')
+      && !object.spec.?schedulingGates.orValue([]).exists(gate, gate.name == 'muster.dev/placement')
+      || ['muster.dev/planned-rank', 'muster.dev/planned-node', 'muster.dev/planned-group'].exists(key,
+      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key]))
+      && !authorizer.group('muster.dev').resource('gangplacements').check('create').allowed()
+      && !authorizer.group('muster.dev').resource('gangplacements').namespace(request.namespace).check('bypass').allowed()

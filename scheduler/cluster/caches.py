@@ -610,12 +610,13 @@ class ClusterCache:
     def may_name(self, namespace: str, tenant: str) -> bool:
         """Return whether pods in a namespace are allowed to run under the given tenant.
 
-        A namespace whose default tenant has a Tenant object may not use an undefined tenant, which would escape its
-        limits and get a separate fair share.
+        Once there are Tenant objects, an undefined name would get a fair share of its own. A tenant of the quota file
+        would free a namespace from the limits of its Tenant.
         """
-        allowed = self.admission.tenant_namespaces.get(tenant)
+        objects = self.admission.tenant_namespaces
+        allowed = objects.get(tenant)
         if allowed is None:
-            return tenant in self.admission.with_quota or self.tenant(namespace) not in self.admission.tenant_namespaces
+            return not objects or (tenant in self.admission.with_quota and self.tenant(namespace) not in objects)
         return namespace in allowed or "*" in allowed
 
 

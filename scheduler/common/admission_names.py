@@ -3,6 +3,9 @@
 PLACEMENT = "muster-placement"
 """The scheduler's admission policy."""
 
+QUEUE = "muster-queue"
+"""The policy that refuses pods which bypass the queue."""
+
 POOLS, REQUIREMENTS, APPROVALS = "muster-serving-pools", "muster-gateway-requirements", "muster-gateway-approvals"
 """The gateway's policies and webhook configurations.
 

@@ -219,7 +219,7 @@ class Domain(Value, frozen=True):
     `free` counts the entirely free GPUs on schedulable nodes, `used` the GPUs of which any part is allocated, and
     `failed` the tainted ones. `heldByPlugin` and `heldByDriver` count healthy GPUs that Muster does not allocate
     because a device plugin or another DRA driver also offers them. GPUs of unschedulable nodes are neither free nor
-    failed.
+    failed. `inMaintenance` counts the idle GPUs of an active maintenance window, which are not free either.
     """
 
     name: str
@@ -233,6 +233,7 @@ class Domain(Value, frozen=True):
     failed: int
     held_by_plugin: int = 0
     held_by_driver: int = 0
+    in_maintenance: int = 0
 
 
 class LeftOut(Value, frozen=True):
@@ -271,13 +272,15 @@ class NodeUse(Value, frozen=True):
     gangs: list[str]
     held_by_plugin: int = 0
     held_by_driver: int = 0
+    in_maintenance: int = 0
 
 
 class Devices(Value, frozen=True):
     """GPUs of the fleet by use. `others` counts those of them that are held by pods and claims of no gang.
 
     `heldByPlugin` and `heldByDriver` are healthy GPUs that a device plugin or another DRA driver gives out too, so that Muster
-    does not. They are in none of the other counts but `gpus`.
+    does not. They are in none of the other counts but `gpus`. Nor are the idle GPUs of an active maintenance window,
+    `inMaintenance`.
     """
 
     gpus: int
@@ -290,6 +293,7 @@ class Devices(Value, frozen=True):
     others: int
     held_by_plugin: int = 0
     held_by_driver: int = 0
+    in_maintenance: int = 0
 
 
 class Tenant(Value, frozen=True, omit_defaults=True):

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 from numpy.typing import NDArray
@@ -11,6 +11,7 @@ from scheduler.cluster import fleet
 from scheduler.common.http import problems
 from scheduler.explain import answer_types, explain_gangs, unavailable_gpus
 from scheduler.gang import quotas
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.gang.tenants import summaries
 from scheduler.model import devices, gangs
 from scheduler.snapshot import snapshots
@@ -43,9 +44,10 @@ class GpuUse:
     closed: Ints
     held_by_plugin: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
     held_by_driver: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
+    in_maintenance: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
 
     def __post_init__(self) -> None:
-        for name in ("held_by_plugin", "held_by_driver"):
+        for name in ("held_by_plugin", "held_by_driver", "in_maintenance"):
             if not len(getattr(self, name)):  # an omitted array means all zeros
                 object.__setattr__(self, name, np.zeros_like(self.gpus))
 
@@ -96,6 +98,17 @@ def use_without(snapshot: snapshots.Snapshot, unavailable: unavailable_gpus.Unav
     return use(snapshot, unavailable.failed, unavailable.held_by_plugin, unavailable.held_by_driver)
 
 
+def with_maintenance(explainer: explain_gangs.Explain, counted: GpuUse) -> GpuUse:
+    """Count the free GPUs of nodes in an active maintenance window separately."""
+    machine, now = explainer.loop.machine, explainer.loop.clock()
+    rows, idle = machine.snapshot.topology.row, np.zeros_like(counted.free)
+    for each in machine.reservations.of(Purpose.CALENDAR).values():
+        if not each.owner.tenant and each.needed_at <= now:
+            booked = [rows[node] for node in each.nodes if node in rows]
+            idle[booked] = counted.free[booked]
+    return replace(counted, free=counted.free - idle, in_maintenance=idle)
+
+
 def topology(explainer: explain_gangs.Explain, under: str, depth: int) -> answer_types.Topology:
     """Return the tree of domains, or the part of it under a domain; `depth` levels of it, 0 for all.
 
@@ -111,7 +124,7 @@ def topology(explainer: explain_gangs.Explain, under: str, depth: int) -> answer
     lowest = int(tree.level[top]) + depth if depth else len(tree.levels)
     wanted = [v for v in range(top, int(tree.end[top])) if tree.level[v] < lowest]
     unavailable = unavailable_gpus.of(compiled, snapshot, explainer.loop.machine.foreign)
-    shown = domains(snapshot, wanted[:MAX_DOMAINS], use_without(snapshot, unavailable))
+    shown = domains(snapshot, wanted[:MAX_DOMAINS], with_maintenance(explainer, use_without(snapshot, unavailable)))
     return answer_types.Topology(
         by=explainer.by(),
         levels=list(tree.levels),
@@ -127,7 +140,7 @@ def domains(
     """Describe the given domains of the topology tree, with their node counts and GPU counts by state."""
     tree, counted = snapshot.topology.tree, counted or use(snapshot)
     parts = counted.gpus, counted.free, counted.used, counted.failed, counted.held_by_plugin, counted.held_by_driver
-    sums = [tree.sums(part) for part in parts]
+    sums = [tree.sums(part) for part in (*parts, counted.in_maintenance)]
     closed = tree.sums((~snapshot.up).astype(np.int64))
     return [
         answer_types.Domain(
@@ -142,6 +155,7 @@ def domains(
             failed=int(sums[3][v]),
             held_by_plugin=int(sums[4][v]),
             held_by_driver=int(sums[5][v]),
+            in_maintenance=int(sums[6][v]),
         )
         for v in vertices
     ]
@@ -151,12 +165,12 @@ def top(explainer: explain_gangs.Explain, most: int) -> answer_types.Top:
     """Summarize the cluster's GPU usage, fragmentation and tenants, and list the `most` busiest nodes."""
     snapshot = explainer.loop.machine.snapshot
     unavailable = unavailable_gpus.of(explainer.loop.compiled, snapshot, explainer.loop.machine.foreign)
-    counted = use_without(snapshot, unavailable)
+    counted = with_maintenance(explainer, use_without(snapshot, unavailable))
     return answer_types.Top(
         by=explainer.by(),
         devices=_devices(counted, _others(explainer, unavailable.every)),
         fragmentation=list(fragmentation(snapshot, counted)),
-        largest=domains(snapshot, _largest(snapshot), counted),
+        largest=domains(snapshot, _largest(snapshot, counted), counted),
         tenants=list(_tenants(explainer)),
         total_nodes=len(snapshot.topology.nodes),
         nodes=[node_use(explainer, counted, row) for row in _busiest(counted, most)],
@@ -198,6 +212,7 @@ def _devices(counted: GpuUse, others: int) -> answer_types.Devices:
         others=others,
         held_by_plugin=int(counted.held_by_plugin.sum()),
         held_by_driver=int(counted.held_by_driver.sum()),
+        in_maintenance=int(counted.in_maintenance.sum()),
     )
 
 
@@ -209,17 +224,18 @@ def _others(explainer: explain_gangs.Explain, unavailable: Masks) -> int:
     return sum((mask & ~int(unavailable[row])).bit_count() for row, mask in held.items())
 
 
-def _largest(snapshot: snapshots.Snapshot) -> Iterator[int]:
+def _largest(snapshot: snapshots.Snapshot, counted: GpuUse) -> Iterator[int]:
     """Yield the domains of each level that have most wholly free GPUs, coarsest level first."""
     tree = snapshot.topology.tree
+    free = tree.sums(counted.free)
     for level in range(1, len(tree.levels)):
         vertices = tree.domains_at(level)
-        order = np.lexsort((vertices, -snapshot.free_in[vertices]))
+        order = np.lexsort((vertices, -free[vertices]))
         yield from vertices[order][:LARGEST].tolist()
 
 
 def _tenants(explainer: explain_gangs.Explain) -> Iterator[answer_types.Tenant]:
-    """Yield the GPU usage and gang counts of each tenant visible to the caller, summed over all namespaces."""
+    """Yield the GPU usage and gang counts of each tenant visible to the caller, summed over its namespaces and children."""
     milli, running, waiting = Counter[str](), Counter[str](), Counter[str]()
     shown, loop = explainer.tenants(), explainer.loop
     for tracked in explainer.seen():
@@ -231,11 +247,12 @@ def _tenants(explainer: explain_gangs.Explain) -> Iterator[answer_types.Tenant]:
             placed = len(tracked.placement.grants)
         elif tracked.plan:
             placed = len(tracked.plan.pods)
-        if placed:
-            milli[gang.tenant] += quotas.gpu_milli(gangs.first(gang, placed))
-            running[gang.tenant] += 1
-        else:
-            waiting[gang.tenant] += 1
+        for tenant in {gang.tenant, *loop.machine.lineage(gang.tenant)}:
+            if placed:
+                milli[tenant] += quotas.gpu_milli(gangs.first(gang, placed))
+                running[tenant] += 1
+            else:
+                waiting[tenant] += 1
     for tenant in sorted({*running, *waiting}):
         if shown is not None and tenant not in shown:
             continue
@@ -279,4 +296,5 @@ def node_use(explainer: explain_gangs.Explain, counted: GpuUse, row: int) -> ans
         gangs=[gang.gang.name for gang in core.held.on_node(row)],
         held_by_plugin=int(counted.held_by_plugin[row]),
         held_by_driver=int(counted.held_by_driver[row]),
+        in_maintenance=int(counted.in_maintenance[row]),
     )

@@ -19,8 +19,6 @@ class Eviction(Enum):
     rule: EvictionRule
 
     def __new__(cls, code: str, rule: EvictionRule) -> "Eviction":
-        if not rule.requeues and code != "TimeLimitExceeded":
-            raise ValueError(f"eviction {code}: requeues=False works only for the time limit; write a hold instead")
         reason = object.__new__(cls)
         reason._value_, reason.rule = code, rule
         return reason
@@ -38,7 +36,11 @@ class Eviction(Enum):
     RECLAIMED = (
         "QuotaReclaimed",
         EvictionRule(
-            "another tenant reclaimed the quota that it had borrowed", chosen=True, preempts=True, for_capacity=True
+            "another tenant reclaimed the quota that it had borrowed",
+            caps_grace=True,
+            chosen=True,
+            preempts=True,
+            for_capacity=True,
         ),
     )
     """The gang ran on borrowed GPUs, and the tenant that owns the quota needed them back.
@@ -50,6 +52,7 @@ class Eviction(Enum):
         "FairSharing",
         EvictionRule(
             "its tenant borrows more than its fair share, and another tenant is waiting",
+            caps_grace=True,
             chosen=True,
             preempts=True,
             for_capacity=True,
@@ -204,18 +207,20 @@ class Eviction(Enum):
         EvictionRule(
             "it has reached its time limit",
             gang_message="the pods are deleted: {why} of {detail}; {requeued}",
+            status="TimeLimitExceeded",
             requeues=False,
+            caps_grace=True,
         ),
     )
-    """The gang reached its hard time limit. A job does not start again by itself.
+    """The gang reached its hard time limit. A job fails with this reason, and does not start again.
 
-    Remedy: Recreate the workload, or raise the limit: `muster.dev/time-limit`, the tenant's `timeLimit`, or
-        `--time-limit`.
+    Remedy: Raise the limit (`muster.dev/time-limit`, the tenant's `timeLimit`, or `--time-limit`), and recreate the
+        workload.
     """
 
     SOFT_LIMIT = (
         "SoftTimeLimitExceeded",
-        EvictionRule("it is past its soft time limit, and another gang waits", for_capacity=True),
+        EvictionRule("it is past its soft time limit, and another gang waits", for_capacity=True, caps_grace=True),
     )
     """The gang had run past its soft time limit, and another gang was waiting. It is queued again.
 
@@ -227,6 +232,7 @@ class Eviction(Enum):
         EvictionRule(
             "its nodes are reserved",
             gang_message="the pods are deleted: Reservation {detail} has started on its nodes; {requeued}",
+            caps_grace=True,
             for_capacity=True,
         ),
     )
@@ -340,6 +346,7 @@ class EvictPods:
     reason: Eviction
     because: str
     detail: str = ""
+    by: Claimant | None = None
 
 
 @dataclass(frozen=True, slots=True)

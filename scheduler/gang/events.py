@@ -68,7 +68,7 @@ class EvictionRequested:
     """A request to evict a gang or some of its pods for an external cause, such as a volume or a failed binding.
 
     `detail` is text for users. `pods` has the UIDs of the affected pods, or is None for the whole gang. `by` is the gang
-    for which a whole gang is evicted, if any.
+    for which they are evicted, if any.
     """
 
     name: str

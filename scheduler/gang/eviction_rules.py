@@ -31,8 +31,9 @@ class EvictionRule:
         Whether single pods count against their budgets from the decision on. The pods of a whole gang always do.
         Only pods that count are in `Context.victims`.
     requeues : bool
-        Whether a job may start again. If not, `holds.exceeded_limits` keeps it out until its time limit is raised.
-        No other reason has such a hold, so only the time limit may set this to False.
+        Whether a job may start again after its whole gang was evicted. If not, it fails; see `holds.stopped_jobs`.
+    caps_grace : bool
+        Whether the eviction enforces an administrator's setting, so that the pods get at most `--max-grace-s`.
     chosen : bool
         Whether the victim is selected among several candidates, by least lost work.
     preempts : bool
@@ -58,6 +59,7 @@ class EvictionRule:
     waits_for_budget: bool = False
     uses_budget: bool = True
     requeues: bool = True
+    caps_grace: bool = False
     chosen: bool = False
     preempts: bool = False
     for_capacity: bool = False

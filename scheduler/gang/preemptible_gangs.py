@@ -1,8 +1,9 @@
 """Finds the gangs that a gang could preempt, now or after their cooldown, and the capacity that this would free."""
 
 from collections.abc import Set
+from dataclasses import replace
 
-from scheduler.gang import decision_machine, protections
+from scheduler.gang import capacity_search, decision_machine, protections
 from scheduler.model import gangs
 from scheduler.placement import engine
 from scheduler.snapshot import node_masks, snapshots
@@ -29,6 +30,20 @@ def names(machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool 
         or (partly and each.gang.protected_pods)
     )
     return {other.name for other in able if yields(other)} | {each.gang.name for each in machine.held if each.ending}
+
+
+def if_unprotected(machine: decision_machine.MachineView, gang: gangs.Gang) -> set[str]:
+    """Return the gangs that `gang` could preempt if nothing protected them, or none if they would free too little quota."""
+    held = machine.held.copy()
+    for each in (each for each in machine.held if not each.may_leave):
+        held.retime(
+            replace(each, gang=replace(each.gang, preemptible=True), protected=False, hangs=False, cooldown=False)
+        )
+    running = gang.name in held
+    holders = replace(machine.holders(machine.now, None if running else gang), held=held)
+    sets = capacity_search.victim_sets(gang, holders, widely=True)
+    victims = {each.gang.name: each for _, some in sets for each in some}
+    return set(victims) if running or holders.ledger_without(victims.values()).allows(gang) else set()
 
 
 def snapshot_without(

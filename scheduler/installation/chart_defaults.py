@@ -25,6 +25,7 @@ WEBHOOKS = {
     "scoring.muster.dev": "sees new pods with claims in other namespaces, and changes only those that ask for owned devices",
     "owners.muster.dev": "checks the muster.dev annotations of workloads in managed namespaces",
     "documents.muster.dev": "checks Muster's own custom resources, such as a ScoringPolicy",
+    "queue.muster.dev": "refuses GPU pods that bypass the queue, once there are quotas, time limits or reservations",
 }
 """A description of each webhook. All have the failure policy Ignore."""
 

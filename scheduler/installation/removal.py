@@ -34,6 +34,7 @@ ADMISSION = (
     ("mutatingadmissionpolicies", admission_names.PLACEMENT),
     ("mutatingadmissionpolicies", admission_names.POOLS),
     ("validatingadmissionpolicies", admission_names.REQUIREMENTS),
+    ("validatingadmissionpolicies", admission_names.QUEUE),
 )
 """The other webhooks and policies to delete. The gateway's would deny pods once the gateway is gone."""
 

@@ -10,8 +10,12 @@ from scheduler.model import reasons
 
 Answer = Mapping[str, Any]
 
-HELD = {"heldByPlugin": "held by the device plugin", "heldByDriver": "held by another driver"}
-"""Labels for the counts of healthy GPUs that other programs manage. Older schedulers omit these fields."""
+HELD = {
+    "heldByPlugin": "held by the device plugin",
+    "heldByDriver": "held by another driver",
+    "inMaintenance": "in maintenance",
+}
+"""Labels for the counts of healthy GPUs that no gang can get. Older schedulers omit these fields."""
 
 
 def gangs(paper: tables.Paper, answer: Answer, everywhere: bool) -> None:
@@ -368,7 +372,7 @@ def _passed_over(paper: tables.Paper, passed: Sequence[Answer]) -> None:
 
 
 def _held(counts: Sequence[Answer]) -> dict[str, str]:
-    """Return {field: column heading} for the nonzero counts of GPUs that a device plugin or another DRA driver manages."""
+    """Return {field: column heading} for the nonzero counts of healthy GPUs that no gang can get."""
     return {name: words.upper() for name, words in HELD.items() if any(each.get(name) for each in counts)}
 
 

@@ -219,8 +219,12 @@ Step = Generator[Action, None, Result]
 
 
 def request_eviction(
-    gang: TrackedGang, reason: effects.Eviction, detail: str = "", only: Sequence[Pod] | None = None
+    gang: TrackedGang,
+    reason: effects.Eviction,
+    detail: str = "",
+    only: Sequence[Pod] | None = None,
+    by: effects.Claimant | None = None,
 ) -> Decide:
     """Return the action that requests the eviction of a whole gang, or of the pods in `only`."""
     uids = None if only is None else tuple(pod.uid for pod in only)
-    return Decide(events.EvictionRequested(gang.key, reason, detail, uids))
+    return Decide(events.EvictionRequested(gang.key, reason, detail, uids, by))

@@ -78,7 +78,7 @@ class Context:
     victims: set[str] = field(default_factory=set)
     conflicts: gang_histories.Pauses = field(default_factory=lambda: gang_histories.Pauses(BEHIND_S))
     yielding: gang_histories.Pauses = field(default_factory=gang_histories.Pauses)
-    exceeded: gang_histories.ExceededLimits = field(default_factory=gang_histories.ExceededLimits)
+    stopped: gang_histories.StoppedJobs = field(default_factory=gang_histories.StoppedJobs)
 
     def __post_init__(self) -> None:
         self.overdue = overdue_pods.OverduePods(self.cache, wall_clock=self.wall_clock)

@@ -1,12 +1,14 @@
 """Facts about gangs that must outlive their `TrackedGang`. Each class limits how long its entries last."""
 
+import math
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 
 REMEMBERED = 10_000
-"""The maximum size of `ExceededLimits`. Owners of gangs without pods vanish unnoticed, so the oldest entries are dropped."""
+"""The maximum size of `StoppedJobs`. Owners of gangs without pods vanish unnoticed, so the oldest entries are dropped."""
 
 
 @dataclass(slots=True, eq=False)
@@ -31,27 +33,36 @@ class Pauses:
         self._until = {key: until for key, until in self._until.items() if now < until + self.linger_s}
 
 
+class Stop(NamedTuple):
+    """Why the owner of a gang may not start it again: the code of its eviction, and the time limit if it reached one."""
+
+    owner_uid: str
+    reason: str
+    limit_s: float = math.inf
+
+
 @dataclass(slots=True, eq=False)
-class ExceededLimits:
-    """The latest jobs that were evicted at their time limit, so that their recreated pods do not start again."""
+class StoppedJobs:
+    """The latest jobs that were evicted for good, so that their recreated pods do not start again."""
 
-    _limits: dict[str, tuple[str, float]] = field(default_factory=dict)
+    _stops: dict[str, Stop] = field(default_factory=dict)
 
-    def get(self, key: str) -> tuple[str, float] | None:
-        """Return the UID of the evicted gang's owner and the time limit in seconds, or None if it exceeded no limit."""
-        return self._limits.get(key)
+    def get(self, key: str, owner_uid: str) -> Stop | None:
+        """Return why a gang was stopped, or None if it was not, or if its owner has been recreated since."""
+        stop = self._stops.get(key)
+        return stop if stop is not None and stop.owner_uid == owner_uid else None
 
-    def add(self, key: str, owner_uid: str, limit_s: float) -> None:
-        self._limits[key] = owner_uid, limit_s
-        if len(self._limits) > REMEMBERED:
-            del self._limits[next(iter(self._limits))]
+    def add(self, key: str, stop: Stop) -> None:
+        self._stops[key] = stop
+        if len(self._stops) > REMEMBERED:
+            del self._stops[next(iter(self._stops))]
 
-    def restore(self, recorded: Mapping[str, tuple[str, float]]) -> None:
-        """Load the exceeded time limits that a previous leader stored in GangPlacements."""
-        self._limits.update(recorded)
+    def restore(self, recorded: Mapping[str, Stop]) -> None:
+        """Load the stops that a previous leader stored in GangPlacements."""
+        self._stops.update(recorded)
 
     def remove(self, key: str) -> None:
-        del self._limits[key]
+        del self._stops[key]
 
 
 @dataclass(slots=True, eq=False)

@@ -16,7 +16,7 @@ from scheduler.lifecycle.actions import (
     UnindexPlan,
 )
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.holds import exceeded_limits
+from scheduler.lifecycle.holds import stopped_jobs
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import held_devices
@@ -119,7 +119,7 @@ def _apply(ctx: Context, gang: TrackedGang, effect: effects.Effect, now: float) 
             some = [by_uid[uid] for uid in effect.pods]
             if effect.reason.rule.uses_budget:
                 ctx.note_evicted(some)
-            yield EvictPods(gang, some, effect.reason, effect.detail)
+            yield EvictPods(gang, some, effect.reason, effect.detail, by=effect.by)
         case effects.Expire():
             gang.waits()
             yield Report(gang, Topic.RESERVATION_EXPIRED)
@@ -196,6 +196,7 @@ def _reject(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection, now: 
 def _evict(ctx: Context, gang: TrackedGang, effect: effects.Evict, now: float) -> Step[None]:
     """Take the devices from a gang, and delete its pods unless that would free nothing."""
     if effect.requested:
+        stopped_jobs.note(ctx, gang, effect)
         ctx.note_evicted(pod for pod in gang.pods if not pod.gone)
         yield from _mark_evicted(ctx, gang, now)
         yield EvictGang(gang, effect)
@@ -212,8 +213,7 @@ def _evict(ctx: Context, gang: TrackedGang, effect: effects.Evict, now: float) -
     if ends_anyway or (only_replacements and not displaced):
         yield Requeue(gang)
     else:
-        if not effect.reason.rule.requeues:
-            exceeded_limits.note(ctx, gang, effect.gang)
+        stopped_jobs.note(ctx, gang, effect)
         ctx.note_evicted(plan_members.evicted_with(ctx.cache, gang.workload))
         yield EvictGang(gang, effect)
     yield Report(gang, Topic.EVICTED)

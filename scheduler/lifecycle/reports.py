@@ -20,6 +20,7 @@ class Topic(Enum):
     INCOMPLETE = auto()
     PLAN_DROPPED = auto()
     HELD_BY_KUEUE = auto()
+    STOPPED = auto()
     WAITING = auto()
     STILL_WAITING = auto()
     REJECTED = auto()

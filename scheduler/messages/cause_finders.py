@@ -49,6 +49,8 @@ WAITING: tuple[waits.Finder, ...] = (
     share_advice.rounded_up,
     empty_domains.counted,
     unavailable_nodes.reserved,
+    unavailable_nodes.booked,
+    quota_advice.further_limits,
     quota_advice.over_share,
     eviction_advice.not_preempted,
     eviction_advice.protected,

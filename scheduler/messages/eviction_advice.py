@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import replace
 
 from scheduler.common.apiserver import timestamps
-from scheduler.gang import decision_machine, holdings, preemptible_gangs, run_times
+from scheduler.gang import decision_machine, holdings, preemptible_gangs, protections, run_times
 from scheduler.gang.queries import gang_times, refilling
 from scheduler.messages import waits, wording
 from scheduler.model import gangs, reasons
@@ -38,7 +38,7 @@ def _staying(names: Sequence[str], never: bool, by_pods: bool, until: float | No
 wording.define(
     LowerPriorityStays=_staying,
     BorrowersStay=lambda names: (
-        "gangs that borrow quota are not preempted (they have a higher priority, or are not preemptible): "
+        "gangs of borrowing tenants are not preempted (they are not preemptible, and fit in the nominal quota): "
         f"{reasons.some(names, NAMED)}"
     ),
     Cooldown=lambda ends: (
@@ -72,8 +72,7 @@ wording.define(
 @waits.when()
 def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
     """Return the causes why preemption does not start a gang: the victims are protected, or it would not help."""
-    staying = [*_lower_priority(wait, gang)] or [*_borrowers(wait, gang)]
-    staying += [*_by_pod_priority(wait, gang), *_cooling(wait, gang)]
+    staying = [*_lower_priority(wait, gang), *_by_pod_priority(wait, gang), *_protected(wait, gang)]
     return *(staying or _futile(wait, gang)), *([*_above_minimum(wait, gang)] or _overtaken(wait, gang))
 
 
@@ -156,7 +155,7 @@ def _above_minimum(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause naming lower-priority gangs that the gang may not preempt, if it would fit without them."""
     machine, members = wait.machine, [member.pod for member in wait.workload.members]
-    if not (machine.config.preempt and _lacks_capacity(wait, gang)):
+    if not (machine.config.preempt and _lacks_capacity_or_quota(wait, gang)):
         return
     by_pods = not all(pod.preempts for pod in members)
     never = by_pods or not batch_pod_groups.preempts(members, wait.objects)
@@ -164,61 +163,55 @@ def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     delayed = evicts_from > time.time()
     lower = [each for each in machine.held if each.gang.victim_priority < gang.priority or each.ending]
     others = (each for each in lower if not each.ending and each.gang.name != gang.name)
-    staying = _on_its_nodes(
-        machine, gang, (each for each in others if never or delayed or not each.gang.preemptible), up=True
-    )
-    if staying and _fits_without(machine, gang, {each.gang.name for each in lower}):
+    others = (each for each in others if not machine.ledger.quotas or each.gang.tenant == gang.tenant)
+    staying = _in_its_way(wait, gang, (each for each in others if never or delayed or not each.gang.preemptible))
+    if staying and _starts_without(machine, gang, preemptible_gangs.if_unprotected(machine, gang)):
         until = evicts_from if delayed and any(each.preemptible for each in staying) else None
         names, partly = tuple(sorted(each.name for each in staying)), any(each.protected_pods for each in staying)
         yield Cause.of("LowerPriorityStays", names=names, never=never, by_pods=by_pods, until=until, partly=partly)
 
 
-def _borrowers(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield a cause naming the quota borrowers that cannot be preempted, if they block a gang within its own quota."""
-    machine, refusal, lacks_quota = wait.machine, wait.refusal, wait.refusal.reason is Reason.QUOTA
-    if not machine.config.preempt or not (lacks_quota or refusal.reason in LACKS_CAPACITY) or gang.name in machine.held:
-        return
-    if refusal.permanent or not (gang.preempts and machine.ledger.entitled(gang)):
-        return
-
-    def stays(other: gangs.Gang) -> bool:
-        return other.victim_priority > gang.priority or not other.preemptible
-
-    others = (each.counted() for each in sorted(machine.held, key=lambda each: -each.decision))
-    # As in victim selection, protected gangs are charged to their tenant's nominal quota first.
-    borrowed = machine.ledger.borrowed(sorted(others, key=lambda other: (stays(other), other.priority)), by=gang)
-    names = {other.name for other in borrowed if stays(other) and not machine.held[other.name].ending}
-    every = {other.name for other in borrowed} | {each.gang.name for each in machine.held if each.ending}
-    if not names or not _fits_without(machine, gang, every):
-        return
-    evictable = every - names
-    eviction_helps = bool(evictable) if lacks_quota else _fits_without(machine, gang, evictable)
-    if not eviction_helps:
-        yield Cause.of("BorrowersStay", names=tuple(sorted(names)))
-
-
-def _cooling(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Report which gangs are temporarily exempt from preemption, and until when, if preemption would let `gang` fit.
-
-    They are exempt during a configured period after their start: a cooldown or a minimum runtime.
-    """
+def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Name the gangs that `gang` could preempt to start, but for a minimum runtime, a cooldown or their tenant's quota."""
     machine = wait.machine
-    if not (machine.config.preempt and gang.preempts and _lacks_capacity(wait, gang)):
+    if not (machine.config.preempt and gang.preempts and _lacks_capacity_or_quota(wait, gang)):
         return
-    exempt = [each for each in machine.held if each.hangs or each.protected]
-    names = preemptible_gangs.names(machine, gang) if exempt else set()
-    near = _on_its_nodes(machine, gang, (each for each in exempt if each.gang.name in names))
-    ends = sorted((each.name, at) for each in near if (at := wait.cooldown_end(each.name)) > time.time())
-    young = (machine.held[each.name] for each in near if machine.held[each.name].protected)
-    until = sorted(
+    exempt = _in_its_way(wait, gang, (each for each in machine.held if not (each.may_leave or each.ending)))
+    names = preemptible_gangs.if_unprotected(machine, gang) if exempt else set()
+    staying = [machine.held[name] for name in sorted(names.intersection(each.name for each in exempt))]
+    if not (staying and _starts_without(machine, gang, names)):
+        return
+    overridden = protections.overridden(machine.held, machine.ledger, gang)
+    by_users = [each.gang for each in staying if each.user_protected and each.gang.name not in overridden]
+    of_others = tuple(each.name for each in by_users if each.tenant != gang.tenant and not each.preemptible)
+    if of_others and machine.ledger.quotas:
+        yield Cause.of("BorrowersStay", names=of_others)
+    if ends := tuple((each.name, at) for each in by_users if (at := wait.cooldown_end(each.name)) > time.time()):
+        yield Cause.of("Cooldown", ends=ends)
+    if until := tuple(
         (each.gang.name, wait.epoch_s + each.started_at + gang_times.limits(machine, each.gang).min_runtime_s)
-        for each in young
-    )
-    if (ends or until) and _fits_without(machine, gang, names):
-        if ends:
-            yield Cause.of("Cooldown", ends=tuple(ends))
-        if until:
-            yield Cause.of("MinRuntime", ends=tuple(until))
+        for each in staying
+        if each.protected
+    ):
+        yield Cause.of("MinRuntime", ends=until)
+
+
+def _in_its_way(wait: waits.Wait, gang: gangs.Gang, others: Iterable[holdings.Holding]) -> list[gangs.Gang]:
+    """Return the gangs in `others` that hold what `gang` lacks. Quota is held on any node."""
+    if wait.refusal.reason is Reason.QUOTA:
+        return [each.gang for each in others]
+    return _on_its_nodes(wait.machine, gang, others, up=True)
+
+
+def _starts_without(machine: decision_machine.MachineView, gang: gangs.Gang, victims: Set[str]) -> bool:
+    """Return whether there are `victims`, and the gang would fit without them and the terminating gangs."""
+    ending = (each.gang.name for each in machine.held if each.ending)
+    return bool(victims) and _fits_without(machine, gang, {*victims, *ending})
+
+
+def _lacks_capacity_or_quota(wait: waits.Wait, gang: gangs.Gang) -> bool:
+    lacks_quota = wait.refusal.reason is Reason.QUOTA and not wait.refusal.permanent
+    return (lacks_quota and gang.name not in wait.machine.held) or _lacks_capacity(wait, gang)
 
 
 def _on_its_nodes(

@@ -45,7 +45,7 @@ def of_gang(facts: EvictionFacts) -> str:
 
 def of_pods(facts: EvictionFacts) -> str:
     """Format the message for the eviction of some pods of a gang."""
-    return _fill(facts.reason.rule.pods_message, facts)
+    return _fill(facts.reason.rule.pods_message, facts) + gang_messages.for_whom(facts.by)
 
 
 def of_untracked(reason: effects.Eviction, pods: Sequence[Pod]) -> str:
@@ -63,6 +63,8 @@ def _names(pods: Sequence[Pod]) -> str:
 
 
 def _outlook(facts: EvictionFacts) -> str:
+    if facts.stopped:
+        return _requeued(facts)
     if gang_messages.is_one_pod(facts.gang):
         return gang_messages.ONE_NOT_REMADE if facts.gang.bare else "its controller has to recreate it"
     return gang_messages.NOT_REMADE if facts.gang.bare else "the gang waits for its pods to be recreated"
@@ -70,7 +72,7 @@ def _outlook(facts: EvictionFacts) -> str:
 
 def _requeued(facts: EvictionFacts) -> str:
     if facts.stopped:
-        return f"{facts.gang.workload.identity.where} does not start again until it is recreated or has a longer limit"
+        return f"{facts.gang.workload.identity.where} does not start again"
     return gang_messages.NOT_REMADE if facts.gang.bare else "recreated pods are queued again"
 
 

@@ -2,10 +2,11 @@
 
 from collections.abc import Iterator
 
-from scheduler.gang.tenants import tenant_trees
+from scheduler.gang.tenants import specs, tenant_trees
 from scheduler.messages import waits, wording
 from scheduler.model import gangs, names, reasons
 from scheduler.model.causes import Cause
+from scheduler.workloads import operators, outlines
 
 wording.define(
     UnknownTenant="--quotas names no tenant {tenant}: add it there, or choose another with the label " + names.TENANT
@@ -28,11 +29,33 @@ def unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         yield Cause.of("UnknownTenant", tenant=gang.tenant)
 
 
+@waits.when({reasons.Reason.QUOTA})
+def further_limits(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield the other limits in the tree of tenants that the gang would exceed. Its rejection names only the lowest."""
+    ledger = wait.machine.ledger
+    if not ledger.tree.fair or gang.name in wait.machine.held:
+        return
+    found, need = ledger.excess(gang), ledger.least(gang)
+    for tenant in (name for name in ledger.tree[gang.tenant].path if ledger.tree[name].is_object):
+        for model in sorted({specs.ANY, found.model}):
+            used, most = ledger.use.of(tenant, model), ledger.tree[tenant].limit(model).ceiling
+            if (
+                (tenant, model) != (found.node, found.model)
+                and model in ledger.tree[tenant].stated
+                and used + need > most
+            ):
+                yield Cause.of(
+                    "LimitReached", tenant=tenant, model=model, used=used, most=most // tenant_trees.WHOLE, need=need
+                )
+
+
 @waits.when(OUTRANKED)
 def ignored_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield a cause if the pods' tenant label is ignored because their namespace may not use that tenant."""
-    namespace = wait.workload.identity.namespace
-    labels = {member.pod.labels.get(names.TENANT) or gang.tenant for member in wait.workload.members}
+    """Yield a cause if the tenant label of the pods or their owner is ignored, because the namespace may not use it."""
+    identity = wait.workload.identity
+    namespace, owner = identity.namespace, operators.of(identity).described(identity, wait.objects)
+    labelled = outlines.labels(owner), *(member.pod.labels for member in wait.workload.members)
+    labels = {each.get(names.TENANT) or gang.tenant for each in labelled}
     for label in sorted(labels - {gang.tenant, wait.cache.tenant(namespace)})[:1]:
         if not wait.cache.may_name(namespace, label):
             yield Cause.of("TenantLabelIgnored", label=label, namespace=namespace, tenant=gang.tenant)

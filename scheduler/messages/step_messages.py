@@ -40,7 +40,7 @@ def _other_gangs(count: int, group: str) -> str:
 def _exceeded(limit_s: float, where: str, tenant: str) -> str:
     how = f"raise the limit of tenant {tenant}" if tenant else f"raise its annotation {names.TIME_LIMIT}"
     stopped = f"{where} was evicted at its limit of {time_limits.duration(limit_s)} and does not start again"
-    return f"a longer time limit: {stopped}; {how}, or delete and recreate it"
+    return f"{stopped}; {how}, and recreate it if it has failed"
 
 
 def _not_tried(by_kubelet: bool, until: Iterable[tuple[str, str]]) -> str:
@@ -58,6 +58,7 @@ wording.define(
     ),
     LargerQuota="a larger quota of tenant {tenant}",
     TimeLimitExceeded=_exceeded,
+    JobStopped="{where} was evicted with the reason {code} and does not start again; recreate it",
     LargerFleet="a larger cluster",
     GroupLacksCapacity=_other_gangs,
     ReservedForGroup=lambda count, group: f"{_other_gangs(count, group)}; its own devices are reserved",

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from scheduler.gang import preemptible_gangs
-from scheduler.gang.queries import exclusions
+from scheduler.gang.queries import exclusions, placing, wait_reasons
 from scheduler.gang.reservations import reserved_capacity
 from scheduler.messages import gang_messages, waits, wording
 from scheduler.model import reasons
@@ -44,6 +44,15 @@ def reserved(wait: waits.Wait) -> Iterator[Cause]:
             each.owner.name for each in leaders if preemptible_gangs.selects_any(machine, entry.gang, each.nodes)
         ):
             yield Cause.of("ReservedForFollowers", gangs=tuple(names))
+
+
+def booked(wait: waits.Wait) -> Iterator[Cause]:
+    """Name the advance reservations that would still block a gang after it gets its quota or its turn."""
+    machine, entry = wait.machine, wait.machine.queue.waiting.get(wait.refusal.gang)
+    if entry is not None and wait.refusal.reason in NOT_FOR_CAPACITY:
+        causes = tuple(wait_reasons.calendar_causes(machine, entry.gang))
+        if causes and isinstance(placing.place(machine, entry), reasons.Rejection):
+            yield from causes
 
 
 def unschedulable(wait: waits.Wait) -> Iterator[Cause]:

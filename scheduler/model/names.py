@@ -241,8 +241,8 @@ Values: a duration such as `90m`, `1h30m` or `7d`
 """
 
 PREEMPTIBLE = "muster.dev/preemptible"
-"""With `"false"`, the gang is not preempted or moved for another gang, or evicted for a Reservation, unless it is past
-its soft time limit. A hard time limit still applies.
+"""With `"false"`, the gang is not preempted or moved for another gang. This does not protect GPUs that its tenant
+borrows, and time limits and Reservations still apply.
 
 Kind: annotation
 Object: workload, pod template or Pod

@@ -175,6 +175,8 @@ class Pod:
         Whether the pod is in foreground deletion, as the leader of a restarting LeaderWorkerSet group is.
     has_label_keys : bool
         Whether a required rule uses ``matchLabelKeys`` or ``mismatchLabelKeys``.
+    grace_s : int
+        ``spec.terminationGracePeriodSeconds``.
     """
 
     namespace: str
@@ -229,6 +231,7 @@ class Pod:
     soft_spreads: tuple[pod_spreading.AffinityTerm, ...] = ()
     awaits_dependents: bool = False
     has_label_keys: bool = False
+    grace_s: int = 0
 
     @property
     def key(self) -> str:
@@ -340,6 +343,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         preempts=spec.get("preemptionPolicy") != "Never",
         created=metadata.get("creationTimestamp") or "",
         started=status.get("startTime") or "",
+        grace_s=spec.get("terminationGracePeriodSeconds") or 0,
         ends=metadata.get("deletionTimestamp") or "",
         ended=_ended(status) if status.get("phase") == "Succeeded" else "",
         evicted=_evicted(status),

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from scheduler.gang import effects, events, queue_config, quotas
 from scheduler.gang.tenants import cluster_models, specs, tenant_trees
-from scheduler.model import gangs, nodes, reasons
+from scheduler.model import gangs, nodes, plugin_resources, reasons
 from scheduler.record import lines, logs
 from scheduler.snapshot import snapshots, topologies
 
@@ -40,6 +40,9 @@ def check(log: logs.Log) -> Iterator[Violation]:
 
 
 _Broken = Iterator[tuple[str, str]]
+
+_PLUGIN_GPU = "a GPU of the device plugin"
+"""Only the kubelet knows which of these a pod has. The indices in a log are arbitrary, so only their number counts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,6 +240,11 @@ class _Ledger:
             for name, uses in self.uses[node].items():
                 for use in uses:
                     users[use.device].append((name, use))
+            counted = users.pop(_PLUGIN_GPU, [])
+            if counted and node in self.fleet.row:
+                gpus = len(self.fleet.nodes[self.fleet.row[node]].gpus)
+                if sum(use.milli for _, use in counted) > gpus * snapshots.FULL:
+                    yield "S1", f"more than the {gpus} GPUs of node {node} are allocated: {', '.join(self.uses[node])}"
             for device, each in users.items():
                 names = [name for name, _ in each]
                 if not placed.isdisjoint(names) and not _fit_together([use for _, use in each]):
@@ -245,7 +253,12 @@ class _Ledger:
 
 def _uses(node: nodes.NodeTopology, grant: snapshots.Grant) -> list[_Use]:
     uses = [_Use(f"GPU {node.gpus[gpu].name}", slices=slices) for gpu, slices in grant.partitions]
-    uses += [_Use(f"GPU {node.gpus[gpu].name}", grant.milli) for gpu in _bits(grant.mask) if grant.milli]
+    on_plugin = plugin_resources.is_plugin_node(node)
+    uses += [
+        _Use(_PLUGIN_GPU if on_plugin else f"GPU {node.gpus[gpu].name}", grant.milli)
+        for gpu in _bits(grant.mask)
+        if grant.milli
+    ]
     return uses + [_Use(f"NIC {node.nics[nic].device_name}", snapshots.FULL) for nic in _bits(grant.nic_mask)]
 
 

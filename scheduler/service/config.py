@@ -130,6 +130,13 @@ class Config(pydantic.BaseModel):
     time_limit: Duration = pydantic.Field(
         "0", description="Run time after which a gang is evicted, such as 7d. 0 disables it. A Tenant can override it."
     )
+    max_grace_s: Annotated[int, pydantic.Field(ge=0, le=31_536_000)] = pydantic.Field(
+        600,
+        description=(
+            "Longest termination grace period, in seconds, of pods that are evicted for another tenant, a time limit "
+            "or a reservation. 0 gives every pod its own."
+        ),
+    )
     patience_s: Annotated[float, pydantic.Field(ge=0, le=31_536_000)] | None = pydantic.Field(
         None,
         description=(

@@ -10,17 +10,18 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from scheduler.common.http import admission_review, extender_messages, request_bodies
-from scheduler.web import admission, document_review, owner_review, server
+from scheduler.web import admission, bypass_review, document_review, owner_review, server
 
 PATH = "/mutate-pods"
 MARK_PATH = "/mark-pods"
 OWNERS_PATH = "/review-owners"
 DOCUMENTS_PATH = "/review-documents"
+BYPASSES_PATH = "/review-bypasses"
 
 OUTCOMES = ("gated", "left", "denied")
 
 Decide = Callable[[bytes | bytearray], tuple[bytes, admission.AdmissionVerdict | None]]
-"""Maps a review's body to the encoded response, and a verdict unless the review is of a muster.dev resource."""
+"""Maps a review's body to the encoded response, and a verdict if the review counts in the metric of outcomes."""
 
 Admitted = Callable[[str, str, float, Mapping[str, str]], None]
 """Called for each gated pod: decision id, traceparent, when the review came (monotonic clock), attributes."""
@@ -72,10 +73,11 @@ class Webhook:
         return Route(PATH, self.mutate_pods, methods=["POST"])
 
     def routes(self) -> tuple[Route, ...]:
-        """Return the routes of all four webhooks."""
+        """Return the routes of all webhooks."""
         marks = Route(MARK_PATH, self.mark_pods, methods=["POST"])
         owners = Route(OWNERS_PATH, self.review_owners, methods=["POST"])
-        return self.route(), marks, owners, Route(DOCUMENTS_PATH, self.review_documents, methods=["POST"])
+        documents = Route(DOCUMENTS_PATH, self.review_documents, methods=["POST"])
+        return self.route(), marks, owners, documents, Route(BYPASSES_PATH, self.review_bypasses, methods=["POST"])
 
     async def mutate_pods(self, request: Request) -> Response:
         """Gate the pods of managed namespaces that request Muster's devices."""
@@ -92,6 +94,10 @@ class Webhook:
     async def review_documents(self, request: Request) -> Response:
         """Validate a muster.dev custom resource."""
         return await self._answer(request, lambda body: (document_review.decided(self.documents(), body), None))
+
+    async def review_bypasses(self, request: Request) -> Response:
+        """Refuse a pod that would escape quotas, time limits or reservations."""
+        return await self._answer(request, lambda body: (bypass_review.decided(self.documents(), body), None))
 
     async def _answer(self, request: Request, decide: Decide) -> Response:
         """Serve an AdmissionReview through `decide`, and record metrics and traces. A malformed review gets a 400."""

@@ -10,10 +10,14 @@ from scheduler.workloads import identities, interfaces, observed_gangs, outlines
 
 
 def watch(
-    group: str, kind: str, *versions: str, purpose: str = "Each is a gang."
+    group: str,
+    kind: str,
+    *versions: str,
+    purpose: str = "Each is a gang.",
+    failure: watched_kinds.Failure | None = None,
 ) -> watched_kinds.WatchedKind[JsonObject]:
     """Build an optional watch for a workload CRD. Without the RBAC permission, Muster places its pods individually."""
-    return watched_kinds.WatchedKind(group, f"{kind.lower()}s", versions, purpose, kind, spare=True)
+    return watched_kinds.WatchedKind(group, f"{kind.lower()}s", versions, purpose, kind, spare=True, failure=failure)
 
 
 class CustomWorkload(interfaces.WorkloadOperator):

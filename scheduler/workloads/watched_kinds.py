@@ -27,6 +27,23 @@ class Affects(Enum):
     """Like `GROUPS`, but only if the change adds or removes a network tier (`outlines.Objects.tiers`)."""
 
 
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """What a job's status must say so that its controller ends it as failed.
+
+    Attributes
+    ----------
+    condition : str
+        The type of the condition to add.
+    state_field, time_field : str
+        The fields of the status, if any, that must hold that type, and the time of the failure.
+    """
+
+    condition: str = "Failed"
+    state_field: str = ""
+    time_field: str = ""
+
+
 def _whole(item: JsonDict) -> Any:
     return item
 
@@ -54,6 +71,8 @@ class WatchedKind(Generic[Value]):
         As in `mirror.Kind`.
     pod_group : callable
         Returns the pod group of an object's pods and how many of them run at once, which determines their gang.
+    failure : Failure or None
+        How to fail a job of this kind. It gives Muster the permission to write the objects' status.
     """
 
     group: str
@@ -68,6 +87,7 @@ class WatchedKind(Generic[Value]):
     spare: bool = False
     label: str = ""
     pod_group: Callable[[JsonObject | None], tuple[str, int]] = lambda _: ("", 0)
+    failure: Failure | None = None
 
     @property
     def store(self) -> str:

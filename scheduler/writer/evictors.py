@@ -37,6 +37,8 @@ SPARED = "the pod keeps running: it could not be deleted, and no other gang need
 FOR_OTHERS = tuple(reason.value for reason in effects.Eviction if reason.rule.preempts)
 """The eviction reasons that mean preemption for another gang."""
 
+CAPPED = frozenset(reason.value for reason in effects.Eviction if reason.rule.caps_grace)
+
 Condition = dict[str, str]
 Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
@@ -57,6 +59,7 @@ class Evictor:
     api: fenced_client.FencedClient
     _going: set[str] = field(default_factory=set)
     record: Record = field(default=lambda _subject, _reason, _note: None, kw_only=True)
+    max_grace_s: int = field(default=0, kw_only=True)
     _refusals: dict[str, str] = field(default_factory=dict, init=False)
 
     async def evict(
@@ -134,15 +137,19 @@ class Evictor:
         except errors.ApiError as error:
             against = "a PodDisruptionBudget" if error.budget else "a refusal of its eviction"
             log.warning(f"a pod is deleted despite {against}", pod=pod.key, problem=error.message)
-            if await self._delete(pod):
+            if await self._delete(pod, self._grace_s(pod, mark)):
                 faultpoint.reach("pod-deleted")
                 note = _forced(mark, against, error.message)
                 self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.EVICTION_FORCED, note)
 
-    async def _delete(self, pod: pods.Pod) -> bool:
+    def _grace_s(self, pod: pods.Pod, mark: Condition) -> int | None:
+        """Return the shortened grace period of a pod, or None if it gets its own."""
+        return self.max_grace_s if mark["reason"] in CAPPED and 0 < self.max_grace_s < pod.grace_s else None
+
+    async def _delete(self, pod: pods.Pod, grace_s: int | None) -> bool:
         """Delete a pod and return whether it existed. If that is denied, record one Event and raise the error."""
         try:
-            was_there = await self._reaches(pod, self.api.delete(_path(pod), uid=pod.uid))
+            was_there = await self._reaches(pod, self.api.delete(_path(pod), uid=pod.uid, grace_s=grace_s))
         except errors.ApiError as error:
             text = f"pod {pod.key} can be neither evicted nor deleted: {error.message}"
             if not error.passing and text != self._refusals.get(pod.uid):
@@ -161,11 +168,12 @@ class Evictor:
 
     async def _evict(self, pod: pods.Pod, mark: Condition) -> None:
         """Evict a pod through the Eviction API, then restore Muster's condition, whose reason the API server overwrites."""
+        shorter = {"gracePeriodSeconds": grace_s} if (grace_s := self._grace_s(pod, mark)) else {}
         eviction = {
             "apiVersion": "policy/v1",
             "kind": "Eviction",
             "metadata": {"name": pod.name, "namespace": pod.namespace},
-            "deleteOptions": {"preconditions": {"uid": pod.uid}},
+            "deleteOptions": {"preconditions": {"uid": pod.uid}, **shorter},
         }
         if await self._reaches(pod, self.api.create(f"{_path(pod)}/eviction", eviction)):
             self._refusals.pop(pod.uid, None)
@@ -192,7 +200,7 @@ class Evictor:
 def _forced(mark: Condition, against: str, refusal: str) -> str:
     """Return the Event message for a pod that was deleted despite a refused eviction, with advice if it was preempted."""
     text = f"the pod is deleted despite {against} ({refusal})"
-    if mark["reason"] not in FOR_OTHERS:
+    if mark["reason"] not in FOR_OTHERS or mark["reason"] in CAPPED:
         return text
     return f'{text}; a gang with the annotation {names.PREEMPTIBLE}: "false" is never preempted'
 

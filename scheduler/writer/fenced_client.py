@@ -208,8 +208,10 @@ class FencedClient:
     async def apply(self, path: str, item: Mapping[str, Any], manager: str) -> Any:
         return await self._write(lambda: self.api.apply(path, item, manager))
 
-    async def delete(self, path: str, uid: str | None = None, version: str | None = None) -> None:
-        await self._write(lambda: self.api.delete(path, uid=uid, version=version))
+    async def delete(
+        self, path: str, uid: str | None = None, version: str | None = None, grace_s: int | None = None
+    ) -> None:
+        await self._write(lambda: self.api.delete(path, uid=uid, version=version, grace_s=grace_s))
 
     async def all(self, jobs: Iterable[Awaitable[None]]) -> None:
         """Run all jobs concurrently, wait for all of them, and then raise the first error.

@@ -1,7 +1,8 @@
 """Carries out and reports evictions, each as its row in `effects.Eviction` says."""
 
+import functools
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from scheduler.cluster import caches
 from scheduler.gang import effects
@@ -19,6 +20,7 @@ from scheduler.workloads import observed_gangs
 from scheduler.writer import (
     background_writes,
     evictors,
+    failed_jobs,
     gang_reports,
     kubernetes_events,
 )
@@ -47,9 +49,27 @@ class GangEvictions:
                 self.reports.tracked.get(gang.key, gang).spared = True  # it may have a new record by now
             return stays
 
-        self._report(gang, rule.gang_event, rule.status, eviction_messages.of_gang(facts))
-        eviction = self.evictor.evict(facts.pods, facts.reason.value, evictors.WHOLE, rule.waits_for_budget, is_spared)
-        self.tasks.later(f"evict {gang.key}", eviction)
+        jobs = [] if rule.requeues else failed_jobs.of(gang.workload)
+        text = eviction_messages.of_gang(replace(facts, stopped=True) if jobs else facts)
+
+        async def evict() -> None:
+            await self.evictor.evict(facts.pods, facts.reason.value, evictors.WHOLE, rule.waits_for_budget, is_spared)
+            # Only now, or the job's controller would delete the pods, with their whole grace period.
+            self._fail(jobs, facts.reason.value, text)
+
+        self._report(gang, rule.gang_event, rule.status, text)
+        self.tasks.later(f"evict {gang.key}", evict())
+
+    def report_stopped(self, gang: tracked_gangs.TrackedGang, reason: str, text: str) -> None:
+        """Report why a job does not start again, and fail it in case the leader that evicted it has not."""
+        if text != gang.status.message:
+            self._fail(failed_jobs.of(gang.workload), reason, text)
+        self.reports.publish(gang, Channel(kubernetes_events.Reason.GANG_WAITING, reason), text)
+
+    def _fail(self, jobs: Sequence[failed_jobs.Job], reason: str, text: str) -> None:
+        for job in jobs:
+            write = functools.partial(failed_jobs.fail, self.evictor.api, job, reason, text)
+            self.tasks.until_written(f"fail {job.status_path}", write, lambda: True)
 
     def victims(self, gang: tracked_gangs.TrackedGang, reason: effects.Eviction) -> Sequence[pods.Pod]:
         """Return the pods to delete when the whole gang is evicted."""
@@ -58,11 +78,16 @@ class GangEvictions:
         return [pod for pod in gang.pods if not pod.gone]
 
     def evict_pods(
-        self, gang: tracked_gangs.TrackedGang, some: Sequence[pods.Pod], reason: effects.Eviction, detail: str = ""
+        self,
+        gang: tracked_gangs.TrackedGang,
+        some: Sequence[pods.Pod],
+        reason: effects.Eviction,
+        detail: str = "",
+        by: effects.Claimant | None = None,
     ) -> None:
         """Evict some pods of a gang, while its other pods keep running."""
         nodes_gone = all(self.cache.live.node(pod.place) is None for pod in some)
-        text = eviction_messages.of_pods(EvictionFacts(gang, reason, some, detail, nodes_gone=nodes_gone))
+        text = eviction_messages.of_pods(EvictionFacts(gang, reason, some, detail, nodes_gone=nodes_gone, by=by))
         self._report(gang, reason.rule.pods_event, reason.rule.status, text)
         self._evict_alone(gang.key, some, reason)
 

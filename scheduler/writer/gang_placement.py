@@ -14,6 +14,7 @@ from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.forecast import start_times
 from scheduler.gang import capacity_search, deadlines
+from scheduler.lifecycle import gang_histories
 from scheduler.model import claims, names
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, plans
@@ -26,6 +27,9 @@ MESSAGE = 1024
 VICTIMS = 64
 """The maximum number of victim gangs listed in `status.offer`."""
 
+
+STOPPED = "stopReason"
+"""The spec field with the reason of the eviction that ended the job. Release 0.2.0 wrote only `EXCEEDED`."""
 
 EXCEEDED = "exceededLimitSeconds"
 """The spec field with the time limit at which the gang was evicted. It is set while the gang is barred from restarting."""
@@ -251,12 +255,16 @@ def read_queued(items: Iterable[Mapping[str, Any]]) -> dict[str, Queued]:
     return queued
 
 
-def read_exceeded(items: Iterable[Mapping[str, Any]]) -> dict[str, tuple[str, float]]:
-    """Return the gangs that were evicted at a time limit, each with the UID of its owner and that limit."""
+def read_stops(items: Iterable[Mapping[str, Any]]) -> dict[str, gang_histories.Stop]:
+    """Return the gangs that may not start again, by key."""
     return {
-        f"{item['metadata']['namespace']}/{item['metadata']['name']}": (owner["uid"], float(item["spec"][EXCEEDED]))
+        f"{item['metadata']['namespace']}/{item['metadata']['name']}": gang_histories.Stop(
+            owner["uid"],
+            item["spec"].get(STOPPED, status_reasons.TIME_LIMIT),
+            float(item["spec"].get(EXCEEDED, math.inf)),
+        )
         for item in items
-        if EXCEEDED in item["spec"]
+        if STOPPED in item["spec"] or EXCEEDED in item["spec"]
         for owner in item["metadata"].get("ownerReferences") or ()
     }
 

@@ -45,8 +45,8 @@ class PlacementWriter:
         The queue positions that were stored when this leader began.
     forecast : set of gang key
         The gangs that had an estimated start time when this leader began.
-    exceeded : ExceededLimits
-        The same object as the life cycle's `Context.exceeded`.
+    stopped : StoppedJobs
+        The same object as the life cycle's `Context.stopped`.
     behind : set of gang key
         Gangs whose pods were ungated, but whose status could not be set to Running.
     _waiting : dict of gang key to bytes
@@ -63,15 +63,15 @@ class PlacementWriter:
     shown: dict[str, Shown] = field(default_factory=dict, init=False)
     inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
     forecast: set[str] = field(default_factory=set, init=False)
-    exceeded: gang_histories.ExceededLimits = field(default_factory=gang_histories.ExceededLimits, init=False)
+    stopped: gang_histories.StoppedJobs = field(default_factory=gang_histories.StoppedJobs, init=False)
     behind: set[str] = field(default_factory=set, init=False)
     _statuses: dict[str, bytes] = field(default_factory=dict, init=False)
     _waiting: dict[str, bytes] = field(default_factory=dict, init=False)
 
     def inherit(self, listed: list[JsonDict]) -> None:
-        """Load queue positions, exceeded time limits, start estimates and pod counts from the listed GangPlacements."""
+        """Load queue positions, stopped jobs, start estimates and pod counts from the listed GangPlacements."""
         self.inherited = gang_placement.read_queued(listed)
-        self.exceeded.restore(gang_placement.read_exceeded(listed))
+        self.stopped.restore(gang_placement.read_stops(listed))
         self.forecast = {_identity(item).key for item in listed if (item.get("status") or {}).get("starts")}
         self.note_counts(listed)
 
@@ -286,9 +286,10 @@ class PlacementWriter:
         body = gang_placement.body(
             gang, planned, self.api.term, self.trace(gang), self.queued_s(key), self.lasts_s(key)
         )
-        owner, limit_s = self.exceeded.get(key) or (None, 0.0)
-        if owner == gang.owner.uid:
-            body["spec"][gang_placement.EXCEEDED] = limit_s
+        if stop := self.stopped.get(key, gang.owner.uid):
+            body["spec"][gang_placement.STOPPED] = stop.reason
+            if stop.limit_s < math.inf:
+                body["spec"][gang_placement.EXCEEDED] = stop.limit_s
         return body
 
     async def _put(self, body: JsonDict, known: JsonDict | None) -> JsonDict:

@@ -87,6 +87,12 @@ keep running, and Muster resumes managing the gang when the devices are back.
 Remedy: Check the DRA driver's pod on the node that the message names.
 """
 
+TIME_LIMIT = "TimeLimitExceeded"
+"""The gang was evicted at its hard time limit. A job does not start again, and its recreated pods stay gated.
+
+Remedy: Raise the limit that the message names. If the job has failed, recreate it too.
+"""
+
 ENDING = "Ending"
 """The gang's pods are terminating. They hold their devices until they are gone.
 

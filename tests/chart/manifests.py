@@ -59,6 +59,7 @@ MANIFESTS: dict[str, tuple[str, dict[str, Any]]] = {
         "scheduler/extended-resources.yaml",
         {"extendedResources": {"nvidia.com/gpu": "gpu.muster.dev"}},
     ),
+    "scheduler/queue-policy.yaml": ("scheduler/queue-policy.yaml", WITH_FILES | {"protectQueue": "true"}),
     "scheduler/webhook-policy.yaml": ("scheduler/webhook-policy.yaml", WITH_FILES | {"gate": "policy"}),
     **{
         f"driver/{name}.yaml": (f"driver/{name}.yaml", LABELLED)
@@ -117,6 +118,11 @@ def operator_rules() -> str:
             f"  resources: [{watch.plural}]",
             "  verbs: [list, watch]",
         )
+    lines.append("# A job that reaches its hard time limit is marked as failed.")
+    failing = [watch for watch in operators.registry().stores.values() if watch.failure]
+    for group in dict.fromkeys(watch.group for watch in failing):
+        resources = ", ".join(f"{watch.plural}/status" for watch in failing if watch.group == group)
+        lines += f"- apiGroups: [{group}]", f"  resources: [{resources}]", "  verbs: [get, patch]"
     # The webhook has a rule of its own for Kubernetes' kinds.
     owners = [each.watches[0] for each in operators.registry().workloads.values() if "." in each.watches[0].group]
     lines += (
@@ -188,7 +194,12 @@ def schema() -> dict[str, Any]:
     properties["scheduler"]["properties"]["documents"] = _object(documents)
     properties["scheduler"]["properties"]["decisions"]["properties"]["size"]["pattern"] = "^[1-9][0-9]*Gi$"
     choice = {"enum": ["auto", "true", "false", True, False]}
-    properties |= {"gate": {"enum": ["webhook", "policy", "none"]}, "ownership": choice, "kueue": choice}
+    properties |= {
+        "gate": {"enum": ["webhook", "policy", "none"]},
+        "ownership": choice,
+        "protectQueue": choice,
+        "kueue": choice,
+    }
     properties["openshift"] = properties["record"]["properties"]["persistent"] = choice
     properties["record"]["properties"]["size"]["pattern"] = "^[1-9][0-9]*Gi$"
     properties["mode"] = {"enum": ["schedule", "observe"]}

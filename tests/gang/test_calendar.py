@@ -10,7 +10,6 @@ from hypothesis import given, strategies
 from scheduler.forecast import capacities, futures
 from scheduler.gang import events
 from scheduler.gang.reservations import calendars
-from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.messages import refusal_messages, wording
 from scheduler.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.model.time_limits import TimeLimits
@@ -69,19 +68,18 @@ def refusal(days, name):
 
 
 @given(GANGS, WANTED, GANGS, strategies.sampled_from(["fifo", "skip", "easy", "quick"]), strategies.booleans())
-def test_a_reservation_is_free_at_its_start_unless_a_gang_is_named(before, wanted, after, mode, evicts):
+def test_a_reservation_is_free_at_its_start(before, wanted, after, mode, evicts):
     days = Days(core(mode=mode, preempt=evicts, defragment=evicts))
-    numbers, named, booked_at = itertools.count(), set(), INF
+    numbers, booked_at = itertools.count(), INF
     for arrivals in (before, after):
         for after_s, lasts_s, fields in arrivals:
-            named |= watch(days, days.now + after_s)
+            days.until(days.now + after_s)
             days.submit(gang(f"g{next(numbers)}", **fields), lasts_s)
         if booked_at == INF:
             booked_at, first = days.now, len(days.runs)
             times = [(booked_at + in_s, booked_at + in_s + for_s) for in_s, for_s, _ in wanted]
             days.book(*(AdvanceReservation(f"r{n}", *times[n], **wanted[n][2]) for n in range(len(wanted))))
             booked = {name: each for name, each in days.machine.calendar.entries.items() if each.booking}
-    named |= watch(days, booked_at + 1000)
     days.until(INF)
     assert not days.running and not days.waiting
     for one, other in itertools.combinations((each.booking for each in booked.values()), 2):
@@ -94,22 +92,9 @@ def test_a_reservation_is_free_at_its_start_unless_a_gang_is_named(before, wante
         for turn, run in enumerate(days.runs):
             if run.gang.tenant == booking.tenant or run.nodes.isdisjoint(booking.nodes):
                 continue
-            if run.start < booking.end and run.end > booking.start:
-                assert not run.gang.preemptible and (name, run.gang.name) in named
+            assert run.start >= booking.end or run.end <= booking.start
             if turn >= first and run.start < booking.end:
                 assert run.start + run.gang.expected_s <= booking.start
-
-
-def watch(days, until):
-    """Go on to a time, and return the gangs that are named at the starts of reservations."""
-    named = set()
-    for start in sorted({each.needed_at for each in days.machine.reservations.of(Purpose.CALENDAR).values()}):
-        if days.now <= start <= until:
-            days.until(start)
-            for name, each in days.machine.reservations.of(Purpose.CALENDAR).items():
-                named |= {(name, holding.gang.name) for holding in calendars.intruders(days.machine, each)}
-    days.until(until)
-    return named
 
 
 @pytest.mark.parametrize(

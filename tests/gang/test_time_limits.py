@@ -59,9 +59,13 @@ def test_limits_hold_and_no_two_gangs_evict_each_other_for_ever(arrivals, admini
         elif run.eviction is Eviction.SOFT_LIMIT:
             assert ran_s >= max(least_s, min(soft_s or INF, run.gang.soft_limit_s or INF))
             successors = [other.gang for other in days.runs if other.start == run.end]
-            assert any(each.name in run.waiting and each.priority >= run.gang.priority for each in successors)
+            waited = [each for each in successors if each.name in run.waiting]
+            assert any(
+                each.priority >= run.gang.priority or (teams and each.tenant != run.gang.tenant) for each in waited
+            )
         elif run.eviction:
-            assert ran_s >= least_s and run.gang.preemptible and preempt
+            assert ran_s >= least_s and preempt
+            assert run.gang.preemptible or run.eviction in (Eviction.RECLAIMED, Eviction.FAIR_SHARE)
 
 
 def test_a_gang_is_preempted_when_its_minimum_runtime_ends():

@@ -31,8 +31,7 @@ def test_a_quota_is_taken_back_from_the_least_important(priorities: list[int], o
         machine.handle(events.GangSubmitted(gang(f"b{number}", 1, priority=priority, tenant="theirs")), number)
     assert len(machine.held) == 6
     gone = evicted(machine.handle(events.GangSubmitted(gang("back", 2, priority=own, tenant="ours")), 10))
-    able = sorted(priority for priority in priorities if priority <= own)
-    assert sorted(priorities[int(name[1:])] for name in gone) == (able[:2] if len(able) > 1 else [])
+    assert sorted(priorities[int(name[1:])] for name in gone) == sorted(priorities)[:2]
     machine.check_invariants()
 
 
@@ -88,9 +87,8 @@ def test_a_gang_leaves_for_none_that_is_less_important_than_one_of_its_pods() ->
         machine = core(preempt=True, **fields)
         theirs = {"tenant": "theirs"} if fields else {}
         machine.handle(events.GangSubmitted(gang("ray", 6, priority=10, top_priority=1000, **theirs)), 0)
-        ours = {"tenant": "ours"} if fields else {}
-        assert not evicted(machine.handle(events.GangSubmitted(gang("less", 2, priority=500, **ours)), 1))
-        assert evicted(machine.handle(events.GangSubmitted(gang("more", 2, priority=1001, **ours)), 2)) == ["ray"]
+        assert not evicted(machine.handle(events.GangSubmitted(gang("less", 2, priority=500, **theirs)), 1))
+        assert evicted(machine.handle(events.GangSubmitted(gang("more", 2, priority=1001, **theirs)), 2)) == ["ray"]
 
 
 @pytest.mark.parametrize(

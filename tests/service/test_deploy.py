@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from scheduler.cluster import caches
+from scheduler.cluster import caches, ownership
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.documents import files, registry
 from scheduler.model import names
@@ -114,7 +114,7 @@ def test_the_registered_webhook_is_what_is_served() -> None:
             service["metadata"]["namespace"],
         )
         assert ports[reference["port"]] == "webhook"
-    served = [webhook.PATH, webhook.MARK_PATH, webhook.OWNERS_PATH, webhook.DOCUMENTS_PATH]
+    served = [webhook.PATH, webhook.MARK_PATH, webhook.OWNERS_PATH, webhook.DOCUMENTS_PATH, webhook.BYPASSES_PATH]
     assert [reference["path"] for reference in asked] == served
     assert all(hook["failurePolicy"] == "Ignore" for hook in hooks)
 
@@ -230,7 +230,7 @@ def served(home: clusters.Cluster, items: list[JsonDict]) -> Iterator[JsonDict]:
 
 
 async def test_a_real_server_takes_every_field(cluster: clusters.Cluster) -> None:
-    optional = ["webhook.yaml", "webhook-policy.yaml", "ownership.yaml"]
+    optional = ["webhook.yaml", "webhook-policy.yaml", "ownership.yaml", "queue-policy.yaml"]
     roles = [item for item in manifest("kueue.yaml") if item["kind"] != "AdmissionCheck"]
     items = list(served(cluster, [*manifest(*INSTALLED, *optional), *roles]))
     text = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
@@ -261,3 +261,9 @@ async def test_the_pods_pass_the_restricted_standard(cluster: clusters.Cluster) 
             await asyncio.to_thread(cluster.kubectl, *asked, stdin=loose)
     finally:
         await asyncio.to_thread(cluster.kubectl, "delete", "namespace", "muster-strict", "--wait=false")
+
+
+def test_webhook_and_policy_refuse_the_same_bypasses_and_know_all_other_schedulers() -> None:
+    [condition] = of_kind("MutatingWebhookConfiguration", "webhook.yaml")["webhooks"][-1]["matchConditions"]
+    assert of_kind("ValidatingAdmissionPolicy", "queue-policy.yaml")["spec"]["matchConditions"] == [condition]
+    assert str(list(ownership.OTHER_SCHEDULERS)) in condition["expression"]

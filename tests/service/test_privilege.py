@@ -20,6 +20,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.documents import registry
 from scheduler.model import names
 from scheduler.service.replica import run_time_records
+from scheduler.workloads import operators
 from tests.live import sites, teams, work
 from tests.patience import patient
 from tests.testbed import audit, clusters, fixtures
@@ -107,6 +108,7 @@ async def test_every_call_is_allowed_and_every_right_is_used(team: teams.Team) -
     try:
         await placed_by_kueue(team)
         await completed(team)
+        await timed_out(team)
         await killed_half_way(team)
         await evicted(team)
         await documents_accepted(team)
@@ -117,7 +119,10 @@ async def test_every_call_is_allowed_and_every_right_is_used(team: teams.Team) -
         assert not (denied := [call for call in calls if refused(call)]), denied[:3]
     asked = {(call.group, call.resource, call.verb) for call in calls}
     unused = {right for right in rights("rbac.yaml", "kueue.yaml") - asked if right[1] != SYNTHETIC}
-    assert unused == not_here(team.site)
+    # Jobs of these kinds fail by the same requests as a Job, but their operators do not run here.
+    failing = (each for each in operators.registry().stores.values() if each.failure and each.group != "batch")
+    of_operators = {(each.group, f"{each.plural}/status", verb) for each in failing for verb in ("get", "patch")}
+    assert unused == not_here(team.site) | of_operators
     assert {call.namespace for call in calls if call.resource == "leases"} == {sites.SPACE}
 
 
@@ -207,6 +212,18 @@ async def completed(team: teams.Team) -> None:
     for name in pods:
         await team.api.patch(team.path("v1", "pods", name, "status"), {"status": {"phase": "Succeeded"}})
     await team.until(forgotten)
+    await team.empty()
+
+
+async def timed_out(team: teams.Team) -> None:
+    """A Job fails at its time limit."""
+    await team.apply(work.job("long", 2, notes={names.TIME_LIMIT: "3s"}))
+
+    async def failed() -> bool:
+        conditions = (await team.get(work.BATCH, "jobs", "long"))["status"].get("conditions", ())
+        return any(each.get("reason") == "TimeLimitExceeded" for each in conditions)
+
+    await team.until(failed)
     await team.empty()
 
 

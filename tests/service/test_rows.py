@@ -23,7 +23,6 @@ def test_the_row_of_an_eviction_refers_only_to_what_exists(reason):
     assert {rule.gang_event, rule.pods_event} <= gang_evictions.EVENTS.keys()
     assert not rule.status or rule.status in vars(status_reasons).values()
     assert not rule.pod_condition.startswith(names.EVICTED_BY), "the next leader would evict the whole gang"
-    assert rule.requeues or reason is effects.Eviction.TIME_LIMIT, "only time limits have a hold"
 
 
 def test_groups_recognize_the_eviction_of_a_subgroup():
@@ -34,11 +33,6 @@ def test_a_topic_without_a_row_is_an_error(monkeypatch):
     monkeypatch.setattr(reports, "Topic", enum.Enum("Topic", [*reports.Topic.__members__, "FORGOTTEN"]))
     with pytest.raises(LookupError, match="FORGOTTEN"):
         runpy.run_path(report_topics.__file__)
-
-
-def test_only_the_time_limit_may_keep_a_job_out_of_the_queue():
-    with pytest.raises(ValueError, match="PodHung: requeues=False"):
-        effects.Eviction._new_member_(effects.Eviction, "PodHung", effects.EvictionRule("it hangs", requeues=False))
 
 
 @pytest.mark.parametrize(

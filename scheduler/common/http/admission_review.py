@@ -4,6 +4,7 @@ The pod is never re-encoded, which would lose unknown fields. A response carries
 """
 
 import base64
+import textwrap
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -18,9 +19,12 @@ MAX_BYTES = 4 * 1024 * 1024
 """The API server accepts request bodies of up to 3 MiB, and the review's envelope adds a little."""
 
 WARNING_LENGTH = 120
-"""Characters; the API server cuts longer warnings, and drops all of them above 4096 in sum."""
+"""The length that Kubernetes recommends, in characters. A longer warning continues in the next one."""
 
 MAX_WARNINGS = 8
+
+MAX_LINES = 4
+"""The lines of one warning. With more, all together could exceed the 4096 characters that the API server passes on."""
 
 
 class Owner(msgspec.Struct, gc=False):
@@ -160,8 +164,12 @@ def whole(asked: ReviewRequest) -> dict[str, Any]:
 
 
 def allowed(uid: str, patch: Sequence[Mapping[str, Any]] = (), warnings: Sequence[str] = ()) -> bytes:
-    """Encode a response that admits the object, with an optional JSON patch and truncated warnings."""
-    answer = Answer(uid, True, warnings=[warning[:WARNING_LENGTH] for warning in warnings[:MAX_WARNINGS]] or None)
+    """Encode a response that admits the object, with an optional JSON patch and warnings."""
+    wrapped = (
+        textwrap.wrap(each, WARNING_LENGTH, max_lines=MAX_LINES, break_on_hyphens=False)
+        for each in warnings[:MAX_WARNINGS]
+    )
+    answer = Answer(uid, True, warnings=[line for lines in wrapped for line in lines] or None)
     if patch:
         answer.patch_type = "JSONPatch"
         answer.patch = base64.b64encode(extender_messages.encode(patch)).decode()

@@ -20,10 +20,13 @@ def check(_name: str, value: scoring_documents.Scoped, others: Mapping[str, scor
     scoring_documents.check_scope(value, others.values(), interfaces.DocumentError)
 
 
-def admit(_loop: interfaces.Loop, name: str, value: scoring_documents.Scoped) -> list[str]:
-    """Warn if a policy is the default for neither the cluster nor a tenant, though it would be as a `--policy` file."""
+def admit(loop: interfaces.Loop, name: str, value: scoring_documents.Scoped) -> list[str]:
+    """Warn if a policy names an unknown tenant, or is the default for nobody, though it would be as a `--policy` file."""
     if value.cluster or value.tenants:
-        return []
+        defined = {*loop.machine.ledger.quotas, *(each.name for each in loop.machine.config.tenants)}
+        of_namespaces = {loop.cache.tenant(namespace) for _, namespace in loop.cache.store["namespaces"]}
+        unknown = sorted(set(value.tenants) - defined - of_namespaces) if defined else []
+        return [f"there is no Tenant {tenant}; check spec.appliesTo.tenants" for tenant in unknown]
     return [f"{name} is only for workloads that name it; for the whole cluster set spec.appliesTo.cluster: true"]
 
 

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from scheduler.common.http import problems
 from scheduler.explain import explain_gangs, explain_whatif, manifest
 from scheduler.explain.console import console_types
+from scheduler.messages import refusal_messages
 from scheduler.placement import placements
 from scheduler.placement.evictions import victim_search
 
@@ -34,12 +35,17 @@ def find_capacity(
         [victim_search.Running(holding.gang, holding.placement.grants) for holding in machine.held],
         [],
     )
+    by_own_limit = bool(machine.ledger.quotas) and machine.ledger.scope(gang).node == gang.tenant
 
     def job() -> console_types.Room:
         trial.search()
         [search], [refusal] = trial.searches, trial.refusals
         clearing = explain_whatif.clearing(search.clearing, gang, explainer, search.evicts) if search.clearing else None
-        if refusal is not None:
+        if refusal is not None and refusal.permanent:
+            text = f"waiting does not help: {refusal_messages.text(refusal)}"
+        elif refusal is not None and not by_own_limit:
+            text = refusal_messages.text(refusal)
+        elif refusal is not None:
             text = f"tenant {gang.tenant} has used up its quota; wait for one of its gangs to end, or raise the quota"
         elif isinstance(search.story.decision, placements.Placement):
             text = "it would fit now, but other gangs are ahead of it in the queue"

@@ -30,7 +30,8 @@ def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int
             if taint in unavailable_gpus.HOLDERS:
                 held.setdefault(device, unavailable_gpus.HOLDERS[taint])
     failed = {gpu.name for gpu in hardware.gpus if int(unavailable.failed[row]) >> gpu.index & 1}
-    use = explain_fleet.node_use(explainer, explain_fleet.use_without(snapshot, unavailable), row)
+    counted = explain_fleet.with_maintenance(explainer, explain_fleet.use_without(snapshot, unavailable))
+    use = explain_fleet.node_use(explainer, counted, row)
     return console_types.Node(
         by=explainer.by(),
         name=name,

@@ -57,7 +57,9 @@ def evict_on_request(state: machine_state.MachineState, event: events.EvictionRe
     """Evict a gang or some of its pods. A whole gang backs off, or it would get the same placement again at once."""
     name, reason, detail = event.name, event.reason, event.detail
     if event.pods is not None:
-        state.outbox.emit(effects.EvictPods(effects.GangName(name), event.pods, reason, state.outbox.because, detail))
+        state.outbox.emit(
+            effects.EvictPods(effects.GangName(name), event.pods, reason, state.outbox.because, detail, event.by)
+        )
         return False
     if name in state.held:
         gang, placement = state.held[name].gang, state.held[name].placement

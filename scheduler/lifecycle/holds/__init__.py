@@ -10,10 +10,10 @@ from scheduler.cluster import foreign_devices
 from scheduler.lifecycle.actions import Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import (
-    exceeded_limits,
     group_minimum,
     self_affinity,
     stale_gangs,
+    stopped_jobs,
     unknown_schedulers,
     unplaced_members,
 )
@@ -49,7 +49,7 @@ def _of_operator(hold: holds.Hold) -> Hold:
 
 
 HOLDS: tuple[Hold, ...] = (
-    _before_start(exceeded_limits.hold_until_limit_is_raised),
+    _before_start(stopped_jobs.hold_stopped),
     *(_of_operator(hold) for operator in operators.registry().all for hold in operator.gang_holds),
     self_affinity.confine_to_peer_volumes,
     _before_start(hold_until_devices_are_distinct),

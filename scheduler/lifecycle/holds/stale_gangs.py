@@ -63,8 +63,8 @@ class SubgroupEvictions:
         self._due[identity.key] = [rest for name, rest in stale.items() if now >= due[name]]
         yield WakeAt(gang, max(min(due.values()), now + patience.REPORT_S))
         for name, rest in stale.items():
-            if now >= due[name] and self._is_needed(gang, rest):
-                yield actions.request_eviction(gang, effects.Eviction.STALE_SUBGROUP, name, only=rest)
+            if now >= due[name] and (by := self._claimant(gang, rest)):
+                yield actions.request_eviction(gang, effects.Eviction.STALE_SUBGROUP, name, only=rest, by=by)
                 # The freed devices may complete another subgroup, so restart the other grace periods.
                 gang.recovery.subgroups_since = dict.fromkeys(stale, now)
                 return
@@ -81,14 +81,15 @@ class SubgroupEvictions:
         except ValueError:  # the gang's status reports the error
             return {}
 
-    def _is_needed(self, gang: TrackedGang, rest: list[pods.Pod]) -> bool:
-        """Return whether a waiting gang needs the capacity of the pods `rest`, alone or with other incomplete subgroups."""
+    def _claimant(self, gang: TrackedGang, rest: list[pods.Pod]) -> effects.Claimant | None:
+        """Return a waiting gang that needs the capacity of the pods `rest`, alone or with other incomplete subgroups."""
         machine, tracked = self.ctx.machine, self.ctx.registry.gangs
         if not (own := self._spare(gang, rest)):
-            return False
+            return None
         rests = ((tracked[key], each) for key, several in self._due.items() if key in tracked for each in several)
         idle = [(machine.held[other.key].gang, grant) for other, each in rests for grant in self._spare(other, each)]
-        return wanted_capacity.is_needed(machine, machine.held[gang.key].gang, own, idle)
+        waiting, _ = wanted_capacity.needed_by(machine, machine.held[gang.key].gang, own, idle)
+        return effects.Claimant.of(waiting) if waiting else None
 
     def _spare(self, gang: TrackedGang, rest: list[pods.Pod]) -> list[snapshots.Grant]:
         """Return the allocations of a subgroup's remaining pods `rest`, or nothing if they may not be evicted."""

@@ -7,6 +7,7 @@ from scheduler.gang import effects, events
 from scheduler.lifecycle import adoptions, gang_phases, patience, transitions
 from scheduler.lifecycle.actions import Decide, Step, WakeAt
 from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.holds import stopped_jobs
 from scheduler.lifecycle.phases import gang_ends, missing_pods, running_gangs
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
@@ -135,6 +136,8 @@ def _report_in_time(ctx: Context, gang: TrackedGang, since: float, now: float) -
 def _report(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if not gang.reserver and gang_ends.is_stopped(ctx, gang.workload):
         yield missing_pods.end_report(ctx, gang)
+    elif stop := ctx.stopped.get(gang.key, gang.workload.owner.uid):
+        yield Report(gang, Topic.STOPPED, cause=stopped_jobs.cause(ctx, gang.workload, stop))
     elif used_quotas.shortage(ctx.view, gang.workload).cause:
         yield WakeAt(gang, now + patience.REPORT_S)  # a ResourceQuota changes with each pod, and so wakes no gang
         yield Report(gang, Topic.INCOMPLETE)

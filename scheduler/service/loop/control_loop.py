@@ -375,7 +375,7 @@ class ControlLoop:
             patience=patience.Patience(settings.bind_s, PATIENCE_S, RESPAWN_S, machine.config.reservation_s),
             leads=self.leads,
             foreign=self.foreign,
-            exceeded=records.exceeded,
+            stopped=records.stopped,
             executor=self.executor,
             journal=journal,
             epoch_s=timestamps.now() - self.clock(),

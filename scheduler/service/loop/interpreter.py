@@ -68,7 +68,7 @@ class Interpreter:
             case actions.EvictPods(gang, some, reason, surplus=True):
                 executor.evictions.shrink(gang, some, reason, action.by)
             case actions.EvictPods(gang, some, reason, detail):
-                executor.evictions.evict_pods(gang, some, reason, detail)
+                executor.evictions.evict_pods(gang, some, reason, detail, action.by)
             case actions.EvictUntracked(some, reason):
                 executor.evictions.evict_untracked(some, reason)
             case actions.GiveUp(cause, only):
@@ -129,7 +129,10 @@ class Interpreter:
     def _evict_gang(self, gang: TrackedGang, effect: effects.Evict) -> None:
         """Delete the pods of a gang. Only a victim of another gang is spared when its nodes are no longer needed."""
         evictions, reason = self.executor.evictions, effect.reason
-        victims, stopped = evictions.victims(gang, reason), self.ctx.exceeded.get(gang.key) is not None
+        victims, stopped = (
+            evictions.victims(gang, reason),
+            bool(self.ctx.stopped.get(gang.key, gang.workload.owner.uid)),
+        )
         facts = EvictionFacts(
             gang, reason, victims, effect.detail, effect.lost_gpu_s, effect.spared, stopped, by=effect.by
         )

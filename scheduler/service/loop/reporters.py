@@ -57,6 +57,10 @@ class Reporter:
         stands = gang.state is tracked_gangs.State.WRITING
         self.reports.publish(gang, report_channels.NOT_UNGATED if stands else report_channels.ROLLED_BACK, problem)
 
+    def report_stopped(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+        if stop := self.ctx.stopped.get(gang.key, gang.workload.owner.uid):
+            self.executor.evictions.report_stopped(gang, stop.reason, text)
+
     def report_invalid(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """Report that the gang's spec is invalid, and reject its admission check."""
         unsuited = isinstance(error := gang.workload.error, needs.RequestError) and error.unsuited

@@ -164,7 +164,7 @@ class Term:
             self.cache,
             writer,
             recorder,
-            evictors.Evictor(writer.fenced, record=recorder.record),
+            evictors.Evictor(writer.fenced, record=recorder.record, max_grace_s=self.config.max_grace_s),
             lambda uid, answer: check.answer(uid, answer),
             lambda uid: check.pods_came(uid),
             self.observer,

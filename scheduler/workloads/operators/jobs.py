@@ -98,6 +98,7 @@ class Job(interfaces.WorkloadOperator):
             read=_without_counts,
             required=True,
             pod_group=share,
+            failure=watched_kinds.Failure("FailureTarget"),  # the controller adds Failed once the pods are gone
         ),
     )
     kueue_kinds, reviewed_kinds = (KIND,), (KIND, "CronJob")

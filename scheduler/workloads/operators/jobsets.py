@@ -64,7 +64,16 @@ class JobSet(interfaces.WorkloadOperator):
     """The operator that treats a JobSet as one gang, or as one gang per startup stage."""
 
     kind, prefix = KIND, "jobset"
-    watches = (watched_kinds.WatchedKind("jobset.x-k8s.io", "jobsets", ("v1alpha2",), "Each is a gang.", KIND),)
+    watches = (
+        watched_kinds.WatchedKind(
+            "jobset.x-k8s.io",
+            "jobsets",
+            ("v1alpha2",),
+            "Each is a gang.",
+            KIND,
+            failure=watched_kinds.Failure(state_field="terminalState"),
+        ),
+    )
     kueue_kinds = (KIND, "TrainJob")  # a TrainJob creates a JobSet with the same name and suspension state
     is_job = whole_roles = role_minimums = recreates_controllers = True
     grouping_keys, reviewed_kinds = (NAME,), (KIND,)

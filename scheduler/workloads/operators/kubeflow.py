@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.objects import pods
-from scheduler.workloads import custom_workloads, interfaces, observed_gangs, outlines
+from scheduler.workloads import custom_workloads, interfaces, observed_gangs, outlines, watched_kinds
 from scheduler.workloads.groups import group_labels
 
 GROUP = "kubeflow.org"
@@ -18,6 +18,8 @@ REPLICA_INDEX = "training.kubeflow.org/replica-index"
 JOB_ROLE = "training.kubeflow.org/job-role"
 
 WORKER = "worker"
+
+FAILURE = watched_kinds.Failure(time_field="completionTime")
 
 
 class Kubeflow(interfaces.Operator):

@@ -21,7 +21,7 @@ class MPIJob(kubeflow.TrainingJob):
     """The operator that treats a Kubeflow MPIJob's launcher and workers as one gang."""
 
     kind, prefix, replica_specs = KIND, "mpijob", "mpiReplicaSpecs"
-    watches = (custom_workloads.watch(kubeflow.GROUP, KIND, "v2beta1", "v1"),)
+    watches = (custom_workloads.watch(kubeflow.GROUP, KIND, "v2beta1", "v1", failure=kubeflow.FAILURE),)
     spec_types = kubeflow.spec_types(
         KIND,
         replica_specs,

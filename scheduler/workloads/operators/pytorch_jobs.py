@@ -18,7 +18,7 @@ class PyTorchJob(kubeflow.TrainingJob):
     """The operator that treats a Kubeflow PyTorchJob as a gang."""
 
     kind, prefix, replica_specs = "PyTorchJob", "pytorchjob", "pytorchReplicaSpecs"
-    watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1"),)
+    watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1", failure=kubeflow.FAILURE),)
     restart_policy = "OnFailure"
     spec_types = kubeflow.spec_types(kind, replica_specs, "elasticPolicy nprocPerNode")
 
@@ -48,21 +48,21 @@ class TFJob(kubeflow.TrainingJob):
     """The operator that treats a Kubeflow TFJob as a gang."""
 
     kind, prefix, replica_specs = "TFJob", "tfjob", "tfReplicaSpecs"
-    watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1"),)
+    watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1", failure=kubeflow.FAILURE),)
 
 
 class JAXJob(kubeflow.TrainingJob):
     """The operator that treats a Kubeflow JAXJob as a gang."""
 
     kind, prefix, replica_specs = "JAXJob", "jaxjob", "jaxReplicaSpecs"
-    watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1"),)
+    watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1", failure=kubeflow.FAILURE),)
 
 
 class XGBoostJob(kubeflow.TrainingJob):
     """The operator that treats a Kubeflow XGBoostJob as a gang."""
 
     kind, prefix, replica_specs = "XGBoostJob", "xgboostjob", "xgbReplicaSpecs"
-    watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1"),)
+    watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1", failure=kubeflow.FAILURE),)
 
 
 class PaddleJob(kubeflow.TrainingJob):
@@ -70,4 +70,4 @@ class PaddleJob(kubeflow.TrainingJob):
 
     kind, prefix, replica_specs = "PaddleJob", "paddlejob", "paddleReplicaSpecs"
     restart_policy = "OnFailure"
-    watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1"),)
+    watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1", failure=kubeflow.FAILURE),)

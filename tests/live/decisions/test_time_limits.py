@@ -10,7 +10,7 @@ from tests.testbed.controllers import kueue, manifests
 TENANTS = paths.of(names.API_VERSION, "tenants")
 
 
-async def test_a_jobset_behind_kueue_needs_no_tenant_and_stays_stopped_until_its_limit_is_raised(
+async def test_a_jobset_behind_kueue_needs_no_tenant_and_fails_at_its_limit(
     team: teams.Team,
 ) -> None:
     async def limit(duration: str) -> None:
@@ -25,25 +25,18 @@ async def test_a_jobset_behind_kueue_needs_no_tenant_and_stays_stopped_until_its
     try:
         workers = work.job_spec(2) | {"backoffLimit": 0}
         await team.apply(work.jobset("train", {"workers": workers}, queue="main", failurePolicy={"maxRestarts": 3}))
-        first = {pod["metadata"]["uid"] for pod in await team.planned("jobset-train", 2)}
+        await team.planned("jobset-train", 2)
 
         await limit("1s")
         await team.event_note("JobSet/train", "GangEvicted", "time limit")
 
-        async def recreated() -> list | None:
-            pods = [pod for pod in await team.pods() if teams.alive(pod) and pod["metadata"]["uid"] not in first]
-            return pods if len(pods) == 2 else None
+        async def quota_is_free() -> bool:
+            status = (await team.api.get(paths.of(kueue.VERSION, "clusterqueues", "", team.name)))["status"]
+            return status["admittedWorkloads"] == 0 and not any(map(teams.alive, await team.pods()))
 
-        async def is_held() -> bool:
-            status = (await team.placement("jobset-train") or {}).get("status") or {}
-            return "does not start again" in status.get("message", "")
-
-        await team.until(is_held)
-        assert all(pod["spec"].get("schedulingGates") for pod in await team.until(recreated))
-        status = (await team.api.get(paths.of(kueue.VERSION, "clusterqueues", "", team.name)))["status"]
-        assert status["admittedWorkloads"] == 1, "the manual says that it keeps its quota"
-
-        await limit("1h")
-        assert first.isdisjoint(pod["metadata"]["uid"] for pod in await team.planned("jobset-train", 2))
+        await team.until(quota_is_free)
+        status = (await team.get(work.JOBSET, "jobsets", "train"))["status"]
+        assert status["terminalState"] == "Failed"
+        assert [each["reason"] for each in status["conditions"] if each["type"] == "Failed"] == ["TimeLimitExceeded"]
     finally:
         await team.api.delete(f"{TENANTS}/{team.name}-other")

@@ -35,8 +35,11 @@ def test_a_maintenance_window_evicts_names_and_ends_across_a_restart(tmp_path, m
     async def play(cluster):
         first, second, _ = scenarios.nodes(cluster)
         cluster.submit(Gang("moves", "job", 1, 8, node=first))
-        cluster.submit(Gang("stays", "job", 1, 8, node=second))
-        cluster.patch("jobs.batch", "stays", {"metadata": {"annotations": {names.PREEMPTIBLE: "false"}}})
+        protected = {"minRuntime": "1h", "namespaces": ["default"]}
+        cluster.create("tenants.muster.dev", {"metadata": {"name": "protected"}, "spec": protected})
+        await asyncio.sleep(2)
+        cluster.submit(Gang("stays", "job", 1, 8, node=second, tenant="protected"))
+        cluster.patch("jobs.batch", "moves", {"metadata": {"annotations": {names.PREEMPTIBLE: "false"}}})
         await asyncio.sleep(5)
         for node in (first, second):
             cluster.patch("nodes", node, {"metadata": {"labels": {"example.com/pdu": "7"}}})
@@ -44,7 +47,7 @@ def test_a_maintenance_window_evicts_names_and_ends_across_a_restart(tmp_path, m
         await asyncio.sleep(5)
         booked = status(cluster, "pdu")
         assert (booked["phase"], booked["nodes"], booked["gpus"]) == ("Scheduled", [first, second], 16)
-        assert booked["blockedBy"] == ["default/job-stays (not preemptible)"]
+        assert booked["blockedBy"] == ["default/job-stays (within its minimum runtime)"]
 
         await cluster.restart()
         await asyncio.sleep(120)

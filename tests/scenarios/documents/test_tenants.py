@@ -112,14 +112,15 @@ def test_a_namespace_charges_only_tenants_that_list_it(tmp_path, monkeypatch):
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
-def test_the_first_tenant_changes_the_tenant_of_nobody_else(tmp_path, monkeypatch):
+def test_the_first_tenant_ends_invented_names_and_stops_nobody(tmp_path, monkeypatch):
     async def play(cluster):
         await submit(cluster, "team", 1)
         loop, first = cluster.home.scheduler.loop, tenants.KIND.read_object("first", {})
         assert tenants.admit(loop, "first", first) == [tenant_messages.FIRST_TENANT]
         await create(cluster, first={})
         await submit(cluster, "team", 1)
-        assert [holding.gang.tenant for holding in loop.machine.held] == ["team", "team"]
+        assert [holding.gang.tenant for holding in loop.machine.held] == ["default", "default"]
+        assert running(cluster) == {"team": 2} and set(cluster.made.values()) == {2}
         assert tenants.admit(loop, "second", tenants.KIND.read_object("second", {})) == []
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")

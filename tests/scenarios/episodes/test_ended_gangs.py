@@ -10,7 +10,7 @@ from tests.support import containers, scenarios
 from tests.support.mock_clusters import Gang
 
 HISTORIES = {
-    "ExceededLimits._limits",  # gang_histories.REMEMBERED
+    "StoppedJobs._stops",  # gang_histories.REMEMBERED
     "History._entries",  # history.GANGS
     "History._ended",
     "_supply_named.pod",  # two loop variables, each with the last pod that it saw
@@ -37,8 +37,9 @@ def test_ended_gangs_are_only_in_bounded_histories(tmp_path, monkeypatch, new_le
         await submit(Gang("overruns", "job", 2, 4), 0)
         cluster.patch("jobs.batch", "overruns", {"metadata": {"annotations": {names.TIME_LIMIT: "1m"}}})
         await submit(Gang("too-large", "job", 3, 8), 150)
-        exceeded = cluster.home.scheduler.loop.core.exceeded
-        assert exceeded.get("default/job-overruns")
+        stopped, job = cluster.home.scheduler.loop.core.stopped, cluster.store.get("jobs.batch", "default", "overruns")
+        assert stopped.get("default/job-overruns", job["metadata"]["uid"])
+        keys.add("default/job-overruns")
         await submit(Gang("preempted", "job", 2, 8))
         await submit(Gang("loses-node", "group", 2, 8, priority=10), 60)
         assert scenarios.last_event(cluster, "preempted", "GangEvicted")

@@ -3,12 +3,14 @@
 import asyncio
 import re
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from scheduler.gang import effects
 from scheduler.lifecycle import detectors, reconcile
+from scheduler.writer import failed_jobs
 from tests.support import scenarios
 from tests.support.mock_clusters import Gang
 
@@ -49,4 +51,28 @@ def test_a_new_reason_evicts_and_is_reported_in_its_own_words(tmp_path, monkeypa
         assert metrics.get_sample_value("muster_evictions_total", {"reason": "PodHung"}) == (None if arguments else 1)
 
     add_example(tmp_path, monkeypatch, arguments)
+    scenarios.run(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize("can_fail", [True, False])
+def test_any_reason_can_end_a_job(tmp_path, monkeypatch, can_fail):
+    async def play(cluster):
+        cluster.submit(Gang("train", "job", 2, 4))
+        await asyncio.sleep(30)
+        cluster.patch(
+            "pods", cluster.pods()[0]["metadata"]["name"], {"metadata": {"labels": {"example.com/hung": "y"}}}
+        )
+        await asyncio.sleep(700)
+        await cluster.restart()
+        await asyncio.sleep(60)
+        assert not scenarios.running(cluster)
+        if can_fail:
+            assert cluster.of("jobs.batch")[0]["status"]["conditions"][0]["reason"] == "PodHung"
+        else:
+            assert cluster.of("gangplacements.muster.dev")[0]["status"]["reason"] == "PodHung"
+
+    if not can_fail:
+        monkeypatch.setattr(failed_jobs, "of", lambda _: [])
+    add_example(tmp_path, monkeypatch, "")
+    effects.Eviction.HUNG.rule = replace(effects.Eviction.HUNG.rule, requeues=False)
     scenarios.run(tmp_path, monkeypatch, play)

@@ -8,6 +8,7 @@ import yaml
 from scheduler.gang.queries import gang_times
 from scheduler.model import names
 from scheduler.service import extender_preemption
+from scheduler.writer import failed_jobs
 from tests.support import scenarios
 from tests.support.mock_clusters import Gang
 
@@ -19,6 +20,9 @@ def annotate(cluster, job, key, value):
 
 
 def test_a_job_is_stopped_at_its_limit_and_stays_so_under_the_next_leader(tmp_path, monkeypatch):
+    """As for an owner that Muster cannot mark as failed."""
+    monkeypatch.setattr(failed_jobs, "of", lambda _: [])
+
     async def play(cluster):
         cluster.submit(Gang("train", "job", 2, 4))
         annotate(cluster, "train", names.TIME_LIMIT, "5m")
@@ -36,6 +40,7 @@ def test_a_job_is_stopped_at_its_limit_and_stays_so_under_the_next_leader(tmp_pa
         await asyncio.sleep(200)
         assert not scenarios.running(cluster) and cluster.made["train"] == 4
         assert "was evicted at its limit of 5m and does not start again" in scenarios.message(cluster, "job-train")
+        assert cluster.of("gangplacements.muster.dev")[0]["status"]["reason"] == "TimeLimitExceeded"
 
         annotate(cluster, "train", names.TIME_LIMIT, "9h")
         await asyncio.sleep(30)

@@ -88,6 +88,16 @@
 - apiGroups: [ray.io]
   resources: [rayjobs]
   verbs: [list, watch]
+# A job that reaches its hard time limit is marked as failed.
+- apiGroups: [jobset.x-k8s.io]
+  resources: [jobsets/status]
+  verbs: [get, patch]
+- apiGroups: [batch]
+  resources: [jobs/status]
+  verbs: [get, patch]
+- apiGroups: [kubeflow.org]
+  resources: [mpijobs/status, pytorchjobs/status, tfjobs/status, jaxjobs/status, xgboostjobs/status, paddlejobs/status]
+  verbs: [get, patch]
 {{- end }}
 {{- define "muster.operatorOwners" -}}
 - apiGroups: [jobset.x-k8s.io, leaderworkerset.x-k8s.io, kubeflow.org, ray.io]

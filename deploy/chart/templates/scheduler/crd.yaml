@@ -71,6 +71,10 @@ spec:
                   description: >-
                     True if the gang's run time is unknown, so that `expectedSeconds` was derived from its number of
                     GPUs.
+                stopReason:
+                  type: string
+                  maxLength: 128
+                  description: The reason of the eviction that ended the job. It is set while the gang may not start again.
                 exceededLimitSeconds:
                   type: number
                   minimum: 0

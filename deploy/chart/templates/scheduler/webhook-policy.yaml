@@ -31,7 +31,7 @@ spec:
   # The pattern is that of scheduler/model/plugin_resources.py. An extended resource always has a limit.
   - name: accelerators
     expression: >-
-      '^(nvidia[.]com/gpu|amd[.]com/gpu|gpu[.]intel[.]com/i915|gpu[.]intel[.]com/xe|habana[.]ai/gaudi|aws[.]amazon[.]com/neuron|aws[.]amazon[.]com/neurondevice|google[.]com/tpu|nvidia[.]com/(mig-.+|gpu[.]shared)|amd[.]com/[a-z]px_nps[0-9]|aws[.]amazon[.]com/neuroncore)$'
+      {{ include "muster.accelerators" . }}
   - name: devices
     expression: >-
       has(object.spec.resourceClaims) && size(object.spec.resourceClaims) > 0

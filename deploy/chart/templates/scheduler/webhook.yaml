@@ -122,4 +122,26 @@ webhooks:
   # The labels and finalizers of a wrong object can still be changed.
   - name: changes-the-spec
     expression: request.operation == 'CREATE' || !has(object.spec) || !has(oldObject.spec) || object.spec != oldObject.spec
+{{- if ne (toString .Values.protectQueue) "false" }}
+# Refuses pods that bypass the queue, but only while there are quotas, time limits or reservations. It changes none.
+- name: queue.muster.dev
+  clientConfig:
+    service: {namespace: {{ .Release.Namespace }}, name: muster-scheduler, path: /review-bypasses, port: 443}
+    {{- with .Values.certificates.authority }}
+    caBundle: {{ . }}
+    {{- end }}
+  admissionReviewVersions: [v1]
+  sideEffects: None
+  failurePolicy: Ignore
+  timeoutSeconds: 2
+  matchPolicy: Equivalent
+  rules:
+  - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE, UPDATE], scope: Namespaced}
+  namespaceSelector:
+    matchExpressions:
+    - {key: muster.dev/managed, operator: In, values: ["true"]}
+    - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, {{ .Release.Namespace }}]}
+  matchConditions:
+  {{- include "muster.bypasses" . | nindent 2 }}
+{{- end }}
 {{- end }}

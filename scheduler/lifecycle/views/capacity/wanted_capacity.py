@@ -48,6 +48,16 @@ def needed_nodes(
     idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
 ) -> set[int]:
     """Return the nodes of the unused allocations `own` that the smallest waiting gang which needs them would use."""
+    return needed_by(machine, holder, own, idle)[1]
+
+
+def needed_by(
+    machine: decision_machine.MachineView,
+    holder: gangs.Gang,
+    own: Sequence[snapshots.Grant],
+    idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
+) -> tuple[gangs.Gang | None, set[int]]:
+    """Return the smallest waiting gang that needs the unused allocations `own`, if any, and which of their nodes."""
 
     def nodes(gang: gangs.Gang, kept: replacements.Kept, freed: Sequence[snapshots.Grant]) -> set[int]:
         entry = machine.queue.waiting.get(gang.name)
@@ -66,8 +76,8 @@ def needed_nodes(
     for gang, kept in itertools.islice(rivals, TRIED):
         freed = [grant for other, grant in idle if _may_evict(gang, other)]
         if (used := nodes(gang, kept, freed) & there) and not nodes(gang, kept, ()):
-            return used
-    return set()
+            return gang, used
+    return None, set()
 
 
 def _may_evict(gang: gangs.Gang, holder: gangs.Gang) -> bool:
