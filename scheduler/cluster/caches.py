@@ -336,6 +336,11 @@ class ClusterCache:
             self.look_for(change.after.nodes)
         elif change.kind == "runtimeclasses" and change.after is not None:
             self.look_for(node_selection.read(change.after.get("scheduling") or {}))
+        elif change.after is not None and (watch := operators.registry().stores.get(change.kind)):
+            operator = operators.registry().workloads.get(watch.kind)
+            for template in operator.later_templates(change.after) if operator else ():
+                with contextlib.suppress(ValueError):  # an invalid template is reported with its gang
+                    self.look_for(node_selection.read(template.get("spec") or {}))
         self.gangs.change(change)
         for listen in self.listeners:
             listen(change)

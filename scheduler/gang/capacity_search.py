@@ -631,7 +631,7 @@ def _is_movable(holding: holdings.Holding, gang: gangs.Gang) -> bool:
     """Return whether the running gang in `holding` may be moved to free capacity for `gang`."""
     own = holding.gang
     # These constraints depend on other gangs, which might move at the same time.
-    bound = own.apart is not None or any(not rule.soft for rule in own.balances)
+    bound = own.apart is not None or own.later_roles or any(not rule.soft for rule in own.balances)
     return holding.may_leave and own.movable and not (bound or own.label_rules) and own.victim_priority <= gang.priority
 
 

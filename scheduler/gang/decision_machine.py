@@ -166,8 +166,8 @@ class Machine(machine_state.MachineState):
                 return gang_events.hide(self, event, now)
             case events.GangChanged():
                 return gang_repairs.change(self, event, now)
-            case events.FollowersAwaited(name):
-                gang_starts.await_followers(self, name, now)
+            case events.FollowersAwaited(name, starting):
+                gang_starts.await_followers(self, name, now, starting)
                 return False
             case _:
                 return self._note_capacity(event, now)

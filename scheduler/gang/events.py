@@ -308,12 +308,14 @@ class GangHangs:
 
 @dataclass(frozen=True, slots=True)
 class FollowersAwaited:
-    """A request to reserve nodes for the missing followers of a gang that was found running.
+    """A request to reserve nodes for the missing followers of a running gang.
 
-    Followers are pods that a controller creates only after their leader pod is placed.
+    Followers are pods that a controller creates only after their leader pod is placed. `starting` means that they
+    cannot be running yet, so that the reservation's timeout begins again.
     """
 
     name: str
+    starting: bool = False
 
 
 @dataclass(frozen=True, slots=True)

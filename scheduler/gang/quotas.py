@@ -411,8 +411,16 @@ class Ledger:
 
 
 def minimum(gang: gangs.Gang) -> gangs.Gang:
-    """Return an elastic gang reduced to the smallest size at which it can start, and any other gang unchanged."""
-    return gangs.first(gang, sum(refusals.smallest(gang))) if 0 < gang.min_member < gang.size else gang
+    """Return the pods for which a gang needs quota to start: an elastic gang's minimum, or all with their followers."""
+    if 0 < gang.min_member < gang.size:
+        return gangs.first(gang, sum(refusals.smallest(gang)))
+    leader, followers = gang.roles[0], gang.roles[0].followers
+    if followers is None or not followers.count:
+        return gang
+    # The workers of a service go with their leader. Those of a Job may outlive it, and are then charged already.
+    workers = (gangs.Role(f"after {leader.name}", followers.count, followers.asks or leader.request),)
+    later = followers.roles or (workers if gang.serves and followers.level else ())
+    return replace(gang, roles=(replace(leader, followers=None), *gang.roles[1:], *later), min_member=0)
 
 
 def _divided(milli: int, held: cluster_models.Held) -> list[tuple[str, int]]:

@@ -267,7 +267,7 @@ class SchedulingPass:
             if not state.reservations.of(Purpose.QUOTA).keys() <= state.queue.waiting.keys():
                 reserved_quotas.update(state)
         reserved = exclusions.quota_against(state, entry)
-        if reserved is not None:
+        if reserved is not None and reserved.purpose is Purpose.QUOTA:
             self.left_quota_to.add(reserved.owner.name)
         return reserved is not None
 

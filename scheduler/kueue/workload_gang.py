@@ -425,7 +425,11 @@ def _bound(
     gang = replace(
         workload.gang, roles=tuple(flavored), decision_id=workload.gang.decision_id or _decision(workload, asked)
     )
-    gang = gang_views.spelled(workload_priorities.given(gang, asked), compiled.spellings)
+    later = []
+    for role in gang.later_roles:
+        add = functools.partial(_flavored, podset=_pod_set(role.name, asked), workload=asked, view=view)
+        later.append(replace(role, request=role.request.with_nodes(add)))
+    gang = gang_views.spelled(workload_priorities.given(gangs.with_later_roles(gang, later), asked), compiled.spellings)
     within = (*workload.within, *_assigned(gang, named, asked))
     kept = registry.constrain_templates(replace(workload, gang=gang, within=within), by_role, view.context(compiled))
     if kept.problem:

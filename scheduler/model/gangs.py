@@ -65,16 +65,19 @@ class Spread:
 class Followers:
     """Pods that a controller creates only after a leader pod has a node, and for which capacity must be planned.
 
-    Each leader gets `count` followers in its domain of `level`. With level "", `count` is for the whole role and they
-    may run anywhere. The role may finish before they arrive, so it starts even if the cluster could never hold both.
+    Each leader gets `count` followers in its domain of `level`. With level "", `count` is for the whole role, and the
+    followers are the pods of later stages, which share the gang's topology constraint. The gang may finish before they
+    arrive, so unless it requires a level, it starts even if the cluster could never hold both.
 
     Followers have the leader's request, unless a single leader sets another in `asks`. They then use the leader's node
-    constraints, and the leader starts even if the cluster could never hold them.
+    constraints, and the leader starts even if the cluster could never hold them. Later stages bring their own
+    `roles`, named as they will be in their gangs.
     """
 
     level: str
     count: int
     asks: requests.PodRequest | None = None
+    roles: "tuple[Role, ...]" = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -351,6 +354,12 @@ class Gang:
         return leader in self.parents
 
     @property
+    def later_roles(self) -> tuple[Role, ...]:
+        """The roles of the later stages that run together with this gang. Its first role carries them."""
+        followers = self.roles[0].followers
+        return followers.roles if followers else ()
+
+    @property
     def size(self) -> int:
         """Return the number of pods."""
         return sum(role.count for role in self.roles)
@@ -428,11 +437,22 @@ def _role_problems(role: Role) -> Iterator[str]:
         yield f"places are for {sum(place.count for place in role.places)} pods, count is {role.count}"
 
 
+def with_later_roles(gang: Gang, roles: Iterable[Role]) -> Gang:
+    """Return `gang` with other `Gang.later_roles`."""
+    later = tuple(roles)
+    if later == gang.later_roles:
+        return gang
+    followers = Followers("", sum(role.count for role in later), roles=later) if later else None
+    return replace(gang, roles=(replace(gang.roles[0], followers=followers), *gang.roles[1:]))
+
+
 def closed_to(gang: Gang, domains: Iterable[str], only: str = "") -> Gang:
     """Return `gang` with the named nodes or domains added to its exclusions, for all roles or just the role `only`."""
     names = frozenset(domains)
     if not names:
         return gang
+    if gang.later_roles and not only:
+        gang = with_later_roles(gang, (_closed(role, names) for role in gang.later_roles))
     return replace(
         gang, roles=tuple(role if only not in ("", role.name) else _closed(role, names) for role in gang.roles)
     )

@@ -1,14 +1,42 @@
 """Predicts the requests of followers (pods created after their leader is placed) that have their own pod template."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from scheduler.model import gangs, node_constraints, requests
 from scheduler.objects import pods
-from scheduler.workloads import observed_gangs, roles
+from scheduler.workloads import model_gangs, observed_gangs, outlines, roles
 
 Foresee = Callable[[pods.Pod], requests.PodRequest]
 """Computes the request of a future pod from its template, before its claims exist."""
+
+
+def with_later_stages(
+    gang: gangs.Gang, outline: outlines.GangOutline, objects: outlines.Objects, foresee: Foresee | None
+) -> gangs.Gang:
+    """Return a gang with the predicted roles of the later stages that run together with it."""
+    if foresee is None or not outline.later:
+        return gang
+    return gangs.with_later_roles(gang, (role for stage in outline.later for role in _needed(stage, objects, foresee)))
+
+
+def _needed(stage: outlines.GangOutline, objects: outlines.Objects, foresee: Foresee) -> Iterator[gangs.Role]:
+    """Yield the roles with devices that a stage needs to start, or none if they cannot be predicted."""
+
+    def request_of(pod: pods.Pod) -> requests.PodRequest:
+        # Rules between pods give another answer once the earlier stages run, so they apply when the pod exists.
+        alone = replace(pod, affinity=(), spread=(), spreads_of_others=(), caps=(), wishes=(), prefers_apart=())
+        return foresee(alone)
+
+    try:
+        every = (roles.expected(part, stage.identity, request_of) for part in stage.parts if part.slots and part.claims)
+        own = [role for role in every if role.request and roles.has_devices(role.request)]
+        own = [role for role in own if not roles.shares_devices(role.by_position[0])]
+        gang = model_gangs.of(stage, roles.in_order(own, outlines.annotations(stage.item)), objects) if own else None
+    except ValueError:
+        return  # the error is reported when the pods are created
+    if gang is not None:
+        yield from gangs.first(gang, gang.minimum).roles
 
 
 def foreseen(role: roles.Role, identity: observed_gangs.Identity, foresee: Foresee | None) -> roles.Role:

@@ -360,6 +360,10 @@ class WorkloadOperator(GangOperator):
         """If `item` is a higher-level object that creates this operator's kind, return its template for that, else None."""
         return None
 
+    def later_templates(self, item: JsonObject) -> Iterable[JsonObject]:
+        """Return the templates for which capacity may be reserved before any of their pods exists."""
+        return ()
+
     def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
         """Return placeholder values for the labels that controllers will add to identify a pod's workload and its Job."""
         return identity.owner, ""

@@ -97,7 +97,7 @@ def _described(
     by_pod = protected and allowed and not guaranteed
     return replace(
         shape,
-        parents=identities.parents(outline.identity),
+        parents=_parents(outline),
         tenant=_tenant(outline, [latest, *members] if latest else members, objects),
         priority=priority,
         pod_priority=least if members and priority != least else None,
@@ -121,6 +121,12 @@ def _described(
         separate_gpus=any(each.separate_gpus for each in everyone),
         policy=next(filter(None, (each.policy for each in everyone)), ""),
     )
+
+
+def _parents(outline: outlines.GangOutline) -> tuple[str, ...]:
+    if outline.leader is None:
+        return identities.parents(outline.identity)
+    return () if outline.leader == outline.identity else (outline.leader.key,)
 
 
 def with_standing(
@@ -334,6 +340,8 @@ def _minimum(
     _check_matches_group(minimum, outline, gang_roles)
     if any(part.least for part in outline.parts):
         return min(max(minimum, size - spare, 1), size) if minimum or spare else 0
+    if outline.later:
+        return 0  # the later pods are created only once all of these are ready
     if not minimum and outline.min_member:
         without_devices = sum(len(part.slots) for part in outline.parts) - size  # the owner's minimum includes them
         minimum = max(1, outline.min_member - without_devices)

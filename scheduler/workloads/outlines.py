@@ -259,6 +259,10 @@ class GangOutline:
         Describes the tasks below their minimums that the gang waits for, or "".
     movable : bool
         False if evicting the pods would end the owner's job.
+    later : tuple of GangOutline
+        The pods that are created later and run together with these. The gang starts only where they fit too.
+    leader : Identity or None
+        The first of the stages that run together with this one, which may be this one. See `concurrent_stages`.
     """
 
     identity: observed_gangs.Identity
@@ -278,6 +282,8 @@ class GangOutline:
     ranked_with: str = ""
     lacks: str = ""
     movable: bool = True
+    later: "tuple[GangOutline, ...]" = ()
+    leader: observed_gangs.Identity | None = None
 
     @property
     def full(self) -> int:
@@ -311,21 +317,9 @@ def labels(item: JsonObject) -> Mapping[str, str]:
     return (item.get("metadata") or {}).get("labels") or {}
 
 
-def asks_alike(later: JsonObject, first: JsonObject) -> bool:
-    """Return whether template `later` has the same devices and node constraints as `first`, and no less CPU or memory.
-
-    Templates that reference a shared claim never match.
-    """
-    pod, other = _pod_of(later), _pod_of(first)
-    devices, same = ([(ref.template, ref.claim) for ref in each.claims] for each in (pod, other))
-    shared = any(claim for _, claim in devices)
-    alike = (devices, pod.extended, pod.nodes) == (same, other.extended, other.nodes)
-    return alike and not shared and pod.cpu_milli >= other.cpu_milli and pod.memory_mib >= other.memory_mib
-
-
 def same_nodes(template: JsonObject, other: JsonObject) -> bool:
     """Return whether the pods of two templates select the same nodes, and tolerate the same taints."""
-    return _pod_of(template).nodes == _pod_of(other).nodes
+    return pod_of(template).nodes == pod_of(other).nodes
 
 
 def has_devices(template: JsonObject) -> bool:
@@ -347,7 +341,8 @@ def gets_claims(template: JsonObject, claimed: Container[str]) -> bool:
     return bool(spec.get("resourceClaims")) or any(name in claimed for names in amounts for name in names)
 
 
-def _pod_of(template: JsonObject) -> pods.Pod:
+def pod_of(template: JsonObject) -> pods.Pod:
+    """Read the spec of a pod template."""
     return pods.read({"metadata": {"name": ""}, "spec": template.get("spec") or {}})
 
 

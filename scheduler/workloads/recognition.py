@@ -85,9 +85,11 @@ def recognize(
     if share is not None:
         seen[0] = replace(seen[0], share=share)
     behind = operators.of(identity).blocked_stages(stages)
-    start = f"the start of the first stage, {identity.name}"
+    leaders = {stage.identity: (stage.leader or identity).name for stage in stages if stage.identity in behind}
     return tuple(
-        replace(stage, waiting_for=start, unbindable=True) if stage.complete and stage.identity in behind else stage
+        replace(stage, waiting_for=f"the start of the first stage, {leaders[stage.identity]}", unbindable=True)
+        if stage.complete and stage.identity in leaders
+        else stage
         for stage in seen
     )
 
@@ -122,6 +124,7 @@ def with_templates(
             gang, made = model_gangs.of(outline, ordered, objects), {role.name for role in several}
             apart = tuple(rule for rule in outline.roles_apart if made.issuperset(rule.roles))
             gang = gang and replace(gang, roles_apart=apart)
+            gang = gang and follower_templates.with_later_stages(gang, outline, objects, request_of)
             stage = observed_gangs.ObservedGang(outline.identity, outline.owner, gang, within=outline.within)
             yield stage, {role.name: pod for role in ordered for pod in role.by_position.values()}
 
@@ -175,8 +178,9 @@ def _workload(
         ]
         gang_roles = kueue_domains.without_followers(foreseen, objects)
         members = tuple(_members(gang_roles))
-        chosen = (*_of_roles(outline.within, gang_roles), *kueue_domains.assigned(gang_roles, objects, staged=True))
-        bare = replace(bare, members=members, within=chosen)
+        by_kueue = tuple(kueue_domains.assigned(gang_roles, objects, staged=True))
+        near = () if by_kueue and outline.leader else _of_roles(outline.within, gang_roles)
+        bare = replace(bare, members=members, within=(*near, *by_kueue))
         if not gang_roles:
             return replace(bare, waiting_for=NOTHING_LEFT)
         size = sum(role.count for role in gang_roles)
@@ -193,9 +197,10 @@ def _workload(
         ):
             waits = lacks  # the missing pods succeeded and will not be recreated
         lacks = "" if waits else lacks
+        gang = model_gangs.of(outline, gang_roles, objects)
         return replace(
             bare,
-            gang=model_gangs.of(outline, gang_roles, objects),
+            gang=gang and follower_templates.with_later_stages(gang, outline, objects, foresee),
             missing=size - len(members),
             waiting_for=waits or lacks,
             unbindable=bool(lacks),

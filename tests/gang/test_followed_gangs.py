@@ -254,3 +254,45 @@ def test_a_follower_on_the_first_node_of_the_next_rack_counts_for_the_leader_the
     whole = followed_gangs.with_followers(leaders, fleet)
     by_rank = followed_gangs.grants_by_rank(leaders, whole, [one, other], [following], fleet.tree)
     assert by_rank == {0: one, 3: other, 4: following}
+
+
+def staged(name: str, pods: int, *later: int, **fields: str) -> list[gangs.Gang]:
+    """Return a first stage of whole nodes, and later stages of one pod with some GPUs each."""
+    others = [follower(f"{name}.{turn}", 1, count, **fields) for turn, count in enumerate(later)]
+    others = [replace(each, roles=(replace(each.roles[0], name=each.name),)) for each in others]
+    return [gangs.with_later_roles(gang(name, pods, 4, **fields), (each.roles[0] for each in others)), *others]
+
+
+@pytest.mark.parametrize("priority", [0, 1])
+@pytest.mark.parametrize("mode", ["fifo", "skip", "easy", "quick"])
+def test_a_later_stage_does_not_wait_behind_a_gang_that_waits_for_the_first(mode: str, priority: int) -> None:
+    machine, (first, launcher) = core(mode=mode, patience_s=5), staged("a", 3, 4)
+    machine.handle(events.GangSubmitted(first), 0)
+    machine.handle(events.GangSubmitted(gang("large", 6, 4, priority=priority), waited_s=1e6), 1)
+    machine.handle(events.GangSubmitted(gang("next", 6, 4)), 20)
+    machine.handle(events.GangSubmitted(launcher), 30)
+    assert launcher.name in machine.held
+    machine.check_invariants()
+
+
+def test_the_quota_of_later_stages_is_needed_and_reserved() -> None:
+    machine = core(quotas=(queue_config.Quota("ml", 16),))
+    (first, launcher), (second, _) = (staged(name, 2, 4, tenant="ml") for name in "ab")
+    small = [gang(name, 1, 4, tenant="ml") for name in ("fits", "waits")]
+    for each in (first, second, *small, launcher):
+        machine.handle(events.GangSubmitted(each), 0)
+    assert {each.gang.name for each in machine.held} == {"a", "a.0", "fits"}
+    machine.check_invariants()
+
+
+def test_the_rest_of_a_reserved_node_is_free_once_the_last_stage_runs() -> None:
+    machine, (first, *later) = core(), staged("a", 4, 1, 4)
+    for each in (first, gang("other", 1, 2), *later):
+        assert "other" not in machine.held
+        machine.handle(events.GangSubmitted(each), 0)
+    assert len(machine.held) == 4 and not machine.reservations
+
+
+def test_later_roles_are_in_the_decision_log() -> None:
+    event = events.GangSubmitted(staged("a", 1, 2)[0])
+    assert lines.decode(lines.encode(1, 0.0, event, "", (), core()), bytes)[2] == event

@@ -74,7 +74,7 @@ class Cluster:
     def gangs(self, *members: pods.Pod) -> tuple[observed_gangs.ObservedGang, ...]:
         """Recognise pods that share an identity."""
         [identity] = {own for member in members if (own := identities.gang_of(member, self.objects)) is not None}
-        return recognition.recognize(identity, members, self.objects, self.request_of)
+        return recognition.recognize(identity, members, self.objects, self.request_of, self.request_of)
 
     def gang(self, *members: pods.Pod) -> observed_gangs.ObservedGang:
         [observed] = self.gangs(*members)

@@ -143,18 +143,26 @@ def test_jobs_that_start_in_order_are_gangs_of_their_own() -> None:
     assert second.identity.name == "jobset-train.workers" and second.waiting_for == "2 of 2 pods"
 
 
+def _later(gang: gangs.Gang) -> dict[str, int]:
+    return {role.name: role.count for role in gang.later_roles}
+
+
+def _with_devices(**parts: Any) -> dict[str, Any]:
+    for part in parts.values():
+        part["template"]["spec"]["template"]["spec"]["resourceClaims"] = [{"name": "gpus"}]
+    return parts
+
+
 def _ungated(pod: Any) -> Any:
     return replace(pod, gates=(), node="n0", annotations={**pod.annotations, names.PLANNED_RANK: "0"})
 
 
 def test_stages_whose_pods_were_all_made_again_start_in_their_order_and_with_capacity_for_all() -> None:
-    parts = {"driver": bodies.role(1, 1), "workers": bodies.role(1, 2)}
-    for part in parts.values():
-        part["template"]["spec"]["template"]["spec"]["resourceClaims"] = [{"name": "gpus"}]
+    parts = _with_devices(driver=bodies.role(1, 1), workers=bodies.role(1, 2))
     cluster = bodies.Cluster(bodies.jobset(parts, startupPolicy={"startupPolicyOrder": "InOrder"}))
     [driver], workers = bodies.jobset_pods("driver", [0], 1), bodies.jobset_pods("workers", [0], 2)
     first, later = cluster.gangs(driver, *workers)
-    assert first.complete and first.gang and first.gang.roles[0].followers == gangs.Followers("", 2)
+    assert first.complete and first.gang and _later(first.gang) == {"workers": 2}
     assert later.waiting_for == "the start of the first stage, jobset-train"
     assert not cluster.gangs(*workers)[1].complete, "the next driver is still to be made"
     assert cluster.gangs(_ungated(driver), *workers)[1].complete
@@ -163,28 +171,28 @@ def test_stages_whose_pods_were_all_made_again_start_in_their_order_and_with_cap
 
 
 def test_the_first_stage_needs_capacity_for_those_that_run_beside_it() -> None:
-    def followers(*there: Any, **fields: Any) -> list[gangs.Followers | None]:
+    def followers(*there: Any, **fields: Any) -> dict[str, int]:
         first = bodies.Cluster(bodies.jobset(parts, **fields)).gangs(*bodies.jobset_pods("driver", [0], 1), *there)[0]
-        return [role.followers for role in first.gang.roles] if first.gang else []
+        return _later(first.gang)
 
-    parts = {"driver": bodies.role(1, 1), "workers": bodies.role(2, 2), "last": bodies.role(1, 3)}
+    parts = _with_devices(driver=bodies.role(1, 1), workers=bodies.role(2, 2), last=bodies.role(1, 3))
     in_order = {"startupPolicy": {"startupPolicyOrder": "InOrder"}}
-    assert followers(**in_order) == [gangs.Followers("", 7)]
+    assert followers(**in_order) == {"workers": 4, "last": 3}
     [failed] = bodies.jobset_pods("driver", [0], 1, phase="Failed")
     failed = replace(failed, name="failed", uid="failed", annotations={**failed.annotations, names.PLANNED_RANK: "0"})
     workers = [_ungated(pod) for pod in bodies.jobset_pods("workers", [0], 2)]
-    assert followers(failed, *workers, **in_order) == [None], "they run, and the driver is made again"
+    assert followers(failed, *workers, **in_order) == {}, "they run, and the driver is made again"
     parts["last"] |= {"dependsOn": [{"name": "workers", "status": "Complete"}]}
     parts["workers"] |= {"dependsOn": [{"name": "driver", "status": "Ready"}]}
-    assert followers() == [gangs.Followers("", 4)]
+    assert followers() == {"workers": 4}
 
 
 def test_no_capacity_is_asked_for_followers_that_have_finished() -> None:
-    parts = {"driver": bodies.role(1, 1), "workers": bodies.role(1, 3)}
+    parts = _with_devices(driver=bodies.role(1, 1), workers=bodies.role(1, 3))
     made = bodies.job("train-workers-0", {}, {"completedIndexes": "1"}, **_of_train())
     in_order = bodies.Cluster(bodies.jobset(parts, startupPolicy={"startupPolicyOrder": "InOrder"}), made)
     first = in_order.gangs(*bodies.jobset_pods("driver", [0], 1))[0].gang
-    assert first and first.roles[0].followers == gangs.Followers("", 2)
+    assert first and _later(first) == {"workers": 2}
     exclusive = bodies.Cluster(bodies.jobset({"workers": parts["workers"]}, {jobsets.EXCLUSIVE: RACK}), made)
     leaders = exclusive.gangs(*bodies.jobset_pods("workers", [0], 1))[0].gang
     assert leaders and leaders.roles[0].followers == gangs.Followers(RACK, 1)

@@ -7,7 +7,7 @@ from dataclasses import replace
 from scheduler.gang import effects, events, holdings, machine_state, replacements, run_limits
 from scheduler.gang.handlers import gang_starts
 from scheduler.gang.parts import gang_memory
-from scheduler.gang.queries import gang_times, placing
+from scheduler.gang.queries import exclusions, gang_times, placing
 from scheduler.gang.reservations import calendars
 from scheduler.model import time_limits
 from scheduler.placement import placements
@@ -18,7 +18,10 @@ AHEAD = 8
 
 
 def submit(state: machine_state.MachineState, event: events.GangSubmitted, now: float) -> bool:
-    """Queue a new gang, unless it is a duplicate or can never run; return whether it replaced a placeholder gang."""
+    """Queue a new gang, unless it is a duplicate or can never run; return whether capacity may have become free.
+
+    A gang for which a placeholder or its leaders have set capacity aside starts ahead of the queue.
+    """
     if state.knows(event.gang.name):
         return False
     freed = event.instead_of in state.held and forget(state, event.instead_of)
@@ -26,6 +29,7 @@ def submit(state: machine_state.MachineState, event: events.GangSubmitted, now: 
         state.records.set_estimate(event.gang.name, event.lasts_s)
     state.admit(event.gang, state.records.take_number(event.queued_us), now - event.waited_s)
     entry = state.queue.waiting.get(event.gang.name)
+    freed = freed or exclusions.completes_leaders(state, event.gang)
     if freed and entry is not None and state.ledger.allows(entry.gang):
         placement = placing.place(state, entry)
         if isinstance(placement, placements.Placement):

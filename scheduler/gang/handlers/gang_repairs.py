@@ -9,7 +9,7 @@ from scheduler.gang.constraints import growing_gangs
 from scheduler.gang.handlers import gang_starts
 from scheduler.gang.queries import exclusions, placing, refilling
 from scheduler.gang.replacements import Kept
-from scheduler.gang.reservations import reserved_capacity
+from scheduler.gang.reservations import reserved_capacity, short_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs, reasons
 from scheduler.placement import placements
@@ -239,6 +239,10 @@ def _exchange(
     if new:
         gang_starts.recount_followers(state, placement.gang)
         gang_starts.reserve_for_followers(state, placement.gang, placement.grants, now)
+    elif followed is not None and placement.gang.later_roles:
+        gang_starts.reserve_for_followers(
+            state, placement.gang, placement.grants, followed.until - short_gangs.LEADER_S
+        )
     elif followed is not None and _followers(holding.gang) == _followers(placement.gang):
         key = reserved_capacity.ahead_of_equals(placement.gang)
         state.reservations.add(replace(followed, owner=placement.gang, key=key))

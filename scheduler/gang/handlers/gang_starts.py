@@ -29,7 +29,10 @@ def start(
     state.keep(holdings.Holding(gang, placement, entry.number, state.decisions, now), confirmed=False)
     state.outbox.emit(effects.Start(gang, placement, state.decisions, state.outbox.because))
     for each in _of_leaders(state, gang):  # Nodes stay reserved only for followers that have not started yet.
-        _await(state, replace(each, until=now + short_gangs.LEADER_S), each.pods - gang.size)
+        if each.owner.later_roles:
+            await_followers(state, each.owner.name, now, starting=True)
+        else:
+            _await(state, replace(each, until=now + short_gangs.LEADER_S), each.pods - gang.size)
     reserve_for_followers(state, gang, placement.grants, now)
 
 
@@ -52,6 +55,9 @@ def reserve_for_followers(
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
+    if gang.later_roles:
+        placed = _placed_roles(state, gang, grants[0])
+        gang = gangs.with_later_roles(gang, (role for role in gang.later_roles if role.name not in placed))
     whole = followed_gangs.with_followers(gang, state.scoring.topology)
     if whole.size == gang.size or whole.size <= len(by_rank := _grants_by_rank(state, gang, whole, grants)):
         return
@@ -64,20 +70,26 @@ def reserve_for_followers(
     _await(state, Reservation(Purpose.FOLLOWERS, gang, key, nodes, until=until), whole.size - len(by_rank))
 
 
-def await_followers(state: machine_state.MachineState, name: str, now: float) -> None:
-    """Reserve nodes for the missing followers of a gang that was found running, for the rest of the reservation timeout.
+def await_followers(state: machine_state.MachineState, name: str, now: float, starting: bool = False) -> None:
+    """Reserve nodes for the missing followers of a running gang, for the rest of the reservation timeout.
 
-    Followers are pods that a controller creates only after their leader pod is placed.
+    If its workload is still `starting`, the timeout begins again, and the nodes are chosen again.
     """
     reserved = state.reservations.of(Purpose.FOLLOWERS)
-    if name not in state.held or name in reserved or state.held[name].ran_s(now) >= short_gangs.LEADER_S:
+    if name not in state.held:
         return
     holding = state.held[name]
-    whole = followed_gangs.with_followers(holding.gang, state.scoring.topology)
-    missing = whole.size - holding.gang.size - len(refilling.held_by_followers(state, holding.gang))
-    if missing > 0:
-        reserve_for_followers(state, holding.gang, holding.placement.grants, now - holding.ran_s(now))
-        _await(state, reserved[name], missing)
+    if not starting and (name in reserved or holding.ran_s(now) >= short_gangs.LEADER_S):
+        return
+    state.reservations.remove(Purpose.FOLLOWERS, name)
+    reserve_for_followers(state, holding.gang, holding.placement.grants, now if starting else now - holding.ran_s(now))
+    if name in reserved and not holding.gang.later_roles:
+        whole = followed_gangs.with_followers(holding.gang, state.scoring.topology)
+        _await(
+            state,
+            reserved[name],
+            whole.size - holding.gang.size - len(refilling.held_by_followers(state, holding.gang)),
+        )
 
 
 def recount_followers(state: machine_state.MachineState, gang: gangs.Gang) -> None:
@@ -86,6 +98,9 @@ def recount_followers(state: machine_state.MachineState, gang: gangs.Gang) -> No
     Followers are pods that a controller creates only after their leader pod is placed.
     """
     for each in _of_leaders(state, gang):
+        if each.owner.later_roles:
+            await_followers(state, each.owner.name, state.now, starting=True)
+            continue
         leaders = state.held[each.owner.name]
         whole = followed_gangs.with_followers(leaders.gang, state.scoring.topology)
         _await(
@@ -93,6 +108,15 @@ def recount_followers(state: machine_state.MachineState, gang: gangs.Gang) -> No
             each,
             min(each.pods, whole.size - len(_grants_by_rank(state, leaders.gang, whole, leaders.placement.grants))),
         )
+
+
+def _placed_roles(state: machine_state.MachineState, gang: gangs.Gang, leader: snapshots.Grant) -> set[str]:
+    """Return the later roles of a gang that hold devices, except those that it has left behind in another domain."""
+    tree = state.scoring.topology.tree
+    domains = tree.ancestor[tree.level_index(gang.constraint.required) or 0]
+    later = (each for each in state.held if each.gang.follows(gang.name))
+    near = (each for each in later if domains[each.placement.grants[0].node] == domains[leader.node])
+    return {role.name for each in near for role in each.gang.roles}
 
 
 def _grants_by_rank(

@@ -20,7 +20,17 @@ def nodes_against(
     entry = state.queue.waiting.get(gang.name)
     lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
     by_place = state.reservations.nodes_against(gang, queue_order.beside_starving(state, gang, key), lasts_s, state.now)
+    if completes_leaders(state, gang):
+        by_place = [each for each in by_place if each.purpose is not Purpose.STARVING]
     return by_place + calendar_against(state, gang)
+
+
+def completes_leaders(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether a gang has the followers of a running gang.
+
+    It then yields to no waiting gang, which may need the devices that the leaders hold until their followers have run.
+    """
+    return any(role.followers for name in gang.parents if name in state.held for role in state.held[name].gang.roles)
 
 
 def starving_nodes_against(state: state_views.StateView, entry: queues.Waiting) -> frozenset[str]:
@@ -57,6 +67,8 @@ def is_reserved_against(state: state_views.StateView, placement: placements.Plac
 
 def quota_against(state: state_views.StateView, entry: queues.Waiting) -> Reservation | None:
     """Return the reservation of quota for another gang that this waiting gang would use up by starting, or None."""
+    if entry.gang.parents and completes_leaders(state, entry.gang):
+        return None
     return state.reservations.quota_against(entry, state.ledger, state.config.mode == "fifo", state.now)
 
 

@@ -100,7 +100,8 @@ def _place(
     state: state_views.StateView, entry: queues.Waiting, gang: gangs.Gang
 ) -> placements.Placement | reasons.Rejection:
     search = search_for(state, entry.gang)
-    gang, answer = _on_booked_nodes(state, search, gang) or (gang, separate_roles.place(search, gang, state.held))
+    reserved = _on_planned_nodes(state, search, gang, entry.gang) or _on_booked_nodes(state, search, gang)
+    gang, answer = reserved or (gang, separate_roles.place(search, gang, state.held))
     if isinstance(answer, placements.Placement):
         gang, answer = soft_constraints.preferred(search, gang, entry.gang, answer, state.held)
         past = state.past_replicas.of(gang.replica, state.now) if gang.replica else ()
@@ -110,6 +111,21 @@ def _place(
     if isinstance(answer, reasons.Rejection):
         return answer
     return followed_gangs.leaders(entry.gang, answer, state.scoring, state.tiers)
+
+
+def _on_planned_nodes(
+    state: state_views.StateView, search: searches.Search, gang: gangs.Gang, submitted: gangs.Gang
+) -> tuple[gangs.Gang, placements.Placement | reasons.Rejection] | None:
+    """Try to place followers on the nodes that their leaders reserved, so that the stages after them still fit there."""
+    reserved = state.reservations.of(Purpose.FOLLOWERS)
+    own = next((reserved[name] for name in gang.parents if name in reserved), None)
+    if own is None or not own.nodes:
+        return None
+    named = {role.name for role in gang.roles}
+    rest = tuple(role for role in own.owner.later_roles if role.name not in named)
+    if rest and submitted.minimum == submitted.size:
+        gang = followed_gangs.extended(gang, rest)
+    return _on_nodes(state, search, gang, own.nodes)
 
 
 def _on_booked_nodes(
@@ -123,7 +139,13 @@ def _on_booked_nodes(
     own = [each for each in booked if each.needed_at <= state.now and each.owner.tenant in state.lineage(gang.tenant)]
     if not own:
         return None
-    confined = gangs.closed_to(gang, set(state.scoring.topology.row).difference(*(each.nodes for each in own)))
+    return _on_nodes(state, search, gang, {node for each in own for node in each.nodes})
+
+
+def _on_nodes(
+    state: state_views.StateView, search: searches.Search, gang: gangs.Gang, nodes: Collection[str]
+) -> tuple[gangs.Gang, placements.Placement | reasons.Rejection] | None:
+    confined = gangs.closed_to(gang, set(state.scoring.topology.row).difference(nodes))
     answer = separate_roles.place(search, confined, state.held)
     whole = isinstance(answer, placements.Placement) and len(answer.grants) == gang.size
     return (confined, answer) if whole else None

@@ -68,7 +68,8 @@ def fits_elsewhere(state: state_views.StateView, gang: gangs.Gang, kept: Kept) -
         return False
     free, asked = state.capacity.open_to(gang).copy(), placing.asked(state, gang)
     bulk.release_all(free, tuple(kept.values()))
-    asked = followed_gangs.beside_leaders(asked, state.scoring.topology)
+    extend = followed_gangs.with_followers if asked.later_roles else followed_gangs.beside_leaders
+    asked = extend(asked, state.scoring.topology)
     if len(asked.roles) > 1 or asked.balances or asked.roles_apart:
         return isinstance(separate_roles.place(state.search.on(free), asked, state.held), placements.Placement)
     if asked.label_rules:
@@ -212,6 +213,8 @@ def fill_in(
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
+    if asked.later_roles and not kept:
+        return _with_later_stages(state, available, asked, gone)
     if any(role.followers for role in asked.roles):
         free, own = available, held_by_followers(state, asked)
         if own:
@@ -223,6 +226,23 @@ def fill_in(
             return answer
         asked = answer
     return fill(state, available, asked, kept, chosen, gone)
+
+
+def _with_later_stages(
+    state: state_views.StateView, available: snapshots.Snapshot, asked: gangs.Gang, gone: Collection[str]
+) -> Answer:
+    """Place all pods of a gang again, where its later stages fit too, either on their own devices or on free ones."""
+    whole, free = followed_gangs.with_followers(asked, state.scoring.topology), available.copy()
+    if whole is asked:
+        return fill(state, available, asked, {}, gone=gone)
+    theirs = held_by_followers(state, asked)
+    bulk.release_all(free, theirs)
+    answer = fill(state, free, whole, {}, gone=gone)
+    if theirs and isinstance(answer, placements.Placement):  # Only the domain holds: their devices are not free yet.
+        answer = fill(state, available, replace(asked, within=answer.domain), {}, gone=gone)
+    if isinstance(answer, reasons.Rejection):
+        return answer
+    return followed_gangs.leaders(asked, answer, state.scoring, state.tiers)
 
 
 def fill(

@@ -37,10 +37,13 @@ def beside_leaders(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
 
 
 def never(gang: gangs.Gang, fleet: topologies.Topology) -> reasons.Rejection | None:
-    """Return a permanent rejection if a multi-role gang and its followers can never fit on their nodes, else None.
+    """Return a permanent rejection if a gang and its followers can never fit on their nodes, else None.
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
+    if gang.later_roles and gang.constraint.required:
+        refused = refusals.never(fleet, with_followers(gang, fleet))
+        return refused and refused.preceded_by(Cause("LaterStages"))
     whole = beside_leaders(gang, fleet) if len(gang.roles) > 1 else gang
     refused = None if whole is gang else role_pools.never(fleet, whole)
     return refused and refused.preceded_by(Cause("Followers"))
@@ -124,6 +127,7 @@ def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     assert followers is not None and followers.asks is not None
     asks = replace(followers.asks, nodes=leader.request.nodes)
     later = gangs.Role(f"after {leader.name}", followers.count, asks)
+    leader = replace(leader, followers=replace(followers, count=0))
     if leader.places:
         places = (replace(leader.places[0], count=followers.count),)
         return replace(gang, roles=(leader, replace(later, places=places)), min_member=0)
@@ -133,19 +137,25 @@ def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
 
 
 def _with_later(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
-    """Extend a gang by roles for the followers that may run anywhere, unless the cluster could never hold them.
-
-    Followers are pods that a controller creates only after their leader pod is placed.
-    """
-    later = tuple(
+    """Extend a gang by the roles of its later stages. See `gangs.Followers` for a cluster that is too small for both."""
+    later = gang.later_roles or tuple(
         gangs.Role(f"after {role.name}", role.followers.count, role.request)
         for role in gang.roles
         if role.followers is not None and not role.followers.level
     )
-    if not later or gang.constraint.required or gang.within or gang.balances or gang.roles_apart:
-        return gang  # These rules would constrain the followers too.
-    whole = replace(gang, roles=gang.roles + later, min_member=0)
-    return gang if refusals.never(fleet, whole) else whole
+    if not later or gang.within:  # The domain was assigned to this stage only.
+        return gang
+    whole = extended(gangs.with_later_roles(gang, ()), later)
+    if gang.constraint.required:
+        return whole
+    return gang if refusals.never(fleet, whole) or role_pools.never(fleet, whole) else whole
+
+
+def extended(gang: gangs.Gang, later: tuple[gangs.Role, ...]) -> gangs.Gang:
+    """Return a gang with further roles, to which its spread rules do not apply."""
+    own = tuple(role.name for role in gang.roles)
+    balances = tuple(replace(rule, for_roles=rule.for_roles or own) for rule in gang.balances)
+    return replace(gang, roles=gang.roles + later, min_member=0, balances=balances)
 
 
 def leaders(
@@ -157,10 +167,8 @@ def leaders(
     """
     if len(answer.grants) <= gang.size:
         return replace(answer, gang=gang)
-    grants, left = [], list(answer.grants)
-    for role, whole in zip(gang.roles, answer.gang.roles, strict=False):
-        own, left = left[: whole.count], left[whole.count :]
-        grants += own[:: whole.count // role.count]
+    ranks = [rank for rank, own in enumerate(stays(gang, answer.gang)) if own >= 0]
+    grants = [answer.grants[rank] for rank in ranks]
     fleet, nodes = score.topology, [grant.node for grant in grants]
     domain = domain_capacity.common(fleet.tree, min(nodes), max(nodes))
     return replace(
@@ -170,7 +178,7 @@ def leaders(
         domain=fleet.tree.names[domain],
         level=fleet.tree.levels[int(fleet.tree.level[domain])],
         bandwidth_mb_s=role_choice.predict(fleet, grants, score.for_gang(gang), tiers),
-        choices=(),
+        choices=tuple(answer.choices[rank] for rank in ranks) if answer.choices else (),
         links_assumed=bandwidths.are_assumed(fleet, grants),
     )
 
@@ -234,4 +242,5 @@ def _whole(role: gangs.Role) -> gangs.Role:
         segment=gangs.Segment(size, level),
         spread=gangs.Spread(level, size),
         places=places,
+        followers=replace(role.followers, count=0),  # none is left to add to the quota that the gang needs
     )

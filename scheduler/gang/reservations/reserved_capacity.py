@@ -45,7 +45,7 @@ POLICIES = {
     Purpose.STARVING: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
     Purpose.QUOTA: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
     Purpose.MISSING_PODS: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=False),
-    Purpose.FOLLOWERS: Policy(lambda owner, gang: gang.follows(owner.name), stops_growth=False),
+    Purpose.FOLLOWERS: Policy(lambda owner, gang: gang.follows(owner.name), stops_growth=True),
     Purpose.CALENDAR: Policy(lambda owner, gang: gang.tenant == owner.tenant, stops_growth=False),
 }
 
@@ -213,6 +213,8 @@ class Reservations:
             for name, each in self.of(Purpose.MISSING_PODS).items()
         ):
             return True
+        if not before.of(Purpose.FOLLOWERS).keys() <= self.of(Purpose.FOLLOWERS).keys():
+            return True
         if before.starving:
             still_reserved = self.starving.nodes if self.starving else frozenset[str]()
             if before.starving.nodes - still_reserved:
@@ -261,7 +263,14 @@ class Reservations:
             competes = gang.tenant == each.owner.tenant if fifo else ledger.uses_up(gang, each.owner)
             if competes:
                 return each
-        return None
+        return self._quota_of_followers(entry, ledger, now) if ledger.quotas else None
+
+    def _quota_of_followers(self, entry: queues.Waiting, ledger: quotas.Ledger, now: float) -> Reservation | None:
+        """Return a reservation for followers of a waiting gang's tenant if the gang would leave them too little quota."""
+        gang, followed = entry.gang, self._by_purpose[Purpose.FOLLOWERS].values()
+        own = [each for each in followed if each.concerns(gang) and each.excludes(gang, entry.key, None, now)]
+        expected = sum(ledger.least(each.owner) - ledger.need(each.owner) for each in own)
+        return own[0] if expected > 0 and not ledger.allows_more(gang.tenant, ledger.least(gang) + expected) else None
 
     def may_favour(self, key: queues.Key) -> bool:
         """Return whether a gang at queue position `key` might use reserved nodes that identical gangs were denied."""
@@ -271,4 +280,4 @@ class Reservations:
     def against_growth(self, gang: gangs.Gang, ends_at: float) -> list[Reservation]:
         """Return the reservations that a running gang, expected to finish at `ends_at`, may not use for optional pods."""
         ahead = (each for each in self if POLICIES[each.purpose].stops_growth and each.key[0] <= -gang.priority)
-        return [each for each in ahead if ends_at > each.needed_at]
+        return [each for each in ahead if ends_at > each.needed_at and not gang.follows(each.owner.name)]

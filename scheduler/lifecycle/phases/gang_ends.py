@@ -145,9 +145,7 @@ def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
     Replacement leader pods rely on these devices, and the followers are recreated only once the leaders run.
     """
     machine, tree = ctx.machine, ctx.compiled.topology.tree
-    leaders = next(
-        (machine.held[key] for key in identities.parents(gang.workload.identity) if key in machine.held), None
-    )
+    leaders = next((machine.held[key] for key in _parents(gang) if key in machine.held), None)
     if leaders is None or gang.placement is None:
         return 0.0 if _leaders_wait(ctx, gang) else patience.REMAKE_S
     for (_, role, _), leader in zip(leaders.gang.ranks(), leaders.placement.grants, strict=False):
@@ -168,12 +166,12 @@ def _leaders_wait(ctx: Context, gang: TrackedGang) -> bool:
     They need capacity for this gang too.
     """
     waiting = ctx.machine.queue.waiting
-    return any(
-        role.followers
-        for key in identities.parents(gang.workload.identity)
-        if key in waiting
-        for role in waiting[key].gang.roles
-    )
+    return any(role.followers for key in _parents(gang) if key in waiting for role in waiting[key].gang.roles)
+
+
+def _parents(gang: TrackedGang) -> tuple[str, ...]:
+    asked = gang.placement.gang if gang.placement else gang.workload.gang
+    return asked.parents if asked else identities.parents(gang.workload.identity)
 
 
 def _has_typical_run_time(ctx: Context, gang: TrackedGang, now: float) -> bool:

@@ -10,6 +10,9 @@ from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.workloads import identities, operators
 
+STARTING_S = 3600.0
+"""For how long leaders that are not ready renew their reservation. Pods that never start must not block nodes."""
+
 
 def reserve_again(ctx: Context, now: float) -> Step[None]:
     """After a failover, reserve nodes again for worker pods that are created only once their leader pod runs.
@@ -17,8 +20,28 @@ def reserve_again(ctx: Context, now: float) -> Step[None]:
     Call this once all usage has been counted.
     """
     for gang in filter(_leads, list(ctx.registry.gangs.values())):
-        if not any(pod.phase == "Succeeded" for pod in ctx.all_stages(gang)):  # else the followers may have finished
-            yield Decide(events.FollowersAwaited(gang.key))
+        # Later roles omit finished pods. Other followers may have finished unnoticed.
+        has_roles = gang.placement is not None and gang.placement.gang.later_roles
+        if has_roles or not any(pod.phase == "Succeeded" for pod in ctx.all_stages(gang)):
+            yield Decide(events.FollowersAwaited(gang.key, _is_starting(ctx, gang, now)))
+
+
+def renew(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    """Renew the reservation for a gang's followers at half its timeout, while its pods pull images or load a model."""
+    reserved = ctx.machine.reservations.of(Purpose.FOLLOWERS).get(gang.key)
+    if reserved is None or not _is_starting(ctx, gang, now):
+        return
+    renew_at = reserved.until - short_gangs.LEADER_S / 2
+    if now >= renew_at:
+        yield Decide(events.FollowersAwaited(gang.key, starting=True))
+        renew_at = now + short_gangs.LEADER_S / 2
+    yield WakeAt(gang, renew_at)
+
+
+def _is_starting(ctx: Context, gang: TrackedGang, now: float) -> bool:
+    holding = ctx.holding(gang)
+    unready = (not (pod.ready or pod.gone or pod.deleting) for pod in ctx.all_stages(gang))
+    return holding is not None and holding.ran_s(now) < STARTING_S and any(unready)
 
 
 def report(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:

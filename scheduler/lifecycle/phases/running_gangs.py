@@ -7,7 +7,7 @@ from scheduler.lifecycle import cooldowns, patience, tracked_gangs, transitions
 from scheduler.lifecycle.actions import Decide, Do, Requeue, Step, Task, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import stale_gangs
-from scheduler.lifecycle.phases import bindings, missing_pods
+from scheduler.lifecycle.phases import bindings, missing_pods, pending_followers
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import running_parts
@@ -33,6 +33,7 @@ def step_running(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 def monitor(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Monitor the binding and size of a gang that has devices, and update its eviction cost in the decision machine."""
+    yield from pending_followers.renew(ctx, gang, now)
     yield from bindings.watch(ctx, gang, now)
     yield from missing_pods.report_below_minimum(ctx, gang)
     yield from sync_eviction_cost(ctx, gang, now)

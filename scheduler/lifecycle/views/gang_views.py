@@ -370,6 +370,7 @@ def spelled(gang: gangs.Gang, levels: Mapping[str, str]) -> gangs.Gang:
         segment = gangs.nested((levels.get(each.level, each.level), each.size) for each in part.segments)
         spread = part.spread and replace(part.spread, level=levels.get(part.spread.level, part.spread.level))
         after = part.followers and replace(part.followers, level=levels.get(part.followers.level, part.followers.level))
+        after = after and replace(after, roles=tuple(map(role, after.roles)))
         return replace(part, constraint=constraint(part.constraint), segment=segment, spread=spread, followers=after)
 
     return replace(gang, roles=tuple(map(role, gang.roles)), constraint=constraint(gang.constraint))

@@ -6,8 +6,7 @@ follower pods under ``exclusive-topology``, which JobSet's webhook admits only a
 stage has the JobSet's gang name. Later stages append their first replicated job's name, and follower stages also append
 the Job index.
 
-Kueue admits a JobSet only if all its stages fit. Muster does the same for stages that run concurrently with the first.
-Otherwise two JobSets could each wait for the devices of the other's first stage.
+Stages that do not wait for each other to complete run at the same time, and share a plan (see `concurrent_stages`).
 """
 
 from collections import Counter
@@ -19,6 +18,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import annotations, gangs
 from scheduler.objects import kueue, pods
 from scheduler.workloads import (
+    concurrent_stages,
     identities,
     independent_pods,
     interfaces,
@@ -116,31 +116,20 @@ class JobSet(interfaces.WorkloadOperator):
             mine = identities.staged(identity, stage[0].part.role) if count else identity
             whole = replace(base, identity=mine, parts=_with_minimums(item, where, stage))
             gang_stages += _led(identity, whole, stage) if any(job.exclusive for job in stage) else [whole]
-        if len(stages) > 1 and len(gang_stages) == len(stages):
-            gang_stages[0] = _followed(gang_stages[0], gang_stages[1:], _beside(item["spec"], gang_stages[0]))
-        return tuple(gang_stages)
+        if len(stages) < 2:
+            return tuple(gang_stages)
+        exclusive = {job.part.role for stage in stages.values() for job in stage if job.exclusive}
+        groups = _concurrent(item["spec"], gang_stages, exclusive)
+        joined = {stage.identity: stage for group in groups for stage in concurrent_stages.joined(group)}
+        return tuple(joined.get(stage.identity, stage) for stage in gang_stages)
 
     def blocked_stages(self, stages: Sequence[outlines.GangOutline]) -> list[observed_gangs.Identity]:
-        """Return the later stages that must wait for the unplaced first stage, whose placement reserves capacity for them.
+        return concurrent_stages.blocked(stages)
 
-        JobSet enforces the startup order only once. After an eviction, the pods of all stages exist at the same time.
-        """
-        first, *later = stages
-        leading = [
-            part for part in first.parts if part.followers and not part.followers.level and part.slots and part.claims
-        ]
-        if not leading or _placed(first.parts):
-            return []
-        beside = _beside(first.item["spec"], first)
-        return [
-            stage.identity
-            for stage in later
-            if any(
-                part.role in beside and outlines.asks_alike(part.template, lead.template)
-                for part in stage.parts
-                for lead in leading
-            )
-        ]
+    def later_templates(self, item: JsonObject) -> Iterator[JsonObject]:
+        spec = item.get("spec") or {}
+        later = (job for job in spec.get("replicatedJobs") or () if job.get("dependsOn") or _is_in_order(spec))
+        return (_job_spec(job).get("template") or {} for job in later)
 
     def followers(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity:
         return identities.staged(self.first_stage(leader), f"{role}.{index}")
@@ -297,40 +286,25 @@ def held_back(stages: Sequence[outlines.GangOutline], objects: outlines.Objects)
     return held
 
 
-def _placed(parts: Sequence[outlines.RoleOutline]) -> bool:
-    """Return whether any unfinished pod in these roles was ungated by a plan or is bound with devices."""
-    living = [indexed.pod for part in parts for indexed in part.indexed_pods if not indexed.pod.gone]
-    return any(pod.ungated or (pod.node and pod.has_devices) for pod in living)
+def _concurrent(
+    spec: JsonObject, stages: Sequence[outlines.GangOutline], exclusive: set[str]
+) -> list[list[outlines.GangOutline]]:
+    """Group the unfinished stages with devices that run together, because they await the same devices to be freed.
 
-
-def _beside(spec: JsonObject, first: outlines.GangOutline) -> set[str]:
-    """Return the names of the replicated jobs that start first, and of those that start while these are still running."""
-    beside = {part.role for part in first.parts}
-    in_order = _is_in_order(spec)
-    for job in spec.get("replicatedJobs") or ():
-        depends = job.get("dependsOn") or ()
-        if in_order or (depends and all(on["name"] in beside and on.get("status") == "Ready" for on in depends)):
-            beside.add(job["name"])
-    return beside
-
-
-def _followed(
-    first: outlines.GangOutline, later: Sequence[outlines.GangOutline], beside: set[str]
-) -> outlines.GangOutline:
-    """Make a JobSet's first startup stage reserve capacity for later pods that run with it and have identical requests.
-
-    Nothing is reserved if the later stages already run and the first does not.
+    Stages with an `exclusive` replicated job are left out, since each of its Jobs is planned in a domain of its own.
     """
-    coming = [part for stage in later for part in stage.parts if part.role in beside]
-    if not _placed(first.parts) and _placed(coming):
-        return first  # a pod of the first stage is being recreated
-    parts = []
-    for part in first.parts:
-        alike = [each for each in coming if outlines.asks_alike(each.template, part.template)]
-        coming = [each for each in coming if each not in alike]
-        count = sum(len(each.slots) for each in alike)
-        parts.append(replace(part, followers=gangs.Followers("", count)) if count else part)
-    return replace(first, parts=tuple(parts))
+    with_devices = {part.role for stage in stages for part in stage.parts if part.claims}
+    awaited: dict[str, frozenset[str]] = {}
+    for job in spec["replicatedJobs"]:  # each depends only on earlier ones
+        depends = job.get("dependsOn") or ()
+        complete = frozenset(on["name"] for on in depends if on.get("status") == "Complete") & with_devices
+        awaited[job["name"]] = complete.union(*(awaited.get(on["name"], ()) for on in depends))
+    groups: dict[frozenset[str], list[outlines.GangOutline]] = {}
+    for stage in stages:
+        unfinished = any(part.slots and part.claims for part in stage.parts)
+        if unfinished and exclusive.isdisjoint(part.role for part in stage.parts):
+            groups.setdefault(awaited[stage.parts[0].role], []).append(stage)
+    return list(groups.values())
 
 
 def former(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:

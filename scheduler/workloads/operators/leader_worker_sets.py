@@ -158,6 +158,9 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
     def followers(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity:
         return identities.staged(leader, WORKERS)
 
+    def later_templates(self, item: JsonObject) -> Iterator[JsonObject]:
+        yield ((item.get("spec") or {}).get("leaderWorkerTemplate") or {}).get("workerTemplate") or {}
+
     def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
         return identity.name, ""
 
@@ -400,16 +403,17 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
     parts = tuple(replace(part, numbers=range(1, len(part.slots) + 1)) for part in _workers(group, level))
     shared = required if whole.required or _shares_level(whole, group) else ""
     levels = {part.role: level if part.role == BESIDE else shared for part in parts}
-    return (
-        replace(whole, parts=(_followed(group, followers),), required=""),
-        replace(
-            whole,
-            identity=identities.staged(whole.identity, WORKERS),
-            apart=None,  # the workers follow their leader
-            parts=parts,
-            within=tuple(observed_gangs.AssignedDomain(role, at, node=node) for role, at in levels.items() if at),
-        ),
+    workers = replace(
+        whole,
+        identity=identities.staged(whole.identity, WORKERS),
+        apart=None,  # the workers follow their leader
+        parts=parts,
+        within=tuple(observed_gangs.AssignedDomain(role, at, node=node) for role, at in levels.items() if at),
     )
+    leader = _followed(group, followers)
+    if leader.followers is None and leader.claims:  # the workers select other nodes, so they are planned as roles
+        return replace(whole, parts=(leader,), later=(workers,)), workers
+    return replace(whole, parts=(leader,), required=""), workers
 
 
 def _leader_affinity_label(group: _Group) -> str:
@@ -428,8 +432,8 @@ def _leader_affinity_label(group: _Group) -> str:
 def _shares_level(whole: outlines.GangOutline, group: _Group) -> bool:
     """Return whether the topology level that the workers require also applies to their leader.
 
-    It does not if the leader has no devices, because kube-scheduler places it freely. A leader that targets different
-    nodes reserves no capacity for the workers.
+    It does not if the leader has no devices, because kube-scheduler places it freely. Nor does it for a leader that
+    targets different nodes, unless the set itself requires the level.
     """
     leader, workers = (
         _leader(group),

@@ -4,11 +4,10 @@ The MPI operator creates the workers one after the other, and then a Job for the
 WaitForWorkersReady`` it creates that Job only when all workers are ready.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import gangs
 from scheduler.objects import pods
 from scheduler.workloads import custom_workloads, interfaces, observed_gangs, outlines
 from scheduler.workloads.operators import jobs, kubeflow
@@ -72,7 +71,7 @@ class MPIJob(kubeflow.TrainingJob):
     ) -> tuple[outlines.GangOutline, ...]:
         """Describe the gang. Under ``WaitForWorkersReady``, the workers start without the launcher.
 
-        They reserve capacity for it if it has the same requests as a worker.
+        They reserve capacity for it.
         """
         [whole] = super().outline(identity, members, objects)
         by_role = {part.role: part for part in whole.parts}
@@ -84,9 +83,11 @@ class MPIJob(kubeflow.TrainingJob):
             or objects.get(jobs.KIND, identity.namespace, f"{identity.owner}-{LAUNCHER}") is not None
         ):
             return (whole,)
-        if outlines.asks_alike(launcher.template, workers.template):
-            workers = replace(workers, followers=gangs.Followers("", len(launcher.slots)))
-        return (replace(whole, parts=(replace(launcher, slots=(), numbers=()), workers)),)
+        later = replace(whole, parts=(launcher,), in_all_stages=whole.full)
+        return (replace(whole, parts=(replace(launcher, slots=(), numbers=()), workers), later=(later,)),)
+
+    def later_templates(self, item: JsonObject) -> Iterable[JsonObject]:
+        return self.templates(item) if _waits_for_workers(item.get("spec") or {}) else ()
 
     def survives_eviction(self, item: JsonObject) -> bool:
         """Always return True, because the MPI operator recreates deleted workers regardless of their restart policy."""

@@ -1,0 +1,193 @@
+"""Pods that run together share one plan, one domain and one reservation, although they are created one after another."""
+
+import asyncio
+import copy
+
+import pytest
+
+from scheduler.gang.reservations import short_gangs
+from scheduler.lifecycle.phases import pending_followers
+from scheduler.model import names
+from scheduler.workloads import well_known
+from scheduler.workloads.operators import jobsets, kubeflow
+from scheduler.workloads.operators import leader_worker_sets as lws
+from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
+from tests.support import custom_resources, episodes, invariants, live, mock_clusters, owner_objects, scenarios
+from tests.support.cluster_nodes import ZONE
+from tests.support.scenarios import count_running, nodes, nodes_of
+
+pytestmark = pytest.mark.regression
+
+IN_A_RACK = {names.REQUIRED_LEVEL: "rack"}
+
+
+@pytest.fixture
+async def racks(tmp_path, monkeypatch):
+    """One zone with two racks of three nodes. The last node has a label of its own."""
+    mock_clusters.quiet_scheduler(monkeypatch)
+    async with episodes.running_cluster(tmp_path, fleet(6), {}) as cluster:
+        await cluster.home.stop()
+        for number, name in enumerate(nodes(cluster)):
+            labels = {names.RACK: f"r{number // 3}", ZONE: "z", "pool": "heads" if number == 5 else "workers"}
+            cluster.patch("nodes", name, {"metadata": {"labels": labels}})
+        for kind in ((jobsets.API, "JobSet"), (lws.API, lws.KIND), ("kubeflow.org/v2beta1", "MPIJob")):
+            await custom_resources.install(cluster.home, *kind)
+        await cluster.home.start(**cluster.settings)
+        yield cluster
+
+
+def template(gpus=8, **spec):
+    return {"spec": live.on_plugin(live.pod("x"), gpus)["spec"] | spec}
+
+
+def job(name, pods, made=None, **depends):
+    own = owner_objects.replicated(name, pods, dependsOn=[{"name": on, "status": depends[on]} for on in depends])
+    own["template"]["spec"]["template"] = made or template()
+    return own
+
+
+def pod(name, made, labels, **metadata):
+    return {"metadata": {"name": name, "labels": {"gang": name.partition("-")[0], **labels}, **metadata}, **made}
+
+
+def jobset(cluster, name, annotations, *jobs, **spec):
+    """Create a JobSet, and return the pods of each replicated job."""
+    metadata = {"name": name, "annotations": annotations}
+    cluster.create(owner_objects.JOBSETS, {"metadata": metadata, "spec": {"replicatedJobs": list(jobs), **spec}})
+
+    def pods(role, own):
+        labels = {jobsets.NAME: name, jobsets.REPLICATED_JOB: role, jobsets.JOB_INDEX: "0"}
+        for index in range(own["parallelism"]):
+            yield pod(f"{name}-{role}-{index}", own["template"], labels | {well_known.COMPLETION_INDEX: str(index)})
+
+    return [list(pods(each["name"], each["template"]["spec"])) for each in jobs]
+
+
+def deepspeed(cluster, name, annotations, workers=2, late=None):
+    return jobset(cluster, name, annotations, job("node", workers), job("launcher", 1, late, node="Ready"))
+
+
+def in_order(cluster, name, annotations, late):
+    jobs = job("driver", 1, template(0)), job("node", 2), job("launcher", 1, late)
+    return jobset(cluster, name, annotations, *jobs, startupPolicy={"startupPolicyOrder": "InOrder"})[1:]
+
+
+def after_preparation(cluster, name, annotations, late):
+    jobs = job("data", 1), job("node", 2, data="Complete"), job("launcher", 1, late, node="Ready")
+    [done], *others = jobset(cluster, name, annotations, *jobs)
+    cluster.create("pods", copy.deepcopy(done))
+    cluster.patch("pods", done["metadata"]["name"], {"status": {"phase": "Succeeded"}}, "status")
+    return others
+
+
+def mpi_job(cluster, name, annotations, late):
+    roles = {"Launcher": {"template": late}, "Worker": {"replicas": 2, "template": template()}}
+    spec = {"launcherCreationPolicy": "WaitForWorkersReady", "mpiReplicaSpecs": roles}
+    made = cluster.create(
+        "mpijobs.kubeflow.org", {"metadata": {"name": name, "annotations": annotations}, "spec": spec}
+    )
+    owners = [cluster.controller("kubeflow.org/v2beta1", "MPIJob", name) | {"uid": made["metadata"]["uid"]}]
+    return [
+        [
+            pod(f"{name}-{role}-{index}", own, {kubeflow.JOB_ROLE: role}, ownerReferences=owners)
+            for index in range(count)
+        ]
+        for role, own, count in (("worker", template(), 2), ("launcher", late, 1))
+    ]
+
+
+def leader_ready(cluster, name, annotations, late):
+    worker = template(nodeSelector={"pool": "workers"})
+    group = {"size": 3, "leaderTemplate": late, "workerTemplate": worker}
+    spec = {"startupPolicy": "LeaderReady", "leaderWorkerTemplate": group}
+    metadata = {"name": name, "annotations": annotations}
+    cluster.create("leaderworkersets.leaderworkerset.x-k8s.io", {"metadata": metadata, "spec": spec})
+    leader, *workers = (
+        pod(f"{name}-0-{index}", own, {lws.NAME: name, lws.GROUP_INDEX: "0", lws.WORKER_INDEX: str(index)})
+        for index, own in enumerate((late, worker, worker))
+    )
+    return [leader], workers
+
+
+async def create(cluster, pods):
+    for each in pods:
+        cluster.create("pods", copy.deepcopy(each))
+    await asyncio.sleep(5)
+
+
+async def delete(cluster, pods):
+    for each in pods:
+        cluster.delete("pods", each["metadata"]["name"])
+    await asyncio.sleep(3)
+
+
+async def test_of_two_jobs_that_require_a_level_one_runs_and_one_waits(racks):
+    first, second = (deepspeed(racks, name, {names.REQUIRED_LEVEL: "zone"}, 3) for name in "ab")
+    for pods in (first[0], second[0], first[1]):
+        await create(racks, pods)
+    assert (count_running(racks, "a"), count_running(racks, "b")) == (4, 0)
+    assert "later stages" in scenarios.message(racks, "jobset-b")
+    racks.delete(owner_objects.JOBSETS, "a")
+    await delete(racks, racks.pods("a"))
+    await create(racks, second[1])
+    assert count_running(racks, "b") == 4
+
+
+@pytest.mark.parametrize("annotations", [{}, IN_A_RACK, {names.MIN_MEMBER: "1"}], ids=["plain", "rack", "elastic"])
+async def test_the_launcher_runs_in_the_rack_of_its_workers(racks, annotations):
+    racks.bind_foreign("holder", nodes(racks)[0], 8)
+    for pods in deepspeed(racks, "a", annotations):
+        await create(racks, pods)
+    assert sorted(nodes_of(racks, "a")) == nodes(racks)[3:]
+
+
+@pytest.mark.parametrize("workload", [deepspeed, in_order, after_preparation, mpi_job, leader_ready])
+async def test_pods_with_other_requests_keep_their_nodes_through_a_failover(racks, workload):
+    first, later = workload(racks, "a", IN_A_RACK, late=template(4, nodeSelector={"pool": "heads"}))
+    await create(racks, first)
+    racks.submit(gang("other", "job", 4))
+    await asyncio.sleep(5)
+    await racks.restart()
+    await asyncio.sleep(5)
+    await create(racks, later)
+    assert sorted(nodes_of(racks, "a")) == nodes(racks)[3:] and not count_running(racks, "other")
+
+
+async def test_a_job_that_no_domain_could_hold_is_rejected_before_it_takes_devices(racks):
+    await create(racks, deepspeed(racks, "a", IN_A_RACK, 3)[0])
+    assert invariants.records(racks)["jobset-a"][0] == "Rejected" and not count_running(racks, "a")
+    assert "later stages" in scenarios.message(racks, "jobset-a")
+
+
+async def test_a_replaced_launcher_stays_in_the_required_domain(racks):
+    workers, launcher = deepspeed(racks, "a", IN_A_RACK)
+    await create(racks, workers + launcher)
+    racks.taint(scenarios.node_of(racks, "a-launcher-0"), mock_clusters.CORDONED, True)
+    await delete(racks, launcher)
+    await create(racks, launcher)
+    assert count_running(racks, "a") == 2
+
+
+async def test_a_restarted_job_moves_to_a_domain_that_holds_all_stages(racks):
+    workers, launcher = deepspeed(racks, "a", IN_A_RACK)
+    await create(racks, workers + launcher)
+    others = set(nodes(racks)) - set(nodes_of(racks, "a"))
+    racks.taint(scenarios.node_of(racks, "a-launcher-0"), mock_clusters.CORDONED, True)
+    await delete(racks, workers + launcher)
+    await create(racks, workers)
+    await create(racks, launcher)
+    assert set(nodes_of(racks, "a")) == others
+
+
+async def test_the_reservation_lasts_while_the_workers_are_not_ready_but_not_for_ever(racks, monkeypatch):
+    monkeypatch.setattr(short_gangs, "LEADER_S", 30.0)
+    monkeypatch.setattr(pending_followers, "STARTING_S", 120.0)
+    await create(racks, deepspeed(racks, "a", {})[0])
+    racks.patch("pods", "a-node-0", {"status": {"conditions": []}}, "status")
+    racks.submit(gang("other", "job", 4))
+    await asyncio.sleep(50)
+    await racks.restart()
+    await asyncio.sleep(50)
+    assert not count_running(racks, "other")
+    await asyncio.sleep(60)
+    assert count_running(racks, "other") == 4
