@@ -153,8 +153,8 @@ class GangIndex:
         """Reassign pods to gangs after the API server started or stopped serving a PodGroup or owner kind."""
         if any(group.watch.store == kind for group in operators.registry().groups_by_key.values()):
             self._regroup({key for keys in self._grouped.values() for key in keys})
-        for each in operators.registry().workloads.values():
-            if each.provisional and each.watches[0].store == kind:
+        for each in operators.registry().gangs.values():
+            if each.provisional and each.watches and each.watches[0].store == kind:
                 every = (entry for members in self._members.values() for entry in members.items())
                 self._regroup([key for key, pod in every if each.owner_name(pod) or _has_any(pod, each.grouping_keys)])
 

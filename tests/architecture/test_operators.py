@@ -34,7 +34,7 @@ SHARED_KINDS = {
 
 PROJECTS = re.compile(
     r"jobset|leaderworkerset|volcano|kai\.scheduler|run\.ai|koordinator|yunikorn|armada|kubeflow|ray\.io|spark-"
-    r"|scheduling\.(x-k8s|sigs\.k8s)\.io"
+    r"|skypilot|grove|scheduling\.(x-k8s|sigs\.k8s)\.io"
 )
 
 EXEMPT = {

@@ -46,6 +46,7 @@ FOREIGN = (
         for kind in ("PyTorch", "TF", "JAX", "XGBoost", "Paddle")
     ),
     ("RayCluster", "rayclusters", "ray.io", "v1"),
+    ("PodGang", "podgangs", "scheduler.grove.io", "v1alpha1"),
     ("RayJob", "rayjobs", "ray.io", "v1"),
     ("InferencePool", "inferencepools", "inference.networking.k8s.io", "v1"),
 )

@@ -29,6 +29,8 @@ OPERATORS = (
     "scheduler.workloads.operators.pytorch_jobs:XGBoostJob",
     "scheduler.workloads.operators.pytorch_jobs:PaddleJob",
     "scheduler.workloads.operators.ray_clusters:RayCluster",
+    "scheduler.workloads.operators.skypilot:SkyPilotCluster",
+    "scheduler.workloads.operators.grove:PodGang",
     "scheduler.workloads.operators.standalone_pods:StandalonePod",
     # These define no gangs. Holds run in this order, and if a pod has keys of several schedulers, the first one wins.
     "scheduler.workloads.operators.spark:Spark",

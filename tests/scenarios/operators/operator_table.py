@@ -101,6 +101,10 @@ OPERATORS = {
         replicas=1,
         numOfHosts=SIZE,
     ),
+    "grove": Operator(
+        [Resource("scheduler.grove.io/v1alpha1", "PodGang", {"podgroups": [{"name": "g-gpus", "minReplicas": SIZE}]})],
+        {"grove.io/podgang": "g", "grove.io/podclique": "g-gpus"},
+    ),
     "kubernetes": Operator(
         [Resource(custom_resources.NATIVE, "PodGroup", GANG)], spec={"schedulingGroup": {"podGroupName": "g"}}
     ),
