@@ -21,8 +21,8 @@ REQUIREMENTS = (
 )
 """Annotations that require something of several pods together, and so declare a gang."""
 
-PREFERENCES = (names.PREFERRED_LEVEL, names.SEPARATE_GPUS)
-"""Annotations for which pods have to be placed as one gang, but need not start together."""
+OF_WHOLE_JOB = (names.PREFERRED_LEVEL, names.SEPARATE_GPUS, names.TIME_LIMIT)
+"""Annotations for which pods have to be placed or stopped as one gang, but need not start together."""
 
 
 def runs_in_waves(spec: JsonObject) -> bool:
@@ -40,8 +40,8 @@ def start_alone(job: JsonObject, *others: Mapping[str, str]) -> bool:
 
 
 def are_standalone(job: JsonObject, *others: Mapping[str, str]) -> bool:
-    """Return whether a Job's pods may start alone, and nothing relates their placements either."""
-    return start_alone(job, *others) and not _has_any(PREFERENCES, job, *others)
+    """Return whether a Job's pods may start alone, and no annotation applies to them as a whole."""
+    return start_alone(job, *others) and not _has_any(OF_WHOLE_JOB, job, *others)
 
 
 def _has_any(keys: tuple[str, ...], job: JsonObject, *others: Mapping[str, str]) -> bool:

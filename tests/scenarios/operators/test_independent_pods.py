@@ -47,9 +47,9 @@ def test_a_sweep_that_is_larger_than_the_cluster_runs_to_its_end(tmp_path, monke
 def test_the_pods_have_the_tenant_and_the_annotations_of_their_job(tmp_path, monkeypatch):
     async def play(cluster):
         await submit(cluster, {"parallelism": 3}, labels={names.TENANT: "a"})
-        cluster.patch("jobs.batch", "sweep", {"metadata": {"annotations": {names.TIME_LIMIT: "1h"}}})
+        cluster.patch("jobs.batch", "sweep", {"metadata": {"annotations": {names.SOFT_TIME_LIMIT: "1h"}}})
         await asyncio.sleep(5)
-        assert [(each.gang.tenant, each.gang.time_limit_s) for each in machine(cluster).held] == [("a", 3600)] * 2
+        assert [(each.gang.tenant, each.gang.soft_limit_s) for each in machine(cluster).held] == [("a", 3600)] * 2
         cluster.delete("jobs.batch", "sweep")
         await asyncio.sleep(10)
         assert not len(machine(cluster).held) and not invariants.records(cluster)
@@ -92,6 +92,7 @@ async def test_kueue_admits_a_sweep_that_does_not_fit_at_once(home):
     ("spec", "start_alone", "standalone"),
     [
         ({}, True, True),
+        ({"template": {"metadata": {"annotations": {names.TIME_LIMIT: "1h"}}}}, True, False),
         ({"completions": 8}, False, False),
         ({"scheduling": {"schedulingPolicy": {"basic": {}}}}, True, True),
         ({"scheduling": {"schedulingPolicy": {"gang": {}}}}, False, False),
