@@ -1,4 +1,4 @@
-"""The real MPI operator, training operator and KubeRay with their default settings, on the nodes of a device plugin."""
+"""The real MPI operator, training operator, Trainer and KubeRay with their default settings, beside a device plugin."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
@@ -23,8 +24,8 @@ from tests.support.operator_manifests import (
     template,
     worker_group,
 )
-from tests.testbed import clusters, fixtures
-from tests.testbed.controllers import manifests, operators
+from tests.testbed import build, clusters, fixtures
+from tests.testbed.controllers import jobset, manifests, operators
 from tests.testbed.fleet import presets
 
 FLEET = presets.Fleet("e2e", ((presets.Rack("hgx-h100", 2), presets.Rack("hgx-h100", 2)),), presets.DEVICE_PLUGIN)
@@ -47,6 +48,7 @@ def site(kubernetes_version: str) -> Iterator[sites.Site]:
     with clusters.Cluster(clusters.Options(version=kubernetes_version)).start() as home:
         made = sites.of(home, FLEET)
         made.start((), "--preempt=execute")
+        jobset.start(home)
         for name in operators.PROJECTS:
             operators.start(name, home)
         queues.start_kueue(made, "", FRAMEWORKS)
@@ -110,6 +112,38 @@ async def test_a_gang_waits_whole_starts_in_one_rack_and_gets_a_lost_pod_back(te
     await team.api.delete(team.path("v1", "pods", first[-1]["metadata"]["name"]), grace_s=0)
     await team.bound(pods + 1)
     assert {pod["spec"]["nodeName"] for pod in await with_gpus(team)} == {pod["spec"]["nodeName"] for pod in first}
+
+
+def deepspeed_runtime() -> JsonDict:
+    """Return Trainer's DeepSpeed runtime, with a required rack and a launcher that waits for its workers to be ready."""
+    folder = build.operators_program().parent / "trainer/manifests/base/runtimes"
+    runtime = yaml.safe_load((folder / "deepspeed_distributed.yaml").read_text())
+    made = runtime["spec"]["template"]
+    launcher, node = made["spec"]["replicatedJobs"]
+    made["spec"]["replicatedJobs"] = [node, launcher | {"dependsOn": [{"name": "node", "status": "Ready"}]}]
+    made["metadata"] = {"annotations": work.IN_ONE_RACK}
+    return runtime
+
+
+async def test_train_jobs_with_a_late_launcher_take_a_rack_in_turn(team: teams.Team) -> None:
+    """Each has a worker and a launcher. The workers of both would fit, and leave a node for at most one launcher."""
+    runtime = deepspeed_runtime()
+    await manifests.apply(team.api, [runtime])
+    await team.create([other("other-0")])
+    await team.bound(1)
+    api, trainer = runtime["apiVersion"], {"numNodes": 2, "resourcesPerNode": {"limits": {queues.GPU: 8}}}
+    spec = {"runtimeRef": {"name": runtime["metadata"]["name"]}, "trainer": trainer}
+    for name, phase in (("first", "Running"), ("second", "Waiting")):
+        await team.apply({"apiVersion": api, "kind": "TrainJob", "metadata": {"name": name}, "spec": spec})
+        await team.phase(f"jobset-{name}", phase)
+    for name in ("first", "second"):
+
+        async def running(name: str = name) -> list[JsonDict]:
+            bound = [pod for pod in await with_gpus(team) if pod["spec"].get("nodeName")]
+            return bound if [pod["metadata"]["name"].partition("-")[0] for pod in bound] == [name] * 2 else []
+
+        assert len(await team.racks(await team.until(running))) == 1
+        await team.delete(api, "trainjobs", name)
 
 
 async def test_a_ray_job_keeps_its_head_through_a_preemption(team: teams.Team) -> None:

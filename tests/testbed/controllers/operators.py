@@ -1,4 +1,4 @@
-"""Kubeflow's MPI operator and training operator, and KubeRay: their own controllers, CRDs and RBAC rules, without webhooks.
+"""Kubeflow's MPI operator, training operator and Trainer, and KubeRay: their controllers, CRDs and RBAC rules, without webhooks.
 
 ``harness/operators/main.go`` says how the program differs from the released ones.
 """
@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from dataclasses import dataclass
 from typing import Any
 
@@ -17,11 +18,15 @@ from tests.testbed.machine import process
 
 @dataclass(frozen=True, slots=True)
 class Project:
-    """The kustomization that installs an operator, its flags, and the objects that are left out."""
+    """The kustomization that installs an operator, its flags, and the objects that are left out.
+
+    With `bases`, the kustomization is written here, because the project's own would download other projects.
+    """
 
     kustomization: str
     flags: tuple[str, ...] = ()
     without: tuple[str, ...] = ()
+    bases: tuple[str, ...] = ()
 
 
 TRAINING_KINDS = ("pytorchjob", "tfjob", "jaxjob", "xgboostjob", "paddlejob")
@@ -32,6 +37,7 @@ PROJECTS = {
         tuple(f"--enable-scheme={kind}" for kind in TRAINING_KINDS),
         without=("mpijobs.kubeflow.org",),  # the MPI operator has another version under that name
     ),
+    "trainer": Project("manifests/testbed", bases=("../base/crds", "../base/rbac", "../base/manager")),
     "kuberay": Project("config/default", without=("raycronjobs.ray.io",)),
 }
 
@@ -48,7 +54,11 @@ def start(name: str, home: controller.Cluster, *flags: str) -> process.Process:
 
 async def _install(home: controller.Cluster, name: str) -> None:
     project = PROJECTS[name]
-    objects = manifests.of_part(build.operators_program().parent / name / project.kustomization)
+    folder = build.operators_program().parent / name / project.kustomization
+    if project.bases and not (folder / "kustomization.yaml").exists():
+        folder.mkdir(exist_ok=True)
+        (folder / "kustomization.yaml").write_text(json.dumps({"namespace": "kube-system", "resources": project.bases}))
+    objects = manifests.of_part(folder)
     objects = [_without_pod_schemas(each) for each in objects if each["metadata"]["name"] not in project.without]
     async with await client.Client.connect(home.kubeconfig) as api:
         await controller.install(api, home, home.folder / name, objects)

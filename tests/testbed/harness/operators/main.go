@@ -1,4 +1,4 @@
-// Command operators runs the unchanged controllers of Kubeflow's MPI operator, its training operator, or KubeRay.
+// Command operators runs the unchanged controllers of Kubeflow's MPI operator, training operator and Trainer, or KubeRay.
 //
 // The first argument chooses the project. The main packages of Kubeflow's operators listen on all interfaces, and
 // KubeRay's does not compile with the libraries of Kueue, which keep the build short. This one opens no port, so there are
@@ -15,6 +15,10 @@ import (
 	mpischeme "github.com/kubeflow/mpi-operator/pkg/client/clientset/versioned/scheme"
 	mpiinformers "github.com/kubeflow/mpi-operator/pkg/client/informers/externalversions"
 	mpicontroller "github.com/kubeflow/mpi-operator/pkg/controller"
+	trainerconfig "github.com/kubeflow/trainer/v2/pkg/apis/config/v1alpha1"
+	trainerapi "github.com/kubeflow/trainer/v2/pkg/apis/trainer/v1alpha1"
+	trainercontrollers "github.com/kubeflow/trainer/v2/pkg/controller"
+	trainerruntimes "github.com/kubeflow/trainer/v2/pkg/runtime/core"
 	trainingapi "github.com/kubeflow/training-operator/pkg/apis/kubeflow.org/v1"
 	trainingconfig "github.com/kubeflow/training-operator/pkg/config"
 	trainingcontrollers "github.com/kubeflow/training-operator/pkg/controller.v1"
@@ -31,15 +35,20 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/klog/v2"
 	ctrl "sigs.k8s.io/controller-runtime"
+	ctrlcontroller "sigs.k8s.io/controller-runtime/pkg/controller"
 	metrics "sigs.k8s.io/controller-runtime/pkg/metrics/server"
+	jobsets "sigs.k8s.io/jobset/api/jobset/v1alpha2"
 	podgroups "sigs.k8s.io/scheduler-plugins/apis/scheduling/v1alpha1"
 	podgroupclient "sigs.k8s.io/scheduler-plugins/pkg/generated/clientset/versioned"
+	volcano "volcano.sh/apis/pkg/apis/scheduling/v1beta1"
 )
 
 func main() {
-	run := map[string]func(context.Context, []string){"mpi-operator": mpi, "training-operator": training, "kuberay": kuberay}
+	run := map[string]func(context.Context, []string){
+		"mpi-operator": mpi, "training-operator": training, "trainer": trainer, "kuberay": kuberay,
+	}
 	if len(os.Args) < 2 || run[os.Args[1]] == nil {
-		klog.Exit("usage: operators mpi-operator|training-operator|kuberay [flags]")
+		klog.Exit("usage: operators mpi-operator|training-operator|trainer|kuberay [flags]")
 	}
 	ctrl.SetLogger(klog.Background())
 	run[os.Args[1]](ctrl.SetupSignalHandler(), os.Args[2:])
@@ -108,6 +117,20 @@ func training(ctx context.Context, args []string) {
 	for _, kind := range kinds {
 		must(trainingcontrollers.SupportedSchemeReconciler[kind](manager, gangs, 1))
 	}
+	must(manager.Start(ctx))
+}
+
+// trainer takes no flags. JobSet has to be installed first.
+func trainer(ctx context.Context, _ []string) {
+	must(trainerapi.AddToScheme(scheme.Scheme))
+	must(jobsets.AddToScheme(scheme.Scheme))
+	must(podgroups.AddToScheme(scheme.Scheme))
+	must(volcano.AddToScheme(scheme.Scheme))
+	manager := newManager(50, 100)
+	runtimes, err := trainerruntimes.New(ctx, manager.GetClient(), manager.GetFieldIndexer(), &trainerconfig.Configuration{})
+	must(err)
+	_, err = trainercontrollers.SetupControllers(manager, runtimes, ctrlcontroller.Options{})
+	must(err)
 	must(manager.Start(ctx))
 }
 
