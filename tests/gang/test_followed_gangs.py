@@ -286,7 +286,7 @@ def test_the_quota_of_later_stages_is_needed_and_reserved() -> None:
 
 
 def test_the_rest_of_a_reserved_node_is_free_once_the_last_stage_runs() -> None:
-    machine, (first, *later) = core(), staged("a", 4, 1, 4)
+    machine, (first, *later) = core(), staged("a", 4, 4, 1)
     for each in (first, gang("other", 1, 2), *later):
         assert "other" not in machine.held
         machine.handle(events.GangSubmitted(each), 0)

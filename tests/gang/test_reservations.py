@@ -58,9 +58,10 @@ def test_quota_is_withheld_from_a_gang_that_would_use_it_up(nominal, fifo, waits
 
 def test_an_elastic_gang_grows_into_the_nodes_of_a_waiting_one_only_if_it_ends_in_time():
     starving = Reservation(Purpose.STARVING, OWNER, PLACE, frozenset("a"), needed_at=50.0)
-    reservations = reserved(starving, Reservation(Purpose.FOLLOWERS, OWNER, ahead_of_equals(OWNER), frozenset("b")))
-    assert reservations.against_growth(OTHER, 51.0) == [starving]
-    assert not reservations.against_growth(OTHER, 50.0)
+    followers = Reservation(Purpose.FOLLOWERS, OWNER, ahead_of_equals(OWNER), frozenset("b"))
+    reservations = reserved(starving, followers)
+    assert reservations.against_growth(OTHER, 51.0) == [starving, followers]
+    assert reservations.against_growth(OTHER, 50.0) == [followers]
     assert not reservations.against_growth(replace(OTHER, priority=1), 51.0)
 
 

@@ -65,6 +65,7 @@ OF_CAPACITY: tuple[Step[probes.Probe], ...] = (
     ({Reason.CLOSED}, relaxations.by_spread),
     (SHORTAGES, relaxations.by_unschedulable_nodes),
     (SHORTAGES, shortfalls.with_other_resources),
+    ({*SHORTAGES, Reason.QUOTA}, shortfalls.naming_later_stages),
 )
 
 OF_TOPOLOGY: tuple[Step[probes.Probe], ...] = (

@@ -48,6 +48,12 @@ def with_later_stages(probe: probes.Probe, refusal: Rejection) -> Rejection:
     return _proven(refusal, summed.preceded_by(LATER_STAGES))
 
 
+def naming_later_stages(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """State that a shortage includes the pods of later stages, which the user cannot see yet."""
+    counted = probe.gang.later_roles and probe.asked.size > probe.gang.size
+    return refusal.preceded_by(LATER_STAGES) if counted and LATER_STAGES not in refusal.causes else refusal
+
+
 def on_usable_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
     """Try to prove a shortage by summing capacity over only the nodes that the roles may use. The engine sums all nodes."""
     summed = probe.short(probe.asked)

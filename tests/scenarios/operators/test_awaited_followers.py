@@ -83,6 +83,9 @@ async def test_a_leader_whose_worker_never_comes_reports_it(
 ) -> None:
     monkeypatch.setattr(short_gangs, "LEADER_S", 30.0)
     owner = await with_leaders(home)
+    ready = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
+    for leader in ("first-0-0", "first-1-0"):
+        await home.api.patch(paths.of("v1", "pods", "default", leader, "status"), ready)
     _, reason, message = await said(home, 35)
     assert reason == "Incomplete" and "no capacity is reserved" in message
     await home.create(live.pod("other"), pod(owner, 0, 1))
