@@ -412,12 +412,3 @@ class DriverGates:
                 self.core.reported_gates.add(pod.uid)
                 self.core.executor.pod_reports.keep_gated(pod, held.message)
         return held is not None
-
-
-def asks_alike(later: Any, first: Any) -> bool:
-    """Return whether template `later` has the devices and node constraints of `first`, and no less CPU or memory."""
-    pod, other = outlines.pod_of(later), outlines.pod_of(first)
-    devices, same = ([(ref.template, ref.claim) for ref in each.claims] for each in (pod, other))
-    shared = any(claim for _, claim in devices)
-    alike = (devices, pod.extended, pod.nodes) == (same, other.extended, other.nodes)
-    return alike and not shared and pod.cpu_milli >= other.cpu_milli and pod.memory_mib >= other.memory_mib

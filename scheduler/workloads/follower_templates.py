@@ -3,8 +3,9 @@
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import gangs, node_constraints, requests
-from scheduler.objects import pods
+from scheduler.objects import node_selection, pods
 from scheduler.workloads import model_gangs, observed_gangs, outlines, roles
 
 Foresee = Callable[[pods.Pod], requests.PodRequest]
@@ -17,7 +18,29 @@ def with_later_stages(
     """Return a gang with the predicted roles of the later stages that run together with it."""
     if foresee is None or not outline.later:
         return gang
-    return gangs.with_later_roles(gang, (role for stage in outline.later for role in _needed(stage, objects, foresee)))
+    later = (
+        _as_admitted(role, _template(role, stage), gang.roles[0], _template(gang.roles[0], outline))
+        for stage in outline.later
+        for role in _needed(stage, objects, foresee)
+    )
+    return gangs.with_later_roles(gang, later)
+
+
+def _template(role: gangs.Role, stage: outlines.GangOutline) -> JsonObject:
+    return next((part.template for part in stage.parts if part.role in (role.name, roles.origin(role.name))), {})
+
+
+def _as_admitted(role: gangs.Role, template: JsonObject, first: gangs.Role, its_template: JsonObject) -> gangs.Role:
+    """Correct a predicted role by what other admission webhooks have done to the existing pods of the role `first`."""
+    own, real = role.request, first.request
+    if outlines.asks_alike(template, its_template) and not real.alternatives:
+        cpu_milli, memory_mib = max(own.cpu_milli, real.cpu_milli), max(own.memory_mib, real.memory_mib)
+        return replace(role, request=replace(real, cpu_milli=cpu_milli, memory_mib=memory_mib, caps=()))
+    written = outlines.pod_of(its_template).nodes.tolerations
+    added = node_constraints.NodeConstraints(
+        tolerations=tuple(each for each in real.nodes.tolerations if each not in written)
+    )
+    return replace(role, request=own.with_nodes(lambda nodes: node_selection.both(nodes, added)))
 
 
 def _needed(stage: outlines.GangOutline, objects: outlines.Objects, foresee: Foresee) -> Iterator[gangs.Role]:

@@ -317,6 +317,18 @@ def labels(item: JsonObject) -> Mapping[str, str]:
     return (item.get("metadata") or {}).get("labels") or {}
 
 
+def asks_alike(later: JsonObject, first: JsonObject) -> bool:
+    """Return whether template `later` has the same devices and node constraints as `first`, and no less CPU or memory.
+
+    Templates that reference a shared claim never match.
+    """
+    pod, other = pod_of(later), pod_of(first)
+    devices, same = ([(ref.template, ref.claim) for ref in each.claims] for each in (pod, other))
+    shared = any(claim for _, claim in devices)
+    alike = (devices, pod.extended, pod.nodes) == (same, other.extended, other.nodes)
+    return alike and not shared and pod.cpu_milli >= other.cpu_milli and pod.memory_mib >= other.memory_mib
+
+
 def same_nodes(template: JsonObject, other: JsonObject) -> bool:
     """Return whether the pods of two templates select the same nodes, and tolerate the same taints."""
     return pod_of(template).nodes == pod_of(other).nodes

@@ -153,6 +153,15 @@ async def test_pods_with_other_requests_keep_their_nodes_through_a_failover(rack
     assert sorted(nodes_of(racks, "a")) == nodes(racks)[3:] and not count_running(racks, "other")
 
 
+async def test_later_pods_are_expected_to_get_the_tolerations_that_a_webhook_gave_the_first(racks):
+    for node in nodes(racks):
+        racks.taint(node, mock_clusters.SERVICE, True)
+    injected = {"tolerations": [mock_clusters.SERVICE | {"operator": "Exists"}]}
+    for pods in deepspeed(racks, "a", IN_A_RACK, late=template(4)):
+        await create(racks, [each | {"spec": each["spec"] | injected} for each in pods])
+    assert count_running(racks, "a") == 3
+
+
 async def test_a_job_that_no_domain_could_hold_is_rejected_before_it_takes_devices(racks):
     await create(racks, deepspeed(racks, "a", IN_A_RACK, 3)[0])
     assert invariants.records(racks)["jobset-a"][0] == "Rejected" and not count_running(racks, "a")

@@ -160,13 +160,12 @@ async def test_nothing_stays_reserved_for_a_launcher_that_has_come(cluster):
         assert (await mpi.bound(), running(mpi.cluster, "next")) == ({"launcher": 1, "worker": 2}, 1)
 
 
-async def test_a_late_launcher_with_gpus_stays_in_the_required_domain(cluster):
+async def test_workers_do_not_start_in_a_domain_that_is_too_small_for_their_late_launcher(cluster):
     async with cluster(annotated(mpi_job("g", 2, 8, **LATE), {names.REQUIRED_LEVEL: "rack"}), 3) as mpi:
         await scenarios.in_racks_of_two(mpi.cluster)
         mpi.replicas("worker", range(2))
-        assert await mpi.bound() == {"worker": 2}
-        mpi.launcher(gpus=True)
-        assert await mpi.bound() == {"worker": 2}
+        assert await mpi.bound() == {}
+        assert "later stages" in scenarios.message(mpi.cluster, "mpijob-g")
 
 
 async def test_workers_that_outlive_their_job_can_be_preempted(cluster):
