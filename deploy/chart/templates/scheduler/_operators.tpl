@@ -56,6 +56,10 @@
 - apiGroups: [ray.io]
   resources: [rayclusters]
   verbs: [list, watch]
+# Each is a gang.
+- apiGroups: [scheduler.grove.io]
+  resources: [podgangs]
+  verbs: [list, watch]
 # The pods that name one are a gang.
 - apiGroups: [scheduling.volcano.sh]
   resources: [podgroups]
