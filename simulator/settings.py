@@ -67,6 +67,11 @@ def quotas(path: Path) -> tuple[queue_config.Quota, ...]:
     return quota_documents.read(path, SettingsError)
 
 
+def quota_notes(path: Path) -> list[str]:
+    """Return which limits of the ClusterQueues in a valid quota file are not replayed."""
+    return cluster_queues.notes(list(content.file_parts(path, SettingsError)))
+
+
 def tenants(path: Path) -> tuple[tuple[queue_config.Quota, ...], tuple[specs.Tenant, ...]]:
     """Read Tenant objects, with at most one quota document among them; else as `quotas` does.
 

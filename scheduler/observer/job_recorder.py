@@ -16,9 +16,6 @@ from scheduler.objects import kueue, pods
 from scheduler.observer import job_shapes, records
 from scheduler.workloads import identities, observed_gangs
 
-SPARE_RUNS = 64
-"""Beyond this many pod runs plus twice the job's size, runs on the same node are merged to bound the row size."""
-
 
 @dataclass(frozen=True, slots=True)
 class Moment:
@@ -262,7 +259,7 @@ def _add_run(job: records.Job, run: records.PodRun) -> int:
 
     If the job has too many entries, the node's latest finished one is extended instead.
     """
-    if len(job.runs) >= SPARE_RUNS + 2 * job.shape.pods:
+    if len(job.runs) >= records.most_runs(job.shape.pods):
         alike = [
             at for at, each in enumerate(job.runs) if each.end_s and (each.node, each.gpus) == (run.node, run.gpus)
         ]

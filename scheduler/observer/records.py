@@ -167,6 +167,11 @@ class State(msgspec.Struct):
     exported_jobs: int | None = None
 
 
+def most_runs(pods: int) -> int:
+    """Return from how many pod runs on a job of this size has runs on the same node merged, to bound its row."""
+    return 64 + 2 * pods
+
+
 def shape_of(gang: gangs.Gang) -> Shape:
     """Convert a gang's size, requests and constraints to columns of the CSV of jobs that the simulator replays."""
     roles, constraint = gang.roles, gang.constraint

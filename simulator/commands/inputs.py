@@ -334,6 +334,9 @@ def read(given: Arguments) -> Inputs:
     quotas, tenants = read_tenants(given.quota, fleet)
     if made is not None and not given.keep_impossible:
         refuse_without_quota(made, quotas, tenants)
+    wanted = None if given.target in ("trace", "none") else traces.read(Path(given.target))
+    console.note(f"--target: {note}" for note in (wanted.notes if wanted else ()))
+    console.note(settings.quota_notes(given.quota) if given.quota else ())
     return Inputs(
         given=given,
         fleet=fleet,
@@ -350,7 +353,7 @@ def read(given: Arguments) -> Inputs:
         runtime=runtimes.by_name(given.runtime, given.recorded_on),
         drawn=drawn,
         read=None if made is None else _cut(made, given),
-        wanted=None if given.target in ("trace", "none") else traces.read(Path(given.target)),
+        wanted=wanted,
         calendar=_calendar(given, given.reservations, made) if given.reservations else None,
     )
 

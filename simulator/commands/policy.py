@@ -94,7 +94,9 @@ def expect(trace: Path, name: str) -> None:
     \b
     muster-sim policy expect jobs.csv --policy preset:packing > policy.yaml
     """
-    pods = expected_pods.most_frequent(traces.read(trace).requests())
+    read = traces.read(trace)
+    console.note(read.notes)
+    pods = expected_pods.most_frequent(read.requests())
     made = (replace(each, policy=scoring_policies.expecting(each.policy, pods)) for each in proposals.load(name))
     click.echo(yaml.safe_dump_all(map(proposals.as_object, made), sort_keys=False, default_flow_style=None), nl=False)
 

@@ -1,11 +1,12 @@
 """Quotas from Kueue's ClusterQueues, as ``kubectl get clusterqueues -o yaml`` gives them: each is a tenant."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from scheduler.common import document
 from scheduler.gang import queue_config
-from scheduler.model import quantities
+from scheduler.model import plugin_resources, quantities
+from simulator.trace import caveats
 from simulator.trace.formats import kubernetes
 
 GPU = "nvidia.com/gpu"
@@ -14,9 +15,7 @@ Item = Mapping[str, Any]
 
 def listed(source: document.Document) -> list[Item]:
     """Return the ClusterQueues of a document, [] if it is something else."""
-    top = source.value if isinstance(source.value, dict) else {}
-    items = top.get("items") if top.get("kind") in ("List", "ClusterQueueList") else [top]
-    listed = [item for item in items or [] if isinstance(item, dict) and "kind" in item]
+    listed = _objects(source)
     for item in listed:
         kubernetes.check_spelling(source.file, str(item["kind"]), ("ClusterQueue",))
     return [item for item in listed if item["kind"] == "ClusterQueue"]
@@ -49,19 +48,42 @@ def quotas(source: document.Document, items: list[Item]) -> tuple[queue_config.Q
     return tuple(result)
 
 
+def notes(sources: Sequence[document.Document]) -> list[str]:
+    """Name the limits that `quotas` does not carry over."""
+    found, items = caveats.Caveats("ClusterQueue"), [item for source in sources for item in listed(source)]
+    cohorts = {_cohort(item) for item in items}
+    for item in items:
+        name, rows = str(item["metadata"]["name"]), _resources(item)
+        gpus = [row for row in rows if row["name"] in plugin_resources.WHOLE]
+        ignored = [f"the quota for {row['name']}" for row in rows if row not in gpus]
+        ignored += ["lendingLimit" for row in gpus if row.get("lendingLimit") is not None]
+        ignored += [field for field in ("fairSharing", "stopPolicy") if item["spec"].get(field) not in (None, "None")]
+        ignored += ["the division into flavors"] * (len(gpus) > 1)
+        ignored += ["the boundary of the cohort"] * (len(cohorts) > 1 and bool(_cohort(item)))
+        if ignored:
+            found.add(name, f"replayed without {', '.join(dict.fromkeys(ignored))}")
+    others = {str(item["kind"]) for source in sources for item in _objects(source)} - {"ClusterQueue"}
+    return found.notes() + caveats.note("kind", "of object left out of the quotas", sorted(others) if items else ())
+
+
+def _objects(source: document.Document) -> list[Item]:
+    top = source.value if isinstance(source.value, dict) else {}
+    items = top.get("items") if top.get("kind") in ("List", "ClusterQueueList") else [top]
+    return [item for item in items or [] if isinstance(item, dict) and "kind" in item]
+
+
+def _resources(item: Item) -> list[Item]:
+    groups = item["spec"].get("resourceGroups") or ()
+    return [resource for group in groups for flavor in group["flavors"] for resource in flavor["resources"]]
+
+
 def _cohort(item: Item) -> str:
     return str(item["spec"].get("cohort") or item["spec"].get("cohortName") or "")
 
 
 def _gpus(item: Item) -> tuple[int | None, int | None]:
     """Return nominal quota and limit for borrowing, None where there is none."""
-    rows = [
-        resource
-        for group in item["spec"].get("resourceGroups") or ()
-        for flavor in group["flavors"]
-        for resource in flavor["resources"]
-        if resource["name"] == GPU
-    ]
+    rows = [row for row in _resources(item) if row["name"] in plugin_resources.WHOLE]
     if not rows:
         return None, None
     limits = [row.get("borrowingLimit") for row in rows]

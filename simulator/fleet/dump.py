@@ -8,7 +8,7 @@ from typing import Any
 from scheduler.model import fabrics, levels, nodes, plugin_resources, quantities, reasons
 from scheduler.model.resource_slices import fields
 from simulator.fleet import device_sources, fleet_documents
-from simulator.trace import content
+from simulator.trace import caveats, content
 from simulator.trace.formats import kubernetes
 
 LEVEL_LABELS = levels.merge(())
@@ -16,6 +16,9 @@ LEVEL_LABELS = levels.merge(())
 
 NOTES = "notes"
 """Attribute of a fabric's graph: what its reader left out."""
+
+UNOFFERED = "with GPUs that are left out, as they are neither allocatable nor in a ResourceSlice of the dump"
+NO_NODE = "left out: the dump has their ResourceSlices, but no Node"
 
 Item = Mapping[str, Any]
 
@@ -63,8 +66,28 @@ def read(file: str, data: bytes, level_labels: tuple[str, ...] = LEVEL_LABELS) -
         *(f"left out, as it is cordoned or not ready: {name}" for name in names),
         *devices.notes(),
         *_slice_notes(nodes, by_name),
+        *caveats.note(
+            "node",
+            UNOFFERED,
+            (name for item, name in zip(nodes, by_name, strict=True) if _has_more(item, by_name[name])),
+        ),
+        *caveats.note("node", NO_NODE, sorted({*devices.described, *devices.whole} - {*by_name, *names})),
     )
     return made
+
+
+def _has_more(item: Item, machine: nodes.NodeTopology) -> bool:
+    """Return whether a node's capacity or labels show GPUs that it does not offer, as when they or their plugin failed."""
+    status, labels = item.get("status") or {}, dict(machine.labels)
+    capacity, allocatable = status.get("capacity"), status.get("allocatable") or {}
+    counts: list[object] = [
+        labels.get("nvidia.com/gpu.count"),
+        int(any(map(labels.get, plugin_resources.PRODUCT_LABELS))),
+    ]
+    counts += [capacity.get(resource) for resource in plugin_resources.WHOLE] if isinstance(capacity, dict) else []
+    offered = [len(machine.gpus), *(allocatable.get(resource) for resource in plugin_resources.WHOLE)]
+    has, offers = (max(int(str(each)) for each in own if str(each).isdecimal()) for own in (counts, offered))
+    return has > offers
 
 
 def _slice_notes(items: list[Item], by_name: Mapping[str, nodes.NodeTopology]) -> Iterator[str]:

@@ -57,7 +57,9 @@ def read(name: str, *, rack_nodes: int = 0, level_labels: tuple[str, ...] = dump
         raise fleet_documents.FleetError(
             "no list of machines: columns have other names", file=name, line=1, remedy=remedy
         )
-    return openb.read(source, rack_nodes)
+    fleet = openb.read(source, rack_nodes)
+    fleet.graph.graph[dump.NOTES] = tuple(source.notes)
+    return fleet
 
 
 def notes(fleet: fabrics.Fabric) -> tuple[str, ...]:

@@ -2,15 +2,15 @@
 
 import re
 import unicodedata
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 import numpy as np
 
 from scheduler.model import fabrics, nodes, plugin_resources
-from scheduler.model.machine_models import catalog
+from scheduler.model.machine_models import catalog, gpu_products
 from simulator.fleet import dump, fleet_documents, machines, openb
-from simulator.trace import column_maps, content, jobs, layouts, tables, tres
+from simulator.trace import caveats, column_maps, content, jobs, layouts, tables, tres
 
 NAMES = {
     "name": "node_name nodename hostname hostnames host node name server machine_name machineid machine_id nodelist sn",
@@ -101,6 +101,7 @@ def _read(source: tables.Table) -> fabrics.Fabric:
         memory = memory * 1024  # nobody has GPU nodes of less than 10 GB, so these are GB
     gpus = source.integers(columns["gpus"], 0, 16, 0) if "gpus" in columns else np.zeros(len(source), np.int64)
     left: dict[str, None] = {}
+    found = caveats.Caveats("node")
     made: dict[str, nodes.NodeTopology] = {}
     paths: dict[str, tuple[str, ...]] = {}
     states = source.text(columns["state"], "").to_list() if "state" in columns else [""] * len(source)
@@ -112,6 +113,9 @@ def _read(source: tables.Table) -> fabrics.Fabric:
         left |= dict.fromkeys(f"{words}: {name}" for words in _odd(source, columns, row) for name in names)
         for name in names:
             machine = _machine(source, columns, row, name, (int(gpus[row]), int(cpus[row]), int(memory[row])))
+            found.add(name, *_doubts(source, columns, row, int(gpus[row]), machine))
+            if name in made and "gres" not in columns:
+                found.add(name, "listed several times, and counted once")
             if made.setdefault(name, machine) != machine:  # sinfo lists a node once for each of its partitions
                 raise source.error(row, columns["name"], "two machines have this name", "give each its own")
             paths.setdefault(name, tuple(column[row] for column in domains))
@@ -128,8 +132,33 @@ def _read(source: tables.Table) -> fabrics.Fabric:
     if nameless:
         some = ", ".join(nameless[:5]) + (f" and {len(nameless) - 5} more" if len(nameless) > 5 else "")
         usual.append(f"the GPUs of {some} are of an unknown model, and their links are not known; {MODEL}")
-    fleet.graph.graph[dump.NOTES] = (*usual, *left)
+    used = {*columns.values(), *(plain[level] for level in levels)}
+    if "gres" not in columns and (unused := [column for column in source.frame.columns if column not in used]):
+        source.notes.append(f"columns that were not used: {', '.join(unused)}")
+    fleet.graph.graph[dump.NOTES] = (*usual, *left, *found.notes(), *source.notes)
     return fleet
+
+
+def _doubts(
+    source: tables.Table, columns: dict[str, str], row: int, gpus: int, machine: nodes.NodeTopology
+) -> Iterator[str]:
+    """Yield where a node may have other GPUs than its row means; refuse a GPU model without a number."""
+    cells = {fact: str(source.frame[column][row] or "") for fact, column in columns.items()}
+    if cells.get("count") == "" and cells.get("name") in (None, "", machine.name):
+        yield f"with an empty cell for {columns['count']}, counted once"
+    if cells.get("gpus") and gpus != len(machine.gpus):
+        yield f"counted with {len(machine.gpus)} GPUs, although {columns['gpus']} says {gpus}"
+    if machine.gpus or cells.get("gpus"):
+        return
+    if "gres" in cells:
+        if cells["gres"] not in ("", "(null)") and not tres.has_partitions(cells["gres"]):
+            yield f"counted without GPUs: {cells['gres']} names none"
+    elif "gpus" in cells and gpu_products.model(cells.get("model", "")):
+        raise source.error(
+            row, columns["gpus"], f"empty, but the GPU model is {cells['model']}", "write the number of GPUs"
+        )
+    else:
+        yield "counted without GPUs: the list has neither their number nor a known machine model"
 
 
 def _odd(source: tables.Table, columns: dict[str, str], row: int) -> list[str]:

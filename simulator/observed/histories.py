@@ -10,11 +10,9 @@ from scheduler.model import fabrics, gangs
 from scheduler.observer import records
 from simulator.fleet import dump
 from simulator.trace import content, jobs, tables
-from simulator.trace.formats import muster_columns
+from simulator.trace.formats import muster_columns, observed
 
 LATEST_S = int(muster_columns.MAX_SUBMIT_S)
-
-_read_runs = msgspec.json.Decoder(list[records.PodRun]).decode
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,21 +114,14 @@ def _jobs(file: str, data: bytes, state: records.State) -> Iterator[Job]:
     estimated, serves = (table.integers(field, 0, 1, 0).tolist() for field in ("estimated", "serves"))
     names, templates = table.text("name").to_list(), table.text("template", "").to_list()
     declared = table.numbers("expected_s", 0, muster_columns.MAX_DURATION_S, 0).tolist()  # never the true run time
-    for row, (name, text) in enumerate(zip(table.text("state"), table.text("pod_runs"), strict=True)):
+    for row, name in enumerate(table.text("state")):
         end_s = end[row] or state.observed[-1][1]
         gang = trace.gang(index[names[row]])
         gang = replace(gang, template=templates[row], serves=bool(serves[row]), expected_s=declared[row])
-        runs = tuple(msgspec.structs.replace(run, end_s=run.end_s or end_s) for run in _runs(table, row, text))
+        runs = tuple(msgspec.structs.replace(run, end_s=run.end_s or end_s) for run in observed.runs_of(table, row))
         yield Job(
             gang, _state(table, row, name), submit[row], queued[row], start[row], end_s, bool(estimated[row]), runs
         )
-
-
-def _runs(table: tables.Table, row: int, text: str) -> list[records.PodRun]:
-    try:
-        return _read_runs(text)
-    except msgspec.DecodeError as error:
-        raise table.error(row, "pod_runs", f"not a list of runs ({error})") from error
 
 
 def _state(table: tables.Table, row: int, name: str) -> records.JobState:

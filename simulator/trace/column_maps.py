@@ -14,22 +14,22 @@ from scheduler.common import document
 from simulator.trace import cell_values, jobs, tables
 
 FIELDS = {
-    "name": "job_id jobid id job job_name jobname name uid uuid task_id pod pod_name workload run_id",
+    "name": "job_id jobid id_job id job job_name jobname name uid uuid task_id pod pod_name workload run_id",
     "submit": "submit_s submit submitted submit_time submission_time submitted_time submit_timestamp submitted_at created"
-    " created_at creation_time creationtime queued_at arrival arrival_time arrival_s eligible timestamp date",
-    "eligible": "eligible_s eligible eligible_time eligible_at ready_time ready_at release_time released_at",
-    "start": "start_s start started start_time started_at begin begin_time scheduled_time running_since",
+    " time_submit created_at creation_time creationtime queued_at arrival arrival_time arrival_s eligible timestamp date",
+    "eligible": "eligible_s eligible eligible_time eligible_at ready_time ready_at release_time released_at time_eligible",
+    "start": "start_s start started start_time started_at begin begin_time scheduled_time running_since time_start",
     "end": "end_s end ended end_time ended_at finish finished finish_time finished_at completion_time completed_at"
-    " deletion_time stop_time",
+    " deletion_time stop_time time_end",
     "duration": "duration_s duration elapsedraw elapsed runtime run_time run_time_s run_s walltime wall_time wallclock"
     " duration_seconds dauer laufzeit",
     "gpus": "gpus gpu gpu_num num_gpu num_gpus n_gpus ngpus gpu_count gpus_total total_gpus gpus_requested requested_gpus"
-    " alloctres reqtres allocgres gres anzahl_gpus",
+    " alloctres reqtres allocgres gres anzahl_gpus tres_alloc gres_alloc tres_req",
     "gpus_per_pod": "gpu_request gpus_per_pod gpus_per_worker gpus_per_node gpus_per_task",
     "pods": "worker_num workers num_workers pods replicas inst_num instances num_nodes nnodes node_num"
     " nodes node_count number_of_nodes alloc_nodes nodes_allocated",
     "tenant": "tenant vc account project team organization organisation org department namespace customer group queue_name"
-    " user username owner partition",
+    " user username owner id_user partition",
     "priority": "priority prio job_type",
     "expected": "expected_s timelimit timelimitraw time_limit requested_time walltime_limit",
     "gpu_model": "gpu_model gpu_type gpu_spec accelerator",

@@ -47,7 +47,7 @@ MAX_JSON_BEGINNING = 1 << 20
 COMMENT = re.compile(r"\{\{-?\s*/\*"), re.compile(r"\*/\s*-?\}\}")
 """Begin and end of a comment of Helm's templates: all that some manifests have of a template."""
 
-JSON = re.compile(r"(?:\s*#[^\n]*\n)*\s*[\[{]")
+JSON = re.compile(r"(?:\s*(?:#|//)[^\n]*\n)*\s*[\[{]")
 YAML = re.compile(r"""^(?:[ \t]*(?:- )?["']?apiVersion["']?|jobs)[ \t]*:""", re.M)
 """A field that objects of Kubernetes have, or the records of ``sacct --yaml``."""
 

@@ -17,9 +17,9 @@ from pathlib import Path
 import numpy as np
 import polars as pl
 import python_calamine
-from numpy.typing import NDArray
+from numpy.typing import ArrayLike, NDArray
 
-from simulator.trace import cell_values, content, jobs, layouts, spreadsheets
+from simulator.trace import caveats, cell_values, content, jobs, layouts, spreadsheets
 
 MAX_ROWS = 20_000_000
 
@@ -72,6 +72,12 @@ class Table:
         value = self.frame[field][row] if field in self.frame.columns else None
         words = "" if value is None else str(value)
         return jobs.TraceError(problem, file=self.file, line=self.line(row), field=field, value=words, remedy=remedy)
+
+    def note(self, rows: ArrayLike, reason: str) -> None:
+        """Add a note about the rows of a mask, if there are any."""
+        self.notes.extend(
+            caveats.note("row", reason, (f"line {self.line(row)}" for row in np.flatnonzero(rows).tolist()))
+        )
 
     def need(self, required: Iterable[str], optional: Iterable[str] = ()) -> "Table":
         """Return the table with these columns, called so whatever their letter case and blanks; notes name the others.
@@ -201,9 +207,7 @@ class Table:
         """Return the distinct texts of a column in order of appearance, and each row's index into them."""
         column = self.text(field, default)
         distinct = column.unique(maintain_order=True)
-        alike = distinct.to_frame().group_by(distinct.str.normalize("NFKC").str.to_lowercase().alias("plain")).all()
-        for names in alike.filter(pl.col(field).list.len() > 1)[field].to_list():
-            self.notes.append(f"{field}: {' and '.join(sorted(names))} count as different")
+        self.notes.extend(caveats.alike(field, distinct))
         rows = column.replace_strict(distinct, pl.Series(range(len(distinct)), dtype=pl.Int32), return_dtype=pl.Int32)
         return tuple(distinct.to_list()), rows.to_numpy()
 
@@ -263,7 +267,10 @@ def of_bytes(file: str, data: bytes) -> Table:
     if data.startswith(PARQUET_MAGIC) or file.endswith(".parquet"):
         return _parquet(file, data)
     if data.startswith(WORKBOOK_MAGIC):
-        return replace(_csv(file, _first_sheet(file, data)), sha256=content.sha256(data))
+        text, others = _first_sheet(file, data)
+        table = _csv(file, text)
+        table.notes.extend(caveats.note("sheet", "left out: only the first one is read", others))
+        return replace(table, sha256=content.sha256(data))
     return _csv(file, data)
 
 
@@ -341,19 +348,19 @@ def _finished(table: Table, may_have_commas: bool) -> Table:
     return replace(table, frame=frame, commas=cell_values.has_decimal_commas(frame) if may_have_commas else False)
 
 
-def _first_sheet(file: str, data: bytes) -> bytes:
-    """Return the first sheet with cells of a workbook as CSV, in which rows keep their numbers."""
+def _first_sheet(file: str, data: bytes) -> tuple[bytes, list[str]]:
+    """Return the first sheet with cells as CSV, in which rows keep their numbers, and the names of the others."""
     try:
         book = python_calamine.CalamineWorkbook.from_filelike(io.BytesIO(data))
-        sheets = (book.get_sheet_by_name(name).to_python(skip_empty_area=False) for name in book.sheet_names)
-        rows = next((rows for rows in sheets if rows), None)
+        sheets = [sheet for sheet in map(book.get_sheet_by_name, book.sheet_names) if sheet.height]
+        rows = sheets[0].to_python(skip_empty_area=False) if sheets else None
     except (python_calamine.CalamineError, OSError) as error:
         raise jobs.TraceError(f"not a workbook ({_first_line(error)})", file=file, remedy="save it as CSV") from error
     if rows is None:
         raise jobs.TraceError("the workbook has no cells", file=file)
     text = io.StringIO()
     csv.writer(text, lineterminator="\n").writerows([_cell(cell) for cell in row] for row in rows)
-    return text.getvalue().encode()
+    return text.getvalue().encode(), [sheet.name for sheet in sheets[1:]]
 
 
 def _cell(value: object) -> object:

@@ -18,11 +18,15 @@ from simulator.trace.formats import (
     mapped_columns,
     mooncake,
     muster_columns,
+    observed,
     openb,
+    pbs,
     philly,
     prometheus,
     slurm,
+    slurm_database,
     swf,
+    unread_formats,
 )
 
 
@@ -91,8 +95,13 @@ def _read(path: Path, chosen: Options) -> jobs.Trace:
         return _of_table(tables.of_bytes(file, data), name, chosen)
     if content.is_document(head := content.head(file, data)):
         return _of_documents(file, data, name, chosen)
+    if pbs.is_log(head):
+        if unused := sorted(chosen.columns.keys() - {"tenant"}):
+            raise jobs.TraceError("a PBS log has no columns", file=file, field=unused[0], remedy="name only the tenant")
+        return pbs.read(file, data, name, chosen.pod_size, chosen.columns.get("tenant", ""))
+    unread_formats.refuse(file, head)
     first = _first_line(head)
-    if first.startswith(";") or path.suffix == ".swf" or len(first.split()) == len(swf.FIELDS):
+    if path.suffix == ".swf" or _is_swf(first):
         return swf.read(swf.split(file, data), name, chosen.pod_size, chosen.processors_per_gpu)
     if slurm.is_table(head):
         return _of_records(slurm.split(file, data), name, chosen)
@@ -118,6 +127,11 @@ def _first_line(head: str) -> str:
     return head.lstrip().partition("\n")[0]
 
 
+def _is_swf(first: str) -> bool:
+    """Return whether a line is a comment or a job of the standard workload format, and no header of as many words."""
+    return first.startswith(";") or (len(first.split()) == len(swf.FIELDS) and first[0].isdecimal())
+
+
 def _check_head(path: Path, chosen: Options, head: bytes) -> None:
     """Refuse a large file whose beginning is of no known format, before it takes time and memory."""
     file = str(path)
@@ -129,7 +143,10 @@ def _check_head(path: Path, chosen: Options, head: bytes) -> None:
         if path.stat().st_size > MAX_JSON_BYTES and not _is_object(head.partition(b"\n")[0]):
             raise jobs.TraceError(f"a document of more than {MAX_JSON_BYTES} bytes", file=file, remedy="split it")
         return
-    if first.startswith(";") or len(first.split()) == len(swf.FIELDS):
+    if pbs.is_log(text):
+        return
+    unread_formats.refuse(file, text)
+    if _is_swf(first):
         swf.split(file, head)
     elif not slurm.is_table(text) and not alibaba.separator_2020(first) and "\t" not in first:
         _reader(tables.of_bytes(file, head), chosen)
@@ -169,6 +186,8 @@ def _of_document(file: str, top: Any, name: str, digest: str, options: Options) 
     if isinstance(top, dict) and str(top.get("apiVersion")).startswith("muster.dev/"):
         remedy = "muster-sim trace generate draws a trace from a Workload"
         raise jobs.TraceError("no trace", file=file, field="kind", value=str(top.get("kind")), remedy=remedy)
+    if isinstance(top, dict) and "pbs_version" in top:
+        raise jobs.TraceError(unread_formats.QSTAT, file=file, remedy=unread_formats.PBS_LOGS)
     if philly.is_log(top):
         return philly.read(file, top, name, digest, size)
     if result := prometheus.result_of(top):
@@ -216,6 +235,10 @@ def _reader(source: tables.Table, options: Options) -> Reader:
     if prometheus.is_table(source.frame.columns) and not options.columns:
         return lambda own, name, o: prometheus.read(own.file, prometheus.of_table(own), name, own.sha256, o.pod_size)
     have = {tables.plain(column) for column in source.frame.columns}
+    if "pod_runs" in have and not options.columns:
+        return lambda own, name, o: observed.read(own, name, o.pod_size)
+    if slurm_database.is_table(source.frame.columns):
+        return lambda own, name, o: slurm_database.read(own, name, o.columns, o.pod_size)
     share = {columns: len(have & set(map(tables.plain, columns))) / len(columns) for columns in READERS}
     nearest = max(share, key=lambda columns: share[columns])
     if share[nearest] == 1 and not options.columns:

@@ -11,6 +11,9 @@ PART = re.compile(
 
 SHARES = re.compile(r"(?:^|[,/:])(?:shard|mps)[:=]")
 
+OTHERS = re.compile(r"gres/(?!(?:gpu|gpumem|gpuutil|shard|mps)\b)[\w-]+")
+"""Generic resources that may be accelerators under a name of the site."""
+
 MOST_ON_A_NODE = 64
 """A larger count without a type is a type whose count was cut off."""
 

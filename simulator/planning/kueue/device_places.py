@@ -10,7 +10,7 @@ from scheduler.model.machine_models import gpu_products
 from scheduler.placement import engine, placements, scorings
 from scheduler.snapshot import snapshots, topologies
 from simulator.planning.kueue import fleet_levels, objects
-from simulator.trace.formats import kubernetes
+from simulator.trace.dumps import gpu_requests
 
 WHOLE = 1000
 """Milli-shares of a GPU."""
@@ -160,7 +160,7 @@ class DevicePlaces:
     def _role(self, role: gangs.Role, flavors: Mapping[str, str], count: int) -> gangs.Role:
         """Return a role whose pods go to the nodes of their flavors."""
         labels = dict(pair for name in set(flavors.values()) for pair in self._labels_of(name))
-        models = {gpu_products.model_name(labels[key]) for key in kubernetes.PRODUCT_LABELS if key in labels}
+        models = {gpu_products.model_name(labels[key]) for key in gpu_requests.PRODUCT_LABELS if key in labels}
         wanted = {each.key: each for each in role.request.nodes.selector}
         wanted |= {key: node_constraints.Requirement(key, "In", (value,)) for key, value in labels.items()}
         selector = tuple(each for key, each in sorted(wanted.items()) if self._is_known(key))

@@ -71,6 +71,7 @@ def tasks_2020(source: tables.Table, name: str) -> jobs.Trace:
     running = int(runs[kept].sum())
     if running:
         source.notes.append(job_lists.still_ran(running, "task"))
+    source.note((percent > 100) & (percent % 100 > 0), "rounded up to whole GPUs")
     source.notes.append(SUBMITTED_2020)
     return _trace(source, name, names, kept, (start, end - start, None), pods)
 

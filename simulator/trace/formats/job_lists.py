@@ -6,14 +6,18 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 
 from scheduler.model.machine_models import catalog, gpu_products
-from simulator.trace import jobs, pods
+from simulator.trace import caveats, jobs, pods
 
 MAX_GPUS = 65_536
 MAX_SUBMIT_S = 4e9
 MAX_DURATION_S = 10 * 365 * 86_400.0
 
+UNEVEN_S = 60.0
+"""A note says so if the times of a gang's pods differ by more than this on average."""
+
 NEVER_RAN = "never ran, as far as the file says"
 WITHOUT_GPUS = "had no GPUs"
+UNKNOWN_GPUS = "the cell for their GPUs is empty"
 WITHOUT_SUBMISSION = "the file does not say when they were submitted"
 STILL_RAN = "still ran, counted with the time until then"
 
@@ -34,7 +38,7 @@ class JobList:
     duration_s : ndarray of float64
         NaN or 0 for a job that never ran.
     gpus : ndarray
-        Of the whole job; below 1 for a share of one.
+        Of the whole job; below 1 for a share of one, and NaN where the file does not say.
     gpu_models : list of str
         GPUs on which each job ran, as the cluster calls them; "" where the file does not say.
     expected_s : ndarray of float64
@@ -45,6 +49,8 @@ class JobList:
         GPU models of which each job asked for one, by our names; () where any would do.
     eligible_s, start_s : ndarray of float64, optional
         When dependencies and holds ended, and when the job started; NaN where the file does not say.
+    notes : list of str
+        What the reader has skipped or estimated so far.
     """
 
     names: list[str]
@@ -59,6 +65,7 @@ class JobList:
     needed_models: list[tuple[str, ...]] = field(default_factory=list)
     eligible_s: jobs.Floats | None = None
     start_s: jobs.Floats | None = None
+    notes: list[str] = field(default_factory=list)
 
 
 def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str) -> jobs.Trace:
@@ -77,10 +84,12 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
         for count, why in (
             ((~ran).sum(), NEVER_RAN),
             ((ran & (listed.gpus <= 0)).sum(), WITHOUT_GPUS),
+            ((ran & np.isnan(listed.gpus)).sum(), UNKNOWN_GPUS),
             ((ran & (listed.gpus > 0) & ~submitted).sum(), WITHOUT_SUBMISSION),
         )
         if count
     ]
+    notes += listed.notes
     if not kept.any():
         raise jobs.TraceError("no job of this file ran on GPUs", file=file, remedy="; ".join(notes))
     rows = np.flatnonzero(kept)
@@ -109,7 +118,7 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
         tenants=list(tenant_indexes),
         priority=None if listed.priority is None else listed.priority[rows],
         sha256=sha256,
-        notes=notes,
+        notes=[*notes, *caveats.alike("tenant", tenant_indexes)],
         began_s=began_s,
     )
 

@@ -20,6 +20,8 @@ MISSING = ("", "nan", "nat", "none", "null", "na", "n/a", "<na>", "unknown", "-"
 
 STATES = ("state", "status", "job_state", "phase")
 WAITING = ("pending", "waiting", "queued", "pd")
+RUNNING = ("running", "run", "r", "active", "1", "")
+"""States in which a job without an end still runs. Slurm's database has numbers."""
 
 SPOT_2026 = ("organization", "gpu_model", "gpu_request", "worker_num", "job_type")
 """Columns of Alibaba's trace of spot jobs, whose GPU model is the one that a job asked for; other tables have that it got."""
@@ -58,15 +60,16 @@ def read(source: tables.Table, name: str, columns: Mapping[str, str], size: pods
         assert end is not None
         duration = end - (begin if start is None else start)
         _refuse_negative(source, columns["end"], duration)
+    if start is not None and end is not None:
+        duration = _with_running(source, duration, (begin, start, end))
     gpus, pod_gpus = _gpus(source, columns)
-    known = np.isfinite(begin) & ~_waits(source)
     models = source.text(columns["gpu_model"], "").to_list() if "gpu_model" in columns else []
     asked = set(SPOT_2026) <= {tables.plain(column) for column in source.frame.columns}
     requested_models = models if asked else []
     listed = job_lists.JobList(
         names=_names(source, columns),
-        submit_s=np.where(known, begin, 0.0),
-        duration_s=np.where(known, duration, np.nan),
+        submit_s=begin,
+        duration_s=np.where(_states(source).is_in(WAITING), np.nan, duration),
         gpus=gpus,
         pod_gpus=pod_gpus,
         needed_models=[(gpu_products.model_name(model),) if model else () for model in requested_models],
@@ -94,16 +97,33 @@ def _declared(source: tables.Table, field: str) -> jobs.Floats:
     values = source.spans_or_null(
         field, unit_s, slurm.elapsed if tables.plain(field) == "timelimit" else cell_values.span
     )
+    cells = source.emptied(field, (*MISSING, *slurm.NEVER)).frame[field]
+    source.note(values.is_null() & cells.is_not_null(), f"whose {field} is no duration, and is not used")
+    if tables.plain(field) in ("timelimit", "time_limit") and cells.str.contains(r"^[\d.]+$").any():
+        source.notes.append(
+            f"numbers in {field} were read as seconds; if they are minutes, call the column {field}_min"
+        )
     seconds = values.fill_null(float("nan")).to_numpy()
     return np.where((seconds > 0) & (seconds <= job_lists.MAX_DURATION_S), seconds, np.nan)
 
 
-def _waits(source: tables.Table) -> np.ndarray:
-    """Return which jobs were still waiting when the table was written, if it has their state."""
+def _states(source: tables.Table) -> pl.Series:
+    """Return the state of each job when the table was written, in lower case; "" if the table does not say."""
     state = next((column for column in source.frame.columns if tables.plain(column) in STATES), "")
-    if not state:
-        return np.zeros(len(source), dtype=bool)
-    return source.text(state, "").str.to_lowercase().is_in(WAITING).to_numpy()
+    return tables.whole_numbers(source.text(state, "")).str.to_lowercase() if state else pl.Series([""] * len(source))
+
+
+def _with_running(source: tables.Table, duration: jobs.Floats, times: tuple[jobs.Floats, ...]) -> jobs.Floats:
+    """Return run times in which jobs that have started and not ended run until the newest moment of the table."""
+    _, start, end = times
+    states = _states(source)
+    endless = np.isnan(duration) & np.isfinite(start) & np.isnan(end) & ~states.is_in(WAITING).to_numpy()
+    running = endless & states.is_in(RUNNING).to_numpy()
+    source.note(endless & ~running, "with a start and no end, whose GPU time is missing")
+    if running.any():
+        source.notes.append(job_lists.still_ran(int(running.sum())))
+    end = np.where(running, np.nan_to_num(times).max(), end)
+    return np.where(np.isnan(duration), end - start, duration)
 
 
 def _run_times(
@@ -142,6 +162,7 @@ def _gpus(source: tables.Table, columns: Mapping[str, str]) -> tuple[np.ndarray,
         return each * pods_of, each
     cells = source.text(columns["gpus"], "0")
     if cells.str.contains("gpu", literal=True).any():
+        slurm.note_uncounted(source, [columns["gpus"]])
         listed = np.array([tres.gpus(words).number for words in cells.to_list()], dtype=np.int64)
         if tables.plain(columns["gpus"]).endswith("gres") and "pods" in columns:  # GRES are those of each node
             listed = listed * source.integers(columns["pods"], 0, job_lists.MAX_GPUS, 1)
@@ -151,8 +172,8 @@ def _gpus(source: tables.Table, columns: Mapping[str, str]) -> tuple[np.ndarray,
 
 
 def _shares(source: tables.Table, field: str, most: int) -> jobs.Floats:
-    """Return numbers of GPUs: whole ones, or a share of one."""
-    values = source.numbers(field, 0, most, 0)
+    """Return numbers of GPUs: whole ones, or a share of one. An empty cell gives NaN."""
+    values = source.numbers(field, 0, most, float("nan"))
     odd = (values > 1) & (values % 1 > 0)
     if odd.any():
         raise source.error(int(odd.argmax()), field, "neither whole GPUs nor a share of one")
@@ -166,4 +187,6 @@ def _priority(source: tables.Table, columns: Mapping[str, str]) -> np.ndarray | 
     cells = source.text(columns["priority"], "0").str.to_lowercase()
     words = cells.replace_strict(URGENCY, default=None, return_dtype=pl.Int64)
     values = cells.cast(pl.Int64, strict=False).fill_null(words)
+    if values.null_count():
+        source.notes.append(f"priorities were not used: {columns['priority']} has other values than whole numbers")
     return None if values.null_count() else values.clip(-1_000_000_000, 1_000_000_000).to_numpy()

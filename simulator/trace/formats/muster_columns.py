@@ -74,6 +74,8 @@ def read(source: tables.Table, name: str) -> jobs.Trace:
     """
     source = source.need(REQUIRED, (*JOB_COLUMNS, *SHAPE_COLUMNS))
     shapes, shape = _shapes(source)
+    by_roles = source.frame["roles"].is_not_null() if source.has("roles") else False
+    source.note(~(source.frame["gpus"].is_not_null() | by_roles), "with an empty cell for gpus, counted without GPUs")
     tenants, tenant = source.codes("tenant", "default") if source.has("tenant") else (("default",), None)
     submit = source.since("submit_s", MAX_SUBMIT_S)
     began_s = float(source.instants("submit_s", MAX_SUBMIT_S)[0] - submit[0])

@@ -104,6 +104,7 @@ def _times(source: tables.Table) -> tuple[jobs.Floats, jobs.Floats]:
     deleted = source.numbers("deletion_time", 0, MAX_SECONDS)
     scheduled = _scheduled(source)
     started = np.where(np.isnan(scheduled), created, scheduled)
+    source.note(np.isnan(scheduled), "of pods that were never scheduled, counted as running from their creation")
     late = deleted < started
     if late.any():
         raise source.error(int(late.argmax()), "deletion_time", "the pod ends before it starts")

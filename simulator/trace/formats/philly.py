@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from simulator.trace import jobs, pods
+from simulator.trace import caveats, jobs, pods
 from simulator.trace.formats import job_lists
 
 
@@ -36,18 +36,25 @@ def read(file: str, top: list[Any], name: str, sha256: str, size: pods.PodSize =
         rows = [_row(job, now) for job in top]
         starts = [next(filter(None, (_time(each["start_time"]) for each in job["attempts"])), np.nan) for job in top]
         running = sum(_runs(job["attempts"]) for job in top)
+        gaps = [job["jobid"] for job in top if _lacks_times(job["attempts"])]
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise jobs.TraceError(f"a job has an unexpected form ({error!r})", file=file) from error
     names, tenants, submit, duration, gpus = zip(*rows, strict=True)
     listed = job_lists.JobList(
         list(names), np.array(submit), np.array(duration), np.array(gpus, dtype=np.int64), list(tenants)
     )
-    trace = job_lists.trace(name, replace(listed, start_s=np.array(starts)), size, sha256, file)
+    notes = caveats.note("job", "had attempts without a start or an end, whose GPU time is missing", gaps)
+    trace = job_lists.trace(name, replace(listed, notes=notes, start_s=np.array(starts)), size, sha256, file)
     return replace(trace, notes=(*trace.notes, job_lists.still_ran(running))) if running else trace
 
 
 def _runs(attempts: list[Any]) -> bool:
     return bool(attempts and _time(attempts[-1]["start_time"]) and not _time(attempts[-1]["end_time"]))
+
+
+def _lacks_times(attempts: list[Any]) -> bool:
+    ended = attempts[:-1] if _runs(attempts) else attempts
+    return not all(_time(attempt["start_time"]) and _time(attempt["end_time"]) for attempt in ended)
 
 
 def _row(job: Any, now: float) -> tuple[str, str, float, float, int]:

@@ -11,7 +11,8 @@ from typing import Any
 import numpy as np
 import polars as pl
 
-from simulator.trace import gpu_slices, jobs, pods, tables
+from scheduler.model import plugin_resources
+from simulator.trace import caveats, gpu_slices, jobs, pods, tables
 from simulator.trace.formats import job_lists
 
 POD_LABELS = ("exported_pod", "pod", "pod_name")
@@ -20,7 +21,10 @@ GPU_LABELS = ("gpu", "UUID", "device")
 PARTS = (("UUID",), ("Hostname", "gpu"), ("Hostname", "device"), ("container",))
 """Labels that tell the parts of a pod from each other, whichever exporter names them."""
 
-QUERY = 'sum by (namespace, pod) (kube_pod_container_resource_requests{resource="nvidia_com_gpu"})'
+RUNNING = 'and on (namespace, pod) kube_pod_status_phase{phase="Running"} == 1'
+QUERY = f'sum by (namespace, pod) (kube_pod_container_resource_requests{{resource="nvidia_com_gpu"}}) {RUNNING}'
+ANY_PHASE = f"requests of Pending and finished pods count as run time, unless the query ends with: {RUNNING}"
+WHOLE = {re.sub(r"\W", "_", resource) for resource in plugin_resources.WHOLE}
 NOTE = "metrics have no submissions: jobs count as submitted when they started"
 
 TIME, VALUE = "time", "value"
@@ -73,6 +77,8 @@ def of_table(source: tables.Table) -> dict[str, Any]:
         series = list(zip(rows, parts, strict=True))
     else:
         named = [name for name in frame.columns if LABEL.search(name)]
+        unnamed = [name for name in frame.columns if name != TIME and not LABEL.search(name)]
+        source.notes.extend(caveats.note("column", "left out: no labels in the header", unnamed))
         series = [(dict(LABEL.findall(name)), np.column_stack([times, _samples(source, name)])) for name in named]
     result = [{"metric": labels, "values": samples.tolist()} for labels, samples in series]
     return {"resultType": "matrix", "result": result}
@@ -130,7 +136,18 @@ def read(file: str, result: dict[str, Any], name: str, sha256: str, size: pods.P
     trace = job_lists.trace(name, made, size, sha256, file)
     resources = {str((each.get("metric") or {}).get("resource", "")) for each in series}
     ways = {"share" if _gpus_per_unit(each, per_gpu) < 1 else "unknown" for each in resources if SLICES.search(each)}
-    return replace(trace, notes=(*trace.notes, *(SLICE_NOTES[way] for way in sorted(ways)), NOTE))
+    return replace(
+        trace, notes=(*trace.notes, *(SLICE_NOTES[way] for way in sorted(ways)), NOTE, *_caveats(result["result"]))
+    )
+
+
+def _caveats(series: Sequence[Mapping[str, Any]]) -> list[str]:
+    labels = [each.get("metric") or {} for each in series]
+    others = {each["resource"] for each in labels if not _counts_gpus(each)} - {"cpu", "memory", "ephemeral_storage"}
+    notes = caveats.note("resource", "left out: not known to count GPUs", sorted(others))
+    if any(each.get("GPU_I_PROFILE") for each in labels):
+        notes.append("pods on MIG partitions count with the whole GPU")
+    return notes + [ANY_PHASE] * any(set(each).isdisjoint(GPU_LABELS) for each in labels)
 
 
 def _gpus_per_unit(resource: str, per_gpu: int) -> float:
@@ -142,7 +159,8 @@ def _gpus_per_unit(resource: str, per_gpu: int) -> float:
 
 def _counts_gpus(labels: Mapping[str, str]) -> bool:
     """Return whether a series is of GPUs: those of resource requests are of CPU and memory too."""
-    return "gpu" in labels.get("resource", "gpu") or "mig" in labels["resource"]
+    resource = re.sub(r"\W", "_", labels.get("resource", "gpu"))
+    return resource in WHOLE or re.search(r"(?:^|_)(?:gpu(?:_shared)?$|mig_)", resource) is not None
 
 
 def _stays(key: tuple[str, str], parts: list[np.ndarray]) -> list[tuple[str, str, float, float, float]]:

@@ -33,6 +33,8 @@ COMPONENT = re.compile(r"^(\d+)\+\d+$")
 PRIORITY_CLASSES = 32
 """More distinct priorities than this were computed from age and fair share, which a replay would change."""
 
+VARYING_PRIORITIES = "priorities were not used: they vary with age and fair share"
+
 RUNNING = ("RUNNING", "SUSPENDED")
 NEVER = ("unknown", "none", "n/a", "", "invalid", "unlimited", "partition_limit", "partition limit")
 
@@ -119,6 +121,9 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
     jobid = fields.get("jobid") or fields["jobidraw"]
     source = replace(source, frame=source.frame.with_columns(tables.whole_numbers(source.frame[jobid])))
     steps = source.frame[jobid].str.contains(r"\.").fill_null(True)
+    source.note(source.frame[jobid].is_null(), f"left out: {jobid} is empty")
+    orphans = ~source.frame[jobid].str.replace(r"\..*", "").is_in(source.frame[jobid].implode())
+    source.note(orphans.fill_null(False), "left out: steps of jobs that the file does not have")
     source = source.without(steps)
     had, asked = [tres.Gpus(0, "")] * len(source), [""] * len(source)
     for field in reversed(resources):
@@ -129,10 +134,7 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
         had = [each if each.number else before for each, before in zip(own, had, strict=True)]
         if _plain(field).startswith("req"):  # what was allocated has a model also where any would have done
             asked = [each.model or before for each, before in zip(own, asked, strict=True)]
-    cells = source.frame.select(resources).fill_null("").rows()
-    for parts, has_parts in (("partitions", tres.has_partitions), ("shards or MPS shares", tres.has_shares)):
-        if count := sum(any(map(has_parts, row)) for row in cells):
-            source.notes.append(f"{count} job{'s' * (count > 1)} had {parts} of GPUs, which are not counted")
+    note_uncounted(source, resources)
     needed = {model: _models(model, size) for model in set(asked) if model}
     running = int(_text(source, fields, "state").is_in(RUNNING).sum())
     if running:
@@ -152,6 +154,16 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
         start_s=start,
     )
     return job_lists.trace(name, _whole(listed), size, source.sha256, source.file)
+
+
+def note_uncounted(source: tables.Table, resources: list[str]) -> None:
+    """Add notes about the accelerators in these columns that are no whole GPUs."""
+    cells = [",".join(row) for row in source.frame.select(resources).fill_null("").rows()]
+    for parts, has_parts in (("partitions", tres.has_partitions), ("shards or MPS shares", tres.has_shares)):
+        if count := sum(map(has_parts, cells)):
+            source.notes.append(f"{count} job{'s' * (count > 1)} had {parts} of GPUs, which are not counted")
+    if others := sorted({name for cell in set(cells) for name in tres.OTHERS.findall(cell)}):
+        source.notes.append(f"resources that are not counted: {', '.join(others)}")
 
 
 def _models(gres_type: str, size: pods.PodSize) -> tuple[str, ...]:
@@ -255,7 +267,7 @@ def _priorities(source: tables.Table, fields: dict[str, str]) -> np.ndarray | No
     values = source.text(fields["priority"], "0").cast(pl.Float64, strict=False).fill_nan(None).fill_null(0)
     if values.n_unique() <= PRIORITY_CLASSES:
         return values.clip(0, np.iinfo(np.int32).max).cast(pl.Int64).to_numpy()
-    source.notes.append("priorities were not used: they vary with age and fair share")
+    source.notes.append(VARYING_PRIORITIES)
     return None
 
 
@@ -311,4 +323,6 @@ def _limit(source: tables.Table, fields: dict[str, str]) -> jobs.Floats | None:
 def _spans(source: tables.Table, field: str) -> jobs.Floats:
     """Return durations, NaN where a cell has none."""
     cells = source.emptied(field, NEVER).text(field, "")
-    return cell_values.spans(cells, elapsed).fill_null(float("nan")).to_numpy()
+    values = cell_values.spans(cells, elapsed)
+    source.note(values.is_null() & (cells != ""), f"whose {field} is no duration, and is not used")
+    return values.fill_null(float("nan")).to_numpy()

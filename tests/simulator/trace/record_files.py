@@ -49,7 +49,7 @@ def condition(kind: str, time: str) -> dict[str, str]:
 JOB = item(
     "Job",
     "train",
-    {"parallelism": 2, "template": {"spec": pod_spec(8)}},
+    {"parallelism": 2, "completions": 2, "template": {"spec": pod_spec(8)}},
     {"startTime": "2026-11-02T09:05:00Z", "completionTime": "2026-11-02T13:05:00Z"},
 )
 
@@ -84,3 +84,25 @@ def pod(name: str, **labels: str) -> dict[str, Any]:
     ended = [{"state": {"terminated": {"finishedAt": "2026-11-02T13:05:00Z"}}}]
     status = {"phase": "Succeeded", "startTime": "2026-11-02T09:05:00Z", "containerStatuses": ended}
     return item("Pod", name, pod_spec(8), status, labels=labels)
+
+
+def at(hour: int) -> str:
+    return f"2026-11-02T{hour:02}:00:00Z"
+
+
+def owned_by(kind: str, name: str, **more: str) -> dict[str, Any]:
+    return {"ownerReferences": [{"kind": kind, "name": name, "uid": f"{kind}/{name}", "controller": True, **more}]}
+
+
+def ran(name: str, start: int, end: int, spec: Any = None, created: int = 9, **metadata: Any) -> dict[str, Any]:
+    """Return a pod that ran between two hours, by default with eight GPUs."""
+    ended = [{"state": {"terminated": {"finishedAt": at(end)}}}]
+    status = {"phase": "Succeeded", "startTime": at(start), "containerStatuses": ended}
+    return item("Pod", name, spec or pod_spec(8), status, creationTimestamp=at(created), **metadata)
+
+
+def queued_jobs() -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
+    """Return four Jobs of an hour that queued for one node, and their pods."""
+    spec = {"template": {"spec": pod_spec(8)}}
+    owners = [item("Job", f"j{n}", spec, {"startTime": at(9), "completionTime": at(10 + n)}) for n in range(4)]
+    return owners, [ran(f"j{n}-x", 9 + n, 10 + n, **owned_by("Job", f"j{n}")) for n in range(4)]

@@ -122,7 +122,7 @@ def pods_of(*times: tuple[str, str]) -> list[dict[str, Any]]:
 
 def test_pods_that_replace_others_are_no_larger_gang(tmp_path: Path) -> None:
     retried = pods_of(("09:05", "10:05"), ("09:06", "13:05"), ("10:10", "13:05"))
-    assert facts(read(tmp_path, {"kind": "List", "items": retried})) == [("train", 0, 14_340, 16, "nlp")]
+    assert facts(read(tmp_path, {"kind": "List", "items": retried})) == [("train", 0, 14_220, 16, "nlp")]
 
 
 def test_pods_that_a_node_refused_never_ran(tmp_path: Path) -> None:

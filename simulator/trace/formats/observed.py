@@ -1,0 +1,93 @@
+"""The record of observe mode: Muster's columns, and the time in which each pod held its GPUs."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import msgspec
+import numpy as np
+import polars as pl
+
+from scheduler.model import gangs, requests
+from scheduler.observer import records
+from simulator.trace import caveats, gpu_slices, jobs, pods, tables
+from simulator.trace.dumps import gpu_requests, workload_runs
+from simulator.trace.formats import job_lists, muster_columns
+
+COLUMNS = (*muster_columns.REQUIRED, "first_start_s", "start_s", "end_s", "estimated", "pod_runs")
+
+ESTIMATED = "lost pods while the observer was down, so the run time is an estimate"
+MERGED = "had too many pods to record each, so the run time is an estimate that includes the pauses between them"
+
+_decode = msgspec.json.Decoder(list[records.PodRun]).decode
+
+
+def runs_of(table: tables.Table, row: int) -> list[records.PodRun]:
+    """Return the pod runs of a row, or raise `TraceError`."""
+    try:
+        return _decode(table.frame["pod_runs"][row] or "")
+    except msgspec.DecodeError as error:
+        raise table.error(row, "pod_runs", f"not a list of runs ({error})") from error
+
+
+def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> jobs.Trace:
+    """Make a trace in which each job has the GPU time of its pods, or raise `TraceError`."""
+    source = source.need(COLUMNS, (*records.COLUMNS, *muster_columns.SHAPE_COLUMNS))
+    known = {*muster_columns.JOB_COLUMNS, *muster_columns.SHAPE_COLUMNS}
+    plain = source.frame.select(pl.col(column) for column in source.frame.columns if column in known)
+    trace = muster_columns.read(replace(source, frame=plain), name)
+    rows = {job: row for row, job in enumerate(source.text("name"))}
+    first, start, end = (
+        source.instants(field, job_lists.MAX_SUBMIT_S, 0) for field in ("first_start_s", "start_s", "end_s")
+    )
+    estimated = source.integers("estimated", 0, 1, 0)
+    found, slices = caveats.Caveats("job"), gpu_slices.Slices(dict(size.slices))
+    shapes: dict[jobs.JobShape, int] = {}
+    ran: list[int] = []
+    duration, shape = np.zeros(len(trace)), np.zeros(len(trace), dtype=np.int32)
+    for job, own in enumerate(trace.names.tolist()):
+        row, recorded = rows[own], trace.shapes[trace.shape[job]]
+        if not (runs := runs_of(source, row)):
+            found.add(own, f"left out: {job_lists.NEVER_RAN}")
+            continue
+        ran.append(job)
+        duration[job] = _duration_s(recorded.gang, runs, (start[row] or first[row]) + trace.duration_s[job])
+        roles = tuple(
+            replace(role, request=_counted(role.request, runs[0].node, slices)) for role in recorded.gang.roles
+        )
+        shape[job] = shapes.setdefault(replace(recorded, gang=replace(recorded.gang, roles=roles)), len(shapes))
+        applies = {
+            job_lists.STILL_RAN: not end[row],
+            ESTIMATED: estimated[row],
+            MERGED: len(runs) >= records.most_runs(recorded.gang.size),
+            workload_runs.UNEVEN: abs(duration[job] - trace.duration_s[job]) > job_lists.UNEVEN_S,
+        }
+        found.add(own, *(reason for reason, is_true in applies.items() if is_true))
+        found.add(
+            own, *(gpu_requests.UNCOUNTED.format(kind) for role in roles for kind, _ in role.request.accelerators)
+        )
+    if not ran:
+        raise jobs.TraceError(
+            "no job of this record ran", file=source.file, remedy="let the observer record for longer"
+        )
+    held = replace(trace, shapes=tuple(shapes), shape=shape, duration_s=duration).take(np.array(ran), "ran")
+    return replace(held, sha256=trace.sha256, notes=(*trace.notes, *found.notes(), *slices.notes()))
+
+
+def _duration_s(gang: gangs.Gang, runs: Sequence[records.PodRun], until_s: float) -> float:
+    """Return the run time with which the whole gang has the GPU time of its pods."""
+    seconds = [max(0.0, (run.end_s or until_s) - run.start_s) for run in runs]
+    if not (gpus := jobs.gpus_of(gang)):
+        return sum(seconds) / gang.size
+    # A run records only whole GPUs.
+    parts = [role for role in gang.roles if role.request.kind is not requests.RequestKind.WHOLE]
+    part = sum(map(jobs.gpus_of_role, parts)) / max(1, sum(role.count for role in parts))
+    return sum((max(0, run.gpus) or part) * own for run, own in zip(runs, seconds, strict=True)) / gpus
+
+
+def _counted(pod: requests.PodRequest, node: str, slices: gpu_slices.Slices) -> requests.PodRequest:
+    """Return a request in which slices count as their share of a GPU, as they do in a dump."""
+    others = dict(pod.accelerators)
+    shared = others.pop(gpu_slices.SHARED, 0)
+    if pod.kind is requests.RequestKind.SHARE:
+        return pod
+    return slices.request(replace(pod, accelerators=tuple(others.items())), {"nodeName": node}, shared)
