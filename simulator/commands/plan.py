@@ -36,6 +36,7 @@ with lazy_imports.deferred():
         plan_answers,
         plan_documents,
         plan_pages,
+        purchase_limits,
         purchases,
         quota_proposals,
         searches,
@@ -270,6 +271,7 @@ class Reading:
         quotas, tenants = inputs.read_tenants(Path(quota) if quota else None, fleet)
         trace = self.trace(fleet, list(chosen("add", {})))
         inputs.refuse_without_quota(trace, quotas, tenants)
+        ignored = settings.quota_notes(Path(quota)) if quota else []
         failing = settings.broken(Path(broken)) if broken else faults.Faults()
         windows = tuple(_window(outage, fleet, trace) for outage in chosen("outages", ()))
         return cases.Case(
@@ -288,6 +290,7 @@ class Reading:
             broken=replace(failing, maintenance=(*failing.maintenance, *windows)),
             runtime=runtimes.by_name(self.given["runtime"], self.given["recorded_on"]),
             load=chosen("load", 1.0),
+            notes=(*trace.notes, *fleets.notes(fleet), *inputs.missing_gpus(trace, fleet), *ignored),
         )
 
     def trace(self, fleet: fabrics.Fabric, bought: Sequence[str] = ()) -> jobs.Trace:
@@ -362,8 +365,7 @@ class _Planner:
         self.made = [replace(case, terms=terms) for case in made]
         today = self.made[0]
         self.traces = {kind: reading.trace(today.fleet, [kind]) for kind in spec.kinds}
-        noted = ((*fleets.notes(case.fleet), *inputs.missing_gpus(case.trace, case.fleet)) for case in made)
-        self.notes = list(dict.fromkeys([*today.trace.notes, *(note for notes in noted for note in notes)]))
+        self.notes = list(dict.fromkeys(note for case in made for note in case.notes))
         console.note(self.notes)
         if goal:
             goals.check(goal, today.trace)
@@ -381,9 +383,10 @@ class _Planner:
         self._prepare()
         sentences = self._calibrate(running)
         today, spec, goal = self.made[0], self.spec, self.goal
-        shop = mixes.Shop(today, self.traces)
+        shop, others = mixes.Shop(today, self.traces), self.made[1:]
         found = self._mix(shop, goal, running) if goal and (len(spec.kinds) > 1 or spec.max_power_kw) else None
         searched = [self._machines(shop, goal, running)] if goal and spec.kinds and not found else []
+        searched += self._held_fixed(shop, goal, found, others, running) if goal and spec.kinds else []
         searched += [self._month(goal, running)] if goal and spec.growth_percent else []
         lost = any(case.broken.any or case.queue.preempt for case in self.made)
         extras = tables.Extras(goal, lost, bool(today.terms.power_kw))
@@ -468,6 +471,28 @@ class _Planner:
         growing = searches.Growing(replace(shop.today, trace=self.traces[kind]), goal, kind, today=shop.today)
         self.question = replace(self.question, grow=kind, answer=found.alone[kind], growing=growing)
         return found
+
+    def _held_fixed(
+        self,
+        shop: mixes.Shop,
+        goal: goals.Goal,
+        found: mixes.Cheapest | None,
+        others: list[cases.Case],
+        running: Running,
+    ) -> list[str]:
+        """Name the limits that decide the purchase, and say what the other cases need."""
+        alone = None if self.question.answer is None else {self.question.grow: self.question.answer}
+        bought = found.best if found else alone
+        shops = [
+            mixes.Shop(case, {kind: self.reading.trace(case.fleet, [kind]) for kind in self.traces}) for case in others
+        ]
+        with replay.progress("limits", "replays") as step:
+            search = mixes.Search(shop, goal, self.spec.max_power_kw, running[1], step)
+            return [
+                *purchase_limits.of_quotas(search, bought),
+                *purchase_limits.of_power(search, bought),
+                *purchase_limits.of_cases(search, shops),
+            ]
 
     def _month(self, goal: goals.Goal, running: Running) -> str:
         """Find the month in which growing demand misses the goal."""

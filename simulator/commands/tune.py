@@ -18,7 +18,6 @@ with lazy_imports.deferred():
     from scheduler.service import config
     from simulator import scenario, whole_files, workers
     from simulator.commands import replay, slow_paths
-    from simulator.fleet import fleets
     from simulator.planning import cases, goals, plan_answers, plan_documents, tunings
     from simulator.report import sheet, units
 
@@ -91,7 +90,7 @@ def command(
         trace=trace, fleet=fleet, **{name: given[name] for name in ("quota", "queue", "policy", "preempt")}
     )
     case = plan.Reading(spec, given).case("today", spec)
-    console.note([*case.trace.notes, *fleets.notes(case.fleet), *inputs.missing_gpus(case.trace, case.fleet)])
+    console.note(case.notes)
     live = config.Config(queue=given["queue"], patience_s=given["patience"])
     case = tunings.as_live(case, live.patience, given["least_bandwidth"])
     goals.check(goals.Goal(measure, 0.0, words), case.trace)

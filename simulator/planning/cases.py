@@ -40,6 +40,8 @@ class Case:
         Speeds, prices and power of the machine models.
     knows_mix : bool
         Whether a policy without expected pods is given those of the trace; in a live scheduler it is not.
+    notes : tuple of str
+        What the readers of its files left out or estimated.
     """
 
     name: str
@@ -52,10 +54,11 @@ class Case:
     load: float = 1.0
     terms: machine_terms.Terms = machine_terms.Terms()
     knows_mix: bool = True
+    notes: tuple[str, ...] = ()
 
     def demand(self, seed: int) -> jobs.Trace:
         """Return the jobs of a seed: as recorded for seed 0, else with resampled weeks."""
-        return demands.scaled(demands.resampled(self.trace, seed), self.load, seed)
+        return demands.varied(self.trace, seed, self.load)
 
 
 @dataclass(frozen=True, slots=True, eq=False)

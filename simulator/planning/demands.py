@@ -5,8 +5,11 @@ import hashlib
 from dataclasses import replace
 
 import numpy as np
+from numpy.typing import NDArray
 
 from simulator.trace import jobs, pods
+
+Mask = NDArray[np.bool_]
 
 DAY_S = 86_400.0
 WEEK_S = 7 * DAY_S
@@ -32,8 +35,36 @@ def date(trace: jobs.Trace, time_s: float) -> datetime.datetime | None:
 
 def block_s(trace: jobs.Trace) -> float:
     """Return the length of the parts that are drawn: weeks, days where the trace is short, 0 where nothing can be drawn."""
-    span = _span_s(trace)
+    return _block_s(trace.submit_s[~standing(trace)])
+
+
+def _block_s(submit_s: jobs.Floats) -> float:
+    span = submit_s[-1] - submit_s[0] if len(submit_s) else 0.0
     return next((length for length in (WEEK_S, DAY_S) if span >= LEAST_BLOCKS * length), 0.0)
+
+
+def standing(trace: jobs.Trace) -> Mask:
+    """Return which jobs are the standing load: they were running when the record began, and are no arrivals of a week.
+
+    A file does not say when its record began, but no job in it ended before. An export either gives the jobs that were
+    running its own first moment, or lists them with their earlier submissions. So the standing load is an unusual number
+    of jobs at the first moment, and all up to the last long job that precedes every end. Early jobs that outlast the
+    record belong to it too, because a dump may also have an old pod that has finished.
+    """
+    submit, span = trace.submit_s, _span_s(trace)
+    if span < LEAST_BLOCKS * DAY_S:
+        return np.zeros(len(trace), dtype=np.bool_)
+    end = _ends(trace)
+    at_once = np.unique(submit, return_counts=True)[1]
+    before = submit[(submit < end.min()) & (end - submit >= DAY_S)]
+    began = before.max(initial=submit[0] if at_once[0] > np.median(at_once) else -np.inf)
+    found: Mask = (submit <= began) | ((submit < submit[0] + min(WEEK_S, span / 4)) & (end >= submit[-1]))
+    return ~found if found.all() else found
+
+
+def _ends(trace: jobs.Trace) -> jobs.Floats:
+    waits = 0.0 if trace.recorded_wait_s is None else np.nan_to_num(trace.recorded_wait_s)
+    return trace.submit_s + waits + trace.duration_s
 
 
 def lead_in(trace: jobs.Trace) -> tuple[int, float]:
@@ -41,24 +72,36 @@ def lead_in(trace: jobs.Trace) -> tuple[int, float]:
 
     An export of a period also lists the older jobs that still ran then, but not the others of their time.
     """
-    waits = 0.0 if trace.recorded_wait_s is None else np.nan_to_num(trace.recorded_wait_s)
-    first_end = float((trace.submit_s + waits + trace.duration_s).min())
+    first_end = float(_ends(trace).min())
     early = int(np.searchsorted(trace.submit_s, first_end))
     length, span = first_end - float(trace.submit_s[0]), _span_s(trace)
     is_thin = max(DAY_S, NOTICEABLE * span) < length < span and early / len(trace) < THIN * length / span
     return (early, length) if is_thin else (0, 0.0)
 
 
+def varied(trace: jobs.Trace, seed: int, factor: float) -> jobs.Trace:
+    """Return the trace `resampled` and then `scaled`, with the same standing load for every seed."""
+    return _scaled(*_resampled(trace, seed), factor, seed) if seed or factor != 1 else trace
+
+
 def resampled(trace: jobs.Trace, seed: int) -> jobs.Trace:
     """Return a trace of the same length whose weeks are drawn from those of the trace; seed 0 gives the trace itself.
 
     Weeks stay whole, so that nights and busy afternoons stay where they are. The last week is drawn like any other; the days
-    that it lacks stay as recorded. So every job comes once on average.
+    that it lacks stay as recorded. So every job comes once on average. The standing load stays as it is.
     """
-    length = block_s(trace)
+    return _resampled(trace, seed)[0]
+
+
+def _resampled(trace: jobs.Trace, seed: int) -> tuple[jobs.Trace, Mask]:
+    """Return the drawn trace, and which of its jobs are the standing load."""
+    stays = standing(trace)
+    arrivals = np.flatnonzero(~stays)
+    length = _block_s(trace.submit_s[arrivals])
     if not seed or not length:
-        return trace
-    week, within = np.divmod(trace.submit_s - trace.submit_s[0], length)
+        return trace, stays
+    began = trace.submit_s[arrivals[0]]
+    week, within = np.divmod(trace.submit_s[arrivals] - began, length)
     last = int(week[-1])
     edges = np.searchsorted(week, np.arange(last + 2))
     # Consecutive seeds take turns through one order of the weeks, so that a few draws have the right mean together.
@@ -76,8 +119,12 @@ def resampled(trace: jobs.Trace, seed: int) -> jobs.Trace:
         copy.append(np.full(len(own), position))
     taken, positions = np.concatenate(rows), np.concatenate(copy)
     if not len(taken):
-        return trace
-    return _taken(trace, taken, trace.submit_s[0] + positions * length + within[taken], positions, f"weeks {seed}")
+        return trace, stays
+    fixed = np.flatnonzero(stays)
+    every = np.concatenate([fixed, arrivals[taken]])
+    submit = np.concatenate([trace.submit_s[fixed], began + positions * length + within[taken]])
+    made = _taken(trace, every, submit, np.concatenate([np.zeros_like(fixed), positions]), f"weeks {seed}")
+    return made, stays[every][np.argsort(submit, kind="stable")]
 
 
 def scaled(trace: jobs.Trace, factor: float, seed: int = 0) -> jobs.Trace:
@@ -88,18 +135,34 @@ def scaled(trace: jobs.Trace, factor: float, seed: int = 0) -> jobs.Trace:
     ValueError
         The factor is no positive number.
     """
+    return _scaled(trace, standing(trace), factor, seed)
+
+
+def _scaled(trace: jobs.Trace, stays: Mask, factor: float, seed: int) -> jobs.Trace:
     if not 0 < factor < 100:
         raise ValueError(f"load must be a number above 0 and below 100, got {factor}")
     if factor == 1:
         return trace
     random = np.random.default_rng(seed)
-    order = random.permutation(len(trace))
-    wanted = max(1, round(factor * len(trace)))
-    rows = np.concatenate([order] * (wanted // len(trace)) + [order[: wanted % len(trace)]])
-    copy = np.arange(wanted) // len(trace)
+    order = random.permutation(np.flatnonzero(~stays))
+    wanted = max(1, round(factor * len(order)))
+    rows: np.ndarray = np.resize(order, wanted)
+    copy: np.ndarray = np.arange(wanted) // len(order)
     shifted = trace.submit_s[rows] + np.where(copy > 0, random.uniform(-JITTER_S, JITTER_S, wanted), 0.0)
-    first, last = float(trace.submit_s[0]), float(trace.submit_s[-1])
-    return _taken(trace, rows, np.clip(shifted, first, last), copy, f"load {factor!r} {seed}")
+    submit = np.clip(shifted, trace.submit_s[0], trace.submit_s[-1])
+    if stays.any():
+        fixed = _scaled_standing(trace, stays, factor)
+        rows, submit = np.concatenate([fixed, rows]), np.concatenate([trace.submit_s[fixed], submit])
+        copy = np.concatenate([np.arange(len(fixed)) // stays.sum(), copy])
+    return _taken(trace, rows, submit, copy, f"load {factor!r} {seed}")
+
+
+def _scaled_standing(trace: jobs.Trace, stays: Mask, factor: float) -> np.ndarray:
+    """Return standing jobs with about `factor` times their GPU time. No seed chooses them: one may outweigh a week."""
+    order = np.random.default_rng(0).permutation(np.flatnonzero(stays))
+    work = np.append(0.0, np.cumsum((trace.gpus() * trace.duration_s)[order]))
+    whole, part = divmod(factor, 1)
+    return np.resize(order, int(whole) * len(order) + int(np.abs(work - part * work[-1]).argmin()))
 
 
 def cut(trace: jobs.Trace, gpus: int) -> jobs.Trace:

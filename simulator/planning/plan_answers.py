@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from simulator import faults
 from simulator.collectives import runtimes
-from simulator.planning import cases, demands, goals, machine_terms, mixes, plan_documents, tables
+from simulator.planning import cases, demands, goals, machine_terms, mixes, plan_documents, purchase_limits, tables
 from simulator.report import units
 from simulator.trace import jobs, summary
 
@@ -146,11 +146,37 @@ def of_replays(case: cases.Case) -> list[str]:
     said = [f"{summary.declarations(case.trace)}."]
     if not case.trace.has_eligible_times:
         said.append("Every job could start when it was submitted: the trace names no dependencies or holds.")
-    said += [*_lead_in(case.trace), *_insisting(case.trace), *_pod_sizes(case), _run_times(case)]
+    said += [
+        *_standing(case.trace),
+        *_lead_in(case.trace),
+        *_insisting(case.trace),
+        *_pod_sizes(case),
+        _run_times(case),
+    ]
     said.append("The cluster is empty at first, and demand does not react to waits.")
     if case.knows_mix and not case.policy.spec.expected:
         said.append("The policy knows the mix of pod sizes; muster-sim policy expect gives it to a live scheduler.")
     return said
+
+
+def _standing(trace: jobs.Trace) -> Iterator[str]:
+    if (stays := demands.standing(trace)).any():
+        hours = float((trace.gpus() * trace.duration_s)[stays].sum()) / cases.HOUR_S
+        yield (
+            f"The standing load, taken to be running when the record began, is {units.counted(int(stays.sum()), 'job')}"
+            f" with {tables.amount(hours)} GPU-hours ({units.listing(trace.names[stays].tolist(), 3)})."
+            " It is the same in every redrawn demand, and grows in proportion to the demand."
+        )
+
+
+def _held_fixed(today: cases.Case, spec: plan_documents.PlanSpec) -> Iterator[str]:
+    changes = spec.kinds or spec.growth_percent or any(case.add or case.load or case.fleet for case in spec.cases)
+    if changes and purchase_limits.has_quotas(today):
+        yield "Quotas stay as they are when machines or jobs are added; only percentages follow the fleet."
+    if limited := [each.name for each in today.queue.tenants if each.times.limit_s or each.times.soft_limit_s]:
+        yield f"The time limits of {units.listing(limited)} apply, and may cut jobs short."
+    if spec.growth_percent and (spec.kinds or spec.cases):
+        yield "The month in which the goal is missed is that of today's case, without any purchase."
 
 
 def _lead_in(trace: jobs.Trace) -> Iterator[str]:
@@ -158,8 +184,7 @@ def _lead_in(trace: jobs.Trace) -> Iterator[str]:
     if early:
         yield (
             f"The first {units.duration(length)} count as demand, but have only {units.counted(early, 'job')} and no end of one."
-            " If the export began later, utilisation and redrawn demands are too low, and a used GPU-hour is too expensive:"
-            " remove the jobs that were submitted before it began."
+            " If the export began later, utilisation is too low, and a used GPU-hour is too expensive."
         )
 
 
@@ -190,6 +215,7 @@ def assumptions(made: Sequence[cases.Case], spec: plan_documents.PlanSpec) -> li
     if spec.growth_percent or any(case.load != 1 for case in made):
         months = " Month 0 has the demand of the trace as a whole." if spec.growth_percent else ""
         said.append(f"More demand means more jobs like the recorded ones, at the same hours.{months}")
+    said += _held_fixed(today, spec)
     if not today.broken.any:
         said.append("Today no node fails or is under maintenance.")
     models = list(dict.fromkeys(model for case in made for model in machine_terms.models(case.fleet)))

@@ -14,6 +14,7 @@ from simulator.fleet import fleets
 from simulator.planning import cases, goals, machine_terms, mixes, plan_documents
 from tests.simulator import command_line
 from tests.simulator.planning.small_fleet import FLEET
+from tests.simulator.trace import record_files
 
 HEADER = "name,submit_s,duration_s,gpus,tenant\n"
 FOUR = HEADER + "a,0,3600,8,x\nb,0,3600,8,x\nc,0,3600,8,y\nd,0,3600,8,y\n"
@@ -275,3 +276,51 @@ def test_the_engine_is_announced_with_its_reason(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(cases, "FAST_JOBS", 1)
     _, _, err = command_line.call("plan", "jobs.csv", "--fleet", "fleet.yaml", "--workers", 1)
     assert "note: today: compiled code can't replay this (job small-pods: a node can hold several pods" in err
+
+
+GROW = ("--grow", "hgx-h100", "--goal")
+
+
+def test_the_pending_time_of_jobs_buys_no_machines() -> None:
+    owners, pods = record_files.queued_jobs()
+    got = plan(json.dumps({"items": owners + pods}), 1, *GROW, "wait max < 90min")
+    assert "wait max < 90min: 1 more hgx-h100" in got["answers"] and got["today"]["GPU-hours"] == 32
+
+
+@pytest.mark.slow
+@pytest.mark.regression
+def test_the_standing_load_is_in_every_draw_and_named() -> None:
+    rows = [f"serve-{n},0,2419200,8,x\n" for n in range(4)]
+    rows += [f"day-{day},{day * 86_400 + 32_400},14400,8,x\n" for day in range(28)]
+    got = plan(HEADER + "".join(rows), 5, *GROW, "wait max < 1h", "--draws", 2)
+    assert got["answers"][0].endswith("enough for 2 of 2 redrawn demands, which need 0")
+    assert [draw["GPU-hours"] for draw in got["cases"]["today"]["draws"]] == [22_400] * 2
+    assert "when the record began, is 4 jobs" in str(got["assumptions"])
+
+
+TENANT = "apiVersion: muster.dev/v1alpha1\nkind: Tenant\nmetadata: {name: x}\nspec: {quotas: [{nominal: 8, borrowingLimit: 0}]}"
+
+
+@pytest.mark.parametrize(
+    "quotas", [QUOTAS.format("{name: x, nominal: 8}, {name: y, nominal: 8}"), TENANT], ids=["file", "object"]
+)
+def test_a_purchase_names_the_quota_that_limits_it(quotas: str) -> None:
+    Path("now.yaml").write_text(quotas)
+    got = plan(FOUR.replace("c,0,3600,8,y", "c,0,3600,8,x"), 2, "--quota", "now.yaml", *GROW, "wait max < 30min")
+    answer, limit = got["answers"]
+    assert "no number" in answer and "tenant x may use 8 GPUs and would use 24" in limit and "tenant y" not in limit
+    assert limit.endswith("If they grow, the goal needs 2 more hgx-h100.")
+
+
+def test_a_purchase_names_the_power_that_limits_it() -> None:
+    got = plan(FOUR, 2, "--power", "hgx-h100=10", "--max-power", 15, *GROW, "wait max < 30min")
+    assert got["answers"][1].endswith("Without it, the goal needs 2 more hgx-h100, with 20 kW.")
+
+
+def test_a_purchase_says_what_the_other_cases_need() -> None:
+    others = ("--load", 1, "--load", 2, "--outage", "rack-0@1h+2h")
+    got = plan(HEADER + "a,0,14400,8,x\nb,0,14400,8,x\n", 2, *others, *GROW, "completion max < 6h")
+    assert got["answers"][:2] == [
+        "completion max < 6h: 0 more hgx-h100",
+        'This purchase answers for today only. The case "load 2" needs 2 more hgx-h100; "without rack-0" needs 1 more hgx-h100.',
+    ]

@@ -1,0 +1,74 @@
+"""What a purchase answer holds fixed, and what the answer would be otherwise. Only the recorded demand is replayed."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from scheduler.gang.tenants import cluster_models, tenant_trees
+from simulator.planning import cases, mixes
+from simulator.report import units
+
+
+def of_quotas(search: mixes.Search, bought: mixes.Purchase | None) -> Iterator[str]:
+    """Name the quotas without which a smaller purchase than `bought` would meet the goal."""
+    shop, queue = search.shop, search.shop.today.queue
+    if not has_quotas(shop.today) or (bought is not None and not any(bought.values())):
+        return
+    unlimited = replace(queue, quotas=(), tenants=tuple(replace(tenant, quotas=()) for tenant in queue.tenants))
+    free = replace(shop, today=replace(shop.today, queue=unlimited))
+    best = _best(search, free)
+    if best is None or (bought is not None and shop.cost(best) >= shop.cost(bought)):
+        return
+    ready = cases.Ready(free.case(best))
+    if (result := ready.run(0, search.stopped)) is not None:
+        tree = tenant_trees.resolve(queue.quotas, queue.tenants, cluster_models.of(ready.scored.topology))
+        exceeded = units.listing(list(_exceeded(tree, result))) or "the tenants' guarantees and lending limits"
+        yield f"The quotas were held fixed, and limit this answer: {exceeded}. If they grow, the goal needs {_words(best)}."
+
+
+def of_power(search: mixes.Search, bought: mixes.Purchase | None) -> Iterator[str]:
+    """Name the power limit if no purchase within it is enough, but a larger one is."""
+    if bought is None and search.max_power_kw and (best := _best(replace(search, max_power_kw=0.0), search.shop)):
+        needed = f"{_words(best)}, with {search.shop.power_kw(best):g} kW"
+        yield f"The limit of {search.max_power_kw:g} kW was held fixed. Without it, the goal needs {needed}."
+
+
+def of_cases(search: mixes.Search, others: Sequence[mixes.Shop]) -> Iterator[str]:
+    """Say what the goal needs in each further case."""
+    needs = []
+    for shop in others:
+        best = _best(search, shop)
+        fixed = " under its quotas" if best is None and has_quotas(shop.today) else ""
+        needs.append(f'"{shop.today.name}" needs {_words(best)}{fixed}')
+    if needs:
+        yield f"This purchase answers for today only. The case {'; '.join(needs)}."
+
+
+def has_quotas(case: cases.Case) -> bool:
+    return bool(case.queue.quotas) or any(tenant.quotas for tenant in case.queue.tenants)
+
+
+def _best(search: mixes.Search, shop: mixes.Shop) -> mixes.Purchase | None:
+    return mixes.Search(shop, search.goal, search.max_power_kw, search.stopped, search.progress).run().best
+
+
+def _words(bought: mixes.Purchase | None) -> str:
+    if bought is None:
+        return "more than any purchase that was tried"
+    return " and ".join(f"{count} more {kind}" for kind, count in bought.items()) or "no more machines"
+
+
+def _exceeded(tree: tenant_trees.Tree, result: cases.Result) -> Iterator[str]:
+    """Yield the ceilings that are below their tenant's peak use in a replay without quotas."""
+    trace = result.trace
+    for name, node in sorted(tree.nodes.items(), key=lambda each: (each[1].has_children, each[0])):
+        below = np.array([name in tree[tenant].path for tenant in trace.tenants])
+        own = below[trace.tenant] & np.isfinite(result.start_s)
+        steps = np.concatenate([-trace.gpus()[own], trace.gpus()[own]])
+        order = np.argsort(np.concatenate([result.end_s[own], result.start_s[own]]), kind="stable")
+        peak = round(float(np.cumsum(steps[order]).max(initial=0)), 3)
+        for model in node.bounded:
+            if (ceiling := node.limit(model).ceiling / 1000) < peak:
+                who = "all tenants together" if name == tenant_trees.FILE else f"tenant {name}"
+                yield f"{who} may use {ceiling:g} {model or 'GPUs'} and would use {peak:g}"
