@@ -21,6 +21,8 @@ KINDS = ("Job", "JobSet", "Pod", "Workload")
 NAMESAKES = ("batch.volcano.sh/", "scheduling.k8s.io/")
 """API groups that have another kind called Job or Workload."""
 
+MAX_GPUS = 10_000_000
+
 SUPPORTING = ("Node", "ResourceSlice", *gpu_requests.KINDS)
 COMMAND = "kubectl get jobs,jobsets,pods --all-namespaces -o json"
 
@@ -79,6 +81,9 @@ def check_spelling(file: str, kind: str, known: Iterable[str]) -> None:
 
 
 def _trace(name: str, ran: list[Workload], sha256: str, size: pods.PodSize, notes: list[str]) -> jobs.Trace:
+    for each in ran:
+        if sum(map(jobs.gpus_of_role, each.roles)) > MAX_GPUS:
+            raise ValueError(f"{each.name} requests more than {MAX_GPUS} GPUs")
     first = min(each.submit_s for each in ran)
     shapes = [shape(each.roles, size) for each in ran]
     distinct = {made: number for number, made in enumerate(dict.fromkeys(shapes))}
