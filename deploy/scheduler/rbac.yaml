@@ -31,6 +31,11 @@ rules:
   - apiGroups: [resource.k8s.io]
     resources: [resourceslices, deviceclasses, resourceclaimtemplates, devicetaintrules]
     verbs: [list, watch]
+  # Whether cluster-autoscaler runs.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [cluster-autoscaler-status]
+    verbs: [get]
   # Where the volumes of pods can be used, how many a node can attach, and how much room their drivers have.
   - apiGroups: [""]
     resources: [persistentvolumeclaims, persistentvolumes]

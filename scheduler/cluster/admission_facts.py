@@ -1,4 +1,4 @@
-"""Facts that decide how pods are admitted, and that no watch reports."""
+"""Facts that decide how pods are admitted and get nodes, and that no watch reports."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -20,12 +20,15 @@ class AdmissionFacts:
         Whether the API server was found to run the ExtendedResourceToleration admission plugin.
     unmade : dict of key to str
         The API server's error for each claim template that the leader failed to create.
+    autoscaler : str
+        The name of the cluster's node autoscaler, or "" if none is known.
     """
 
     with_quota: frozenset[str] = frozenset()
     tenant_namespaces: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     adds_tolerations: bool = False
     unmade: dict[mirror.Key, str] = field(default_factory=dict)
+    autoscaler: str = ""
 
     def set_tenants(self, with_quota: Iterable[str], namespaces: Mapping[str, tuple[str, ...]]) -> bool:
         """Store the tenants and their permitted namespaces, and return whether they changed."""
@@ -35,6 +38,9 @@ class AdmissionFacts:
 
     def set_adds_tolerations(self, enabled: bool) -> None:
         self.adds_tolerations = enabled
+
+    def set_autoscaler(self, name: str) -> None:
+        self.autoscaler = name
 
     def set_template_error(self, key: mirror.Key, why: str) -> None:
         self.unmade[key] = why

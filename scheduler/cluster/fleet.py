@@ -524,6 +524,12 @@ class Fleet:
         """Return whether a node label names a level, as of the last compilation."""
         return label == levels.HOSTNAME or label in levels.spellings(self._places.named)
 
+    @property
+    def level_labels(self) -> tuple[str, ...]:
+        """Return the labels that are levels as soon as a node has them, as of the last compilation."""
+        paths, ordered = self._places.read_by or (self.options.paths, ())
+        return *paths.levels, *ordered, levels.CLIQUE, levels.NODE_POOL
+
     def node(self, name: str) -> nodes.Node | None:
         return self._facts.nodes.get(name)
 

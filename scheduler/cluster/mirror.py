@@ -143,7 +143,7 @@ class Mirror:
     _missing: dict[tuple[str, Key], asyncio.TimerHandle] = field(default_factory=dict)
     _synced: set[str] = field(default_factory=set)
     _all: asyncio.Event = field(default_factory=asyncio.Event)
-    _versions: served_versions.ServedVersions = field(init=False)
+    versions: served_versions.ServedVersions = field(init=False)
     _burst: bursts.Burst = field(default_factory=bursts.Burst)
     _newcomers: bursts.Newcomers = field(default_factory=bursts.Newcomers)
     _advancing: set[str] = field(default_factory=set, init=False)
@@ -151,7 +151,7 @@ class Mirror:
     _breaks: Counter[str] = field(default_factory=Counter, init=False)
 
     def __post_init__(self) -> None:
-        self._versions = served_versions.ServedVersions(self.api, self.versions_s)
+        self.versions = served_versions.ServedVersions(self.api, self.versions_s)
 
     def __getitem__(self, kind: str) -> Mapping[Key, Any]:
         return self._stores.setdefault(kind, {})
@@ -217,7 +217,7 @@ class Mirror:
             self._missing[name, key] = running.call_at(timer.when(), self._drop, kinds[name], key)
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._versions.run(), name="watch API versions")
+                group.create_task(self.versions.run(), name="watch API versions")
                 for kind in self.kinds:
                     group.create_task(self._follow(kind), name=f"watch {kind.name}")
         finally:
@@ -252,12 +252,12 @@ class Mirror:
                     self._positions.pop(kind.name, None)
                     self._replace(kind, {})
                 self._note_synced(kind)
-            await self._versions.wait(self.absent_s)
+            await self.versions.wait(self.absent_s)
 
     def _may_have(self, kind: Kind) -> bool:
         """Return whether API discovery suggests that the server may serve a version of this kind."""
         versions = map(_version, kind.paths)
-        return kind.required or self._versions.may_have(versions)
+        return kind.required or self.versions.may_have(versions)
 
     async def _watched(self, kind: Kind) -> bool:
         """Watch a kind's first served API version and return True once it is no longer served. False if none can be watched."""

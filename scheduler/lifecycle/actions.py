@@ -5,14 +5,15 @@ after a `Decide` the step can read the decision machine's new state. Call one st
 """
 
 import enum
-from collections.abc import Generator, Sequence
-from dataclasses import dataclass
+from collections.abc import Generator, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import TypeVar
 
 from scheduler.gang import effects, events
 from scheduler.lifecycle.reports import Report
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model.causes import Cause
+from scheduler.objects.node_selection import Terms
 from scheduler.objects.pods import Pod
 from scheduler.workloads import observed_gangs, plans
 
@@ -173,6 +174,14 @@ class AnnotateTerms:
     terms: str
 
 
+@dataclass(slots=True)
+class Annotate:
+    """Add annotations to a pod."""
+
+    pod: Pod
+    annotations: Mapping[str, str]
+
+
 class Condition(enum.Enum):
     """The variants of the PodScheduled condition that Muster writes on pods."""
 
@@ -185,12 +194,16 @@ class Condition(enum.Enum):
 
 @dataclass(slots=True)
 class SetCondition:
-    """Set the PodScheduled condition of pods. The message comes from `detail` or `cause`."""
+    """Set the PodScheduled condition of pods. The message comes from `detail` or `cause`.
+
+    `hints` has, by UID, the preferred node affinity that shows autoscalers where each pod needs a node.
+    """
 
     pods: Sequence[Pod]
     condition: Condition
     detail: str = ""
     cause: Cause | None = None
+    hints: Mapping[str, Terms] = field(default_factory=dict)
 
 
 Action = (
@@ -211,6 +224,7 @@ Action = (
     | Ungate
     | Unplan
     | AnnotateTerms
+    | Annotate
     | SetCondition
 )
 

@@ -4,15 +4,21 @@ cluster-autoscaler and Karpenter add nodes for pods whose condition PodScheduled
 the condition only, and kube-scheduler does not evaluate gated pods: so Muster writes it, and the pods keep their gate.
 """
 
-from scheduler.lifecycle import patience
-from scheduler.lifecycle.actions import Condition, SetCondition, Step, WakeAt
+import math
+from collections.abc import Mapping
+
+from scheduler.lifecycle import patience, scale_ups
+from scheduler.lifecycle.actions import Condition, Requeue, SetCondition, Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import self_affinity
-from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.reports import Report, Topic
+from scheduler.lifecycle.tracked_gangs import State, TrackedGang
 from scheduler.lifecycle.views.binding import scheduler_signs
+from scheduler.lifecycle.views.capacity import node_demand, scale_up_hints
 from scheduler.lifecycle.views.planning import occupied_devices, other_devices
-from scheduler.model import names
-from scheduler.objects import pods
+from scheduler.model import gangs, names, reasons
+from scheduler.objects import node_selection, pods
+from scheduler.workloads import well_known
 
 SHOW_S = 30.0
 """How long a gang waits before its pods are marked unschedulable. Shorter waits usually end when another gang finishes."""
@@ -22,6 +28,30 @@ RENEW_S = 0.5
 
 A standalone pod's changed reason is written sooner, because it has no GangPlacement status to show it.
 """
+
+
+def note_refusal(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection, now: float) -> None:
+    """Start or end the gang's request for nodes, depending on why the decision machine has not placed it."""
+    asked = gang.workload.gang
+    if ahead := ctx.registry.gangs.get(rejection.fact("Behind", "gang")):  # with enough nodes, both would start
+        helps = ahead.lacks_nodes_since is not None and _is_within_quota(ctx, gang)
+    else:
+        helps = node_demand.would_end(rejection, ctx.compiled.topology.tree, asked, ctx.cache.live.level_labels)
+    gang.refused(helps, now)
+    gang.scale_up.expected = helps and _expects_nodes(ctx, gang)
+
+
+def _is_within_quota(ctx: Context, gang: TrackedGang) -> bool:
+    asked = gang.workload.gang
+    return asked is None or ctx.machine.ledger.allows(gangs.first(asked, asked.minimum))
+
+
+def _expects_nodes(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether the gang has pods that request nodes, in a cluster that has an autoscaler or no devices at all."""
+    if gang.reserver or gang.invalid:
+        return False
+    at_zero = not (ctx.compiled.topology.gpus.any() or ctx.machine.snapshot.accelerators_free or ctx.compiled.rejected)
+    return bool(ctx.cache.admission.autoscaler or at_zero) and not self_affinity.is_beside_volumes(gang.workload)
 
 
 def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
@@ -39,16 +69,58 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
         yield from _show(ctx, gang, [pod for pod in gated if pod.uid in planned], since, now)
     # For a pod confined to its peers' volumes, an autoscaler would add any node, which the peers then could not use.
     if gang.lacks_nodes_since is not None and not self_affinity.is_beside_volumes(gang.workload):
-        yield from _show(ctx, gang, unplanned, gang.lacks_nodes_since, now)
-    elif marked := [pod for pod in unplanned if pod.unbound]:
+        since = gang.lacks_nodes_since
+        if unplanned and now < since + SHOW_S:
+            yield WakeAt(gang, since + SHOW_S)  # also if a previous leader has marked the pods
+        elif unplanned:
+            yield from _follow(ctx, gang, len(unplanned), now)
+        if gang.scale_up.held is None and not gang.scale_up.over_quota:
+            yield from _show(ctx, gang, unplanned, since, now)
+            return
+    if marked := [pod for pod in unplanned if pod.unbound]:
         yield SetCondition(marked, Condition.GATED)
+
+
+def _follow(ctx: Context, gang: TrackedGang, pending: int, now: float) -> Step[None]:
+    """Check the progress of the gang's request for nodes, and report when it stalls, is paused or resumes."""
+    asked, autoscaled, before = gang.workload.gang, bool(ctx.cache.admission.autoscaler), gang.scale_up.reported
+    is_rejected = gang.state is State.REJECTED  # outside the queue, nothing wakes it when capacity or quota is freed
+    if is_rejected and not _is_within_quota(ctx, gang):
+        gang.scale_up, next_at = scale_ups.ScaleUp(over_quota=True), now + patience.RENEW_S
+    else:
+        # A standalone pod takes the first node that suits it, and so leaves none empty.
+        supply = node_demand.supply(ctx.machine, asked) if asked and not gang.lone else node_demand.Supply()
+        gang.scale_up.over_quota = False
+        next_at = gang.scale_up.advance(supply, pending, autoscaled, ctx.patience.scale_up_s, now)
+        if is_rejected and supply.nodes and next_at < math.inf:
+            next_at = min(next_at, now + patience.RENEW_S)
+    gang.scale_up.expected = _expects_nodes(ctx, gang)
+    yield WakeAt(gang, next_at)
+    if gang.invalid or before == gang.scale_up.reported:
+        return
+    if is_rejected:
+        gang.reopen()
+        yield Requeue(gang)
+    elif gang.plan is None:
+        yield Report(gang, Topic.STILL_WAITING)
+    elif refusal := gang.status.about.refusal:
+        yield Report(gang, Topic.WAITING, rejection=refusal)
+
+
+def _hints(ctx: Context, gang: TrackedGang) -> Mapping[str, node_selection.Terms]:
+    """Choose where the gang's pods request their nodes. Pods that are not in the result keep their hints."""
+    if ctx.cache.admission.autoscaler != well_known.KARPENTER or gang.lone or gang.scale_up.settles:
+        return {}
+    hints, gang.scale_up.domains = scale_up_hints.choose(ctx, gang)
+    return hints
 
 
 def _show(ctx: Context, gang: TrackedGang, gated: list[pods.Pod], since: float, now: float) -> Step[None]:
     """Mark `gated` pods unschedulable once they have waited long enough after `since`, or schedule a wake-up for then."""
     alone = len(ctx.members(gang.key)) == 1 and not gang.workload.missing
     text = scheduler_signs.no_nodes(gang.status.message, alone)
-    stale = [pod for pod in gated if pod.unbound != text]
+    hints = _hints(ctx, gang) if gated and now >= since + SHOW_S else {}
+    stale = [pod for pod in gated if pod.unbound != text or hints.get(pod.uid, pod.hints) != pod.hints]
     show_at = max(since + SHOW_S, gang.status.retry_at + patience.BEHIND_S)
     if all(pod.unbound for pod in stale):
         news = gang.lone and gang.status.about.reason is not gang.status.conditions_reason
@@ -56,6 +128,6 @@ def _show(ctx: Context, gang: TrackedGang, gated: list[pods.Pod], since: float, 
         show_at = max(show_at, gang.status.conditions_at + pause_s)
     if stale and now >= show_at:
         gang.status.conditions_at, gang.status.conditions_reason = now, gang.status.about.reason
-        yield SetCondition(stale, Condition.NO_NODE if alone else Condition.NO_NODES, gang.status.message)
+        yield SetCondition(stale, Condition.NO_NODE if alone else Condition.NO_NODES, gang.status.message, hints=hints)
     elif stale:
         yield WakeAt(gang, show_at)

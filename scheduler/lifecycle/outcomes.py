@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from scheduler.cluster import shared_claims
 from scheduler.gang import effects, events, preemptible_gangs
-from scheduler.lifecycle import gang_phases, transitions
+from scheduler.lifecycle import gang_phases, node_shortages, transitions
 from scheduler.lifecycle.actions import (
     Decide,
     EvictGang,
@@ -21,7 +21,6 @@ from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import held_devices
 from scheduler.lifecycle.views.binding import refused_nodes
-from scheduler.lifecycle.views.capacity import node_demand
 from scheduler.lifecycle.views.planning import plan_members, write_checks
 from scheduler.model import names, reasons
 from scheduler.model.causes import Cause
@@ -106,7 +105,7 @@ def _apply(ctx: Context, gang: TrackedGang, effect: effects.Effect, now: float) 
             yield from _start(ctx, gang, now)
             yield from _evict_nodeless_pods(ctx, gang)
         case effects.Wait(_, rejection):
-            gang.refused(node_demand.would_end(rejection, ctx.compiled.topology.tree), now)
+            node_shortages.note_refusal(ctx, gang, rejection, now)
             if gang.key not in ctx.machine.held:  # else it keeps what it has, and waits for more
                 gang.waits()
             yield Report(gang, Topic.WAITING, rejection=rejection)
@@ -187,7 +186,7 @@ def _reject(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection, now: 
         gang.waits()  # the last node with such devices was removed
         yield Requeue(gang)
         return
-    gang.refused(node_demand.would_end(rejection, ctx.compiled.topology.tree), now)
+    node_shortages.note_refusal(ctx, gang, rejection, now)
     gang.rejected()
     ctx.places.leave(gang.key)
     yield Report(gang, Topic.REJECTED, rejection=rejection)

@@ -58,9 +58,12 @@ class Patience:
         For an owner to recreate the pods of an evicted gang, whose devices stay reserved meanwhile.
     missing_s : float
         For the replacement of a deleted pod that no owner recreates. 0 reserves its devices until the gang ends.
+    scale_up_s : float
+        For the next of the nodes that a gang has requested.
     """
 
     bind_s: float
     incomplete_s: float
     respawn_s: float
     missing_s: float = 120.0
+    scale_up_s: float = NODE_S

@@ -11,7 +11,7 @@ from enum import Enum
 from typing import Protocol, TypeVar
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.lifecycle import gang_phases
+from scheduler.lifecycle import gang_phases, scale_ups
 from scheduler.model import reasons
 from scheduler.model.causes import Cause
 from scheduler.objects.pods import Pod
@@ -172,6 +172,8 @@ class TrackedGang:
         UIDs of the bound pods at the last time that all ungated pods were bound.
     lacks_nodes_since : float or None
         Since when the gang has waited for capacity that more nodes would provide.
+    scale_up : ScaleUp
+        The progress of its request for those nodes.
     unwritten : bool
         Whether the devices chosen for new pods could not be written, and must be requested again.
     task : Task or None
@@ -218,6 +220,7 @@ class TrackedGang:
     stays_near: bool = field(default=True, init=False)
     complete_at: float | None = None
     lacks_nodes_since: float | None = None
+    scale_up: scale_ups.ScaleUp = field(default_factory=scale_ups.ScaleUp, init=False)
     task: WriteTask | None = None
     unwritten: bool = False
     given_up: frozenset[str] = frozenset()
@@ -415,7 +418,7 @@ class TrackedGang:
         self.because = because
         self.invalid = False
         self.unwritten = False
-        self.lacks_nodes_since = None
+        self._end_scale_up()
         self._verdict = State.NEW
 
     def waits(self) -> None:
@@ -428,9 +431,13 @@ class TrackedGang:
     def refused(self, lacks_nodes: bool, now: float) -> None:
         """Start the `lacks_nodes_since` timer if the gang waits for more nodes, and clear it otherwise."""
         if not lacks_nodes:
-            self.lacks_nodes_since = None
+            self._end_scale_up()
         elif self.lacks_nodes_since is None:
             self.lacks_nodes_since = now
+
+    def _end_scale_up(self) -> None:
+        if self.lacks_nodes_since is not None:
+            self.lacks_nodes_since, self.scale_up = None, scale_ups.ScaleUp()
 
     def rejected(self, invalid: bool = False) -> None:
         """Drop the placement and switch to `REJECTED`, which lasts until the gang or the cluster changes."""

@@ -65,6 +65,7 @@ WRITTEN = (
     names.PLANNED_SIZE,
     names.PLANNED_NODE,
     names.PLANNED_GROUP,
+    names.ADDED_DO_NOT_DISRUPT,
     names.DOMAIN,
     names.LATE_POD,
     names.TRACEPARENT,

@@ -45,11 +45,6 @@ NODE_POOL, TPU_TOPOLOGY = "cloud.google.com/gke-nodepool", "cloud.google.com/gke
 Other node pools are not a topology level, because they span zones and racks.
 """
 
-OF_CLOUDS = frozenset(
-    (NODE_POOL, *(key for key in FINE if key.startswith(("cloud.google.com/", "topology.k8s.aws/", "oci."))))
-)
-"""Topology labels that cloud providers set. No node has them while the node pool is scaled to zero."""
-
 NVLINK_LEVEL = "nvlink-domain"
 HOSTNAME = "kubernetes.io/hostname"
 """The last level of many Kueue Topologies. It maps to the node level, which always exists."""

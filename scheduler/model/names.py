@@ -404,6 +404,26 @@ Set by: Muster
 Values: JSON
 """
 
+ADDED_DO_NOT_DISRUPT = "muster.dev/added-do-not-disrupt"
+"""Shows that Muster added `karpenter.sh/do-not-disrupt` to this pod of a gang. That annotation then has no effect on
+Muster's own preemptions.
+
+Kind: annotation
+Object: Pod
+Set by: Muster
+Values: `"true"`
+"""
+
+SCALE_UP_HINT = "muster.dev/scale-up-hint"
+"""Identifies the terms of a preferred node affinity with which Muster shows Karpenter where a gang needs nodes. The
+terms require that this label does not exist, so do not set it on a node.
+
+Kind: label
+Object: Pod, in its node affinity
+Set by: Muster
+Values: none
+"""
+
 PLANNED_GPUS = "muster.dev/planned-gpus"
 """The UUIDs that the claim's devices had when they were allocated. Muster itself reads only the copy in
 `status.allocation`.

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import node_constraints
+from scheduler.model import names, node_constraints
 
 Terms = tuple[tuple[node_constraints.Requirement, ...], ...]
 
@@ -19,6 +19,11 @@ BARRING = ("NoSchedule", "NoExecute")
 
 ASKING = "PreferNoSchedule"
 """The effect of taints that pods should avoid if possible."""
+
+PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
+
+HINT = {"key": names.SCALE_UP_HINT, "operator": "DoesNotExist"}
+"""The last expression of each preferred term that Muster has added for an autoscaler. It matches every node."""
 
 
 def read(spec: JsonObject, pinned: bool = False) -> node_constraints.NodeConstraints:
@@ -34,13 +39,24 @@ def read(spec: JsonObject, pinned: bool = False) -> node_constraints.NodeConstra
     terms = [tuple(_term(term, pinned)) for term in required.get("nodeSelectorTerms") or ()]
     if pinned and terms == [()]:
         terms = []  # there was no affinity before the pin
-    preferred = affinity.get("preferredDuringSchedulingIgnoredDuringExecution") or ()
+    preferred = (term for term in affinity.get(PREFERRED) or () if not is_hint(term))
     return node_constraints.NodeConstraints(
         selector(spec.get("nodeSelector") or {}),
         tuple(sorted(set(terms))),
         tolerations(spec.get("tolerations") or ()),
         preferred=tuple(sorted((term["weight"], tuple(_term(term["preference"], False))) for term in preferred)),
     )
+
+
+def is_hint(preferred: JsonObject) -> bool:
+    """Return whether Muster has added a term of a preferred node affinity for an autoscaler."""
+    return HINT in (preferred["preference"].get("matchExpressions") or ())
+
+
+def hints(spec: JsonObject) -> Terms:
+    """Parse, in order, the preferred terms that Muster has added to a pod spec for an autoscaler."""
+    preferred = ((spec.get("affinity") or {}).get("nodeAffinity") or {}).get(PREFERRED) or ()
+    return tuple(tuple(_term(term["preference"], False))[:-1] for term in preferred if is_hint(term))
 
 
 def terms(node_selector: JsonObject | None) -> Terms:

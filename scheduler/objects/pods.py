@@ -21,7 +21,7 @@ FOREGROUND = "foregroundDeletion"
 PROGRESS = ("phase", "started", "ready", "prepared", "preparing")
 """Fields of a `Pod` that change while its containers start."""
 
-STATUS = ("version", *PROGRESS, "unbound", "nominated", "stalled")
+STATUS = ("version", *PROGRESS, "unbound", "nominated", "hints", "stalled")
 """`Pod` fields that do not affect a gang's composition until the pod finishes."""
 
 PLACEMENT = ("labels", "annotations", "gates", "affine", "pinned", "node")
@@ -177,6 +177,8 @@ class Pod:
         Whether a required rule uses ``matchLabelKeys`` or ``mismatchLabelKeys``.
     grace_s : int
         ``spec.terminationGracePeriodSeconds``.
+    hints : Terms
+        The preferred node affinity that Muster has added for an autoscaler. It is not part of `nodes`.
     """
 
     namespace: str
@@ -232,6 +234,7 @@ class Pod:
     awaits_dependents: bool = False
     has_label_keys: bool = False
     grace_s: int = 0
+    hints: node_selection.Terms = ()
 
     @property
     def key(self) -> str:
@@ -446,6 +449,7 @@ def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
     return {
         "affine": bool(_required(spec)),
         "has_label_keys": pod_spreading.has_label_keys(spec),
+        "hints": node_selection.hints(spec),
         "caps": pod_spreading.caps(metadata, spec),
         "shared_rules": shared,
         "loose_rules": () if loose == shared else loose,

@@ -162,6 +162,20 @@ class Config(pydantic.BaseModel):
             "them to have them recreated."
         ),
     )
+    node_autoscaler: Literal["auto", "karpenter", "cluster-autoscaler", "none"] = pydantic.Field(
+        "auto",
+        description=(
+            "The cluster's node autoscaler. With one, a gang that is too large for the present nodes is shown as "
+            "waiting, not as rejected. auto detects it."
+        ),
+    )
+    scale_up_s: Annotated[float, pydantic.Field(gt=0, le=86_400)] = pydantic.Field(
+        600.0,
+        description=(
+            "Time in seconds that a gang waits for its next node. After it, a gang that keeps empty nodes from being "
+            "removed pauses its request for nodes, at first for twice this time."
+        ),
+    )
     extended_resources: Annotated[
         str, pydantic.Field(pattern=r"^(\s*[^=,\s]+/[^=,\s]+=[a-z0-9][a-z0-9.-]*\s*(,|$))*$")
     ] = pydantic.Field(

@@ -25,6 +25,9 @@ SANDBOX_POOL = "agents.x-k8s.io/warm-pool-sandbox"
 """The label on warm-pool sandbox pods. It is removed when the sandbox is claimed."""
 
 # Cluster Autoscaler and Karpenter; annotations of pods.
+KARPENTER = "karpenter"
+"""Karpenter's name in `--node-autoscaler`."""
+
 SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 DO_NOT_DISRUPT = "karpenter.sh/do-not-disrupt"
 

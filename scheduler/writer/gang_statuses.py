@@ -7,8 +7,10 @@ from scheduler.writer import gang_placement, placement_writer, status_reasons
 
 
 def state(gang: tracked_gangs.TrackedGang) -> tracked_gangs.State:
-    """Return the gang's state for display. A gang that is rejected only because its devices are unpublished is `WAITING`."""
-    waits = gang.state is tracked_gangs.State.REJECTED and gang.workload.unpublished
+    """Return the gang's state for display. A rejected gang whose devices or nodes are yet to come is `WAITING`."""
+    waits = gang.state is tracked_gangs.State.REJECTED and (
+        gang.workload.unpublished or (gang.scale_up.expected and not gang.invalid)
+    )
     return tracked_gangs.State.WAITING if waits else gang.state
 
 

@@ -76,6 +76,13 @@ class Reason(enum.Enum):
     Remedy: Look up the reason in the message, and change the workload or the cluster.
     """
 
+    SCALE_UP_STALLED = ("ScaleUpStalled", "Warning", "Planning")
+    """The gang is too large for the present nodes, and the autoscaler has added none for `--scale-up-s` seconds.
+
+    Object: workload and pods
+    Remedy: Check the limits of the node pool, the cloud's quota and the autoscaler's Events.
+    """
+
     GANG_NOT_PLANNED = ("GangNotPlanned", "Warning", "Reading")
     """The pods request devices that Muster does not place, so kube-scheduler starts them one by one and not as a gang.
 

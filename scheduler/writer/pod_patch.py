@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
-from scheduler.objects import pods
-from scheduler.workloads import plans
+from scheduler.objects import node_selection, pods
+from scheduler.workloads import consolidation, plans
 
 
 def ungate_planned(pod: JsonDict, gang: str, planned: plans.PlannedPod, size: int = 1, domain: str = "") -> None:
@@ -17,7 +17,7 @@ def ungate_planned(pod: JsonDict, gang: str, planned: plans.PlannedPod, size: in
     spec, metadata = pod["spec"], pod["metadata"]
     notes = metadata.setdefault("annotations", {})
     notes.pop(names.PLANNED_NODE, None)
-    notes.update(_annotations(planned, size) | _corrected(notes, domain))
+    notes.update(_annotations(planned, size, notes) | _corrected(notes, domain))
     metadata.setdefault("labels", {})[names.GANG] = gang
     if gated(pod):
         ungate(pod)
@@ -37,19 +37,19 @@ def patch(pod: pods.Pod, gang: str, planned: plans.PlannedPod, size: int = 1, do
     if planned.pinned:
         node(spec, planned.node)
     labels = {names.GANG: gang}
-    notes = _annotations(planned, size) | _corrected(pod.annotations, domain)
+    notes = _annotations(planned, size, pod.annotations) | _corrected(pod.annotations, domain)
     metadata = {"uid": pod.uid, "resourceVersion": pod.version, "labels": labels, "annotations": notes}
     return {"metadata": metadata, "spec": spec}
 
 
-def _annotations(planned: plans.PlannedPod, size: int) -> dict[str, str]:
+def _annotations(planned: plans.PlannedPod, size: int, present: Mapping[str, str]) -> dict[str, str]:
     devices = ",".join(row.device for claim in planned.claims for row in claim.rows)
     rank = {names.PLANNED_RANK: str(planned.rank), names.PLANNED_SIZE: str(size)}
     group = {names.PLANNED_GROUP: planned.group_terms} if planned.group_terms else {}
     place = ({names.PLANNED_DEVICES: devices} if devices else {}) | (
         {} if planned.pinned else {names.PLANNED_NODE: planned.node}
     )
-    return rank | place | group
+    return rank | place | group | (consolidation.protection(present) if size > 1 else {})
 
 
 def unplanned(pod: pods.Pod) -> JsonDict:
@@ -85,6 +85,17 @@ def avoid(spec: JsonDict, nodes: Sequence[str]) -> None:
     # kube-scheduler normalizes the sums of weights, so a higher weight would only drown the pod's own preferences.
     weight = max((wish["weight"] for wish in wishes), default=1)
     wishes.append({"weight": weight, "preference": {"matchFields": fields}})
+
+
+def hint(spec: JsonDict, terms: node_selection.Terms) -> None:
+    """Replace in place the preferred node affinity that shows an autoscaler where a gated pod needs a node."""
+    affinity = spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})
+    own = [term for term in affinity.get(node_selection.PREFERRED) or () if not node_selection.is_hint(term)]
+    added = []
+    for term in terms:
+        expressions = [{"key": each.key, "operator": each.operator, "values": list(each.values)} for each in term]
+        added.append({"weight": 100, "preference": {"matchExpressions": [*expressions, node_selection.HINT]}})
+    affinity[node_selection.PREFERRED] = [*added, *own]
 
 
 def node(spec: JsonDict, name: str) -> None:

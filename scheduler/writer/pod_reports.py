@@ -1,22 +1,28 @@
 """Reports on single pods: their PodScheduled condition, and Events that no gang's status covers."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+import structlog
+
 from scheduler.cluster import caches
+from scheduler.common.apiserver import errors
 from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.messages import (
     event_messages,
 )
-from scheduler.objects import pods
+from scheduler.objects import node_selection, pods
 from scheduler.workloads import observed_gangs, operators
 from scheduler.workloads.groups import group_objects
 from scheduler.writer import (
     background_writes,
     event_recorder,
+    fenced_client,
     kubernetes_events,
     plan_writer,
 )
+
+log = structlog.get_logger()
 
 
 @dataclass(slots=True, eq=False)
@@ -50,10 +56,27 @@ class PodReports:
         reason = kubernetes_events.Reason.GANG_INVALID if is_fault else kubernetes_events.Reason.GANG_INCOMPLETE
         self.recorder.record(kubernetes_events.Subject.pod(pod), reason, text)
 
-    def mark_unschedulable(self, waiting: Sequence[pods.Pod], why: str = "", alone: bool = False) -> None:
-        """Set the PodScheduled reason of gated pods to Unschedulable, so that autoscalers react to them."""
+    def mark_unschedulable(
+        self,
+        waiting: Sequence[pods.Pod],
+        why: str = "",
+        alone: bool = False,
+        hints: Mapping[str, node_selection.Terms] = {},
+    ) -> None:
+        """Set the PodScheduled reason of gated pods to Unschedulable, so that autoscalers react to them.
+
+        The pods first get their `hints`, by UID, because an autoscaler acts on the condition at once.
+        """
         for pod in waiting:
-            self._show(pod, "Unschedulable", scheduler_signs.no_nodes(why, alone))
+            self._show(pod, "Unschedulable", scheduler_signs.no_nodes(why, alone), hints=hints.get(pod.uid))
+
+    def annotate(self, pod: pods.Pod, annotations: Mapping[str, str]) -> None:
+        """Add annotations to a pod, retrying while it exists."""
+        self.tasks.until_written(
+            f"annotate {pod.key}",
+            lambda: self.writer.pods.annotate(pod, annotations),
+            lambda: self.cache.pod_of(pod.uid) is not None,
+        )
 
     def mark_gated(self, waiting: Sequence[pods.Pod]) -> None:
         """Reset the PodScheduled condition of pods to the API server's original SchedulingGated."""
@@ -70,11 +93,27 @@ class PodReports:
         text = pod.unbound + scheduler_signs.ASKED_AGAIN
         self.tasks.later(f"ask about {pod.key}", self.writer.pods.reword_refusal(pod, text))
 
-    def _show(self, pod: pods.Pod, reason: str, text: str) -> None:
+    def _show(self, pod: pods.Pod, reason: str, text: str, hints: node_selection.Terms | None = None) -> None:
         """Write a gated pod's PodScheduled condition, retrying while its gates and its condition are unchanged."""
 
         def holds() -> bool:
             now = self.cache.pod((pod.namespace, pod.name))
             return now is not None and (now.uid, now.gates, now.unbound) == (pod.uid, pod.gates, pod.unbound)
 
-        self.tasks.until_written(f"show {pod.key}", lambda: self.writer.pods.set_scheduled(pod, reason, text), holds)
+        async def write() -> None:
+            if hints is not None and hints != pod.hints:
+                await self._hint(pod, hints)
+                if not holds():
+                    return
+            await self.writer.pods.set_scheduled(pod, reason, text)
+
+        self.tasks.until_written(f"show {pod.key}", write, holds)
+
+    async def _hint(self, pod: pods.Pod, hints: node_selection.Terms) -> None:
+        """Write a pod's hints. If an admission policy denies that, the pod requests a node without them."""
+        try:
+            await self.writer.pods.set_hints(pod, hints)
+        except errors.ApiError as error:
+            if not fenced_client.refused(error):
+                raise
+            log.warning("the node affinity for the autoscaler was denied", pod=pod.key, problem=str(error))

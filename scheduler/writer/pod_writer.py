@@ -1,7 +1,7 @@
 """Pins pods to their nodes and removes Muster's gate. That takes one request for each pod if the mirror is current."""
 
 import contextlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 from scheduler.cluster import mirror
@@ -9,7 +9,7 @@ from scheduler.common import faultpoint
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
-from scheduler.objects import pods
+from scheduler.objects import node_selection, pods
 from scheduler.workloads import plans
 from scheduler.writer import fenced_client, pod_patch
 
@@ -68,7 +68,20 @@ class PodWriter:
 
     async def set_terms(self, pod: pods.Pod, terms: str) -> None:
         """Write the annotation in which a pod keeps a copy of its PodGroup's settings."""
-        await self._try_patch(pod, {"metadata": {"uid": pod.uid, "annotations": {names.PLANNED_GROUP: terms}}})
+        await self.annotate(pod, {names.PLANNED_GROUP: terms})
+
+    async def annotate(self, pod: pods.Pod, annotations: Mapping[str, str]) -> None:
+        await self._try_patch(pod, {"metadata": {"uid": pod.uid, "annotations": dict(annotations)}})
+
+    async def set_hints(self, pod: pods.Pod, terms: node_selection.Terms) -> None:
+        """Write the preferred node affinity for autoscalers, unless the pod has been ungated or deleted."""
+
+        def change(item: JsonDict) -> bool:
+            pod_patch.hint(item["spec"], terms)
+            return pod_patch.gated(item)
+
+        with contextlib.suppress(fenced_client.Gone, errors.NotFound):
+            await self._change(paths.of("v1", "pods", pod.namespace, pod.name), pod.uid, change)
 
     async def set_scheduled(self, pod: pods.Pod, reason: str, text: str, if_unchanged: bool = False) -> None:
         """Set the pod's PodScheduled condition to False. With `if_unchanged`, skip a pod that changed since it was cached."""

@@ -34,6 +34,8 @@ class Channel(NamedTuple):
 
 INCOMPLETE = Channel(Reason.GANG_INCOMPLETE, status_reasons.INCOMPLETE, Limit.INTERVAL, lacks_pods=True)
 HELD = Channel(Reason.GANG_WAITING, status_reasons.INCOMPLETE, Limit.INTERVAL)
+WAITS_FOR_NODES = Channel(Reason.GANG_WAITING, status_reasons.WAITS_FOR_NODES, Limit.NEWS)
+SCALE_UP_STALLED = Channel(Reason.SCALE_UP_STALLED, status_reasons.SCALE_UP_STALLED, Limit.NEWS)
 ROLLED_BACK = Channel(Reason.GANG_ROLLED_BACK, status_reasons.ROLLED_BACK)
 NOT_UNGATED = Channel(Reason.GANG_NOT_BOUND, status_reasons.NOT_UNGATED)
 NOT_BOUND = Channel(Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND)

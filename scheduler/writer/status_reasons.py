@@ -22,6 +22,21 @@ zero GPU nodes.
 Remedy: If the nodes exist, check that their DRA driver runs and that `kubectl get resourceslices` lists their devices.
 """
 
+WAITS_FOR_NODES = "WaitsForNodes"
+"""The gang does not fit the present nodes even when they are empty, and its pods request more. The cluster has a node
+autoscaler, or no GPU nodes at all.
+
+Remedy: None is needed during a scale-up. If the GPU nodes exist, check that their device plugin runs.
+"""
+
+SCALE_UP_STALLED = "ScaleUpStalled"
+"""The gang needs more nodes, and has got none for `--scale-up-s` seconds. If it kept empty nodes from being removed, it
+has paused its request until the time in the message. It starts whenever it fits.
+
+Remedy: Check the limits of the node pool, the cloud's quota and the autoscaler's Events. To end a pause early, recreate
+    the workload.
+"""
+
 WAITS_FOR_KUEUE = "WaitsForKueue"
 """Muster told Kueue that the gang does not fit, and Kueue has not asked again yet. The message repeats the last answer.
 

@@ -78,7 +78,7 @@ def records(cluster: mock_clusters.MockCluster) -> dict[str, Record]:
         status = item.get("status") or {}
         phase, message = status.get("phase", ""), status.get("message", "")
         words = re.sub(r"lacks.*?(?=, even when empty|$)", "", message) if phase == "Rejected" else message
-        words = re.sub(rf"{SILENT}| at a loss of [^;]*", "", words)
+        words = re.sub(rf"{SILENT}| at a loss of [^;]*|; the scale-up has stalled[^;]*", "", words)
         words = re.sub(r"it would start in [^;]*", "it would start", words)
         statuses[item["metadata"]["name"]] = phase, status.get("reason", ""), words
     return statuses

@@ -88,12 +88,15 @@ class Settings:
     ----------
     bind_s : float
         The timeout for kube-scheduler to bind ungated pods.
+    scale_up_s : float
+        The timeout for the next of the nodes that a gang has requested.
     """
 
     policy: scoring_policies.ScoringPolicy
     target: targets.TargetWorkload | None = None
     owned: bool = True
     bind_s: float = patience.BIND_S
+    scale_up_s: float = patience.NODE_S
 
 
 @dataclass(slots=True, eq=False)
@@ -372,7 +375,9 @@ class ControlLoop:
             compiled=compiled,
             wall_clock=timestamps.now,
             signs=scheduler_signs.SchedulerSigns(self.clock, settings.bind_s),
-            patience=patience.Patience(settings.bind_s, PATIENCE_S, RESPAWN_S, machine.config.reservation_s),
+            patience=patience.Patience(
+                settings.bind_s, PATIENCE_S, RESPAWN_S, machine.config.reservation_s, settings.scale_up_s
+            ),
             leads=self.leads,
             foreign=self.foreign,
             stopped=records.stopped,

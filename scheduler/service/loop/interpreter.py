@@ -80,6 +80,8 @@ class Interpreter:
                 executor.unplan(pod)
             case actions.AnnotateTerms(pod, terms):
                 executor.update_terms(pod, terms)
+            case actions.Annotate(pod, annotations):
+                executor.pod_reports.annotate(pod, annotations)
             case actions.SetCondition():
                 _set_condition(executor.pod_reports, action)
             case _:
@@ -146,7 +148,9 @@ def _set_condition(reports: PodReports, action: actions.SetCondition) -> None:
         case Condition.GATED:
             reports.mark_gated(action.pods)
         case Condition.NO_NODE | Condition.NO_NODES:
-            reports.mark_unschedulable(action.pods, detail, alone=action.condition is Condition.NO_NODE)
+            reports.mark_unschedulable(
+                action.pods, detail, alone=action.condition is Condition.NO_NODE, hints=action.hints
+            )
         case Condition.HELD:
             for pod in action.pods:
                 reports.keep_gated(pod, detail)

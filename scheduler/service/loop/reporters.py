@@ -13,6 +13,7 @@ from scheduler.messages import (
     overdue_messages,
     refusal_messages,
     reservation_answer,
+    scale_up_messages,
     waits,
     wording,
 )
@@ -87,7 +88,8 @@ class Reporter:
 
     def beside(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> str:
         """Return a message suffix with the causes, other than `refusal`, that keep the gang waiting."""
-        return wording.suffix(cause_finders.find(self._circumstances(gang, refusal), cause_finders.WAITING))
+        causes = cause_finders.find(self._circumstances(gang, refusal), cause_finders.WAITING)
+        return wording.suffix(causes) + scale_up_messages.stalled(gang.scale_up, refusal, self.epoch_s)
 
     def _circumstances(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> waits.Wait:
         return waits.Wait(
@@ -126,13 +128,26 @@ class Reporter:
         return gang is not None and bool(gang.reserver) and gang.plan is None and key in self.ctx.machine.held
 
     def report_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
-        """Report why a gang can never start, in its status and to Kueue's admission check."""
+        """Report why a gang can't start on the present nodes, in its status and to Kueue's admission check."""
         left_out = "" if rejection.reason is reasons.Reason.QUOTA else gang_messages.unread(self.ctx.compiled)
         rejection = shared_claims.restated(rejection, [each.pod for each in gang.workload.members], self.ctx.cache)
         advice = wording.suffix(cause_finders.find(self._circumstances(gang, rejection), cause_finders.REJECTED))
-        self.reports.report_rejected(gang, rejection, left_out + advice)
+        self._publish_rejected(gang, rejection, left_out + advice)
         text = refusal_messages.text(rejection) + advice
         self.answer(gang, reservation_answer.Wait(text))  # it may fit after the cluster changes
+
+    def _publish_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, advice: str) -> None:
+        stalled = scale_up_messages.stalled(gang.scale_up, rejection, self.epoch_s)
+        autoscaler, about = self.ctx.cache.admission.autoscaler, tracked_gangs.MessageFacts(rejection)
+        if not gang.scale_up.expected:
+            self.reports.report_rejected(gang, rejection, advice + stalled)
+        elif stalled:
+            # During a pause, advice would be about the nodes that the autoscaler has rightly removed.
+            text = refusal_messages.message(rejection) + ("" if gang.scale_up.held else advice) + stalled
+            self.reports.publish(gang, report_channels.SCALE_UP_STALLED, text, about)
+        else:
+            text = scale_up_messages.waiting(gang.scale_up, rejection, autoscaler) + ("" if autoscaler else advice)
+            self.reports.publish(gang, report_channels.WAITS_FOR_NODES, text, about)
 
     def report_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
         """Report why a gang must wait, in its status and to Kueue's admission check."""

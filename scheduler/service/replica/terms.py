@@ -31,6 +31,7 @@ from scheduler.service.replica import (
     forecasts,
     lost_records,
     missed_pods,
+    node_autoscalers,
     run_time_records,
 )
 from scheduler.writer import devices_free, event_recorder, evictors, fenced_client, observers, plan_writer, recovery
@@ -121,6 +122,7 @@ class Term:
             await self._recover(writer)
         async with _running(self.cache.store.run(), "mirror"):
             await admission_plugins.update(self.api, self.cache)
+            await node_autoscalers.update(self.api, self.cache, self.config.node_autoscaler)
             await self.cache.store.wait_synced(self.config.sync_s)
             async with self._controlled(writer) as loop:
                 yield loop
@@ -198,6 +200,8 @@ class Term:
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(recorder.run(), name="recorder")]
             tasks.append(group.create_task(admission_plugins.follow(self.api, self.cache), name="admission plugins"))
+            detecting = node_autoscalers.follow(self.api, self.cache, self.config.node_autoscaler)
+            tasks.append(group.create_task(detecting, name="node autoscaler"))
             if self.number:
                 tasks.append(group.create_task(check.run(), name="kueue"))
                 tasks.append(group.create_task(statuses.keep(hasty, loop, self.documents), name="document statuses"))
@@ -230,7 +234,9 @@ class Term:
     def _settings(self) -> control_loop.Settings:
         file = self.documents.file(scoring.KIND)
         policy = file.policy if file else policies.load(self.config.policy)
-        return control_loop.Settings(policy, owned=self.config.owned, bind_s=self.config.bind_s)
+        return control_loop.Settings(
+            policy, owned=self.config.owned, bind_s=self.config.bind_s, scale_up_s=self.config.scale_up_s
+        )
 
     def _machine(self, compiled: fleet.Compiled) -> decision_machine.Machine:
         return decision_machine.Machine(

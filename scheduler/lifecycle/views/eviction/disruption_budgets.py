@@ -7,7 +7,7 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.objects import node_selection, pods
-from scheduler.workloads import operators, well_known
+from scheduler.workloads import consolidation, operators, well_known
 
 
 def broken(budgets: Iterable[JsonObject], members: Iterable[pods.Pod]) -> int:
@@ -30,7 +30,7 @@ def asks_to_stay(pod: pods.Pod) -> bool:
     """Return whether a pod opts out of eviction by autoscalers or another scheduler, or is a sandbox in use."""
     if pod.gone:
         return False
-    if pod.annotations.get(well_known.DO_NOT_DISRUPT, "false") != "false":
+    if consolidation.is_refused_by_user(pod.annotations):
         return True
     if any(each.prefers_to_stay(pod) for each in operators.registry().schedulers):
         return True

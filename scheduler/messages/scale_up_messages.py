@@ -1,0 +1,35 @@
+"""Messages about a gang's request for nodes."""
+
+from dataclasses import replace
+
+from scheduler.common.apiserver import timestamps
+from scheduler.lifecycle.scale_ups import ScaleUp
+from scheduler.messages import refusal_messages
+from scheduler.model import reasons
+
+REMEDY = "check the limits of the node pool, the cloud's quota and the autoscaler's Events"
+
+OF_TOPOLOGY = (reasons.Reason.DOMAIN, reasons.Reason.SEGMENT, reasons.Reason.SPREAD, reasons.Reason.NO_SUCH_LEVEL)
+
+
+def waiting(scale_up: ScaleUp, rejection: reasons.Rejection, autoscaler: str) -> str:
+    """Format the message of a gang that does not fit the present nodes of a cluster that is expected to grow."""
+    awaited = f"{autoscaler} to add nodes" if autoscaler else "nodes with GPUs"
+    if scale_up.over_quota:
+        awaited = f"its tenant's quota, and then for {awaited}"
+    if rejection.reason is reasons.Reason.NO_SUCH_LEVEL:
+        return f"waiting for {awaited}: no node has the label of the level {rejection.level} yet"
+    return f"waiting for {awaited}: {refusal_messages.message(replace(rejection, permanent=False))}"
+
+
+def stalled(scale_up: ScaleUp, rejection: reasons.Rejection, epoch_s: float) -> str:
+    """Return a message suffix on a request that makes no progress, else "". `epoch_s` is the zero of the loop's clock."""
+    if scale_up.held is None:
+        return f"; the scale-up has stalled, and the pods still request nodes: {REMEDY}" * (
+            scale_up.stalled and scale_up.expected and rejection.permanent
+        )
+    layout = ", and select a node pool whose nodes meet the gang's topology" * (rejection.reason in OF_TOPOLOGY)
+    return (
+        f"; the scale-up has stalled, so the pods request no nodes until {timestamps.timestamp(epoch_s + scale_up.due_at)} "
+        f"and the autoscaler can remove {reasons.counted(scale_up.held.empty, 'empty node')}: {REMEDY}{layout}"
+    )
