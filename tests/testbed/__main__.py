@@ -143,6 +143,7 @@ def build_command(proofs: bool) -> None:
             for version in versions.ASSUMED:
                 build.everything(version, (*versions.PINS["tool"], *build.OPERATORS), real=True, report=report)
             keda_programs.folder(report)
+            build.karpenter_program(report)
     except (build.CannotBuild, OSError) as error:
         raise click.ClickException(str(error)) from error
 
