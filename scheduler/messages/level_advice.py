@@ -1,4 +1,4 @@
-"""Find inter-pod rules that have no effect because their topologyKey is on no node or is not a topology level."""
+"""Find preferences and inter-pod rules that have no effect because their label is on no node or is not a topology level."""
 
 from collections.abc import Iterator
 
@@ -9,6 +9,15 @@ from scheduler.workloads import observed_gangs
 
 def needed(live: fleet.Fleet, workload: observed_gangs.ObservedGang) -> Iterator[str]:
     """Yield a warning for each anti-affinity topologyKey that no node has, and each soft rule's key that is not a level."""
+    gang = workload.gang
+    constraints = (gang.constraint, *(role.constraint for role in gang.roles)) if gang else ()
+    for level in sorted({each.preferred for each in constraints if each.preferred}):
+        if not live.is_level(level):
+            yield (
+                f"the preferred level {level} is not a topology level now, so the pods are placed as close together "
+                "as the other levels allow: check its spelling, or list its label with all other levels in "
+                "--level-labels of the scheduler"
+            )
     apart = {term.topology for member in workload.members for term in member.pod.affinity if term.apart}
     for label in sorted(apart - {levels.HOSTNAME}):
         if any(True for _ in live.machines()) and not _is_on_a_node(live, label):

@@ -134,7 +134,6 @@ def _fields(gang: gangs.Gang, level: str) -> list[str]:
     constraints = [gang.constraint, *(role.constraint for role in gang.roles)]
     named = {
         "required level": [constraint.required for constraint in constraints],
-        "preferred level": [constraint.preferred for constraint in constraints],
         "segment level": [segment.level for role in gang.roles for segment in role.segments],
         "spread level": [role.spread.level for role in gang.roles if role.spread],
         "level of a cap": [level for role in gang.roles for level in _capped(role)],
@@ -151,9 +150,9 @@ def lone(gang: gangs.Gang) -> bool:
 
 
 def levels(gang: gangs.Gang) -> list[str]:
-    """Return all topology levels that the gang's constraints refer to."""
+    """Return the topology levels that the gang's hard constraints refer to."""
     constraints = [gang.constraint, *(role.constraint for role in gang.roles)]
-    names = [name for constraint in constraints for name in (constraint.required, constraint.preferred)]
+    names = [constraint.required for constraint in constraints]
     names += [part.level for role in gang.roles for part in (*role.segments, role.spread) if part]
     names += [level for role in gang.roles for level in _capped(role)]
     names += [gang.apart.level] if gang.apart else []

@@ -153,8 +153,8 @@ class Reason(enum.Enum):
     """
 
     LEVEL_MISSING = ("LevelMissing", "Warning", "Reading")
-    """A pod anti-affinity or spread rule has no effect, because its `topologyKey` is on no node or is not a topology
-    level.
+    """A preferred level, a pod anti-affinity or a spread rule has no effect, because its label is on no node or is not
+    a topology level.
 
     Object: workload and pods
     Remedy: Label the nodes, use another key, or set `--level-labels` to the labels of all levels, including this one.

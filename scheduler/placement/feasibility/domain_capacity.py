@@ -94,7 +94,7 @@ def bounds(fabric_tree: trees.CompiledTree, whole: gangs.TopologyConstraint, rol
     Raises
     ------
     KeyError
-        A level that the fabric does not have; the argument is its name.
+        A level that the fabric does not have, unless it is only preferred; the argument is its name.
     """
 
     def index(name: str) -> int:
@@ -105,7 +105,7 @@ def bounds(fabric_tree: trees.CompiledTree, whole: gangs.TopologyConstraint, rol
 
     own = role.constraint
     required = [index(name) for name in (own.required, whole.required) if name]
-    preferred = [index(name) for name in (own.preferred, whole.preferred) if name]
+    preferred = [index(name) for name in (own.preferred, whole.preferred) if name in fabric_tree.levels]
     return Bounds(
         required=max(required, default=0),
         preferred=max(preferred, default=NO_LEVEL),
