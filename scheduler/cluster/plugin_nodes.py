@@ -106,9 +106,9 @@ class PluginNodes:
             inventory = _Inventory(counts, plugin_resources.gpu_resource(labels, counts))
         elif not counts or node.name in self._pods or node.name in self._planned:
             new = {name: count for name, count in counts.items() if name not in last.counts}
-            inventory = _Inventory(
-                counts | last.counts, last.gpu_resource or plugin_resources.gpu_resource(labels, new)
-            )
+            # Once time slicing is on, the kubelet counts each GPU of a running pod as one slice.
+            whole = "" if counts[last.gpu_resource] and not reported.gpu_resource else last.gpu_resource
+            inventory = _Inventory(counts | last.counts, whole or plugin_resources.gpu_resource(labels, new))
         self._inventories[node.name] = inventory
         self._retained.discard(node.name)
         if contested or inventory != reported:

@@ -5,7 +5,7 @@ import math
 from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
-from scheduler.model import devices, gangs, nodes
+from scheduler.model import devices, gangs, nodes, plugin_resources
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots, topologies
 
@@ -274,6 +274,10 @@ def _renumbered(grant: snapshots.Grant, was: nodes.NodeTopology, now: nodes.Node
     """Translate a grant's GPU and NIC indexes to a changed node, by name. They stay as they are if a name is missing."""
     if (was.gpus, was.nics) == (now.gpus, now.nics):
         return grant
+    resource = plugin_resources.resource_of(was.gpus[0].model.name) if grant.mask and not now.gpus else ""
+    if resource and any(each.kind == resource for each in now.accelerators):  # the plugin now advertises time slices
+        slices = tuple(sorted((*grant.accelerators, (resource, grant.mask.bit_count()))))
+        return replace(grant, mask=0, milli=0, order=(), nic_mask=0, accelerators=slices)
     place = positions(was, now)
     nics = {nic.device_name: 1 << index for index, nic in enumerate(now.nics)}
     held = [nic.device_name for index, nic in enumerate(was.nics) if grant.nic_mask >> index & 1]

@@ -216,13 +216,23 @@ def is_called(name: str, wanted: str) -> bool:
     return asked <= own
 
 
+_PROFILE = re.compile(r"(?:([1-7])c[.])?(([1-7])g[.][0-9]+gb)([-+.].+)?")
+"""The name of a MIG profile: the slices of a compute instance, if any, those of the GPU instance, memory, attributes."""
+
+_OF_FOUR_SLICES = frozenset(("1g.6gb", "2g.12gb", "4g.24gb", "2g.48gb", "4g.96gb", ".gfx", "-me", ".me.all"))
+"""The profiles and attributes that only GPUs with four compute slices have: the A30 and the RTX PRO 6000."""
+
+
+@functools.lru_cache(maxsize=1024)
 def part_of_gpu(profile: str) -> Fraction:
-    """Return the fraction of a GPU's compute slices that a MIG profile uses, or 1 for an unrecognized profile."""
+    """Return the fraction of a GPU's compute slices that a MIG profile uses, or 1 if the name is not that of a profile.
+
+    A name that GPUs with four and with seven slices share counts in sevenths. The device plugin spells ``+`` as ``.``.
+    """
     if devices.BESIDE in profile:
         return min(sum(map(part_of_gpu, profile.split(devices.BESIDE)), Fraction(0)), Fraction(1))
-    parts = (
-        Fraction(listed.compute, model.compute_slices)
-        for model in MODELS.values()
-        if (listed := model.profile(profile)) is not None
-    )
-    return min(parts, default=Fraction(1))
+    if (named := _PROFILE.fullmatch(profile.replace("+", "."))) is None:
+        return Fraction(1)
+    compute, plain, slices, attributes = named.groups()
+    total = 7 if _OF_FOUR_SLICES.isdisjoint((plain, attributes)) else 4
+    return Fraction(min(int(compute or slices), total), total)
