@@ -632,7 +632,7 @@ def _is_movable(holding: holdings.Holding, gang: gangs.Gang) -> bool:
     own = holding.gang
     # These constraints depend on other gangs, which might move at the same time.
     bound = own.apart is not None or own.later_roles or any(not rule.soft for rule in own.balances)
-    return holding.may_leave and own.movable and not (bound or own.label_rules) and own.victim_priority <= gang.priority
+    return holding.may_move and not (bound or own.label_rules) and own.victim_priority <= gang.priority
 
 
 def find_offer(

@@ -166,6 +166,8 @@ class Machine(machine_state.MachineState):
                 return gang_events.hide(self, event, now)
             case events.GangChanged():
                 return gang_repairs.change(self, event, now)
+            case events.ReservationUnusable(name, ranks):
+                return gang_repairs.free_lost(self, name, ranks, now)
             case events.FollowersAwaited(name, starting):
                 gang_starts.await_followers(self, name, now, starting)
                 return False
@@ -219,6 +221,10 @@ class Machine(machine_state.MachineState):
                 if changes:
                     self.held.ends(name, ending)
                 return changes and not ending  # Gangs that waited for its capacity may preempt now.
+            case events.GangLacksRetries(name, lacks):
+                if name in self.held:
+                    self.held.set_lacks_retries(name, lacks, self.lacks_pods(name))
+                return self.config.defragment and not lacks
             case events.GangHangs(name, hangs, cooldown):
                 changes = name in self.held and (self.held[name].hangs, self.held[name].cooldown) != (hangs, cooldown)
                 if changes:

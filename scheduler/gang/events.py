@@ -307,6 +307,25 @@ class GangHangs:
 
 
 @dataclass(frozen=True, slots=True)
+class GangLacksRetries:
+    """Sets or clears that a restart would end a running gang's job, or use its last retry.
+
+    Such a gang is not moved. It can still be preempted.
+    """
+
+    name: str
+    lacks: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class ReservationUnusable:
+    """A request to free the devices of a running gang's lost pods, by rank, because replacements could not use them."""
+
+    name: str
+    ranks: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class FollowersAwaited:
     """A request to reserve nodes for the missing followers of a running gang.
 
@@ -425,6 +444,8 @@ Event = (
     | CheckpointWritten
     | GangEnding
     | GangHangs
+    | GangLacksRetries
+    | ReservationUnusable
     | FollowersAwaited
     | DeviceFailed
     | DeviceRepaired
@@ -477,6 +498,10 @@ def describe(event: Event) -> str:
             return f"{name} is being deleted" if ending else f"{name} stays"
         case GangHangs(name, hangs):
             return f"pods of {name} don't end" if hangs else f"{name} may be preempted again"
+        case GangLacksRetries(name):
+            return f"retries of {name} changed"
+        case ReservationUnusable(name):
+            return f"{name} can't use its reserved devices"
         case FollowersAwaited(name):
             return f"{name} awaits its followers"
         case CheckpointWritten(name):

@@ -33,6 +33,8 @@ class Holding:
         The time of its last reported checkpoint.
     ending, hangs, cooldown : bool
         See `events.GangEnding` and `events.GangHangs`.
+    lacks_retries : bool
+        See `events.GangLacksRetries`.
     protected, past_soft_limit : bool
         Whether it is still within its minimum runtime, and whether it has exceeded its soft time limit.
     check_at : float
@@ -54,6 +56,7 @@ class Holding:
     past_soft_limit: bool = False
     check_at: float = math.inf
     cooldown: bool = False
+    lacks_retries: bool = False
 
     @property
     def started_at(self) -> float:
@@ -74,6 +77,11 @@ class Holding:
     def may_leave(self) -> bool:
         """Whether nothing protects the gang from preemption now."""
         return self.reclaimable and not self.user_protected
+
+    @property
+    def may_move(self) -> bool:
+        """Whether the gang can currently be restarted elsewhere for the sake of another gang."""
+        return self.may_leave and self.gang.movable and not self.lacks_retries
 
     @property
     def importance(self) -> float:
@@ -195,6 +203,15 @@ class Holdings:
     def hang(self, name: str, hangs: bool, cooldown: bool = False) -> None:
         """Record whether a gang is temporarily exempt from preemption; see `events.GangHangs`."""
         self._by_name[name] = replace(self._by_name[name], hangs=hangs, cooldown=cooldown)
+
+    def set_lacks_retries(self, name: str, lacks: bool, lacks_pods: bool) -> None:
+        """Record whether a restart would endanger a gang's job; see `events.GangLacksRetries`.
+
+        A gang that gets more retries while it `lacks_pods` may move, however long ago it lost them.
+        """
+        before = self._by_name[name]
+        crippled = before.crippled or (lacks_pods and before.lacks_retries and not lacks)
+        self._by_name[name] = replace(before, lacks_retries=lacks, crippled=crippled)
 
     def expired(self, now: float) -> list[Holding]:
         """Return the unconfirmed allocations that have expired by `now`, oldest first."""

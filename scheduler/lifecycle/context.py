@@ -55,6 +55,8 @@ class Context:
     victims : set of str
         UIDs of evicted pods, from the decision until they are gone. The API shows an eviction only after several
         writes.
+    replaced : set of str
+        UIDs of pods that were evicted alone and count against no disruption budget. They still cost their job a retry.
     conflicts : Pauses
         When to retry the adoption of each gang whose devices are held by others.
     yielding : Pauses
@@ -79,6 +81,7 @@ class Context:
     conflicts: gang_histories.Pauses = field(default_factory=lambda: gang_histories.Pauses(BEHIND_S))
     yielding: gang_histories.Pauses = field(default_factory=gang_histories.Pauses)
     stopped: gang_histories.StoppedJobs = field(default_factory=gang_histories.StoppedJobs)
+    replaced: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
         self.overdue = overdue_pods.OverduePods(self.cache, wall_clock=self.wall_clock)
@@ -92,6 +95,7 @@ class Context:
 
     def expire(self, now: float) -> None:
         """Free the memory of expired pauses, node exclusions and queue positions, and of ended gangs' subscriptions."""
+        self.replaced = set(filter(self.cache.pod_of, self.replaced))
         self.conflicts.expire(now)
         self.yielding.expire(now)
         self.refused.expire(now)

@@ -21,6 +21,7 @@ from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import held_devices
 from scheduler.lifecycle.views.binding import refused_nodes
+from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.lifecycle.views.planning import plan_members, write_checks
 from scheduler.model import names, reasons
 from scheduler.model.causes import Cause
@@ -118,6 +119,8 @@ def _apply(ctx: Context, gang: TrackedGang, effect: effects.Effect, now: float) 
             some = [by_uid[uid] for uid in effect.pods]
             if effect.reason.rule.uses_budget:
                 ctx.note_evicted(some)
+            else:
+                ctx.replaced.update(effect.pods)
             yield EvictPods(gang, some, effect.reason, effect.detail, by=effect.by)
         case effects.Expire():
             gang.waits()
@@ -196,7 +199,7 @@ def _evict(ctx: Context, gang: TrackedGang, effect: effects.Evict, now: float) -
     """Take the devices from a gang, and delete its pods unless that would free nothing."""
     if effect.requested:
         stopped_jobs.note(ctx, gang, effect)
-        ctx.note_evicted(pod for pod in gang.pods if not pod.gone)
+        ctx.note_evicted(retry_limits.deleted(gang, effect.reason, (pod for pod in gang.pods if not pod.gone)))
         yield from _mark_evicted(ctx, gang, now)
         yield EvictGang(gang, effect)
         return
@@ -213,7 +216,7 @@ def _evict(ctx: Context, gang: TrackedGang, effect: effects.Evict, now: float) -
         yield Requeue(gang)
     else:
         stopped_jobs.note(ctx, gang, effect)
-        ctx.note_evicted(plan_members.evicted_with(ctx.cache, gang.workload))
+        ctx.note_evicted(retry_limits.deleted(gang, effect.reason, plan_members.evicted_with(ctx.cache, gang.workload)))
         yield EvictGang(gang, effect)
     yield Report(gang, Topic.EVICTED)
 
@@ -229,7 +232,10 @@ def _evict_nodeless_pods(ctx: Context, gang: TrackedGang) -> Step[None]:
         return  # they are evicted with their whole gang
     lost = {pod.uid for pod in gang.planned_pods if pod.node not in ctx.compiled.topology.row}
     alive = (pod for pod in gang.pods if not (pod.gone or pod.deleting))
-    if gone := [pod for pod in alive if pod.uid in lost or held_devices.unplugged(ctx.cache, pod, ctx.compiled)]:
+    gone = [pod for pod in alive if pod.uid in lost or held_devices.unplugged(ctx.cache, pod, ctx.compiled)]
+    if gone and retry_limits.against_replacement(ctx, gone):
+        gone = [pod for pod in gone if ctx.cache.live.node(pod.place) is None]  # the others' nodes may recover
+    if gone:
         yield EvictPods(gang, gone, effects.Eviction.NODE_REMOVED)
 
 

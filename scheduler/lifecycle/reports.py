@@ -51,6 +51,7 @@ class Topic(Enum):
     STRANDED = auto()
     IMMOVABLE = auto()
     IMMOVABLE_ON_LOST_NODE = auto()
+    OUT_OF_RETRIES = auto()
     DISPLACED = auto()
 
     # Pods that did not get their devices from a device plugin.

@@ -547,12 +547,12 @@ class TrackedGang:
         return sum(member.pod.uid in ranked for member in workload.members)
 
     def idle(self, alive: Container[str]) -> tuple[snapshots.Grant, ...]:
-        """Return the nodes and devices that are reserved for pods which the owner has not created yet."""
+        """Return the nodes and devices that are reserved for pods which do not exist yet, or can't use them yet."""
         grants = self.placement.grants if self.placement is not None and not self.reserver else ()
         if self.plan is None:
             return () if self.workload.complete else grants
         lost = (grant for grant, uid in zip(grants, self.ranked, strict=False) if uid not in alive)
-        return tuple(lost) if self.lacks else ()
+        return tuple(lost) if self.lacks or self.count_ranked(self.workload) < len(self.workload.members) else ()
 
     def adopted(self, plan: plans.Plan, now: float, gated: bool) -> None:
         """Take over a plan that a previous leader or kube-scheduler wrote. `gated` means that some pod is still gated."""

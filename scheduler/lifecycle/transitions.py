@@ -176,7 +176,7 @@ def hold_only(
         holding = ctx.holding(gang)
         if holding is None or holding.gang != part.gang:
             return False
-        if before is not None and holding.decision != before.decision:
+        if before is not None and holding.decision != before.decision and gang.plan is not None:
             # Do this even if no plan can be written yet, or the same part would be requested endlessly.
             gang.ranked = gang.uids
     return True

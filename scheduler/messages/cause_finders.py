@@ -14,6 +14,7 @@ from scheduler.messages import (
     plugin_messages,
     pod_rule_advice,
     quota_advice,
+    retry_advice,
     share_advice,
     silent_nodes,
     unavailable_nodes,
@@ -41,6 +42,7 @@ WAITING: tuple[waits.Finder, ...] = (
     device_holders.few_suitable,
     device_holders.unused_claims,
     device_holders.reserved,
+    device_holders.reserved_slices,
     operator_advice.older_replicas,
     operator_advice.idle_drivers,
     device_holders.never_enough,
@@ -54,6 +56,7 @@ WAITING: tuple[waits.Finder, ...] = (
     quota_advice.over_share,
     eviction_advice.not_preempted,
     eviction_advice.protected,
+    retry_advice.not_moved,
     unavailable_nodes.unschedulable,
     _remedies,
 )

@@ -1,6 +1,7 @@
 """Find holders of the devices that a waiting gang needs, such as orphaned claims, that no gang listing shows."""
 
 import itertools
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
@@ -67,6 +68,7 @@ wording.define(
         f"{reasons.counted(count, 'GPU is', 'GPUs are')} reserved for gang {gang}, which "
         + ("is missing pods" if until is None else f"loses them unless its pods start by {timestamps.timestamp(until)}")
     ),
+    ReservedSlices="gang {gang}, which is missing pods, has reserved {count} {resource}",
     TerminatingCounted="the GPUs of pods that were terminating count as in use until the next attempt",
     NeverEnoughDevices="it can never run on these nodes: too few of their devices match its claims",
     OwnPodOnNode="its own pod {pod} uses CPU and memory on {node}: if the other pods need them, recreate it on another node",
@@ -147,14 +149,25 @@ def reserved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return
     for_kueue = {key: machine.held[key].placement.grants for _, key in sorted((at, key) for key, at in until.items())}
     yield from itertools.islice(_holding(machine, gang, for_kueue, until), FEW)
-    idle = {key: wait.idle[key] for key in sorted(wait.idle) if key in machine.held}
-    yield from itertools.islice(_holding(machine, gang, idle, {}), FEW)
+    yield from itertools.islice(_holding(machine, gang, _idle(wait), {}), FEW)
     # The admission check's message outlasts the terminating pods.
     ending = map(machine.foreign.taken, machine.foreign.ending) if wait.for_kueue else ()
     if grants := [grant for grant in ending if grant and grant.mask]:
         suiting = _suiting(machine, gang) * node_masks.of_any_pod(machine.scoring.topology, gang).lasting
         if any(grant.mask & int(suiting[grant.node]) for grant in grants):
             yield Cause("TerminatingCounted")
+
+
+@waits.when(LACKING | {reasons.Reason.ACCELERATORS})
+def reserved_slices(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield causes for requested time slices, MIG devices and other accelerators that are reserved for missing pods."""
+    ways = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
+    requested, counts = {kind for way in ways for kind, _ in way.accelerators}, Counter[tuple[str, str]]()
+    for key, grants in _idle(wait).items() if requested else ():
+        for grant in grants if key != gang.name else ():
+            counts.update({(key, kind): count for kind, count in grant.accelerators if kind in requested})
+    for (key, resource), count in counts.most_common(FEW):
+        yield Cause.of("ReservedSlices", gang=key, count=count, resource=resource)
 
 
 @waits.when({reasons.Reason.RESOURCE})
@@ -171,6 +184,17 @@ def own_pods(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     free = wait.machine.snapshot.free_mask & _suiting(wait.machine, gang) if bound else ()
     if there := next((pod for pod in bound if free[row[pod.node]]), None):
         yield Cause.of("OwnPodOnNode", pod=there.name, node=there.node)
+
+
+def _idle(wait: waits.Wait) -> dict[str, Grants]:
+    """Return, by gang, what is reserved for missing pods on schedulable nodes."""
+    held, up = wait.machine.held, wait.machine.snapshot.up
+    # The grants may be older than the last change of the topology.
+    return {
+        key: [grant for grant in wait.idle[key] if grant.node < len(up) and up[grant.node]]
+        for key in sorted(wait.idle)
+        if key in held
+    }
 
 
 def _holding(

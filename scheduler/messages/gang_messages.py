@@ -463,12 +463,14 @@ def departed(nodes: list[str]) -> str:
     return f"{LOST_NODE} {_some(nodes)}, which left the cluster; its pods there count as lost"
 
 
-def driverless(waiting: list[pods.Pod], patience_s: float) -> str:
+def driverless(waiting: list[pods.Pod], patience_s: float | None) -> str:
     """Format the message that bound pods cannot start because their nodes' DRA driver is down, with a remedy."""
     nodes, which = _some(sorted({pod.node for pod in waiting})), _some([pod.name for pod in waiting])
     stuck = f"{reasons.counted(len(waiting), 'pod is bound and has', 'pods are bound and have')} not started, {which}"
     remedy = "or delete these pods so that their replacements go to other nodes"
-    if all(pod.replaceable for pod in waiting):
+    if patience_s is None:
+        remedy = "and they will start"
+    elif all(pod.replaceable for pod in waiting):
         remedy = f"or these pods are replaced after {patience_s:.0f} s"
     return f"{NO_DRIVER} {nodes}, where {stuck}: start the driver there, {remedy}"
 

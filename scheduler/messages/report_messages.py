@@ -10,12 +10,14 @@ from scheduler.lifecycle.holds import unknown_schedulers
 from scheduler.lifecycle.phases import inherited_claims
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.views.binding import scheduler_signs, unbound_pods
+from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.messages import (
     gang_messages,
     kueue_messages,
     missing_pod_messages,
     overdue_messages,
     plugin_messages,
+    retry_advice,
     step_messages,
 )
 from scheduler.model import names, reasons
@@ -118,6 +120,10 @@ def immovable(ctx: Context, report: Report) -> str:
     return f"{bind_timeout(ctx, report)}; {follows}"
 
 
+def out_of_retries(ctx: Context, report: Report) -> str:
+    return bind_timeout(ctx, report) + retry_advice.not_deleted(retry_limits.against_replacement(ctx, report.pods))
+
+
 def stalled(_: Context, report: Report) -> str:
     count = reasons.counted(len(report.pods), "pod is bound and can't start", "pods are bound and can't start")
     remedy = "the gang keeps its devices until that is fixed or it is deleted, and preempts no gang for its other pods"
@@ -205,7 +211,8 @@ def nodes_gone(_: Context, report: Report) -> str:
 
 
 def driver_gone(ctx: Context, report: Report) -> str:
-    return gang_messages.driverless(report.pods, ctx.patience.bind_s)
+    spared = retry_advice.not_deleted(retry_limits.against_replacement(ctx, report.pods))
+    return gang_messages.driverless(report.pods, None if spared else ctx.patience.bind_s) + spared
 
 
 def claim_without_devices(_: Context, report: Report) -> str:

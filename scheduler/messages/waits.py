@@ -29,6 +29,8 @@ class Wait:
         The gang's pods without devices.
     budgets : sequence of str
         The PodDisruptionBudgets that forbid restarting the gang.
+    retry_limit : Cause or None
+        Why the job of a gang that runs below its minimum would not survive a move.
     reserved_until : mapping of gang key to float
         The expiry of each device reservation made for Kueue.
     idle : mapping of gang key to sequence of Grant
@@ -57,6 +59,7 @@ class Wait:
     cooldown_end: Callable[[str], float]
     overdue: Callable[[gangs.Gang | None], str]
     epoch_s: float = 0.0
+    retry_limit: Cause | None = None
 
 
 Finder = Callable[[Wait], Iterable[Cause]]

@@ -342,6 +342,8 @@ class WorkloadOperator(GangOperator):
     has_templates = True
     spec_types: Mapping[str, str] = {}
     """The schema with which what-if finds misspelt fields (see `manifest_fields`). The root type is `kind` plus "Spec"."""
+    retry_advice = ""
+    """What lets the owner survive an eviction, if `fails_by_eviction` can be true."""
     reviewed_kinds: tuple[str, ...] = ()
     """The kinds that the webhook checks with `missing_fields`."""
     pod_set_names: Mapping[str, str] = {}
@@ -373,13 +375,19 @@ class WorkloadOperator(GangOperator):
         return ()
 
     def fails_by_eviction(
-        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects
+        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
     ) -> bool:
-        """Return whether evicting these directly owned pods before they start could make the owner fail."""
+        """Return whether evicting these directly owned pods could fail the owner, or leave it fewer than `spare` retries."""
         return False
 
-    def restarts_failed_job(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-        """Return whether the owner is certain to restart if one of its child Jobs fails now."""
+    def restarts_failed_job(
+        self,
+        identity: observed_gangs.Identity,
+        objects: outlines.Objects,
+        evicted: Sequence[pods.Pod] = (),
+        spare: int = 0,
+    ) -> bool:
+        """Return whether the owner is certain to restart, with `spare` restarts left, if the Job of these pods fails."""
         return False
 
     def pod_sets(

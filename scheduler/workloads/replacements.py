@@ -1,7 +1,9 @@
 """Predicts whether a gang's pods will be recreated after they are gone. Operators decide, using these shared helpers."""
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
 
+from scheduler.model.causes import Cause
 from scheduler.objects import pods
 from scheduler.workloads import identities, interfaces, observed_gangs, operators, outlines, well_known
 
@@ -56,10 +58,33 @@ def are_allowed(evicted: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
     pod, known = evicted[0], operators.registry()
     if (operator := known.workloads.get(pod.owner.kind)) is None:
         return pod.owner.kind in (*well_known.REPLACING, *known.unwatched_jobs)
-    if not operator.fails_by_eviction(operator.identity(pod.namespace, pod.owner.name), evicted, objects):
+    return _survives(operator, evicted, objects, spare=0)
+
+
+def retry_limit(evicted: Iterable[pods.Pod], objects: outlines.Objects, spare: int) -> Cause | None:
+    """Name an owner that evicting these pods is known to fail, or to leave with fewer than `spare` retries, if any."""
+    by_owner = defaultdict(list)
+    for pod in evicted:
+        by_owner[pod.owner].append(pod)
+    for owner, own in by_owner.items():
+        if owner.kind in well_known.ONE_ATTEMPT:
+            return Cause.of("OneAttempt", kind=owner.kind, name=owner.name)
+        operator = operators.registry().workloads.get(owner.kind)
+        if operator is None or not operator.owner_name(own[0]):
+            continue
+        if objects.get(owner.kind, own[0].namespace, owner.name) and not _survives(operator, own, objects, spare):
+            return Cause.of("TooFewRetries", kind=owner.kind, name=owner.name, advice=operator.retry_advice)
+    return None
+
+
+def _survives(
+    operator: interfaces.WorkloadOperator, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int
+) -> bool:
+    pod = evicted[0]
+    if not operator.fails_by_eviction(operator.identity(pod.namespace, pod.owner.name), evicted, objects, spare):
         return True
     outer = ((each, each.identity(pod.namespace, each.owner_name(pod))) for each in operators.owning(pod))
-    return any(each.restarts_failed_job(identity, objects) for each, identity in outer)
+    return any(each.restarts_failed_job(identity, objects, evicted, spare) for each, identity in outer)
 
 
 def keeps_name(pod: pods.Pod) -> bool:

@@ -16,6 +16,9 @@ SERVICES = ("ReplicaSet", "StatefulSet", "Sandbox")
 REPLACING = ("ReplicaSet", "StatefulSet")
 """Owner kinds that replace a pod regardless of its exit code."""
 
+ONE_ATTEMPT = ("Workflow", "TaskRun", "SparkApplication")
+"""Owner kinds of Argo, Tekton and Spark that by default fail with their pod. Muster can't read their retry settings."""
+
 TEMPLATE_HASH = "pod-template-hash"
 """The label on a Deployment's pods whose value is the suffix of their ReplicaSet's name."""
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from scheduler.cluster import caches
 from scheduler.gang import effects
 from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.lifecycle.views.planning import plan_members
 from scheduler.messages import (
     event_messages,
@@ -74,8 +75,8 @@ class GangEvictions:
     def victims(self, gang: tracked_gangs.TrackedGang, reason: effects.Eviction) -> Sequence[pods.Pod]:
         """Return the pods to delete when the whole gang is evicted."""
         if reason.rule.with_companions:
-            return plan_members.evicted_with(self.cache, gang.workload)
-        return [pod for pod in gang.pods if not pod.gone]
+            return retry_limits.deleted(gang, reason, plan_members.evicted_with(self.cache, gang.workload))
+        return retry_limits.deleted(gang, reason, (pod for pod in gang.pods if not pod.gone))
 
     def evict_pods(
         self,

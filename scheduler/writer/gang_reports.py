@@ -213,6 +213,8 @@ class GangReports:
         """Report in the status, and in an Event if that is news, why a gang or its remaining pods wait for capacity."""
         if gang.lone and gang.has_old_pods:  # its only pod is being deleted; the replacement gets the Event
             return
+        if gang.plan is not None:
+            self.lacking.add(gang.key)
         text, about = _waiting(gang, rejection, closed)
         before, word, reason = gang.status.about, rejection.reason.value, kubernetes_events.Reason.GANG_WAITING
         same = gang.status.reason == word and about.progress in ("", before.progress)

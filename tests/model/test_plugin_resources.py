@@ -46,6 +46,22 @@ def test_a_partition_counts_as_its_part_of_a_gpu():
     assert plugin_resources.part_of_gpu("nvidia.com/gpu.shared") == 1
 
 
+@pytest.mark.parametrize(
+    ("profiles", "share"),
+    [
+        ("1g.12gb 1g.12gb.me 1g.10gb.me 1g.36gb 1g.24gb 1g.12gb.shared 1c.3g.20gb", "1/7"),
+        ("2g.24gb 2g.36gb", "2/7"),
+        ("3g.47gb 3g.48gb 3g.72gb 3g.93gb 3g.135gb", "3/7"),
+        ("4g.47gb 4g.48gb 4g.93gb", "4/7"),
+        ("1g.6gb 1g.6gb.me 1g.24gb.gfx 1g.24gb-me 1g.24gb.me.all", "1/4"),
+        ("2g.12gb.me 2g.48gb 2g.48gb.gfx", "1/2"),
+        ("4g.24gb 4g.96gb 7g.94gb 7g.186gb 0g.5gb small", "1"),
+    ],
+)
+def test_the_share_of_a_partition_is_read_from_its_name(profiles, share):
+    assert {plugin_resources.part_of_gpu(f"nvidia.com/mig-{name}") for name in profiles.split()} == {Fraction(share)}
+
+
 def test_the_policy_and_the_driver_know_the_same_resources():
     policy = (Path(__file__).parents[2] / "deploy/scheduler/webhook-policy.yaml").read_text()
     assert f"'^({plugin_resources.PATTERN})$'" in policy

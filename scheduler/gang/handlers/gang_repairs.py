@@ -99,21 +99,21 @@ def _resize(state: machine_state.MachineState, event: events.GangChanged) -> boo
 def _end_standstill(state: machine_state.MachineState, name: str, now: float) -> bool:
     """Break a deadlock between two gangs that both miss pods, by evicting one if that lets the other become complete.
 
-    The survivor is chosen by priority, then by disruption budget, then by submission order. Returns whether a gang
-    was evicted.
+    The survivor is chosen by priority, then by disruption budget or lack of retries, then by submission order.
+    Returns whether a gang was evicted.
     """
     short = state.reservations.of(Purpose.MISSING_PODS)
 
     def order(holding: holdings.Holding) -> tuple[int, bool, int]:
         key = holding.gang.name
         guarded = key in state.records.broken_budgets and short[key].owner.waits_in_place
-        return -holding.gang.priority, not guarded, holding.number
+        return -holding.gang.priority, not (guarded or holding.lacks_retries), holding.number
 
     for other in [other for other in short if other != name]:
         both = state.held[name], state.held[other]
         stays, leaves = sorted(both, key=order)
         # The holding has the settings from the gang's last allocation. The reservation has the current ones.
-        if not (leaves.gang.movable and leaves.may_leave) or short[leaves.gang.name].owner.waits_in_place:
+        if not leaves.may_move or short[leaves.gang.name].owner.waits_in_place:
             continue
         asks = short[stays.gang.name]
         kept = refilling.staying(state, asks.owner, asks.stays)
@@ -233,6 +233,7 @@ def _exchange(
         earlier_s=ran_s,
         saved_at=holding.saved_at,
         hangs=holding.hangs,
+        lacks_retries=holding.lacks_retries,
         cooldown=holding.cooldown,
     )
     state.keep(changed, confirmed=True)  # The gang is running, so its allocation must not expire.
@@ -266,13 +267,26 @@ def mend(
             _exchange(state, holding, replace(answer, gang=holding.gang), kept, now)
             return
         # Whether a budget allows evicting the rest is only decided when the replacement pods arrive.
-        stays = len(kept) >= gang.minimum or gang.name in state.records.broken_budgets
+        stays = len(kept) >= gang.minimum or holding.lacks_retries or gang.name in state.records.broken_budgets
         if stays or not refilling.fits_elsewhere(state, gang, kept):
             _run_on(state, holding, kept, now)
             return
     state.capacity.give_back(tuple(kept.values()))
     state.forget_holding(holding.gang.name)
     state.requeue(holding, effects.Eviction.NODE_REMOVED, now)
+
+
+def free_lost(state: machine_state.MachineState, name: str, ranks: tuple[int, ...], now: float) -> bool:
+    """Free the devices of some lost pods, and return whether any were freed. As after a lost node, the gang may move."""
+    if name not in state.held:
+        return False
+    holding = state.held[name]
+    kept = {rank: grant for rank, grant in enumerate(holding.placement.grants) if rank not in ranks}
+    if not 0 < len(kept) < len(holding.placement.grants):
+        return False
+    state.capacity.give_back([grant for rank, grant in enumerate(holding.placement.grants) if rank in ranks])
+    _run_on(state, holding, kept, now)
+    return True
 
 
 def _run_on(

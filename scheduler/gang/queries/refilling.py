@@ -2,7 +2,8 @@
 
 import functools
 import itertools
-from collections.abc import Collection, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.gang import events, holdings, replacements, state_views
@@ -20,8 +21,9 @@ from scheduler.gang.constraints.label_values import Answer
 from scheduler.gang.queries import placing
 from scheduler.gang.replacements import Kept
 from scheduler.gang.reservations import followed_gangs
-from scheduler.model import gangs, reasons
+from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine, placements
+from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import bulk, snapshots
 
 
@@ -82,7 +84,32 @@ def should_move(state: state_views.StateView, gang: gangs.Gang, kept: Kept) -> b
 
     It has to fit there, and must either allow a restart or have no running pods to lose.
     """
-    return not (kept and (gang.restart_is_futile or gang.waits_in_place)) and fits_elsewhere(state, gang, kept)
+    stays = gang.restart_is_futile or gang.waits_in_place or state.held[gang.name].lacks_retries
+    return not (kept and stays) and fits_elsewhere(state, gang, kept)
+
+
+def unusable(state: state_views.StateView, holding: holdings.Holding, lost: Collection[int]) -> tuple[int, ...]:
+    """Return the ranks among `lost` whose replacements would not fit on their nodes, although other pods might.
+
+    A node that is down, or has no usable device at all, is of no use to others either, and may come back whole.
+    """
+    grants, gang = holding.placement.grants, holding.gang
+    free = state.capacity.open_soon(gang, [grants[rank] for rank in lost])
+    requested = {rank: role.request for rank, role, _ in gang.ranks()}
+    alike = defaultdict(list)
+    for rank in lost:
+        alike[grants[rank].node, requested[rank]].append(rank)
+
+    def count(row: int, ways: Iterable[requests.PodRequest]) -> int:
+        return sum(int(node_capacity.pods_that_fit(free, state.scoring.demand(way), row, row + 1)[0]) for way in ways)
+
+    surplus: list[int] = []
+    for (row, pod), ranks in alike.items():
+        held = grants[ranks[0]].accelerators
+        slices = (requests.PodRequest(accelerators=((kind, 1),), nodes=pod.nodes) for kind, _ in held)
+        if free.up[row] and (free.free_mask[row] or count(row, slices)):
+            surplus += ranks[count(row, (pod, *pod.alternatives)) :]
+    return tuple(sorted(surplus))
 
 
 def place_missing(state: state_views.StateView, gang: gangs.Gang, kept: Kept, chosen: Mapping[int, int]) -> Answer:

@@ -9,6 +9,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import driverless_pods
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import held_devices
+from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.workloads import observed_gangs
 
 TIMER = "unstartable"
@@ -21,10 +22,11 @@ def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 def evict_after_timeout(ctx: Context, gang: TrackedGang, patience_s: float, now: float) -> Step[None]:
     """Evict pods that have been unable to start for `patience_s` because their DRA driver or allocated claim is gone.
 
-    A pod without a controller is not evicted for a missing driver, because the driver may return.
+    A missing driver may return, so a pod is not evicted for that if it has no controller, or its job has no retries.
     """
     starting = (member for member in gang.workload.members if member.pod.unprepared and member.pod.replaceable)
     stuck = [member.pod for member in starting if _lacks_driver(ctx, gang.workload, member)]
+    stuck = [] if stuck and retry_limits.against_replacement(ctx, stuck) else stuck
     lost = driverless_pods.without_devices(ctx, gang)
     due = gang.since(TIMER, bool(stuck or lost), now) + patience_s
     if now < due:

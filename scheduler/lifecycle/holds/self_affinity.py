@@ -18,6 +18,7 @@ from scheduler.lifecycle.actions import (
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.capacity import peer_volumes
+from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.model import causes, gangs, names, node_constraints, reasons, requests
 from scheduler.node_rules import assigned_domains, dynamic_resources, inter_pod_affinity
 from scheduler.objects import pods
@@ -61,7 +62,7 @@ def restart_if_tied(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if not (machine.lacks_pods(gang.key) or gang.key in machine.queue.waiting):
         return
     tying = _tying(ctx, gang, asked)
-    if not tying or (asked.restart_is_futile and gang in tying):
+    if not tying or (asked.restart_is_futile and gang in tying) or retry_limits.against_restart(ctx, *tying):
         return
     yield WakeAt(gang, now + patience.RENEW_S)  # capacity may be freed elsewhere
     refusal = diagnoses.why(machine, gang.key) if gang.key in machine.queue.waiting else None

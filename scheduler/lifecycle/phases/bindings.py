@@ -16,6 +16,7 @@ from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.binding import refused_nodes, scheduler_signs, unattached_devices, unbound_pods
 from scheduler.lifecycle.views.binding.scheduler_signs import is_refused
 from scheduler.lifecycle.views.capacity import wanted_capacity
+from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.lifecycle.views.planning import pins
 from scheduler.model import gangs, names
 from scheduler.model.causes import Cause
@@ -69,6 +70,7 @@ class _Unbound:
 
         - A gang that still reaches its minimum, or is already under way, loses only the unbound pods, which are then
           replaced.
+        - So does a gang whose job has too few retries for a restart. Without enough for those pods, it loses none.
         - Pods are not evicted while their scheduler is down, because replacements would fare no better.
         - Pods whose devices can't be attached are evicted at once.
         - A standalone pod without a node pin is planned again without eviction, once its claim is deallocated.
@@ -332,6 +334,10 @@ class _Unbound:
         ctx, gang, asked, members = self.ctx, self.gang, self.gang.workload.gang, self.gang.pods
         waiting = [pod for pod in members if pod.uid in late]
         report = Report(gang, Topic.BIND_TIMEOUT, waiting, seconds=self.now - self.binding.ungated_at, cause=cause)
+        if retry_limits.against_replacement(ctx, waiting):
+            yield replace(report, topic=Topic.OUT_OF_RETRIES)
+            yield WakeAt(gang, self.now + RIVALS_S)  # a change of the owner may wake no gang
+            return
         if asked is None or not asked.movable:
             yield from self._give_up_stranded(report)
             return
@@ -343,10 +349,11 @@ class _Unbound:
             ctx.refused.learn(gang, late - explained, self.now, faulty=faulty)
         if gated:
             ctx.refused.hold_back(gang, self.now)
-        if len(members) - len(waiting) >= asked.minimum:
+        unbound = [pod for pod in self.waiting if not pod.gone]
+        if len(members) - len(waiting) >= asked.minimum or retry_limits.against_replacement(ctx, unbound):
             yield GiveUp(report, only=waiting)
         else:
-            yield GiveUp(report, only=[pod for pod in self.waiting if not pod.gone] if gang.under_way else None)
+            yield GiveUp(report, only=unbound if gang.under_way or retry_limits.against_restart(ctx, gang) else None)
 
     def _give_up_stranded(self, timeout: Report) -> Step[None]:
         """Handle a binding timeout for a gang that can't restart.

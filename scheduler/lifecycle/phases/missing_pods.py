@@ -13,6 +13,7 @@ from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import running_parts
 from scheduler.lifecycle.views.binding import scheduler_signs, unbound_pods
 from scheduler.lifecycle.views.capacity import partial_growths, used_quotas
+from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.lifecycle.views.planning import plan_members
 from scheduler.objects import kueue, pods
 from scheduler.workloads import operators, outlines, recognition, replacements, well_known
@@ -70,7 +71,7 @@ def reserve_for_replacements(ctx: Context, gang: TrackedGang, since: float, now:
         part = running_parts.remaining(ctx.view, planned, ctx.compiled)
         bound = any(member.pod.node and not member.pod.gone for member in planned.members)
         if not (bound or (part and unbound_pods.ungated(gang))):  # the claims of ungated pods stay allocated
-            yield from _give_back(ctx, gang)
+            yield from give_back(ctx, gang)
             return
         if (yield from transitions.hold_only(ctx, gang, part, now)):
             gap = replace(gap, lost=[])
@@ -136,7 +137,7 @@ def _release_succeeded(ctx: Context, gang: TrackedGang, since: float, now: float
         yield WakeAt(gang, since + patience.BEHIND_S)
         return False
     if exists and len(ended) == len(gang.planned_pods):
-        yield from _give_back(ctx, gang)
+        yield from give_back(ctx, gang)
         return True
     yield WakeAt(gang, now + patience.BEHIND_S)  # to report what the rest waits for
     return (
@@ -156,6 +157,8 @@ def _give_up_unbound(ctx: Context, gang: TrackedGang, since: float, now: float) 
         return False
     if not unbound_pods.missing_quorum(ctx, gang, waiting) and not all(map(scheduler_signs.is_refused, waiting)):
         return False  # their scheduler may be down
+    if retry_limits.against_replacement(ctx, waiting):
+        return False
     ungated_at = since if gang.binding is None else gang.binding.ungated_at
     deadline = max(since, ungated_at) + max(ctx.patience.bind_s, _reserved_s(ctx, gang))
     if now < deadline:
@@ -178,7 +181,7 @@ def expire_unusable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if now < until:
         yield WakeAt(gang, until)
     elif (part := running_parts.remaining(ctx.view, _planned_part(gang), ctx.compiled)) is None:
-        yield from _give_back(ctx, gang)
+        yield from give_back(ctx, gang)
     else:
         yield from transitions.hold_only(ctx, gang, part, now)
 
@@ -350,7 +353,7 @@ def _has_substitutes(gang: TrackedGang) -> bool:
     return all(pod.rank >= least for pod in planned if pod.uid not in living)
 
 
-def _give_back(ctx: Context, gang: TrackedGang) -> Step[None]:
+def give_back(ctx: Context, gang: TrackedGang) -> Step[None]:
     """Drop the plan and free all devices of a gang with no running pods. It is queued again once it is complete."""
     yield from transitions.drop_plan(ctx, gang)
     yield from transitions.cancel(ctx, gang)

@@ -2,7 +2,8 @@
 
 This happens when another pod is bound first, or the kubelet rejects the pod. A pinned pod can't move, so it must be
 replaced. If the replacements fit, the bound pods stay. Otherwise all pods are deleted and the whole gang waits again. A
-gang that has already run would lose work, so `missing_pods` handles it instead.
+gang that has already run would lose work, so `missing_pods` handles it instead. The same goes for a gang whose job
+has too few retries for a restart.
 """
 
 import math
@@ -15,6 +16,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.binding import scheduler_signs, unbound_pods
+from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.lifecycle.views.planning import plugin_capacity
 from scheduler.model import gangs
 from scheduler.objects.pods import Pod
@@ -57,7 +59,7 @@ def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         if holding.gang.movable and _fit_elsewhere(ctx, gang, rejected):
             gang.startup.partial_since = now
             yield from _await_replacements(ctx, gang, bound, now)
-        else:
+        elif not retry_limits.against_restart(ctx, gang):
             yield GiveUp(Report(gang, Topic.KUBELET_REJECTED, rejected))
 
 
@@ -100,9 +102,12 @@ def _replace_unbound(ctx: Context, gang: TrackedGang, outrun: list[Pod], bound: 
     Pods without a controller first wait `bind_s` for the devices to become free.
     """
     assert gang.binding is not None
+    if retry_limits.against_replacement(ctx, outrun):
+        return  # `bindings` reports them
     asked, report = ctx.machine.held[gang.key].gang, Report(gang, Topic.DEVICES_TAKEN, outrun)
     is_first_start = gang.startup.partial_since < math.inf or not gang.under_way
     is_partial = is_first_start and len(gang.planned) - len(outrun) < asked.minimum
+    is_partial = is_partial and not retry_limits.against_restart(ctx, gang)
     if not asked.movable:
         deadline = gang.binding.ungated_at + ctx.patience.bind_s
         if bound and is_partial:
@@ -124,7 +129,8 @@ def _await_replacements(ctx: Context, gang: TrackedGang, bound: list[Pod], now: 
         yield WakeAt(gang, deadline)
         return
     gang.startup.partial_since = math.inf
-    yield GiveUp(Report(gang, Topic.NOT_REPLACED, bound))
+    if not retry_limits.against_restart(ctx, gang):
+        yield GiveUp(Report(gang, Topic.NOT_REPLACED, bound))
 
 
 def _rejected_at_start(gang: TrackedGang, minimum: int, now: float) -> list[Pod]:

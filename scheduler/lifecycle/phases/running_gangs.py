@@ -12,7 +12,7 @@ from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import running_parts
 from scheduler.lifecycle.views.capacity import partial_growths
-from scheduler.lifecycle.views.eviction import last_checkpoints
+from scheduler.lifecycle.views.eviction import last_checkpoints, retry_limits
 from scheduler.model import gangs
 from scheduler.workloads import interfaces, replacements
 from scheduler.workloads.groups import batch_pod_groups
@@ -65,7 +65,7 @@ def _ask_for_all(ctx: Context, gang: TrackedGang, asked: gangs.Gang, decision: i
     yield Decide(events.GangChanged(asked, gang.stays(uids, retry), busy, overdue=bool(busy) and retry))
     holding = ctx.holding(gang)
     if holding is not None and holding.decision != decision:
-        gang.ranked = uids
+        gang.ranked = uids if gang.plan is not None else gang.ranked  # without a plan, it was evicted to be moved
     elif (retry and (yield from _release_unwritten(ctx, gang, now))) or not set(uids) <= set(gang.ranked):
         yield from _grow_partly(ctx, gang, replace(gang.workload, gang=asked), now)
         yield from missing_pods.expire_unusable(ctx, gang, now)
@@ -125,9 +125,9 @@ def sync_terminating(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def sync_unevictable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Update in the decision machine whether the gang is exempt from preemption.
+    """Update in the decision machine whether the gang is exempt from preemption, and from moves.
 
-    It is during a protected period after its start, or if its pods would get stuck terminating.
+    It is exempt from preemption during a protected period after its start, or if its pods would get stuck terminating.
     """
     holding = ctx.holding(gang)
     if holding is None:
@@ -138,6 +138,11 @@ def sync_unevictable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     exempt = stuck or left_s > 0, left_s > 0 and not stuck
     if exempt != (holding.hangs, holding.cooldown):
         yield Decide(events.GangHangs(gang.key, *exempt))
+    # Only defragmentation moves a gang that needs just one pod.
+    if gang.plan is not None and (gang.workload.needed > 1 or ctx.machine.config.defragment):
+        lacks = retry_limits.against_move(ctx, gang) is not None
+        if lacks != holding.lacks_retries:
+            yield Decide(events.GangLacksRetries(gang.key, lacks))
 
 
 def _may_stay_short(ctx: Context, gang: TrackedGang) -> bool:

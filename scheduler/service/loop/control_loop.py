@@ -463,6 +463,8 @@ class ControlLoop:
         before, compiled = self._announced_fleet, self.core.compiled
         self._holders_changed |= self.executor.drop_deadlines(self.core.reporter.keeps_for_kueue)
         self._holders_changed |= self.core.reporter.update_idle()
+        for key in self.core.reporter.idle if compiled is not before else ():
+            self.core.registry.look_again(self.tracked[key])  # its reserved devices may have become unusable
         if compiled is not before or self._holders_changed:  # these affect messages even if capacity is unchanged
             self._announced_fleet, self._holders_changed = compiled, False
             self.offer_search.forget()

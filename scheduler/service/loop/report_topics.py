@@ -62,6 +62,7 @@ ROWS: dict[Topic, Row] = {
     Topic.STRANDED: Row(report_channels.INCOMPLETE, report_messages.stranded),
     Topic.IMMOVABLE: Row(report_channels.STILL_NOT_BOUND, report_messages.immovable),
     Topic.IMMOVABLE_ON_LOST_NODE: Row(report_channels.STILL_NOT_BOUND, report_messages.immovable),
+    Topic.OUT_OF_RETRIES: Row(report_channels.STILL_NOT_BOUND, report_messages.out_of_retries),
     Topic.DISPLACED: Row(lambda to, report, text: to.report_failed(report.gang, text), report_messages.displaced),
     # Pods that did not get their devices from a device plugin.
     Topic.DEVICES_TAKEN: Row(report_channels.INCOMPLETE, report_messages.devices_taken),

@@ -7,6 +7,7 @@ from scheduler.cluster import shared_claims
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import context, cooldowns, tracked_gangs
 from scheduler.lifecycle.holds import stale_gangs
+from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.messages import (
     cause_finders,
     gang_messages,
@@ -92,6 +93,7 @@ class Reporter:
         return wording.suffix(causes) + scale_up_messages.stalled(gang.scale_up, refusal, self.epoch_s)
 
     def _circumstances(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> waits.Wait:
+        is_short = gang.plan is not None and gang.count_ranked(gang.workload) < gang.workload.needed
         return waits.Wait(
             cache=self.ctx.cache,
             machine=self.ctx.machine,
@@ -104,6 +106,7 @@ class Reporter:
             avoids_nodes=bool(gang.status.avoided),
             companions=self.ctx.view.companions(gang.workload),
             budgets=stale_gangs.budgets_against_restart(self.ctx, gang, gang.workload),
+            retry_limit=retry_limits.against_move(self.ctx, gang) if is_short else None,
             reserved_until={key: at for key, at in self.executor.kept_until.items() if self.keeps_for_kueue(key)},
             idle=self.idle,
             cooldown_end=self._cooldown_end,

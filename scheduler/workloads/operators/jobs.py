@@ -45,6 +45,9 @@ NEVER = "restartPolicy: Never (a podFailurePolicy needs it)"
 PER_INDEX = "backoffLimitPerIndex"
 INDEX_FAILURES = "batch.kubernetes.io/job-index-failure-count"
 
+SIGNALLED = (137, 143)
+"""The exit codes of a container that SIGKILL or SIGTERM has ended."""
+
 
 @dataclass(frozen=True, slots=True)
 class RemainingPods:
@@ -103,6 +106,7 @@ class Job(interfaces.WorkloadOperator):
     )
     kueue_kinds, reviewed_kinds = (KIND,), (KIND, "CronJob")
     is_job = uniform = True
+    retry_advice = f"raise its backoffLimit, or recreate it with {POLICY}"
     spec_types = {
         "Job": "metadata:Metadata spec:JobSpec",
         "JobSpec": "activeDeadlineSeconds backoffLimit backoffLimitPerIndex completionMode completions managedBy "
@@ -201,10 +205,10 @@ class Job(interfaces.WorkloadOperator):
         return missing_fields(spec)
 
     def fails_by_eviction(
-        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects
+        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
     ) -> bool:
         item = self.owner(identity, objects)
-        return item is None or _exceeds_retries(item, evicted)
+        return item is None or bool(failure_reasons(item, evicted, spare))
 
     def pod_sets(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
@@ -274,19 +278,34 @@ def missing_fields(spec: JsonObject) -> tuple[str, ...]:
     return tuple(lacks)
 
 
-def _exceeds_retries(item: JsonObject, evicted: Sequence[pods.Pod]) -> bool:
-    """Return whether evicting these pods would fail a Job or one of its indexes, given its failure policy and backoff limits."""
+def failure_reasons(item: JsonObject, evicted: Sequence[pods.Pod], spare: int = 0) -> set[str]:
+    """Return the reasons with which a Job could fail if these pods were evicted and it had `spare` fewer retries."""
     spec, status = item.get("spec") or {}, item.get("status") or {}
     rules = (spec.get("podFailurePolicy") or {}).get("rules") or ()
-    action = next((rule.get("action") for rule in rules if _disrupted(rule)), "Count")
-    if action != "Count":
-        return bool(action != "Ignore")
-    per_index, limit = spec.get("backoffLimitPerIndex"), spec.get("backoffLimit")
-    counts = (pod.annotations.get(INDEX_FAILURES, "0")[:10] for pod in evicted)
-    if per_index is not None and any(not count.isdecimal() or int(count) >= per_index for count in counts):
-        return True
-    failed = (status.get("failed") or 0) + len((status.get("uncountedTerminatedPods") or {}).get("failed") or ())
-    return limit is not None and bool(failed + len(evicted) > limit)
+    # The status counts a deleted pod before the controller removes its finalizer.
+    failing = [pod for pod in evicted if not pod.deleting or pod.retained]
+    codes = {code for pod in failing for code in (SIGNALLED if pod.node else (0,))}
+    actions = {next((rule.get("action") for rule in rules if _matches(rule, code)), "Count") for code in codes}
+    reasons = {"PodFailurePolicy"} if "FailJob" in actions else set()
+    fails_index = "FailIndex" in actions
+    if "Count" in actions:
+        per_index, limit = spec.get(PER_INDEX), spec.get("backoffLimit")
+        if per_index is not None:
+            counts = (pod.annotations.get(INDEX_FAILURES, "0")[:10] for pod in failing)
+            fails_index |= any(not count.isdecimal() or int(count) + spare >= per_index for count in counts)
+        uncounted = (status.get("uncountedTerminatedPods") or {}).get("failed") or ()
+        failed = (status.get("failed") or 0) + len({pod.uid for pod in failing}.union(uncounted))
+        if limit is not None and failed + spare > limit:
+            reasons.add("BackoffLimitExceeded")
+    return reasons | {"FailedIndexes", "MaxFailedIndexesExceeded"} if fails_index else reasons
+
+
+def _matches(rule: JsonObject, exit_code: int) -> bool:
+    """Return whether a rule of a pod failure policy matches an evicted pod. The code is 0 if no container has run."""
+    if codes := rule.get("onExitCodes"):
+        is_listed = exit_code in (codes.get("values") or ())
+        return bool(exit_code) and (is_listed if codes.get("operator") == "In" else not is_listed)
+    return _disrupted(rule)
 
 
 def _disrupted(rule: JsonObject) -> bool:

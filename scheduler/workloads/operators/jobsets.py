@@ -140,11 +140,25 @@ class JobSet(interfaces.WorkloadOperator):
     def missing_fields(self, spec: JsonObject) -> tuple[str, ...]:
         return jobs.missing_fields(spec)
 
-    def restarts_failed_job(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def restarts_failed_job(
+        self,
+        identity: observed_gangs.Identity,
+        objects: outlines.Objects,
+        evicted: Sequence[pods.Pod] = (),
+        spare: int = 0,
+    ) -> bool:
         item = self.described(identity, objects)
-        policy, status = (item.get("spec") or {}).get("failurePolicy") or {}, item.get("status") or {}
-        may_fail = any(rule.get("action") == "FailJobSet" for rule in policy.get("rules") or ())
-        return not may_fail and bool(status.get("restartsCountTowardsMax", 0) < policy.get("maxRestarts", 0))
+        spec, status = item.get("spec") or {}, item.get("status") or {}
+        policy = spec.get("failurePolicy") or {}
+        job = objects.get(jobs.KIND, identity.namespace, evicted[0].owner.name) if evicted else None
+        role = evicted[0].labels.get(REPLICATED_JOB, "") if evicted else ""
+        reasons = jobs.failure_reasons(job or {}, evicted, spare) or {""}
+        actions = {action for reason in reasons for action in _failure_actions(policy, role, reason)}
+        by_job = (each.get("jobRestartsCountTowardsMax") or () for each in status.get("replicatedJobsStatus") or ())
+        used = status.get("restartsCountTowardsMax", 0) + sum(count for counts in by_job for count in counts)
+        every_job = sum(each.get("replicas", 1) for each in spec.get("replicatedJobs") or ())
+        costs, left = {"RestartJobSet": 1, "RestartJob": every_job}, policy.get("maxRestarts", 0) - used - spare
+        return "FailJobSet" not in actions and all(costs[action] <= left for action in actions & costs.keys())
 
     def awaits_devices(
         self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: outlines.Objects
@@ -528,3 +542,14 @@ def _followers(
             parts=(replace(followers, slice_size=0, segment=None),),
             within=(near,) if first in part.slots else (),
         )
+
+
+def _failure_actions(policy: JsonObject, role: str, reason: str) -> Iterator[str]:
+    """Yield the actions that a failure policy may take for a failed Job. An unknown `role` or `reason` is empty."""
+    for rule in policy.get("rules") or ():
+        filters = ((role, rule.get("targetReplicatedJobs")), (reason, rule.get("onJobFailureReasons")))
+        if all(value in listed for value, listed in filters if value and listed):
+            yield rule.get("action", "")
+            if all(value for value, listed in filters if listed) and not rule.get("onJobFailureMessagePatterns"):
+                return
+    yield "RestartJobSet"

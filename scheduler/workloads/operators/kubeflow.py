@@ -54,6 +54,7 @@ class TrainingJob(custom_workloads.CustomWorkload):
     """The default ``restartPolicy`` of a replica type."""
 
     grouping_keys = (JOB_NAME,)
+    retry_advice = "recreate it with restartPolicy: OnFailure, and without runPolicy.backoffLimit: 0"
     failure_events = "FailedCreatePod or MPIJobFailed"
 
     def role_of(self, pod: pods.Pod) -> str:
@@ -78,6 +79,15 @@ class TrainingJob(custom_workloads.CustomWorkload):
         """Return whether no replica type has ``restartPolicy: Never``. The operator treats an evicted pod as failed."""
         policies = (each.get("restartPolicy") or self.restart_policy for each in self._replica_types(item).values())
         return "Never" not in policies
+
+    def fails_by_eviction(
+        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
+    ) -> bool:
+        """Return whether a bound pod may not fail. The operator keeps no count of the pods that it has recreated."""
+        item = self.described(identity, objects)
+        types, limit = self._replica_types(item), ((item.get("spec") or {}).get("runPolicy") or {}).get("backoffLimit")
+        roles = {self.role_of(pod) for pod in evicted if pod.node} & types.keys()
+        return any(limit == 0 or (types[role].get("restartPolicy") or self.restart_policy) == "Never" for role in roles)
 
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects

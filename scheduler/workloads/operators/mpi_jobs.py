@@ -89,6 +89,12 @@ class MPIJob(kubeflow.TrainingJob):
     def later_templates(self, item: JsonObject) -> Iterable[JsonObject]:
         return self.templates(item) if _waits_for_workers(item.get("spec") or {}) else ()
 
+    def fails_by_eviction(
+        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
+    ) -> bool:
+        launchers = [pod for pod in evicted if self.role_of(pod) == LAUNCHER]  # only in v1 is it not a Job's pod
+        return super().fails_by_eviction(identity, launchers, objects, spare)
+
     def survives_eviction(self, item: JsonObject) -> bool:
         """Always return True, because the MPI operator recreates deleted workers regardless of their restart policy."""
         return True

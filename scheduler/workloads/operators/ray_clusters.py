@@ -35,6 +35,7 @@ class RayCluster(custom_workloads.CustomWorkload):
     grouping_keys = (CLUSTER,)
     unwatched_jobs = {KIND: interfaces.UnwatchedJob(keeps_pod_names=False)}
     keeps_companions = True  # the head has the state of all jobs, and Ray survives the loss of workers
+    retry_advice = "its RayJob ends with the head, so recreate that with a head that requests no GPUs"
     failure_events = "FailedToCreateWorkerPod"
     spec_types = {
         "RayClusterSpec": "authOptions autoscalerOptions enableInTreeAutoscaling gcsFaultToleranceOptions "
@@ -71,6 +72,12 @@ class RayCluster(custom_workloads.CustomWorkload):
         [whole] = super().outline(identity, members, objects)
         head = (part for part in whole.parts if part.role == HEAD and outlines.has_devices(part.template))
         return (replace(whole, movable=not (outlines.labels(whole.item).get(ray.OWNER) == "RayJob" and any(head))),)
+
+    def fails_by_eviction(
+        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
+    ) -> bool:
+        is_of_job = outlines.labels(self.described(identity, objects)).get(ray.OWNER) == "RayJob"
+        return is_of_job and any(pod.node and pod.labels.get(ray.GROUP) == HEAD for pod in evicted)
 
     def is_suspended(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
         return bool((self.described(identity, objects).get("spec") or {}).get("suspend"))

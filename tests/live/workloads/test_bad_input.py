@@ -62,7 +62,6 @@ MORE_LEVELS = "to use another node label as a level, list it with all other leve
 async def test_levels_that_the_fleet_does_not_have(unharmed: teams.Team) -> None:
     asked = {
         "required": {names.REQUIRED_LEVEL: "row"},
-        "preferred": {names.PREFERRED_LEVEL: "row"},
         "segment": {names.SEGMENT_LEVEL: "row", names.SEGMENT_SIZE: "1"},
     }
     for name, notes in asked.items():

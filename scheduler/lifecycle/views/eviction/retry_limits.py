@@ -1,0 +1,57 @@
+"""Keeps the deletions that Muster chooses for a gang's own good within the retry limits of the gang's owners."""
+
+from collections.abc import Iterable
+
+from scheduler.gang import effects
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views.planning import plan_members
+from scheduler.model import names
+from scheduler.model.causes import Cause
+from scheduler.objects.pods import Pod
+from scheduler.workloads import identities, replacements
+
+
+def against_replacement(ctx: Context, stuck: Iterable[Pod]) -> Cause | None:
+    """Return why pods that can't start must not be deleted, or None. Replacing them is worth a job's last retry."""
+    return replacements.retry_limit(_with_siblings(ctx, stuck), ctx.objects, spare=0)
+
+
+def against_restart(ctx: Context, *stages: TrackedGang) -> Cause | None:
+    """Return why whole gangs must not be evicted, or None. A restart leaves a job one retry for its own next failure."""
+    failing = (pod for gang in stages for pod in _restarted(ctx, gang))
+    return replacements.retry_limit(_with_siblings(ctx, failing), ctx.objects, spare=1)
+
+
+def against_move(ctx: Context, gang: TrackedGang) -> Cause | None:
+    """Return why a running gang must not be restarted on other nodes, or None."""
+    if bare := next((pod for pod in gang.pods if pod.node and not (pod.owner.uid or pod.gone)), None):
+        return Cause.of("NoController", pod=bare.name)
+    return replacements.retry_limit(_restarted(ctx, gang), ctx.objects, spare=1)
+
+
+def deleted(gang: TrackedGang, reason: effects.Eviction, members: Iterable[Pod]) -> list[Pod]:
+    """Return those of `members` that are deleted when the whole gang is evicted."""
+    restarts = reason.rule.requeues and not reason.rule.preempts
+    return [pod for pod in members if not (restarts and _outlasts_restart(gang, pod))]
+
+
+def _restarted(ctx: Context, gang: TrackedGang) -> list[Pod]:
+    return deleted(gang, effects.Eviction.MEMBER_LOST, plan_members.evicted_with(ctx.cache, gang.workload))
+
+
+def _with_siblings(ctx: Context, some: Iterable[Pod]) -> Iterable[Pod]:
+    """Add the pods of the same owners that Muster is deleting already. A Job may have a gang for each of its pods."""
+    by_uid = {pod.uid: pod for pod in some}
+    owners = {pod.owner for pod in by_uid.values()}
+    leaving = map(ctx.cache.pod_of, ctx.victims | ctx.replaced)
+    return (by_uid | {pod.uid: pod for pod in leaving if pod and pod.owner in owners}).values()
+
+
+def _outlasts_restart(gang: TrackedGang, pod: Pod) -> bool:
+    """Return whether a Job's pod can wait for the gang's next plan, so that deleting it would waste a retry.
+
+    A follower can't, because it may have a node selector for the domain of its old leader.
+    """
+    is_unplaced = names.GATE in pod.gates and pod.uid not in gang.ranked
+    return is_unplaced and pod.owner.kind == "Job" and not identities.parents(gang.workload.identity)
