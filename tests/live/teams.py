@@ -266,6 +266,16 @@ class Team:
         return "; ".join(states)[:2000]
 
 
+async def controlled(team: Team, pods: list[JsonDict]) -> list[JsonDict]:
+    """Give pods, in place, a controller that the test plays itself. Muster moves no pods without one."""
+    kind = {"apiVersion": "v1", "kind": "ConfigMap"}
+    made = await team.api.create(team.path("v1", "configmaps"), kind | {"metadata": {"generateName": "owner-"}})
+    for pod in pods:
+        named = {key: made["metadata"][key] for key in ("name", "uid")}
+        pod["metadata"]["ownerReferences"] = [kind | named | {"controller": True}]
+    return pods
+
+
 async def remove(team: Team, node: str) -> None:
     """Take a machine out of the cluster for good, as people and autoscalers do."""
     path = paths.of("v1", "nodes", "", node)

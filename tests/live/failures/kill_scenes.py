@@ -138,7 +138,7 @@ async def high_before_train(team: teams.Team) -> None:
 
 
 async def rack_runs(team: teams.Team) -> None:
-    await team.create(work.gang("low", 4, notes=work.IN_ONE_RACK))
+    await team.create(await teams.controlled(team, work.gang("low", 4, notes=work.IN_ONE_RACK)))
     await doomed.whole(team, count=4)
     await team.phase("gang-low", "Running", within_s=doomed.PATIENCE_S)
 

@@ -253,13 +253,7 @@ async def test_a_device_that_its_driver_taints_is_left_and_the_gang_goes_on(afte
 async def test_a_node_that_is_deleted_under_a_gang_takes_its_pod_along_or_all(after: teams.Team, pods: int) -> None:
     """Inside the rack there is a fourth machine: only for a gang that has all four nothing is left but to leave."""
     made = work.gang("train", pods, notes=work.IN_ONE_RACK)
-    # Only pods with a controller are moved. The test plays that controller.
-    kind = {"apiVersion": "v1", "kind": "ConfigMap"}
-    owner = await after.api.create(after.path("v1", "configmaps"), kind | {"metadata": {"name": "train"}})
-    reference = kind | {"name": "train", "uid": owner["metadata"]["uid"], "controller": True}
-    for pod in made if pods == 4 else ():
-        pod["metadata"]["ownerReferences"] = [reference]
-    await after.create(made)
+    await after.create(await teams.controlled(after, made) if pods == 4 else made)
     before = await after.bound(pods)
     uids, node = {pod["metadata"]["uid"] for pod in before.values()}, before["train-0"]["spec"]["nodeName"]
     await teams.remove(after, node)
