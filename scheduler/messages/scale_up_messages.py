@@ -5,7 +5,7 @@ from dataclasses import replace
 from scheduler.common.apiserver import timestamps
 from scheduler.lifecycle.scale_ups import ScaleUp
 from scheduler.messages import refusal_messages
-from scheduler.model import reasons
+from scheduler.model import gangs, names, reasons
 
 REMEDY = "check the limits of the node pool, the cloud's quota and the autoscaler's Events"
 
@@ -20,6 +20,19 @@ def waiting(scale_up: ScaleUp, rejection: reasons.Rejection, autoscaler: str) ->
     if rejection.reason is reasons.Reason.NO_SUCH_LEVEL:
         return f"waiting for {awaited}: no node has the label of the level {rejection.level} yet"
     return f"waiting for {awaited}: {refusal_messages.message(replace(rejection, permanent=False))}"
+
+
+def unseen_pods(gang: gangs.Gang | None) -> str:
+    """Return a message suffix if the gang can't start without nodes for pods that do not exist yet, else ""."""
+    if gang is None or not any(
+        role.followers and not role.followers.asks and (role.followers.level or gang.constraint.required)
+        for role in gang.roles
+    ):
+        return ""
+    return (
+        "; autoscalers add no nodes for the pods that its owner creates later: keep enough nodes in one domain, or "
+        f"use {names.PREFERRED_LEVEL} instead of a required level"
+    )
 
 
 def stalled(scale_up: ScaleUp, rejection: reasons.Rejection, epoch_s: float) -> str:

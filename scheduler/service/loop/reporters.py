@@ -142,15 +142,16 @@ class Reporter:
     def _publish_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, advice: str) -> None:
         stalled = scale_up_messages.stalled(gang.scale_up, rejection, self.epoch_s)
         autoscaler, about = self.ctx.cache.admission.autoscaler, tracked_gangs.MessageFacts(rejection)
+        unseen = scale_up_messages.unseen_pods(gang.workload.gang)
         if not gang.scale_up.expected:
             self.reports.report_rejected(gang, rejection, advice + stalled)
         elif stalled:
             # During a pause, advice would be about the nodes that the autoscaler has rightly removed.
             text = refusal_messages.message(rejection) + ("" if gang.scale_up.held else advice) + stalled
-            self.reports.publish(gang, report_channels.SCALE_UP_STALLED, text, about)
+            self.reports.publish(gang, report_channels.SCALE_UP_STALLED, text + unseen, about)
         else:
             text = scale_up_messages.waiting(gang.scale_up, rejection, autoscaler) + ("" if autoscaler else advice)
-            self.reports.publish(gang, report_channels.WAITS_FOR_NODES, text, about)
+            self.reports.publish(gang, report_channels.WAITS_FOR_NODES, text + unseen, about)
 
     def report_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
         """Report why a gang must wait, in its status and to Kueue's admission check."""

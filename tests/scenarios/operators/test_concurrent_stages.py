@@ -166,6 +166,10 @@ async def test_a_job_that_no_domain_could_hold_is_rejected_before_it_takes_devic
     await create(racks, deepspeed(racks, "a", IN_A_RACK, 3)[0])
     assert invariants.records(racks)["jobset-a"][0] == "Rejected" and not count_running(racks, "a")
     assert "later stages" in scenarios.message(racks, "jobset-a")
+    racks.settings["node_autoscaler"] = "karpenter"
+    await racks.restart()
+    await asyncio.sleep(40)
+    assert "autoscalers add no nodes for the pods that its owner creates later" in scenarios.message(racks, "jobset-a")
 
 
 async def test_a_replaced_launcher_stays_in_the_required_domain(racks):
