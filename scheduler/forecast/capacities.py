@@ -96,7 +96,7 @@ def most_at_once(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang]
 def _beside(wanted: Sequence[gangs.Gang], number: int) -> gangs.Gang:
     """Merge `number` copies of each wanted gang into one relaxed gang, which fits whenever the copies do."""
     [first, *others] = wanted
-    if not others and equal_gangs.is_plain(first):
+    if not others and gangs.is_plain(first):
         return equal_gangs.joined(first, number)
     roles = tuple(
         gangs.Role(f"{row}-{role.name}", number * role.count, replace(role.request, caps=()))

@@ -1,6 +1,6 @@
 """A fast path that counts how many identical gangs would start now, without placing them or copying the machine.
 
-It is exact for simple gangs (see `is_plain`), provided that no other gang could start, be evicted or get nodes reserved
+It is exact for simple gangs (see `gangs.is_plain`), provided that no other gang could start, be evicted or get nodes reserved
 first. All other cases need a simulation.
 """
 
@@ -52,7 +52,7 @@ def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> "Copies | N
     """
     config, expected_s = machine.config, machine.runs.expected_s(gang)
     patient = config.least_bandwidth and gang.gpus > 1 and expected_s is not None
-    if patient or machine.ledger.tree.fair or not is_plain(gang) or not _rests(machine):
+    if patient or machine.ledger.tree.fair or not gangs.is_plain(gang) or not _rests(machine):
         return None
     if any(each.concerns(gang) for each in machine.reservations.of(Purpose.QUOTA).values()):
         return None
@@ -134,21 +134,12 @@ def capacity(free: snapshots.Snapshot, asked: gangs.Gang, scoring: scorings.Scor
     return role_choice.capacity(free, scoring.demand(role.request), limit)
 
 
-def is_plain(gang: gangs.Gang) -> bool:
-    """Return whether a gang has one role, a fixed size, and no placement rules beyond node selection and one domain."""
-    role = gang.roles[0]
-    pod = role.request
-    bound = (role.segment, role.spread, role.places, role.followers, pod.caps, pod.alternatives, pod.gpu_parts)
-    others = (gang.apart, gang.balances, gang.roles_apart, gang.within, gang.alike, gang.label_rules)
-    return len(gang.roles) == 1 and gang.minimum == gang.size and not any((*bound, *others))
-
-
 def _rests(machine: decision_machine.MachineView) -> bool:
     """Return whether the scheduler is settled: another scheduling pass would start, evict and reserve nothing."""
     config, queue, now = machine.config, machine.queue, machine.now
     if config.mode not in ("skip", "quick") or config.preempt or config.defragment:
         return False
-    if machine.held.past_soft_limit or machine.reservations.of(Purpose.CALENDAR):
+    if machine.held.past_soft_limit or any(map(machine.reservations.of, (Purpose.CALENDAR, Purpose.NOMINAL))):
         return False
     if any(each.owner.name in machine.held for each in machine.reservations) or machine.next_tick() <= now:
         return False

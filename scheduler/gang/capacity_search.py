@@ -7,7 +7,7 @@ from typing import Literal
 
 from scheduler.gang import effects, holdings, protections, queue_config, quotas, run_limits, shared_budgets
 from scheduler.gang.constraints import blocking_gangs, pool_replicas, separate_roles, spread_placement
-from scheduler.gang.tenants import accounts, borrowers
+from scheduler.gang.tenants import accounts, borrowers, tenant_trees
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import defragmentation, least_loss, preemption, spare_pods, victim_search
@@ -95,6 +95,8 @@ class Holders:
         See `DisruptionLimits.overran`.
     claimed_share : collection of str
         The gangs that have preempted for fair sharing, and may not do so again.
+    out_of_reach : callable
+        Returns the running gangs that a gang may not preempt, because it could not use their booked nodes.
     """
 
     held: holdings.Holdings
@@ -107,6 +109,7 @@ class Holders:
     held_back: gangs.Gang | None = None
     overran: Collection[str] = ()
     claimed_share: Collection[str] = ()
+    out_of_reach: Callable[[gangs.Gang], Collection[str]] = field(default=lambda _: ())
     scope: accounts.Excess = field(init=False, default=accounts.NONE)
 
     def __post_init__(self) -> None:
@@ -133,17 +136,37 @@ class Holders:
         """
         if not self.held.past_soft_limit or run_limits.workload(gang) in self.overran:
             return []
-        ledger = self.ledger
+        ledger, staying = self.ledger, {gang.name, *self.out_of_reach(gang)}
 
         def yields(holding: holdings.Holding) -> bool:
             if ledger.quotas and holding.gang.tenant != gang.tenant:
                 return holding.may_leave and self.held_back is None and ledger.borrows(holding.gang.tenant)
             return holding.may_leave and holding.gang.victim_priority <= gang.priority
 
-        able = filter(yields, (self.held[name] for name in sorted(self.held.past_soft_limit - {gang.name})))
+        able = filter(yields, (self.held[name] for name in sorted(self.held.past_soft_limit - staying)))
         return [
             self.running(each.gang, replace(each.gang, priority=gang.priority - 1, top_priority=None)) for each in able
         ]
+
+    def is_own_work(self, name: str, gang: gangs.Gang) -> bool:
+        """Return whether preempting a running gang for `gang` would cost its own tenant work that a quota should protect."""
+        holding = self.held[name]
+        own = bool(self.ledger.quotas) and holding.gang.tenant == gang.tenant
+        return own and not (holding.ending or holding.past_soft_limit)
+
+    def importance(self, name: str, gang: gangs.Gang) -> float:
+        """Return `Holding.importance` as `gang` sees it: its own tenant's work comes after all borrowers."""
+        return self.held[name].importance + holdings.BELOW_ALL * self.is_own_work(name, gang)
+
+    def borrowed(self, ledger: quotas.Ledger, running: Sequence[gangs.Gang], by: gangs.Gang | None) -> list[gangs.Gang]:
+        """Return `Ledger.borrowed`, except that a gang which has not started yet makes no other gang a borrower."""
+        planned = [each for each in running if self.held[each.name].expires < math.inf]
+        started = [each for each in running if self.held[each.name].expires == math.inf]
+        without = ledger.trial()
+        for holding in self.held.unconfirmed():
+            if by is None or holding.gang.tenant != by.tenant:
+                without.charge(holding.counted(), -1)
+        return ledger.borrowed(planned, by) + without.borrowed(started, by)
 
     def _gives_back(self, gang: gangs.Gang) -> int:
         """Return how much quota the eviction of `gang` would free for the quota-blocked preemptor."""
@@ -225,17 +248,18 @@ def victim_sets(
 ) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
     """Yield sets of preemption candidates for a gang, each with its eviction reason, in the order to try them.
 
-    Gangs past their soft time limit come first, then lower-priority gangs, then gangs that run on borrowed quota. With
-    quotas, priority only applies within a tenant, because across tenants it could undo every reclaim. Each reclaim set
-    adds the next higher priority, and protected gangs last. A gang blocked by its tenant's limit can reclaim only if
+    Gangs past their soft time limit come first. A gang within a nominal quota then takes from borrowers, and from
+    lower-priority gangs only what those cannot give. Any other gang tries lower-priority gangs first. With quotas,
+    priority only applies within a tenant, because across tenants it could undo every reclaim. Each reclaim set adds the
+    next higher priority, and protected gangs last. A gang blocked by its tenant's limit can reclaim only if
     lower-priority gangs of that tenant are evicted too. A gang that must borrow may only preempt tenants above their
     fair share; see `borrowers`.
 
     Parameters
     ----------
     widely : bool
-        Add a last set with all gangs of the borrowing tenants and the lower-priority gangs of the same tenant, because
-        the newest borrowers may be on the wrong nodes. Victims from this set must pass `is_fair`.
+        Add sets with all gangs of the borrowing tenants, because the newest may be on the wrong nodes, and with the
+        lower-priority gangs of the same tenant too. Victims from these sets must pass `is_fair`.
     shrink : bool
         Include `Holders.unprotected`. These candidates cover only some grants of a gang that must keep running.
     """
@@ -246,11 +270,13 @@ def victim_sets(
     if overrun := holders.past_soft_limit(gang):
         yield effects.Eviction.PREEMPTED, overrun
     first = {each.gang.name for each in overrun}
-    if further := [each for each in lower if each.gang.name not in first]:
-        yield effects.Eviction.PREEMPTED, overrun + further
+    further = [each for each in lower if each.gang.name not in first]
     by_own_limit = holders.held_back is not None and holders.scope.node == gang.tenant
-    leaving = lower if by_own_limit else []
-    ledger = holders.ledger_without(leaving) if leaving else holders.ledger
+    reclaims_first = not by_own_limit and holders.ledger.guarantor(gang) != tenant_trees.ROOT
+    if further and not reclaims_first:
+        yield effects.Eviction.PREEMPTED, overrun + further
+    leaving = lower if by_own_limit else [each for each in lower if holders.held[each.gang.name].ending]
+    ledger = holders.ledger_without(leaving) if leaving and by_own_limit else holders.ledger
     if ledger.entitled(gang):
         for some in candidates.reclaim_sets(ledger, leaving, lower, widely):
             yield effects.Eviction.RECLAIMED, some
@@ -259,6 +285,8 @@ def victim_sets(
     ):
         for some in candidates.fair_share_sets(ledger, shrink):
             yield effects.Eviction.FAIR_SHARE, some
+    if further and reclaims_first:
+        yield effects.Eviction.PREEMPTED, overrun + further
 
 
 @dataclass(slots=True, eq=False)
@@ -269,8 +297,10 @@ class _Candidates:
     holders: Holders
     spare: Mapping[str, victim_search.Running]
     overridden: frozenset[str] = field(init=False)
+    out_of_reach: Collection[str] = field(init=False)
 
     def __post_init__(self) -> None:
+        self.out_of_reach = self.holders.out_of_reach(self.gang)
         self.overridden = protections.overridden(self.holders.held, self.holders.ledger, self.gang)
 
     def of_lower_priority(self) -> list[victim_search.Running]:
@@ -282,6 +312,7 @@ class _Candidates:
             for holding in holders.held
             if (holding.may_leave or holding.gang.name in spare)
             and holding.gang.name not in warm
+            and holding.gang.name not in self.out_of_reach
             and holding.gang.victim_priority < gang.priority
             and (not ledger.quotas or holding.gang.tenant == gang.tenant)
         ]
@@ -295,18 +326,20 @@ class _Candidates:
     ) -> Iterator[list[victim_search.Running]]:
         """Yield `leaving` plus the gangs that run on borrowed quota, adding one priority at a time.
 
-        With `widely`, a last set has `lower` and every eligible gang of the borrowing tenants.
+        With `widely`, a further set has every eligible gang of the borrowing tenants, and then `lower` joins both.
         """
         gang, ordered = self.gang, self._in_reclaim_order()
-        others = [other for other in ledger.borrowed(ordered, by=gang) if self._is_eligible(other)]
+        others = [other for other in self.holders.borrowed(ledger, ordered, gang) if self._is_eligible(other)]
         for rank in sorted(set(map(self._rank, others))):
             yield leaving + [self._as_candidate(other) for other in others if self._rank(other) <= rank]
         if widely and others:
             whose = gang.tenant, ledger.claims(gang)
             eligible = filter(self._is_eligible, ordered)
-            every = lower + [self._as_candidate(other) for other in eligible if ledger.is_borrowed(other, *whose)]
-            if len(every) > len(leaving) + len(others):
-                yield every
+            every = [self._as_candidate(other) for other in eligible if ledger.is_borrowed(other, *whose)]
+            wider = [every] if len(every) > len(others) else []
+            yield from (leaving + some for some in wider)
+            if len(lower) > len(leaving):
+                yield from (lower + some for some in (list(map(self._as_candidate, others)), *wider))
 
     def fair_share_sets(self, ledger: quotas.Ledger, shrink: bool) -> Iterator[list[victim_search.Running]]:
         """Yield growing sets of gangs whose tenants borrow more than their fair share."""
@@ -330,7 +363,8 @@ class _Candidates:
         """Return whether a running gang belongs to another tenant, and can be preempted if that tenant borrows."""
         holding = self.holders.held[other.name]
         unprotected = not holding.user_protected or other.name in self.spare or other.name in self.overridden
-        return other.tenant != self.gang.tenant and holding.reclaimable and unprotected
+        reachable = other.tenant != self.gang.tenant and other.name not in self.out_of_reach
+        return reachable and holding.reclaimable and unprotected
 
     def _rank(self, other: gangs.Gang) -> tuple[bool, int]:
         return other.name in self.overridden, other.victim_priority
@@ -360,18 +394,23 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders:
         return True
     others = [holders.parted(victim) for victim in victims if victim.gang.tenant != gang.tenant]
     others.sort(key=lambda other: ledger.need(other[0]))
+    taken = [other for other, _ in others]
     if ledger.tree.fair:
         if holders.held_back is not None and not holders.ledger_without(victims).allows(gang):
             return False
         if all(holders.held[other.name].past_soft_limit for other, _ in others):  # Fair shares do not apply.
-            return len(ledger.borrowed(other for other, _ in others)) == len(others)
+            return len(holders.borrowed(ledger, taken, None)) == len(others)
         ledger = holders.ledger_without(victim for victim in victims if victim.gang.tenant == gang.tenant)
         if not ledger.entitled(gang):
+            if not all(
+                holders.borrowed(ledger, [other], None) or ledger.tree[other.tenant].has_children for other in taken
+            ):
+                return False
             claim = borrowers.Claim(ledger, gang, holders.now)
             return not any(victim.gang.tenant == gang.tenant for victim in victims) and all(
                 claim.take(*other) for other in others
             )
-    return len(ledger.borrowed((other for other, _ in others), by=gang)) == len(others)
+    return len(holders.borrowed(ledger, taken, gang)) == len(others)
 
 
 def preempt(
@@ -413,7 +452,7 @@ def _least_important(
     known = {victim.gang.name: victim for victim in weaker if victim.gang.preemptible}
     if not known:
         return preemption.preempt(search.snapshot, gang, search.score, weaker, search.tiers, trials)
-    priority = {name: holders.held[name].importance for name in known}
+    priority = {name: holders.importance(name, gang) for name in known}
     steps, quota = sorted(set(priority.values())), holders.lacking(weaker)
     low, high = 0, len(steps) - 1
     while low < high:
@@ -422,6 +461,7 @@ def _least_important(
         free = victim_search.without(search.snapshot, leaving)
         suffice = victim_search.quota(leaving) >= quota and engine.fits(free, gang, search.score, search.tiers)
         low, high = (low, middle) if suffice else (middle + 1, high)
+    loses_own = any(holders.is_own_work(name, gang) for name in known if priority[name] == steps[low])
 
     def choose(protected: Collection[str]) -> preemption.Preemption | reasons.Rejection:
         """Run one victim search, adding the cost of a budget violation to the gangs named in `protected`."""
@@ -429,6 +469,10 @@ def _least_important(
         for name, victim in known.items():
             if priority[name] <= steps[low]:
                 price = victim.price + (BUDGET_GPU_S if name in protected else 0)
+                if (
+                    loses_own and victim.gang.tenant != gang.tenant
+                ):  # A borrower's lost work never outweighs the owner's.
+                    price = 1 + price // BUDGET_GPU_S * BUDGET_GPU_S
                 able.append(replace(victim, cost=price * (IMPORTANT if priority[name] == steps[low] else 1)))
         plan = preemption.preempt(search.snapshot, gang, search.score, able, search.tiers, trials)
         plan = preemption.with_quota(search, gang, able, plan, quota)
@@ -477,7 +521,7 @@ def lessened(
     """
     if not plan.victims or gang.has_pod_rules:
         return plan
-    priority = {victim.gang.name: holders.held[victim.gang.name].importance for victim in weaker}
+    priority = {victim.gang.name: holders.importance(victim.gang.name, gang) for victim in weaker}
     chosen = [victim.gang.name for victim in plan.victims]
     highest = max(priority[name] for name in chosen)
     able: list[spare_pods.Elastic] = []

@@ -22,7 +22,7 @@ from scheduler.gang import (
 from scheduler.gang.handlers import cluster_events, gang_events, gang_repairs, gang_starts
 from scheduler.gang.parts import outboxes
 from scheduler.gang.queries import exclusions, gang_times, placing
-from scheduler.gang.reservations import calendars
+from scheduler.gang.reservations import calendars, nominal_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs, reasons
 
@@ -56,6 +56,7 @@ class Machine(machine_state.MachineState):
     """
 
     _search_at: float = field(default=math.inf, init=False)
+    _served_version: int = field(default=-1, init=False)
 
     def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
         """Apply an event, run a scheduling pass if needed, and return the effects to carry out, in order.
@@ -72,8 +73,10 @@ class Machine(machine_state.MachineState):
         if freed:
             self.queue.unblock(self.snapshot.free_gpus)
         if freed or self.outbox.queued:
-            current_pass = scheduling_pass.SchedulingPass(self, now)
+            changed = freed or self.snapshot.version != self._served_version or nominal_quotas.depend_on_queued(self)
+            current_pass = scheduling_pass.SchedulingPass(self, now, owners_changed=changed)
             current_pass.run()
+            self._served_version = self.snapshot.version
             self._search_at = min(self._search_at, current_pass.search_again_at)
         for name in self.outbox.queued:
             self.report_why(name)
@@ -125,15 +128,7 @@ class Machine(machine_state.MachineState):
         search = placing.search_for(self, gang)
         shrink = self.config.shrink
         offers = (capacity_search.find_offer(search, gang, holders, way, asked, shrink) for way in self.config.offers)
-        found = (offer for offer in offers if offer is not None)
-        return next(
-            (
-                offer
-                for offer in found
-                if not any(exclusions.is_reserved_against(self, move.placement) for move in offer.moves)
-            ),
-            None,
-        )
+        return next((each for each in offers if each and exclusions.allow_moves(self, entry.gang, each.moves)), None)
 
     # Each event goes to its handler, which returns whether capacity may have been freed.
 

@@ -213,6 +213,10 @@ class Holdings:
         crippled = before.crippled or (lacks_pods and before.lacks_retries and not lacks)
         self._by_name[name] = replace(before, lacks_retries=lacks, crippled=crippled)
 
+    def unconfirmed(self) -> list[Holding]:
+        """Return the gangs whose pods have not started on their devices yet, by name."""
+        return [self._by_name[name] for name in sorted(self._expiring)]
+
     def expired(self, now: float) -> list[Holding]:
         """Return the unconfirmed allocations that have expired by `now`, oldest first."""
         expired = [self._by_name[name] for name in self._expiring if self._by_name[name].expires <= now]

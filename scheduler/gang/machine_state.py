@@ -4,6 +4,7 @@ Every transition keeps capacity, holdings, quota ledger and queue consistent, an
 """
 
 from dataclasses import KW_ONLY, dataclass, field, fields, replace
+from functools import partial
 from typing import Self
 
 from scheduler.gang import (
@@ -24,7 +25,7 @@ from scheduler.gang import (
 )
 from scheduler.gang.constraints import pool_replicas, separate_roles
 from scheduler.gang.parts import cluster_capacity, disruption_limits, gang_memory, outboxes
-from scheduler.gang.queries import gang_times, wait_reasons
+from scheduler.gang.queries import exclusions, gang_times, wait_reasons
 from scheduler.gang.reservations import followed_gangs, reserved_capacity
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.gang.tenants import accounts, cluster_models, tenant_trees
@@ -170,6 +171,7 @@ class MachineState:
             held_back=held_back,
             overran=self.disruptions.overran,
             claimed_share=self.records.claimed_share,
+            out_of_reach=partial(exclusions.out_of_reach, self),
         )
 
     def why(self, name: str) -> reasons.Rejection | None:
@@ -204,6 +206,7 @@ class MachineState:
         models = cluster_models.of(self.scoring.topology) if config.tenants else None
         tree = tenant_trees.resolve(config.quotas, config.tenants, models)
         self.ledger = quotas.Ledger(tree.quotas(), use=accounts.Accounts(tree), shares=before.shares)
+        self.reservations.reset(Purpose.NOMINAL)  # They refer to the former tree.
         # Reuse the recorded GPU models, because node indexes are stale during a topology change.
         for holding in self.held:
             self._book(holding, before.on_models.get(holding.gang.name))

@@ -26,7 +26,7 @@ ShapeKey = tuple[
     bool,
     tuple[gangs.LabelRule, ...],
     tuple[gangs.RolesApart, ...],
-    bool,
+    object,
     object,
 ]
 """The fields that must be equal for two gangs to share a `Shape`; see `Queue._key`."""
@@ -135,6 +135,11 @@ class Shape:
     blocked: bool = False
     least_milli: int = -1
     kept_nodes: frozenset[str] = frozenset()
+
+    @property
+    def request(self) -> tuple[object, ...]:
+        """The part of `key` that the engine reads: all but the tenant, the terms of borrowing and the run time."""
+        return *self.key[:4], *self.key[5:-2]
 
     def head(self) -> Waiting | None:
         """Return the first gang in queue order among this group of gangs with identical requests, or None."""
@@ -340,7 +345,7 @@ class Queue:
             gang.separate_gpus,
             gang.label_rules,
             gang.roles_apart,
-            gang.guaranteed and self.by_tenant,
+            self.by_tenant and _borrowing_terms(gang),
             (lasts_s, *_run_time(gang)) if self.by_run_time else lasts_s,
         )
 
@@ -362,6 +367,11 @@ def _past(order: list[tuple[Key, int, Waiting]], now: float, before: float) -> I
             place += 1
         else:
             place = bisect_left(order, ((priority, math.inf, 0),))
+
+
+def _borrowing_terms(gang: gangs.Gang) -> tuple[object, ...]:
+    """Return the fields, other than roles and tenant, that determine what a gang may borrow and reclaim."""
+    return gang.guaranteed, gang.preemptible, gang.preempts, gang.time_limit_s, gang.parents
 
 
 def _run_time(gang: gangs.Gang) -> tuple[object, ...]:

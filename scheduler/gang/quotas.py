@@ -25,10 +25,11 @@ NO_USE = accounts.Accounts(tenant_trees.Tree())
 
 def gpu_milli(gang: gangs.Gang) -> int:
     """Return a gang's quota cost in milli-GPUs, counting each role's largest alternative and MIG partitions as fractions."""
-    return sum(map(_milli, gang.roles))
+    return sum(map(role_milli, gang.roles))
 
 
-def _milli(role: gangs.Role) -> int:
+def role_milli(role: gangs.Role) -> int:
+    """Return the quota cost of a role's pods in milli-GPUs."""
     if not role.request.alternatives:  # Fast path: this runs for every waiting gang in every pass.
         return _of(role.count, role.request)
     return max(_of(role.count, pod) for pod in (role.request, *role.request.alternatives))
@@ -145,7 +146,7 @@ class Ledger:
 
     def _by_role(self, gang: gangs.Gang) -> list[dict[str, int]]:
         """For each role with GPUs, map its usable GPU models to the total milli-GPUs of all roles that can use that model."""
-        roles = [(self.tree.models.usable(role.request), _milli(role)) for role in gang.roles]
+        roles = [(self.tree.models.usable(role.request), role_milli(role)) for role in gang.roles]
         needs = {model: sum(milli for own, milli in roles if model in own) for usable, _ in roles for model in usable}
         return [{model: needs[model] for model in sorted(usable)} for usable, _ in roles if usable]
 
@@ -301,13 +302,33 @@ class Ledger:
 
     def _is_own(self, gang: gangs.Gang) -> bool:
         """Return whether all pods of a gang are within its tenant's nominal quota."""
-        use, tenant = self.use, gang.tenant
+        return not self.tree[gang.tenant].has_children and self._is_within(gang, gang.tenant)
+
+    def _is_within(self, gang: gangs.Gang, name: str) -> bool:
+        """Return whether all pods of a gang are within the nominal quota of its tenant or ancestor `name`."""
+        in_all = self.use.is_within(name, ANY, self.need(gang))
         if not self.tree.by_model:
-            return use.is_own(tenant, ANY, self.need(gang))
+            return in_all
         by_role = self._by_role(gang)
-        if not use.is_own(tenant, ANY, self.need(gang)) and (not by_role or ANY in self.tree[tenant].stated):
+        if not in_all and (not by_role or ANY in self.tree[name].stated):
             return False
-        return all(any(use.is_own(tenant, *each) for each in needs.items()) for needs in by_role)
+        return all(any(self.use.is_within(name, *each) for each in needs.items()) for needs in by_role)
+
+    def guarantor(self, gang: gangs.Gang) -> str:
+        """Return the gang's tenant or the lowest ancestor whose unused nominal quota holds its minimum size, else `ROOT`."""
+        least, use = minimum(gang), self.use
+        need, tree = gpu_milli(least), use.tree
+        for name in tree[gang.tenant].path:
+            if name in self.quotas and (
+                self._is_within(least, name) if tree.by_model else use.is_within(name, ANY, need)
+            ):
+                return name
+        return tenant_trees.ROOT
+
+    def lends_to(self, owner: gangs.Gang, other: gangs.Gang) -> bool:
+        """Return whether `owner` waits within a nominal quota that the waiting gang `other` would have to borrow."""
+        own, theirs = self.tree.sides(owner.tenant, other.tenant)
+        return self.guarantor(owner) in own and self.guarantor(other) not in theirs
 
     def entitled(self, gang: gangs.Gang) -> bool:
         """Return whether the gang can start within its tenant's nominal quota, so that it may reclaim."""
@@ -385,6 +406,8 @@ class Ledger:
         for any model.
         """
         use, tenant = self.use, running.tenant
+        if tenant == from_tenant:
+            return False
         if not self.tree.fair:
             return self.borrows(tenant)
         side = (tenant,) if from_tenant is None else self.tree.sides(from_tenant, tenant)[1]

@@ -8,9 +8,11 @@ gangs that delay none ahead of them. ``quick`` is ``skip`` ordered by starvation
 A quota-blocked gang does not block other tenants. Quota is reserved for it from its deadline on, and at once in
 ``fifo``. A rejected shape (a group of identical gangs) is not retried until relevant capacity is freed. That saves time
 and changes no decision.
+
+Whatever its priority, a borrower gets nothing that a gang needs which waits within a nominal quota; see
+`nominal_quotas`.
 """
 
-import heapq
 import itertools
 import math
 from collections.abc import Collection, Iterator, Set
@@ -29,8 +31,8 @@ from scheduler.gang import (
 )
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.handlers import gang_starts
-from scheduler.gang.queries import exclusions, placing, queue_order
-from scheduler.gang.reservations import reserved_nodes, reserved_quotas
+from scheduler.gang.queries import exclusions, lending, placing, queue_order
+from scheduler.gang.reservations import nominal_quotas, reserved_nodes, reserved_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.gang.tenants import prospects
 from scheduler.model import causes, gangs, reasons
@@ -57,6 +59,8 @@ class SchedulingPass:
         The number of gangs that have started by preemption.
     left_quota_to : set of str
         The gangs whose quota reservations have blocked other gangs in this pass.
+    owners_changed : bool
+        Whether the reservations of `nominal_quotas` may be out of date. They are only updated before they are needed.
     """
 
     state: machine_state.MachineState
@@ -66,6 +70,11 @@ class SchedulingPass:
     search_again_at: float = math.inf
     left_quota_to: set[str] = field(default_factory=set)
     preemptors: int = field(default=0, kw_only=True)
+    owners_changed: bool = field(default=True, kw_only=True)
+    _lends_more: bool = field(default=False, kw_only=True)
+    _left_to_owners: bool = field(default=False, kw_only=True)
+    _lent_gpus: dict[tuple[int, frozenset[str]], int] = field(default_factory=dict, kw_only=True)
+    _followed: set[tuple[int, frozenset[str]]] = field(default_factory=set, kw_only=True)
     _decisions: int = -1
     _prospects: tuple[tuple[int, int], prospects.Prospects] | None = None
 
@@ -98,10 +107,16 @@ class SchedulingPass:
         refused = any(name in state.queue.waiting and name not in quota for name in before)
         served = self.left_quota_to.difference(quota)
         self.left_quota_to -= served
+        # Owners and starving gangs affect each other's reservations, so each state is followed up only once.
+        if quota.keys() != before.keys() and (outcome := (state.decisions, frozenset(quota))) not in self._followed:
+            self._followed.add(outcome)
+            self.owners_changed = True
+        self._reserve_for_owners()
+        lends_more, self._lends_more = self._lends_more, False
         if starving is not None and starving.owner.name not in state.queue.waiting:
             reserved_nodes.release(state)
             return True
-        return bool(served) or (refused and starving is None)
+        return lends_more or bool(served) or (refused and starving is None)
 
     def _reserve(self) -> None:
         """Update the quota and node reservations for starving gangs.
@@ -114,6 +129,15 @@ class SchedulingPass:
         reserved_nodes.update(state, self.now)
         if state.reservations.starving is not before:
             reserved_quotas.update(state)
+
+    def _reserve_for_owners(self) -> None:
+        """Update what is withheld from borrowers, and note whether one that was turned away deserves another round."""
+        state, before = self.state, self.state.reservations.of(Purpose.NOMINAL)
+        if self.owners_changed and state.ledger.quotas:
+            self.owners_changed = False
+            state.capacity.assumed.end()
+            self._lends_more |= nominal_quotas.update(state)
+            self._lends_more |= self._left_to_owners and before != state.reservations.of(Purpose.NOMINAL)
 
     def _serve(self) -> None:
         """Go through the queue once, with the algorithm that suits the queue mode and the preemption settings."""
@@ -129,52 +153,7 @@ class SchedulingPass:
 
     def _serve_shapes(self) -> None:
         """Start every gang that fits, in queue order and without preemption. One rejection skips all identical gangs."""
-        snapshot, by_share = self.state.snapshot, self.state.ledger.tree.fair
-        heads = self.state.queue.heads(snapshot.free_gpus)
-        while heads:
-            if by_share and heads[0][0][1] > queue_order.AFTER_OWNERS_S / 2:
-                self._serve_borrowers(heads)
-                continue
-            key, turn, shape = heapq.heappop(heads)
-            entry = shape.head()
-            if entry is None or shape.closed(snapshot.free_gpus):
-                continue
-            standing = queue_order.standing(self.state, entry.gang, entry.key)
-            # With many tenants, capacity runs out before most borrowers get their turn, so defer their quota check.
-            if not (standing > key and by_share) and self._held_back(entry):
-                continue
-            if standing > key:
-                heapq.heappush(heads, (standing, turn, shape))
-                continue
-            self._try(entry)
-            following = shape.head()
-            if entry.gone and following is not None:
-                heapq.heappush(heads, (following.key, following.turn, shape))
-
-    def _serve_borrowers(self, heads: list[queues.Head]) -> None:
-        """Try to start the highest-priority gangs in `heads`, which must all borrow quota, in fair-share order.
-
-        `heads` is a heap of groups of identical gangs, from which that priority is removed.
-        """
-        state, priority = self.state, heads[0][0][0]
-        by_tenant: dict[str, list[queues.Head]] = {}
-        while heads and heads[0][0][0] == priority:
-            _, turn, shape = heapq.heappop(heads)
-            if (first := shape.head()) is not None:
-                by_tenant.setdefault(first.gang.tenant, []).append((first.key, turn, shape))
-
-        def line(own: list[queues.Head]) -> Iterator[queues.Waiting]:
-            while own:
-                _, _, shape = heapq.heappop(own)
-                entry = shape.head()
-                if entry is not None and not shape.closed(state.capacity.snapshot.free_gpus):
-                    yield entry
-                    if entry.gone and (following := shape.head()) is not None:
-                        place = following.key, following.turn, shape
-                        heapq.heappush(own if following.key[0] == priority else heads, place)
-
-        lines = {tenant: (own[0][0], line(own)) for tenant, own in by_tenant.items()}
-        for entry in state.ledger.shares.in_turn(state.ledger.use, lines, self.now):
+        for entry in queue_order.heads_in_turn(self.state):
             if not self._held_back(entry):
                 self._try(entry)
 
@@ -186,30 +165,36 @@ class SchedulingPass:
 
     def _serve_in_order(self, may_evict: bool) -> bool:
         """Try to start the waiting gangs one by one, preempting or moving others if `may_evict`; return whether it did so."""
-        evicted, mode = False, self.state.config.mode
+        state, evicted = self.state, False
         searched: set[tuple[int, int, str]] = set()  # A failed victim search is not repeated for identical gangs.
-        in_turn = queue_order.in_turn(self.state, self.state.queue.in_order())
-        for entry in in_turn:
+        in_turn = queue_order.in_turn(state, state.queue.in_order())
+
+        def lacks_capacity(entry: queues.Waiting) -> bool:
+            nonlocal evicted
             same = id(entry.shape), entry.gang.priority, entry.gang.tenant
             evicts = may_evict and not entry.absent
             if evicts and same not in searched and self._may_regain_quota(entry):
                 if self._preempt_or_move(entry):
-                    evicted = True
-                    continue
+                    evicted = self.owners_changed = True
+                    return False
                 searched.add(same)
             if entry.gone or self._held_back(entry) or self._try(entry):
-                continue
+                return False
             if evicts and not entry.gone and same not in searched and self._preempt_or_move(entry):
-                evicted = True
-                continue
-            if entry.gone:  # A placement attempt rejected it permanently.
-                continue
-            if not entry.absent:
+                evicted = self.owners_changed = True
+            if not (entry.gone or entry.absent):
                 searched.add(same)
-            if mode in ("easy", "backfill"):
-                self._serve_behind(entry.gang, in_turn)
-            if mode not in ("skip", "quick"):
-                break
+            return not entry.gone  # A placement attempt may also have rejected it permanently.
+
+        for head in filter(lacks_capacity, in_turn):
+            if state.config.mode in ("skip", "quick"):
+                continue
+            # A borrower at the head does not block the owners, for which it may be waiting itself.
+            for each in lending.owners_behind(state, head.gang):
+                lacks_capacity(each)
+            if state.config.mode != "fifo":
+                self._serve_behind(head.gang, in_turn)
+            break
         return evicted
 
     def _serve_behind(self, head: gangs.Gang, in_turn: Iterator[queues.Waiting]) -> None:
@@ -238,7 +223,7 @@ class SchedulingPass:
             candidate.harmless = backfill.beside(ahead, candidate.placement, state.scoring, state.tiers)
         if stays and not candidate.harmless:
             return False
-        gang_starts.start(state, entry, replace(candidate.placement, gang=entry.gang), now)
+        self._start(entry, replace(candidate.placement, gang=entry.gang))
         if stays:
             bulk.take_all(ahead.at_start, candidate.placement.grants)
         return True
@@ -260,14 +245,20 @@ class SchedulingPass:
         return able and not self._leaves_quota(entry)
 
     def _leaves_quota(self, entry: queues.Waiting) -> bool:
-        """Return whether a gang must wait because the quota that it needs is reserved for a starving gang."""
+        """Return whether a gang must wait because the quota that it needs is reserved for a starving gang or an owner."""
         state = self.state
+        if not state.ledger.quotas:
+            return False
         if self._decisions != state.decisions:
             self._decisions = state.decisions
             if not state.reservations.of(Purpose.QUOTA).keys() <= state.queue.waiting.keys():
                 reserved_quotas.update(state)
+        if self.owners_changed and lending.may_borrow(state, entry.gang):
+            self._reserve_for_owners()
         reserved = exclusions.quota_against(state, entry)
-        if reserved is not None and reserved.purpose is Purpose.QUOTA:
+        if reserved is not None and reserved.purpose is Purpose.NOMINAL:
+            self._left_to_owners = True
+        elif reserved is not None and reserved.purpose is Purpose.QUOTA:
             self.left_quota_to.add(reserved.owner.name)
         return reserved is not None
 
@@ -275,8 +266,13 @@ class SchedulingPass:
         """Start a gang if it fits, and return whether it did. `gone` names the gangs just evicted for it."""
         placement = self._fit(entry, gone)
         if placement is not None:
-            gang_starts.start(self.state, entry, placement, self.now)
+            self._start(entry, placement)
         return placement is not None
+
+    def _start(self, entry: queues.Waiting, placement: placements.Placement) -> None:
+        if not self.owners_changed and self.state.reservations.of(Purpose.NOMINAL):
+            self.owners_changed = nominal_quotas.are_changed_by(self.state, placement)
+        gang_starts.start(self.state, entry, placement, self.now)
 
     def _fit(self, entry: queues.Waiting, gone: Collection[str] = ()) -> placements.Placement | None:
         """Return a placement for a waiting gang, or None.
@@ -286,6 +282,10 @@ class SchedulingPass:
         state = self.state
         state.capacity.assumed.end()
         if entry.shape.closed(state.capacity.snapshot.free_gpus):
+            return None
+        withheld = lending.withheld(state, entry.gang).nodes
+        if withheld and entry.shape.refusal is not None and entry.shape.whole_gpus > self._free_beside(withheld):
+            entry.shape.block(entry.shape.refusal, -1, withheld)
             return None
         answer = self._ask(entry, gone)
         if not isinstance(answer, placements.Placement) and state.capacity.assume_preemption(
@@ -300,19 +300,36 @@ class SchedulingPass:
             answer = slow
         if answer.permanent:
             state.drop(entry, answer)
+            self.owners_changed = True
         else:
             answer = with_ending_pods(state, entry, answer)
-            entry.shape.block(answer, state.snapshot.version, exclusions.starving_nodes_against(state, entry))
+            entry.shape.block(answer, state.snapshot.version, exclusions.waiters_nodes_against(state, entry))
             state.report_refusal(entry, answer)
         return None
 
+    def _free_beside(self, nodes: frozenset[str]) -> int:
+        """Return the number of free GPUs on all other nodes. Idle withheld GPUs would otherwise cause a search per shape."""
+        free = self.state.snapshot
+        if (key := (free.version, nodes)) not in self._lent_gpus:
+            rows = [free.topology.row[node] for node in nodes if node in free.topology.row]
+            self._lent_gpus[key] = free.free_gpus - sum(mask.bit_count() for mask in free.free_mask[rows].tolist())
+        return self._lent_gpus[key]
+
     def _ask(self, entry: queues.Waiting, gone: Collection[str]) -> placements.Placement | reasons.Rejection:
-        """Compute a waiting gang's placement, sharing rejections between gangs that differ only in expected run time."""
+        """Compute a waiting gang's placement, sharing rejections between gangs that differ only in run time or tenant."""
         state, shape = self.state, entry.shape
         if not shape.lasts_s or gone:
             return placing.place(state, entry, gone)
         reserved = tuple(each.nodes for each in exclusions.nodes_against(state, entry.gang, entry.key))
-        alike = state.snapshot.version, reserved, entry.gang.priority, *shape.key[:-1]
+        withheld = lending.withheld(state, entry.gang).nodes
+        trimmed = state.ledger.tree.by_model or entry.gang.min_member  # Its quota then shapes the request.
+        alike = (
+            state.snapshot.version,
+            reserved,
+            withheld,
+            entry.gang.priority,
+            shape.key[:-1] if trimmed else shape.request,
+        )
         if alike not in self.refused:
             answer = placing.place(state, entry)
             if isinstance(answer, placements.Placement):
@@ -413,7 +430,7 @@ class SchedulingPass:
             free = state.capacity.open_to(asked, [grant for move in plan.moves for grant in move.running.grants])
             taken = [*plan.placement.grants, *(grant for move in plan.moves for grant in move.placement.grants)]
             plan = plan if capacity_search.is_free(free, taken) else None
-        if plan is not None and any(exclusions.is_reserved_against(state, move.placement) for move in plan.moves):
+        if plan is not None and not exclusions.allow_moves(state, entry.gang, plan.moves):
             plan = None
         if plan is None or separate_roles.is_broken(fleet, entry.gang, plan.placement, state.held):
             entry.search_after = now + capacity_search.SEARCH_REST_S

@@ -219,7 +219,9 @@ class Preemptor:
         state = self.state
 
         def loss(each: Plan) -> tuple[float, int]:
-            return max((state.held[victim.gang.name].importance for victim in each.victims), default=0), each.cost
+            return max(
+                (self.holders.importance(victim.gang.name, self.gang) for victim in each.victims), default=0
+            ), each.cost
 
         search, asked = placing.search_for(state, self.entry.gang), partial(placing.asked_whole, state, self.entry)
         other = capacity_search.open_nodes(search, asked, weaker, self.holders)

@@ -54,6 +54,10 @@ wording.define(
         f"Reservation {reasons.some(reservations, NAMED)} already holds some of the nodes at that time; choose "
         "another time or other nodes"
     ),
+    BookingExceedsQuota="the quotas let the tenant use only {usable} of the {booked} GPUs that it has booked for "
+    "that time, so the others would stay idle: raise its quota, or book fewer",
+    BookingTakesNominal="the booking leaves {left} GPUs to the other tenants, whose nominal quotas are {others}, and "
+    "they cannot reclaim booked nodes: book fewer, or move quota to this tenant",
     TooFewGPUs=_too_few,
     NoIdleNodes="only {available} of the {wanted} GPUs are usable; more nodes are added as soon as enough are idle",
 )

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from scheduler.gang import state_views
-from scheduler.gang.reservations import calendars, reserved_capacity
+from scheduler.gang.reservations import booked_quotas, calendars, reserved_capacity
 from scheduler.messages import calendar_messages, wording
 from scheduler.model import reasons
 
@@ -26,6 +26,8 @@ class State:
         The reason code and message if the spec is not satisfied, else "".
     blocked_by : tuple of str
         The gangs on its nodes that may not be evicted, each with the reason.
+    warnings : tuple of str
+        Where the booking and the quotas contradict each other.
     """
 
     name: str
@@ -38,12 +40,14 @@ class State:
     reason: str
     refusal: str
     blocked_by: tuple[str, ...]
+    warnings: tuple[str, ...] = ()
 
     @property
     def message(self) -> str:
-        """The status message: why the reservation is refused and which gangs block it, or ""."""
+        """The status message: why the reservation is refused, which gangs block it, and its warnings, or ""."""
         blocked = reasons.some(self.blocked_by, calendar_messages.NAMED)
-        return "; ".join(filter(None, (self.refusal, blocked and f"gangs on its nodes may not be evicted: {blocked}")))
+        blocked = blocked and f"gangs on its nodes may not be evicted: {blocked}"
+        return "; ".join(filter(None, (self.refusal, blocked, *self.warnings)))
 
 
 def of(state: state_views.StateView, entry: reserved_capacity.Entry, now: float) -> State:
@@ -73,6 +77,7 @@ def of(state: state_views.StateView, entry: reserved_capacity.Entry, now: float)
         entry.refusal.reason if entry.refusal else "",
         refusal + "; its earlier booking stays in force" * bool(refusal and booking),
         tuple(f"{gang} ({calendar_messages.PROTECTIONS[why]})" for gang, why in staying),
+        tuple(wording.describe([each]) for each in booked_quotas.problems(state, entry) if phase != "Ended"),
     )
 
 

@@ -9,7 +9,7 @@ from scheduler.model.causes import Cause
 from scheduler.model.reasons import some
 
 NAMED = 8
-"""The maximum number of GPU models listed in a message."""
+"""The maximum number of GPU models or nodes listed in a message."""
 
 
 FIRST_TENANT = (
@@ -32,6 +32,10 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
     ),
     NoQuota=lambda tenant, model: f"tenant {tenant} has no quota for {_gpus(model)}: add one to its spec.quotas",
     NotLent=lambda model: f"the idle {_gpus(model)} belong to tenants whose lendingLimit does not lend them",
+    OwnerWaits=lambda gang, tenant, nodes: (
+        f"the gang has to borrow, and the idle GPUs of {some(nodes, NAMED)} are not lent while gang {gang} waits for "
+        f"them within the nominal quota of tenant {tenant}"
+    ),
     TenantHasChildren="tenant {tenant} is a parent, and only its children run gangs: name one with the label "
     + names.TENANT,
     ModelsWithQuota=lambda tenant, models: f"tenant {tenant} has quota for it only on {some(models, NAMED)} now",

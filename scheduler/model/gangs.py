@@ -446,6 +446,15 @@ def with_later_roles(gang: Gang, roles: Iterable[Role]) -> Gang:
     return replace(gang, roles=(replace(gang.roles[0], followers=followers), *gang.roles[1:]))
 
 
+def is_plain(gang: Gang) -> bool:
+    """Return whether a gang has one role, a fixed size, and no placement rules beyond node selection and one domain."""
+    role = gang.roles[0]
+    pod = role.request
+    bound = (role.segment, role.spread, role.places, role.followers, pod.caps, pod.alternatives, pod.gpu_parts)
+    others = (gang.apart, gang.balances, gang.roles_apart, gang.within, gang.alike, gang.label_rules)
+    return len(gang.roles) == 1 and gang.minimum == gang.size and not any((*bound, *others))
+
+
 def closed_to(gang: Gang, domains: Iterable[str], only: str = "") -> Gang:
     """Return `gang` with the named nodes or domains added to its exclusions, for all roles or just the role `only`."""
     names = frozenset(domains)

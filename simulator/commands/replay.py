@@ -130,7 +130,7 @@ def _booking(state: calendar_states.State) -> str:
     if not state.nodes:
         return f"Reservation {state.name} is refused: {state.refusal or 'it ends before the trace begins'}"
     nodes = reasons.counted(len(state.nodes), "node")
-    return f"Reservation {state.name} has {nodes} from {state.start} until {state.end}"
+    return "; ".join((f"Reservation {state.name} has {nodes} from {state.start} until {state.end}", *state.warnings))
 
 
 def is_compiled(made: scenario.Scenario, backend: str) -> bool:

@@ -19,7 +19,7 @@ from tests.bench import assess, core, figure, forecasts, gangs, host, openb, roo
 from tests.bench.cluster import churn, full_clusters, live, node_changes, starts, stock
 from tests.bench.gateway import hooks
 from tests.bench.node import driver
-from tests.bench.queues import waits
+from tests.bench.queues import lending, waits
 from tests.bench.rivals import contest, contestants, results, rows
 from tests.testbed import versions
 
@@ -51,6 +51,14 @@ def run_openb(quick: bool, traces: Path | None, check: bool) -> None:
 def run_gangs(traces: Path | None, check: bool) -> None:
     """Take waits and bandwidth of gangs on public traces."""
     finish("gangs", list(progress(figure.take("gangs", gangs.measurements(traces)))), check)
+
+
+@bench.command("lending")
+@click.option("--seeds", default=lending.SEEDS, show_default=True, help="Draws of each workload.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_lending(seeds: int, check: bool) -> None:
+    """Measure what it costs and gains to withhold GPUs from borrowers while their owners wait."""
+    finish("lending", list(progress(figure.take("lending", lending.measurements(seeds)))), check)
 
 
 @bench.command("time")

@@ -395,8 +395,8 @@ class Fleet(RuleBasedStateMachine):
         return bool(self.book.quotas) and (gang.tenant == earlier.tenant or borrows)
 
     def kept_from(self, entry: queues.Waiting) -> frozenset[str]:
-        """Return the nodes that are kept for a gang ahead, which has waited too long."""
-        return exclusions.starving_nodes_against(self.core, entry)
+        """Return the nodes that are kept for a gang that has waited too long, or waits within its quota."""
+        return exclusions.waiters_nodes_against(self.core, entry)
 
     def open_to(self, request: requests.PodRequest, kept: Collection[str]) -> snapshots.Snapshot:
         """Return the snapshot without the nodes that the solver, which reads no labels and taints, must not use."""

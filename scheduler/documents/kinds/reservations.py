@@ -75,7 +75,7 @@ def _recorded(loop: interfaces.Loop, name: str) -> Booking | None:
 
 
 def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequence[str]:
-    """Return admission warnings for a Reservation that has ended, names an unknown tenant, or cannot be booked now.
+    """Return admission warnings for a Reservation that has ended, has an unknown tenant, or cannot be booked or filled.
 
     It is still admitted, because a conflicting Reservation may be deleted next.
 
@@ -106,8 +106,9 @@ def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequ
         warnings.append(
             f"there is no Tenant {wanted.tenant}, and all other tenants would be excluded; check spec.tenant"
         )
-    if entry and entry.refusal:
-        warnings.append(f"refused: {calendar_states.of(machine, entry, loop.clock()).refusal}")
+    if entry:
+        state = calendar_states.of(machine, entry, loop.clock())
+        warnings += [f"refused: {state.refusal}"] if state.refusal else state.warnings
     return warnings
 
 

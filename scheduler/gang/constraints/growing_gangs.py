@@ -68,7 +68,7 @@ class Growth:
 
     def _choose(self, weaker: Victims, holders: capacity_search.Holders) -> Victims:
         """Choose a minimal set of victims, each with the grants that it loses. Bisection keeps placement searches few."""
-        quota, held = holders.lacking(weaker), self.state.held
+        quota = holders.lacking(weaker)
 
         def suffice(victims: Victims) -> bool:
             return victim_search.quota(victims) >= quota and self._without(victims) is not None
@@ -80,7 +80,12 @@ class Growth:
         parts = [each.beyond(0) for each in elastic.values() if each is not None]
         turns = sorted(
             [*((False, each) for each in parts), *((True, each) for each in weaker)],
-            key=lambda turn: (bool(turn[1].broken), held[turn[1].gang.name].importance, turn[0], turn[1].burden),
+            key=lambda turn: (
+                bool(turn[1].broken),
+                holders.importance(turn[1].gang.name, self.gang),
+                turn[0],
+                turn[1].burden,
+            ),
         )
 
         def first(count: int) -> dict[str, victim_search.Running]:

@@ -9,6 +9,7 @@ from scheduler.gang.handlers import gang_starts
 from scheduler.gang.parts import gang_memory
 from scheduler.gang.queries import exclusions, gang_times, placing
 from scheduler.gang.reservations import calendars
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import time_limits
 from scheduler.placement import placements
 from scheduler.snapshot import plugin_gpus
@@ -31,10 +32,16 @@ def submit(state: machine_state.MachineState, event: events.GangSubmitted, now: 
     entry = state.queue.waiting.get(event.gang.name)
     freed = freed or exclusions.completes_leaders(state, event.gang)
     if freed and entry is not None and state.ledger.allows(entry.gang):
+        _keep_loan(state)
         placement = placing.place(state, entry)
         if isinstance(placement, placements.Placement):
             gang_starts.start(state, entry, placement, now)
     return freed
+
+
+def _keep_loan(state: machine_state.MachineState) -> None:
+    """Withhold nothing from a gang that only exchanges devices which it had. The pass that follows reserves again."""
+    state.reservations.reset(Purpose.NOMINAL)
 
 
 def learn(state: machine_state.MachineState, name: str, now: float) -> None:
@@ -97,6 +104,7 @@ def reconsider(state: machine_state.MachineState, name: str, yielding: tuple[str
     holding = state.release(name)
     state.enqueue(holding.gang, holding.number, now)
     entry = state.queue.waiting[name]
+    _keep_loan(state)
     answer = placing.place(state, entry) if state.ledger.allows(entry.gang) else None
     if isinstance(answer, placements.Placement):
         ahead = (other for other in state.queue.in_order() if other.gang.priority > entry.gang.priority)

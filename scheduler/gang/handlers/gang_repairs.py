@@ -7,7 +7,7 @@ from dataclasses import replace
 from scheduler.gang import capacity_search, effects, events, holdings, machine_state, replacements
 from scheduler.gang.constraints import growing_gangs
 from scheduler.gang.handlers import gang_starts
-from scheduler.gang.queries import exclusions, placing, refilling
+from scheduler.gang.queries import exclusions, placing, refilling, wait_reasons
 from scheduler.gang.replacements import Kept
 from scheduler.gang.reservations import reserved_capacity, short_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
@@ -162,6 +162,7 @@ def _refill(
         state.release(gang.name)
         state.admit(gang, holding.number, now)
         return True
+    answer = answer.followed_by(*wait_reasons.lending_causes(state, gang))
     state.outbox.emit(effects.Wait(gang, answer, state.outbox.because))
     return False
 

@@ -70,6 +70,10 @@ class ClusterCapacity:
         gone = (self.foreign.ending - but) | self._yielding(gang)
         return self._entered(gang, self._without(gone, given_back))
 
+    def access(self, gang: gangs.Gang) -> object:
+        """Return a key that is equal for gangs to which the same capacity is open."""
+        return frozenset(self._yielding(gang)), tuple(self.health.tolerated_nodes(gang))
+
     def idle_for(self, gang: gangs.Gang) -> snapshots.Snapshot | None:
         """Return a snapshot of the empty cluster without the nodes and GPUs that are down or tainted for the gang.
 

@@ -1,14 +1,16 @@
 """Which reservations keep a gang from using nodes or quota."""
 
 import math
+from collections.abc import Iterable
 from dataclasses import replace
 
 from scheduler.gang import queues, state_views
-from scheduler.gang.queries import gang_times, queue_order
+from scheduler.gang.queries import gang_times, lending, queue_order
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement import placements
+from scheduler.placement.evictions import defragmentation
 
 
 def nodes_against(
@@ -43,6 +45,12 @@ def starving_nodes_against(state: state_views.StateView, entry: queues.Waiting) 
     return reserved.nodes
 
 
+def waiters_nodes_against(state: state_views.StateView, entry: queues.Waiting) -> frozenset[str]:
+    """Return the nodes that a waiting gang may not use because of other waiting gangs: a starving one, and owners."""
+    starving, withheld = starving_nodes_against(state, entry), lending.withheld(state, entry.gang).nodes
+    return starving | withheld if starving else withheld
+
+
 def calendar_against(state: state_views.StateView, gang: gangs.Gang) -> list[Reservation]:
     """Return the advance reservations whose nodes the gang may not be allocated now.
 
@@ -59,14 +67,35 @@ def calendar_against(state: state_views.StateView, gang: gangs.Gang) -> list[Res
     return [each for each in found if each.needed_at <= state.now or each.nodes.isdisjoint(own)]
 
 
+def out_of_reach(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
+    """Return the gangs that run entirely on nodes from which advance reservations exclude `gang`."""
+    row = state.scoring.topology.row
+    booked = {row[node] for each in calendar_against(state, gang) for node in each.nodes if node in row}
+    return {each.gang.name for each in state.held if booked.issuperset(each.placement.nodes)} if booked else set()
+
+
 def is_reserved_against(state: state_views.StateView, placement: placements.Placement) -> bool:
     """Return whether restarting a gang at `placement` would use nodes of an advance reservation that excludes it."""
     against = calendar_against(state, replace(placement.gang, name=""))
     return any(not each.nodes.isdisjoint(state.capacity.nodes_of(placement.grants)) for each in against)
 
 
+def allow_moves(state: state_views.StateView, gang: gangs.Gang, moves: Iterable[defragmentation.Move]) -> bool:
+    """Return whether the gangs that would move for `gang` avoid booked nodes, and those that are withheld from it."""
+    withheld = lending.withheld(state, gang).nodes
+    return all(
+        withheld.isdisjoint(state.capacity.nodes_of(each.grants)) and not is_reserved_against(state, each)
+        for each in (move.placement for move in moves)
+    )
+
+
 def quota_against(state: state_views.StateView, entry: queues.Waiting) -> Reservation | None:
     """Return the reservation of quota for another gang that this waiting gang would use up by starting, or None."""
+    return starving_quota_against(state, entry) or lending.quota_against(state, entry.gang)
+
+
+def starving_quota_against(state: state_views.StateView, entry: queues.Waiting) -> Reservation | None:
+    """Return the reservation of a starving gang whose quota this waiting gang would use up by starting, or None."""
     if entry.gang.parents and completes_leaders(state, entry.gang):
         return None
     return state.reservations.quota_against(entry, state.ledger, state.config.mode == "fifo", state.now)
@@ -98,6 +127,8 @@ def beyond_quota(state: state_views.StateView, gang: gangs.Gang) -> reasons.Reje
         both = state.ledger.need(gang) - state.ledger.need(had) + (reserved.quota or 0)
         if not state.ledger.allows_more(gang.tenant, both):
             return behind_quota(gang, reserved)
+    if refused is None and (owed := lending.quota_against(state, gang, had)) is not None:
+        return behind_quota(gang, owed)
     return refused
 
 

@@ -12,7 +12,7 @@ from scheduler.gang.constraints import (
     separate_roles,
     soft_constraints,
 )
-from scheduler.gang.queries import exclusions, queue_order
+from scheduler.gang.queries import exclusions, lending, queue_order
 from scheduler.gang.reservations import followed_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs, reasons
@@ -48,6 +48,8 @@ def asked(
         *excluded_domains.of_others(gang, staying, fleet.tree),
         *excluded_domains.overfull(gang, staying, fleet),
     }
+    withheld = lending.withheld(state, gang) if key is not None or gang.name in held else lending.NOTHING
+    closed |= withheld.nodes
     gang = blocking_gangs.opened(gang, gone) if gone else gang
     if key is None:  # For a waiting gang, the search enforces these rules itself.
         gang = excluded_domains.exclude_by_role(gang, staying, fleet)
@@ -56,7 +58,8 @@ def asked(
             gang = state.ledger.restricted_running(gang, held[gang.name].counted())
     else:
         reserved = exclusions.nodes_against(state, gang, key, lasts_s)
-        gang = state.ledger.startable(gang, own=bool(gone) or queue_order.owners_wait(state, gang))
+        ledger = lending.ledger_beside(state, gang, withheld)
+        gang = ledger.startable(gang, own=bool(gone) or queue_order.owners_wait(state, gang))
     for each in reserved:
         closed |= each.nodes
     return gangs.closed_to(gang, closed)
@@ -88,7 +91,9 @@ def place(
     answer = _place(state, entry, own)
     # Borrow another GPU model only if the models in its own quota are full.
     if isinstance(answer, reasons.Rejection) and own is not gang:
-        answer = _place(state, entry, gang)
+        withheld = lending.as_borrower(state, gang)
+        lent = lending.ledger_beside(state, gang, withheld).restricted(gang)
+        answer = _place(state, entry, gangs.closed_to(lent, withheld.nodes))
     if isinstance(answer, placements.Placement) or state.ledger.restricted(entry.gang) is entry.gang:
         return answer
     models = tuple(sorted(state.ledger.models(state.ledger.startable(entry.gang))))

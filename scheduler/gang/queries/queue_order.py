@@ -1,9 +1,11 @@
 """The order in which waiting gangs are served, once quotas and fair shares are taken into account."""
 
+import heapq
 import math
 from collections.abc import Iterable, Iterator, Sequence
 
 from scheduler.gang import queues, state_views
+from scheduler.gang.queries import lending
 from scheduler.model import gangs
 
 AFTER_OWNERS_S = 1e12
@@ -32,25 +34,58 @@ def in_turn(state: state_views.StateView, entries: Iterable[queues.Waiting]) -> 
     yield from _by_share(state, borrowers)
 
 
+def heads_in_turn(state: state_views.StateView) -> Iterator[queues.Waiting]:
+    """Yield gangs in the order of `in_turn`, but skip a group of identical gangs once one of them has not started."""
+    heads = state.queue.heads(state.snapshot.free_gpus)
+
+    def line(own: list[queues.Head], priority: int) -> Iterator[queues.Waiting]:
+        while own and own[0][0][0] == priority:
+            shape = heapq.heappop(own)[-1]
+            entry = shape.head()
+            if entry is not None and not shape.closed(state.snapshot.free_gpus):
+                yield entry
+                if entry.gone and (following := shape.head()) is not None:
+                    place = following.key, following.turn, shape
+                    heapq.heappush(own if following.key[0] == priority else heads, place)
+
+    while heads:
+        priority, borrowers = heads[0][0][0], dict[str, list[queues.Head]]()
+        for entry in line(heads, priority):
+            if standing(state, entry.gang, entry.key) > entry.key:
+                borrowers.setdefault(_sharer(state, entry), []).append((entry.key, entry.turn, entry.shape))
+            else:
+                yield entry
+        if borrowers:
+            lines = {tenant: (own[0][0], line(own, priority)) for tenant, own in borrowers.items()}
+            yield from state.ledger.shares.in_turn(state.ledger.use, lines, state.now)
+
+
 def _by_share(state: state_views.StateView, borrowers: Sequence[queues.Waiting]) -> Iterator[queues.Waiting]:
-    """Order borrowing gangs of one priority by their tenants' fair shares. Without Tenant objects, keep the order."""
-    if not state.ledger.tree.fair:
-        return iter(borrowers)
+    """Order borrowing gangs of one priority by their tenants' fair shares."""
     by_tenant: dict[str, list[queues.Waiting]] = {}
     for entry in borrowers:
-        by_tenant.setdefault(entry.gang.tenant, []).append(entry)
+        by_tenant.setdefault(_sharer(state, entry), []).append(entry)
     lines = {tenant: (own[0].key, iter(own)) for tenant, own in by_tenant.items()}
     return state.ledger.shares.in_turn(state.ledger.use, lines, state.now)
+
+
+def _sharer(state: state_views.StateView, entry: queues.Waiting) -> str:
+    """Return the tenant by whose share a borrower is ordered. Without Tenant objects, all have one and keep their order."""
+    return entry.gang.tenant if state.ledger.tree.fair else ""
 
 
 def beside_starving(state: state_views.StateView, gang: gangs.Gang, key: queues.Key) -> queues.Key:
     """Return a gang's effective queue key for comparison with the starving gang's reservation.
 
     If both borrow, fair share decides which is ahead. Otherwise the tenant with the oldest gangs would reserve
-    every node that becomes free.
+    every node that becomes free. An owner is ahead of a gang that would borrow from it, whatever their priorities.
     """
     own, starving = standing(state, gang, key), state.reservations.starving
-    if starving is None or own == key or not state.ledger.tree.fair:
+    if starving is None or not state.ledger.quotas:
+        return own
+    if state.ledger.lends_to(gang, starving.owner):
+        return min(own, starving.key)
+    if own == key:
         return own
     if state.ledger.goes_before(gang, starving.owner, state.now):
         return key[0], AFTER_OWNERS_S / 2, key[2]
@@ -60,10 +95,13 @@ def beside_starving(state: state_views.StateView, gang: gangs.Gang, key: queues.
 def owners_wait(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether an elastic gang should start without borrowing quota for its optional pods.
 
-    That is the case while another tenant's gang of at least the same priority waits within its own quota.
+    That is the case while another tenant's gang of at least the same priority waits within its own quota, and while
+    anything is withheld from borrowers.
     """
     if not state.ledger.quotas or gang.minimum == gang.size:
         return False
+    if lending.as_borrower(state, gang).reservations:
+        return True
     waiting = (shape.head() for shape in state.queue.shapes.values())
     others = (entry.gang for entry in waiting if entry is not None and entry.gang.tenant != gang.tenant)
     return any(other.priority >= gang.priority and state.ledger.entitled(other) for other in others)

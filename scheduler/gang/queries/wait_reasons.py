@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from scheduler.gang import queues, state_views
-from scheduler.gang.queries import exclusions, placing
+from scheduler.gang.queries import exclusions, lending, placing
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import causes, gangs, reasons
 from scheduler.model.causes import Cause
@@ -25,7 +25,7 @@ def detailed(state: state_views.StateView, entry: queues.Waiting, refused: reaso
         refused = refused.followed_by(causes.QUOTA_RESERVED)
     refused = confined(entry.gang, refused)
     if refused.reason not in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
-        refused = refused.followed_by(*calendar_causes(state, entry.gang))
+        refused = refused.followed_by(*calendar_causes(state, entry.gang), *lending_causes(state, entry.gang))
     own = state.reservations.of(Purpose.STARVING).get(entry.gang.name) if state.config.mode == "quick" else None
     return replace(refused.followed_by(own.cause) if own and own.nodes else refused, gang=entry.gang.name)
 
@@ -51,6 +51,18 @@ def calendar_causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[
             )
 
 
+def lending_causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield the first waiting owner for which idle GPUs are withheld, on nodes that a borrower could use otherwise."""
+    against, fleet = lending.withheld(state, gang), state.scoring.topology
+    if not against.nodes:
+        return
+    idle = node_masks.of_any_pod(fleet, gang).lasting & state.snapshot.gpu_free.any(axis=1)
+    for each in against.reservations:
+        if nodes := sorted(node for node in each.nodes if node in fleet.row and idle[fleet.row[node]]):
+            yield Cause.of("OwnerWaits", gang=each.owner.name, tenant=each.guarantor, nodes=tuple(nodes))
+            return
+
+
 def _refusal(state: state_views.StateView, entry: queues.Waiting, asks: bool) -> reasons.Rejection | None:
     """Return the rejection cached for gangs with identical requests, recomputed if free capacity has changed, or None.
 
@@ -68,10 +80,10 @@ def _refusal(state: state_views.StateView, entry: queues.Waiting, asks: bool) ->
         return shape.last_answer[1]
     # Excluded nodes may have been reserved for a gang that has since started.
     reusable = shape.asked == version and shape.refusal.reason is not reasons.Reason.CLOSED
-    if reusable and shape.kept_nodes == exclusions.starving_nodes_against(state, entry):
+    if reusable and shape.kept_nodes == exclusions.waiters_nodes_against(state, entry):
         return shape.refusal
     # Reservations change without a new snapshot version.
-    known = version, state.reservations.starving, exclusions.starving_nodes_against(state, entry)
+    known = version, state.reservations.starving, exclusions.waiters_nodes_against(state, entry)
     if shape.last_question[0] != known:
         shape.last_question = known, _refusal_now(state, entry, shape.refusal)
     return shape.last_question[1]

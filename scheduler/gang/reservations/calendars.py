@@ -5,12 +5,12 @@ only needed for gangs that were there before, or run longer than expected.
 """
 
 import math
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from scheduler.gang import effects, events, holdings, machine_state, state_views
 from scheduler.gang.queries import gang_times
-from scheduler.gang.reservations import calendar_nodes, reserved_capacity
+from scheduler.gang.reservations import booked_quotas, calendar_nodes, reserved_capacity
 from scheduler.gang.reservations.reserved_capacity import Entry, Purpose, Reservation
 from scheduler.model import gangs, requests
 from scheduler.model.advance_reservations import AdvanceReservation, Booking
@@ -42,8 +42,7 @@ def review(state: machine_state.MachineState, restored: Collection[str] = ()) ->
     calendar, entries = state.calendar, dict(state.calendar.entries)
     # Booked reservations go first, because they may free nodes.
     for name in sorted(entries, key=lambda name: entries[name].booking is None):
-        others = [each for each in entries.values() if each is not entries[name]]
-        entries[name] = _booked(state, entries[name], others, calendar.epoch_s, restored=name in restored)
+        entries |= _with_displaced(state, entries, name, calendar.epoch_s, restored)
     state.calendar = replace(calendar, entries=entries, check_at=state.now if entries else math.inf)
     made = (_reservation(state, entry, entry.booking) for entry in entries.values() if entry.booking)
     state.reservations.reset(Purpose.CALENDAR, {each.owner.name: each for each in made if each.until > state.now})
@@ -52,9 +51,43 @@ def review(state: machine_state.MachineState, restored: Collection[str] = ()) ->
 
 def try_out(state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float) -> Entry:
     """Dry-run the booking of a new or edited advance reservation, and return the resulting calendar entry."""
-    others = dict(state.calendar.entries)
-    before = others.pop(wanted.name, None)
-    return _booked(state, Entry(wanted, before.booking if before else None), list(others.values()), epoch_s)
+    before = state.calendar.entries.get(wanted.name)
+    entries = {**state.calendar.entries, wanted.name: Entry(wanted, before.booking if before else None)}
+    return _with_displaced(state, entries, wanted.name, epoch_s)[wanted.name]
+
+
+def _with_displaced(
+    state: state_views.StateView,
+    entries: Mapping[str, Entry],
+    name: str,
+    epoch_s: float,
+    restored: Collection[str] = (),
+) -> dict[str, Entry]:
+    """Book one reservation, and return the entries that change.
+
+    Maintenance may take nodes from tenants that have booked a number of GPUs, if all of them get other nodes.
+    """
+
+    def book(own: str, beside: Mapping[str, Entry]) -> Entry:
+        others = [each for other, each in beside.items() if other != own]
+        return _booked(state, entries[own], others, epoch_s, restored=own in restored)
+
+    entry = book(name, entries)
+    if entry.refusal is None or entry.wanted.tenant:
+        return {name: entry}
+    fixed = {other: each for other, each in entries.items() if not (each.wanted.tenant and each.wanted.gpus)}
+    changed = {name: book(name, fixed)}
+    window = changed[name].booking
+    for other, each in entries.items():
+        overlaps = each.booking and window and not set(each.booking.nodes).isdisjoint(window.nodes)
+        if (
+            other not in fixed
+            and overlaps
+            and each.booking
+            and _conflicts(entry.wanted, each.booking, state.now + epoch_s)
+        ):
+            changed[other] = book(other, {**entries, **changed})
+    return {name: entry} if any(each.refusal for each in changed.values()) else changed
 
 
 def _booked(
@@ -182,13 +215,15 @@ def before_event(state: state_views.StateView) -> float:
 
 def after_event(state: machine_state.MachineState, event: events.Event, free_gpus: float) -> None:
     """Follow up on an event before the scheduling pass, so that reservations get newly idle nodes before any gang does."""
-    if not state.calendar.entries:
+    if not (state.calendar.entries or state.ledger.use.booked):
         return
     if isinstance(event, LIFTS_PROTECTION):
         _check_again(state)
     short = (each.refusal and each.refusal.reason == "NoIdleNodes" for each in state.calendar.entries.values())
     if state.snapshot.free_gpus > free_gpus and any(short):
         review(state)
+    if state.ledger.quotas:
+        state.ledger.use.booked = booked_quotas.active(state)
 
 
 def next_check(state: state_views.StateView) -> float:

@@ -5,11 +5,13 @@ A reservation allocates no devices. The other modules of this package decide whe
 
 import enum
 import math
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from scheduler.gang import queues, quotas
+from scheduler.gang.tenants import tenant_trees
 from scheduler.model import gangs
 from scheduler.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.model.causes import Cause
@@ -28,17 +30,19 @@ class Purpose(enum.StrEnum):
     MISSING_PODS = enum.auto()  # nodes for the missing pods of a running gang
     FOLLOWERS = enum.auto()  # nodes for the pods that are created once their leaders run
     CALENDAR = enum.auto()  # nodes of an advance reservation, from `needed_at` on; the owner has its name and tenant
+    NOMINAL = enum.auto()  # nodes and quota that are not lent, for gangs that wait within a nominal quota
 
 
 class Policy(NamedTuple):
     """The rules for one kind of reservation.
 
     `is_for(owner, gang)` returns whether `gang` may use it. `stops_growth` is whether it also excludes the additional
-    pods of running elastic gangs.
+    pods of running elastic gangs. `by_position` is whether a gang's queue position decides if it is excluded.
     """
 
     is_for: Callable[[gangs.Gang, gangs.Gang], bool]
     stops_growth: bool
+    by_position: bool = True
 
 
 POLICIES = {
@@ -46,7 +50,8 @@ POLICIES = {
     Purpose.QUOTA: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
     Purpose.MISSING_PODS: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=False),
     Purpose.FOLLOWERS: Policy(lambda owner, gang: gang.follows(owner.name), stops_growth=True),
-    Purpose.CALENDAR: Policy(lambda owner, gang: gang.tenant == owner.tenant, stops_growth=False),
+    Purpose.CALENDAR: Policy(lambda owner, gang: gang.tenant == owner.tenant, stops_growth=False, by_position=False),
+    Purpose.NOMINAL: Policy(lambda owner, gang: gang.tenant == owner.tenant, stops_growth=False, by_position=False),
 }
 
 
@@ -76,6 +81,12 @@ class Reservation:
         For `FOLLOWERS`, the number of pods that are still expected.
     drain_s : float
         For `CALENDAR`, as in `AdvanceReservation`.
+    guarantor : str
+        For `NOMINAL`, the owner's `Ledger.guarantor`.
+    reclaims : bool
+        For `NOMINAL`, whether the owner will preempt borrowers once that lets it start.
+    load : tuple of ((tenant, model), int)
+        For `NOMINAL`, the milli-GPUs that the owner needs under each limit that it shares with other tenants.
     """
 
     purpose: Purpose
@@ -89,6 +100,9 @@ class Reservation:
     stays: tuple[int, ...] = ()
     pods: int = 0
     drain_s: float = 0.0
+    guarantor: str = ""
+    reclaims: bool = False
+    load: tuple[tuple[tuple[str, str], int], ...] = ()
 
     @property
     def cause(self) -> Cause:
@@ -108,6 +122,23 @@ class Reservation:
         # Round, so that the microseconds between events do not affect the decision.
         backfills = lasts_s and lasts_s <= round(self.needed_at - now, 3)
         return key > self.key and not backfills and not self.is_for(gang)
+
+
+class Loan(NamedTuple):
+    """The terms on which a gang would borrow. `ends_at` comes from its hard time limit, since estimates bind nobody."""
+
+    tenant: str
+    guarantor: str
+    reclaimable: bool
+    ends_at: float
+
+
+class Withheld(NamedTuple):
+    """The `NOMINAL` reservations that exclude a borrower, with the union of their nodes and the sum of their loads."""
+
+    reservations: tuple[Reservation, ...] = ()
+    nodes: frozenset[str] = frozenset()
+    load: tuple[tuple[tuple[str, str], int], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +174,7 @@ class Reservations:
 
     _by_purpose: dict[Purpose, dict[str, Reservation]] = field(default_factory=lambda: {each: {} for each in Purpose})
     _quotas: tuple[dict[str, list[Reservation]], int] | None = field(default=None, compare=False, init=False)
+    _withheld: dict[Loan, Withheld] = field(default_factory=dict, compare=False, init=False)
 
     def __iter__(self) -> Iterator[Reservation]:
         return iter([each for by_owner in self._by_purpose.values() if by_owner for each in by_owner.values()])
@@ -181,6 +213,8 @@ class Reservations:
     def _changed(self, purpose: Purpose) -> None:
         if purpose is Purpose.QUOTA:
             self._quotas = None
+        elif purpose is Purpose.NOMINAL:
+            self._withheld = {}
 
     def _quota_rivals(self, gang: gangs.Gang, ledger: quotas.Ledger) -> Iterable[Reservation]:
         """Return the quota reservations that a gang competes with: its tenant's, and those under a nearly full ancestor."""
@@ -206,7 +240,7 @@ class Reservations:
     def has_opened(self, before: "Reservations") -> bool:
         """Return whether the reservations have changed since `before` in a way that may let a running gang add pods."""
         short = before.of(Purpose.MISSING_PODS)
-        if before.of(Purpose.CALENDAR) != self.of(Purpose.CALENDAR):
+        if any(before.of(each) != self.of(each) for each in (Purpose.CALENDAR, Purpose.NOMINAL)):
             return True
         if any(
             each.nodes and (name not in short or each.nodes != short[name].nodes)
@@ -229,9 +263,7 @@ class Reservations:
         A node that owners of equal priority have reserved for the same purpose is open to the gangs of both.
         """
         found: list[Reservation] = []
-        for by_owner in (
-            each for purpose, each in self._by_purpose.items() if each and purpose is not Purpose.CALENDAR
-        ):
+        for by_owner in (each for purpose, each in self._by_purpose.items() if each and POLICIES[purpose].by_position):
             others = [each for each in by_owner.values() if each.nodes and each.excludes(gang, key, lasts_s, now)]
             own = {node for each in by_owner.values() if each.is_for(gang) for node in each.nodes} if others else None
             found += (
@@ -252,6 +284,27 @@ class Reservations:
             return not (ends_in_time or far_off or each.owner.tenant in tenants)
 
         return list(filter(excludes, self._by_purpose[Purpose.CALENDAR].values()))
+
+    def nominal_against(self, loan: Loan, tree: tenant_trees.Tree) -> Withheld:
+        """Return what is not lent on these terms, because owners wait for it."""
+        every = self._by_purpose[Purpose.NOMINAL].values()
+        if loan.ends_at < math.inf:  # Ends between the same two starts share their answer.
+            starts = (each.needed_at for each in every if each.needed_at >= loan.ends_at)
+            loan = loan._replace(ends_at=min(starts, default=math.inf))
+        if loan not in self._withheld:
+            path, load = tree[loan.tenant].path, Counter[tuple[str, str]]()
+            found = tuple(
+                each
+                for each in every
+                if each.guarantor not in path
+                and (loan.guarantor == tenant_trees.ROOT or loan.guarantor in tree[each.guarantor].path)
+                and not ((loan.reclaimable and each.reclaims) or loan.ends_at <= each.needed_at)
+            )
+            for key, milli in (part for each in found for part in each.load):
+                load[key] += milli
+            nodes = frozenset[str]().union(*(each.nodes for each in found))
+            self._withheld[loan] = Withheld(found, nodes, tuple(load.items()))
+        return self._withheld[loan]
 
     def quota_against(self, entry: queues.Waiting, ledger: quotas.Ledger, fifo: bool, now: float) -> Reservation | None:
         """Return the first reservation whose quota a waiting gang would use up; with `fifo`, any of its own tenant."""
@@ -274,7 +327,7 @@ class Reservations:
 
     def may_favour(self, key: queues.Key) -> bool:
         """Return whether a gang at queue position `key` might use reserved nodes that identical gangs were denied."""
-        by_place = (each for each in self if each.purpose is not Purpose.CALENDAR)
+        by_place = (each for each in self if POLICIES[each.purpose].by_position)
         return any(key < each.key if each.purpose is Purpose.STARVING else each.nodes or each.pods for each in by_place)
 
     def against_growth(self, gang: gangs.Gang, ends_at: float) -> list[Reservation]:

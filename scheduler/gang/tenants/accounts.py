@@ -46,19 +46,24 @@ class Accounts:
         `used` plus the idle quota that descendants do not lend. Limits are checked against this.
     within : Table
         The part of `used` that is within the nominal quotas of the gangs' own tenants.
+    booked : Mapping of tenant to int
+        The milli-GPUs of each tenant's active advance reservations.
     """
 
     tree: tenant_trees.Tree
     used: Table = field(default_factory=dict)
     load: Table = field(default_factory=dict)
     within: Table = field(default_factory=dict)
+    booked: Mapping[str, int] = field(default_factory=dict)
 
     def copy(self) -> "Accounts":
-        return Accounts(self.tree, dict(self.used), dict(self.load), dict(self.within))
+        return Accounts(self.tree, dict(self.used), dict(self.load), dict(self.within), self.booked)
 
     def trial(self) -> "Accounts":
         """Return a cheap copy-on-write view for what-if changes. It is valid until these accounts change."""
-        return Accounts(self.tree, Overlay({}, self.used), Overlay({}, self.load), Overlay({}, self.within))
+        return Accounts(
+            self.tree, Overlay({}, self.used), Overlay({}, self.load), Overlay({}, self.within), self.booked
+        )
 
     def of(self, node: str, model: str = ANY) -> int:
         """Return the milli-GPUs that a tenant and its descendants use."""
@@ -73,11 +78,15 @@ class Accounts:
             key = name, model
             self.used[key] = self.used.get(key, 0) + milli
             self.within[key] = self.within.get(key, 0) + own
-            before, withheld = self._load(key), tree[name].limit(model).withheld
+            before, withheld = self.load_of(key), tree[name].limit(model).withheld
             self.load[key] = before + more
             more = max(withheld, before + more) - max(withheld, before)
 
-    def _load(self, key: tuple[str, str]) -> int:
+    def set_aside(self, key: tuple[str, str], milli: int) -> None:
+        """Count GPUs against the limit of one (tenant, model), and not against those above or below it."""
+        self.load[key], self.used[key] = self.load_of(key) + milli, self.of(*key) + milli
+
+    def load_of(self, key: tuple[str, str]) -> int:
         load = self.load.get(key)
         return self.tree.idle_load.get(key, 0) if load is None else load
 
@@ -89,22 +98,28 @@ class Accounts:
         for name in (*leaf.path, ROOT) if tree.fair else leaf.path:
             if more <= 0:
                 break
-            limit, before = tree[name].limit(model), self._load((name, model))
+            limit, before = tree[name].limit(model), self.load_of((name, model))
             over = before + more - limit.ceiling
             if over > 0 and name == FILE:  # Tenants of the quota file always get their nominal quota.
                 over = min(over, self.of(tenant) + milli - leaf.limit().nominal)
             elif over > 0 and name == ROOT and before + more == self.of(ROOT, model) + milli:
                 over = 0  # No idle quota is withheld, so the cluster is just full. The engine explains that better.
+            elif over > 0 and name == ROOT and self.booked and self.is_own(tenant, model, milli):
+                over -= self._borrowed_by_booking(model)  # It cannot be reclaimed, so it must not block an owner.
             if over > found.milli:
                 found = Excess(over, found.node if found.milli else name, model)
             more = max(limit.withheld, before + more) - max(limit.withheld, before)
         return found
 
+    def _borrowed_by_booking(self, model: str) -> int:
+        beyond = {name: self.of(name, model) - self.tree[name].limit(model).nominal for name in self.booked}
+        return sum(max(0, min(milli, beyond[name])) for name, milli in self.booked.items())
+
     def highest_near(self, tenant: str, milli: int) -> str:
         """Return the highest ancestor with a limit that `milli` more would exceed on any model, or else the tenant itself."""
         found = tenant
         for name, model in self.tree.bounds(tenant):
-            if self._load((name, model)) + milli > self.tree[name].limit(model).ceiling:
+            if self.load_of((name, model)) + milli > self.tree[name].limit(model).ceiling:
                 found = name
         return found
 
@@ -119,13 +134,20 @@ class Accounts:
 
     def is_own(self, tenant: str, model: str, milli: int) -> bool:
         """Return whether `milli` more milli-GPUs of a model fit in a leaf tenant's nominal quota."""
-        node = self.tree[tenant]
+        return not self.tree[tenant].has_children and self.is_within(tenant, model, milli)
+
+    def is_within(self, name: str, model: str, milli: int) -> bool:
+        """Return whether `milli` more milli-GPUs of a model fit in the nominal quota of a leaf or a parent."""
+        node = self.tree[name]
         if model == ANY:
-            return not node.has_children and self.of(tenant) + milli <= node.limit().nominal
+            return self.of(name) + milli <= node.limit().nominal
         stated = [each for each in (ANY, model) if each in node.stated] or [ANY]
-        return not node.has_children and all(
-            self.of(tenant, each) + milli <= node.limit(each).nominal for each in stated
-        )
+        return all(self.of(name, each) + milli <= node.limit(each).nominal for each in stated)
+
+    def has_unused_nominal(self, tenant: str) -> bool:
+        """Return whether a tenant or one of its ancestors uses less than one of its nominal quotas."""
+        path = (name for name in self.tree[tenant].path if name != FILE)
+        return any(self.is_within(name, model, 1) for name in path for model in self.tree[name].stated)
 
     def is_over(self, name: str, model: str) -> bool:
         """Return whether a tenant uses more of a GPU model than its nominal quota."""

@@ -58,7 +58,9 @@ class EqualWaiters:
         if created and timestamps.seconds(created) > places.since_s(key):  # maybe a new workload of the same name
             return None
         asked = tuple(map(self._asked, members))
-        return None if None in asked else (identity.kind, asked)
+        labels = frozenset(pod.labels.get(names.TENANT) for pod in members)
+        tenant = (identity.namespace, labels) if self.ctx.machine.ledger.quotas else None
+        return None if None in asked else (identity.kind, asked, tenant)
 
     def _asked(self, pod: pods.Pod) -> Hashable:
         """Return a key for the pod's device requests, or None unless it has only Muster's gate and its own unallocated claims."""

@@ -91,7 +91,10 @@ class GangSync:
             turn[key] = True, True, turn[key][2], 0.0
             # Update its eviction cost before possible preemptors are reconciled.
             core.run(running_gangs.sync_eviction_cost(core, core.registry.gangs[key], now), now)
-        placed = {key: (identity, intakes.Position(*turn[key])) for key, identity in changed.items()}
+        first = {} if self.intake.done.is_set() else self._precedence(sorted(changed, key=turn.__getitem__))
+        placed = {
+            key: (changed[key], intakes.Position(*at[:2], first.get(key, 0), *at[2:])) for key, at in turn.items()
+        }
         for identity in self.intake.next_gangs(placed, core.machine.queue.waiting):
             core.budgets.update(now)  # the gang before may have preempted others
             equals.pop(identity.key, None)
@@ -102,6 +105,15 @@ class GangSync:
             self._reconcile(identities.base(gang.workload.identity), now)
             core.registry.look_again(gang)  # to restore its protection from preemption, as after any adoption
         report_excesses(core, self._inherited)
+
+    def _precedence(self, keys: Iterable[str]) -> dict[str, int]:
+        """Return `intakes.precedence` for the gangs that a new leader has yet to queue."""
+        machine, tracked, waiting = self.core.machine, self.core.registry.gangs, {}
+        for key in keys if machine.ledger.quotas else ():
+            gang = tracked[key].workload.gang if key in tracked else self._waiters.underived.get(key)
+            if gang is not None and not machine.knows(key):
+                waiting[key] = gang
+        return intakes.precedence(machine.ledger, waiting)
 
     def catch_up(self, workload: observed_gangs.ObservedGang, now: float) -> None:
         """Before handling a Kueue request, reconcile any pending changes of its gang and of all running gangs.

@@ -1,7 +1,8 @@
 """Queues the gangs that are waiting when a leader starts, one batch in each iteration.
 
 Queueing and diagnosing thousands of gangs at once would block all writes for many seconds. The batches follow the queue
-order, so no gang overtakes another by being loaded early.
+order, so no gang overtakes another by being loaded early. Only gangs within a nominal quota are loaded ahead of their
+turn, or a borrower would take the GPUs that the last leader had withheld for them.
 """
 
 import asyncio
@@ -9,6 +10,9 @@ from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from scheduler.gang import quotas
+from scheduler.gang.tenants.tenant_trees import ROOT
+from scheduler.model import gangs
 from scheduler.workloads import observed_gangs
 
 AT_ONCE = 50
@@ -20,11 +24,27 @@ class Position(NamedTuple):
 
     holds_nothing: bool
     waits: bool
+    precedence: int
     minus_priority: int
     turn_s: float
 
 
 Placed = tuple[observed_gangs.Identity, Position]
+
+
+def precedence(ledger: quotas.Ledger, waiting: Mapping[str, gangs.Gang]) -> dict[str, int]:
+    """Return a negative `Position.precedence` for the gangs within a nominal quota. `waiting` is in queue order.
+
+    Each tenant keeps its own order: a gang behind borrowers of its tenant takes them along, after the other owners.
+    """
+    trial, found, borrowers = ledger.trial(), dict[str, int](), dict[str, list[str]]()
+    for key, gang in waiting.items():
+        if trial.guarantor(gang) == ROOT:
+            borrowers.setdefault(gang.tenant, []).append(key)
+            continue
+        trial.charge(quotas.minimum(gang), +1)
+        found |= dict.fromkeys([*borrowers[gang.tenant], key], -1) if gang.tenant in borrowers else {key: -2}
+    return found
 
 
 @dataclass(slots=True, eq=False)

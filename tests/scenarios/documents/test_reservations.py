@@ -141,6 +141,10 @@ def test_mistakes_that_would_evict_gangs_are_caught_on_apply(tmp_path, monkeypat
         with pytest.raises(bad_input.BadInput, match="not that of the time zone Asia/Tokyo"):
             admit(3600, maintenance=True, domains=[first], timeZone="Asia/Tokyo")
         assert not admit(-3600, maintenance=True, domains=[second]) and not admit(-60, tenant="vision", gpus=16)
+        capped = {"metadata": {"name": "capped"}, "spec": {"quotas": [{"nominal": 4, "borrowingLimit": 0}]}}
+        cluster.create("tenants.muster.dev", capped)
+        await asyncio.sleep(2)
+        assert "use only 4 of the 8 GPUs" in admit(60, tenant="capped", gpus=8)[0]
         assert admit(60, tenant="visoin", gpus=8)[0].startswith("there is no Tenant visoin")
         await reserve(cluster, "r", -3600, maintenance=True, domains=[second], duration="4h")
         assert not admit(-3600, maintenance=True, domains=[first, second])  # an edit of one that has started

@@ -72,6 +72,28 @@ def test_the_later_of_two_equal_borrowers_preempts_for_its_half(tmp_path, monkey
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
+@pytest.mark.regression
+def test_gpus_that_come_back_are_kept_for_their_owner_across_a_restart(tmp_path, monkeypatch):
+    async def play(cluster):
+        await create(cluster, owner={"quotas": [{"nominal": 16}]}, guest={})
+        for name in ("first", "second", "third"):
+            cluster.submit(mock_clusters.Gang(name, "job", 1, 8, tenant="guest"))
+            await asyncio.sleep(2)
+        cluster.submit(mock_clusters.Gang("train", "job", 2, 8, tenant="owner"))
+        await asyncio.sleep(5)
+        cluster.end("first")
+        await asyncio.sleep(60)
+        assert "not lent while gang default/job-train waits" in scenarios.message(cluster, "job-third")
+        await cluster.restart()
+        await asyncio.sleep(60)
+        assert scenarios.running(cluster) == {"second"}
+        cluster.end("second")
+        await asyncio.sleep(30)
+        assert scenarios.running(cluster) == {"train"}
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
 def test_past_use_decides_after_a_restart_and_the_status_reports_it(tmp_path, monkeypatch):
     async def play(cluster):
         await create(cluster, a={"halfLife": "2m"}, b={"halfLife": "2m"}, owner={"quotas": [{"nominal": "100%"}]})

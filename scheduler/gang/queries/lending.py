@@ -1,0 +1,79 @@
+"""What a gang may not borrow because other gangs wait for it within their nominal quotas."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from scheduler.gang import queues, quotas, state_views
+from scheduler.gang.queries import gang_times
+from scheduler.gang.reservations.reserved_capacity import Loan, Purpose, Reservation, Withheld
+from scheduler.gang.tenants.tenant_trees import ROOT
+from scheduler.model import gangs
+
+NOTHING = Withheld()
+
+
+def may_borrow(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether a waiting gang could borrow, if only for optional pods, or on another GPU model."""
+    return gang.minimum < gang.size or state.ledger.tree.by_model or not state.ledger.entitled(gang)
+
+
+def owners_behind(state: state_views.StateView, head: gangs.Gang) -> Iterator[queues.Waiting]:
+    """Yield the waiting gangs whose nominal quota `head` would have to borrow, in queue order."""
+    if state.reservations.of(Purpose.NOMINAL) and not state.ledger.entitled(head):
+        yield from (each for each in state.queue.in_order() if state.ledger.lends_to(each.gang, head))
+
+
+def withheld(state: state_views.StateView, gang: gangs.Gang) -> Withheld:
+    """Return what is withheld from a waiting gang at its minimum size, or from a running one that grows to `gang`.
+
+    A workload that has started in part may always complete itself, and replace the pods that it has lost.
+    """
+    if not state.reservations.of(Purpose.NOMINAL) or any(name in state.held for name in gang.parents):
+        return NOTHING
+    ledger = state.ledger
+    if gang.name in state.held:
+        holding = state.held[gang.name]
+        if ledger.need(gang) <= ledger.need(holding.counted()) or (holding.crippled and gang.minimum == gang.size):
+            return NOTHING
+        ledger, gang = ledger.trial(), replace(gang, min_member=0)
+        ledger.charge(holding.counted(), -1)
+    guarantor = ledger.guarantor(gang)
+    return (
+        as_borrower(state, gang, guarantor)
+        if guarantor != gang.tenant and (gang.gpus or ledger.least(gang))
+        else NOTHING
+    )
+
+
+def as_borrower(state: state_views.StateView, gang: gangs.Gang, guarantor: str = ROOT) -> Withheld:
+    """Return what is withheld from a gang if it borrows from the tenants below `guarantor`."""
+    if not state.reservations.of(Purpose.NOMINAL):
+        return NOTHING
+    limits = gang_times.limits(state, gang)
+    loan = Loan(gang.tenant, guarantor, gang.preemptible and not limits.min_runtime_s, state.now + limits.limit_s)
+    return state.reservations.nominal_against(loan, state.ledger.tree)
+
+
+def ledger_beside(state: state_views.StateView, gang: gangs.Gang, against: Withheld) -> quotas.Ledger:
+    """Return the ledger in which the owners' quota counts as used under the limits that they share with a borrower."""
+    ledger = state.ledger
+    if not against.load:
+        return ledger
+    path = ledger.tree[gang.tenant].path
+    # What a tenant borrows on its booked nodes blocks no owner at the root; see `Accounts.excess`.
+    booked = any(ledger.use.of(name) + ledger.need(gang) <= ledger.use.booked.get(name, 0) for name in path)
+    ledger = ledger.trial()
+    for key, milli in against.load:
+        if key[0] in path or (key[0] == ROOT and not booked):
+            ledger.use.set_aside(key, milli)
+    return ledger
+
+
+def quota_against(state: state_views.StateView, gang: gangs.Gang, had: gangs.Gang | None = None) -> Reservation | None:
+    """Return the reservation of an owner whose quota a gang would borrow by starting, or by growing from `had`."""
+    if not state.ledger.tree.limited or not (against := withheld(state, gang)).load:
+        return None
+    found = ledger_beside(state, gang, against).excess(gang, had)
+    if not found.milli or found.milli <= state.ledger.excess(gang, had).milli:
+        return None
+    return max(against.reservations, key=lambda each: any(node == found.node for (node, _), _ in each.load))

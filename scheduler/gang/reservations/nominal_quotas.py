@@ -1,0 +1,111 @@
+"""Withholds from borrowers the nodes and quota that gangs need which wait within a nominal quota.
+
+Such a gang is called an owner here. The reservations are computed from the state alone, so a new leader has the same.
+`Reservations.nominal_against` says which borrowers they exclude. A reservation only excludes gangs whose guarantor is
+higher in the tree of tenants than its owner's, so no two gangs can wait for each other.
+"""
+
+import math
+from collections.abc import Iterator
+
+from scheduler.gang import machine_state, queues, quotas, state_views
+from scheduler.gang.queries import exclusions, gang_times, placing
+from scheduler.gang.reservations import followed_gangs, nearest_nodes
+from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.gang.tenants.specs import ANY
+from scheduler.gang.tenants.tenant_trees import FILE, ROOT
+from scheduler.placement import placements
+
+
+def update(state: machine_state.MachineState) -> bool:
+    """Replace the reservations with those that are needed now; return whether a rejected gang may be tried again."""
+    before, opened = state.reservations.of(Purpose.NOMINAL), False
+    now = {each.owner.name: each for each in _needed(state)}
+    if now == before:
+        return False
+    state.reservations.reset(Purpose.NOMINAL, now)
+    for shape in state.queue.shapes.values():
+        if (
+            shape.blocked
+            and shape.whole_gpus <= state.snapshot.free_gpus
+            and shape.kept_nodes
+            and (entry := shape.head()) is not None
+        ):
+            shape.blocked = shape.kept_nodes <= exclusions.waiters_nodes_against(state, entry)
+            opened |= not shape.blocked
+    return opened
+
+
+def depend_on_queued(state: machine_state.MachineState) -> bool:
+    """Return whether a gang that the current event has queued can change the reservations: as an owner, or to backfill."""
+    queued = filter(None, map(state.queue.waiting.get, state.outbox.queued)) if state.ledger.quotas else ()
+    return any(
+        _may_be_owner(state, each) or (each.shape.count == 1 and gang_times.limits(state, each.gang).limit_s < math.inf)
+        for each in queued
+    )
+
+
+def _may_be_owner(state: state_views.StateView, entry: queues.Waiting) -> bool:
+    """Return whether a gang is within a nominal quota that the owners ahead of it in its tenant do not fill."""
+    gang, ledger = entry.gang, state.ledger.trial()
+    for each in state.reservations.of(Purpose.NOMINAL).values():
+        if each.guarantor == gang.tenant and each.key < entry.key and not ledger.tree.by_model:
+            ledger.use.add(gang.tenant, ANY, each.quota or 0)
+    return ledger.guarantor(gang) != ROOT
+
+
+def are_changed_by(state: state_views.StateView, placement: placements.Placement) -> bool:
+    """Return whether starting a gang can change the reservations: it uses up nominal quota, or takes a reserved node."""
+    nodes, every = state.capacity.nodes_of(placement.grants), state.reservations.of(Purpose.NOMINAL).values()
+    uses_nominal = state.ledger.use.has_unused_nominal(placement.gang.tenant)
+    return uses_nominal or any(not each.nodes.isdisjoint(nodes) for each in every)
+
+
+def _needed(state: state_views.StateView) -> Iterator[Reservation]:
+    """Yield a reservation for each group of identical owners, for as many of them as the nominal quotas hold."""
+    if not (owners := _owners(state)):
+        return
+    ledger, nearest = state.ledger.copy(), nearest_nodes.NearestNodes(state)
+    for guarantor, entry in owners:
+        if ledger.guarantor(entry.gang) != guarantor or not _can_get_quota(state, entry):
+            continue
+        least = ledger.restricted(quotas.minimum(entry.gang), own=True)
+        whole = followed_gangs.with_followers(placing.asked(state, least), state.scoring.topology)
+        if (ranking := nearest.rank(whole)) is None:
+            continue
+        shared = [key for key in ledger.tree.bounds(least.tenant) if key[0] not in (least.tenant, FILE)]
+        before, copies = {key: ledger.use.load_of(key) for key in shared}, 0
+        while copies < entry.shape.count and (not copies or ledger.guarantor(least) == guarantor):
+            ledger.charge(least, +1)
+            copies += 1
+        # What it could reclaim at once is not lent first, only to be taken back in the same pass.
+        reclaims = state.config.preempt and least.preempts and guarantor == least.tenant and not ranking.is_at_hand
+        yield Reservation(
+            Purpose.NOMINAL,
+            entry.gang,
+            entry.key,
+            nearest.take(ranking, copies),
+            quota=copies * ledger.need(least),
+            needed_at=ranking.start,
+            guarantor=guarantor,
+            reclaims=reclaims,
+            load=tuple((key, more) for key in shared if (more := ledger.use.load_of(key) - before[key])),
+        )
+
+
+def _owners(state: state_views.StateView) -> list[tuple[str, queues.Waiting]]:
+    """Return the owners with their guarantors. Those lower in the tree come first, since a parent's quota includes theirs."""
+    ledger, found = state.ledger, []
+    spare = {tenant for tenant in state.queue.of_tenant if ledger.use.has_unused_nominal(tenant)}
+    for entry in filter(None, (shape.head() for shape in state.queue.shapes.values())) if spare else ():
+        gang = entry.gang
+        if gang.tenant in spare and (guarantor := ledger.guarantor(gang)) != ROOT and ledger.least(gang):
+            found.append((guarantor, entry))
+    return sorted(found, key=lambda each: (ledger.tree[each[1].gang.tenant].path.index(each[0]), each[1].key))
+
+
+def _can_get_quota(state: state_views.StateView, entry: queues.Waiting) -> bool:
+    """Return whether a gang has quota once others stop borrowing, and does not have to leave it to a starving gang."""
+    gang, ledger = entry.gang, state.ledger
+    able = ledger.allows(gang) or (ledger.reaches(gang) and ledger.scope(gang).node != gang.tenant)
+    return able and exclusions.starving_quota_against(state, entry) is None
