@@ -43,7 +43,9 @@ class Mistake:
 
 
 @dataclass(frozen=True, slots=True)
-class _Comparison:
+class Comparison:
+    """A name that is compared with literal text; `test` is a key of `TESTS`."""
+
     name: str
     test: str
     text: str
@@ -52,7 +54,7 @@ class _Comparison:
 def mistakes(expression: expressions.Expression, spec: policy_documents.PolicySpec) -> Iterator[Mistake]:
     """Yield the mistakes of an expression."""
     for node in _nodes(expression.tree()):
-        for comparison in _comparisons(node):
+        for comparison in of(node):
             if remedy := _impossible(comparison, spec):
                 verb = "is never" if comparison.test == "equals" else f"never passes {comparison.test} with"
                 yield Mistake(f"{comparison.name} {verb} {json.dumps(comparison.text, ensure_ascii=False)}", remedy)
@@ -82,6 +84,12 @@ def unknown_identity(text: str, spec: policy_documents.PolicySpec) -> str:
 
 def _nodes(node: cel_pb2.Expr) -> Iterator[cel_pb2.Expr]:
     yield node
+    for child in children(node):
+        yield from _nodes(child)
+
+
+def children(node: cel_pb2.Expr) -> list[cel_pb2.Expr]:
+    """Return the expressions directly below one."""
     kind = node.WhichOneof("kind")
     below = {
         "select": [node.select.operand],
@@ -89,8 +97,7 @@ def _nodes(node: cel_pb2.Expr) -> Iterator[cel_pb2.Expr]:
         "list": list(node.list.elements),
         "comprehension": [node.comprehension.iter_range, node.comprehension.loop_step],
     }
-    for child in below.get(kind or "", ()):
-        yield from _nodes(child)
+    return below.get(kind or "", [])
 
 
 def _operands(node: cel_pb2.Expr) -> list[cel_pb2.Expr]:
@@ -121,7 +128,8 @@ def _name(node: cel_pb2.Expr) -> str:
     return f"{CLAIMS}.{claim}" if claim else node.ident.name
 
 
-def _comparisons(node: cel_pb2.Expr) -> Iterator[_Comparison]:
+def of(node: cel_pb2.Expr) -> Iterator[Comparison]:
+    """Yield the comparisons of one node: one for each text in a list, and ``equals`` for ``!=`` too."""
     function, operands = node.call.function, _operands(node)
     pairs: list[tuple[cel_pb2.Expr, cel_pb2.Expr]] = []
     if function in EQUALS:
@@ -132,10 +140,10 @@ def _comparisons(node: cel_pb2.Expr) -> Iterator[_Comparison]:
         pairs = [(operands[0], operands[1])]
     for named, literal in pairs:
         if (name := _name(named)) and (text := _text(literal)) is not None:
-            yield _Comparison(name, function if function in TESTS else "equals", text)
+            yield Comparison(name, function if function in TESTS else "equals", text)
 
 
-def _impossible(comparison: _Comparison, spec: policy_documents.PolicySpec) -> str:
+def _impossible(comparison: Comparison, spec: policy_documents.PolicySpec) -> str:
     """Return the remedy for a comparison that no request passes, "" for others."""
     name, text = comparison.name, comparison.text
     choices = {
@@ -220,7 +228,7 @@ def _contradiction(node: cel_pb2.Expr) -> Iterator[Mistake]:
         return
     seen: dict[str, str] = {}
     for term in _terms(node, node.call.function):
-        for comparison in _comparisons(term) if term.call.function == wanted else ():
+        for comparison in of(term) if term.call.function == wanted else ():
             if seen.setdefault(comparison.name, comparison.text) != comparison.text:
                 both = json.dumps([seen[comparison.name], comparison.text])
                 remedy = f"{comparison.name} in {both}" if wanted == "_==_" else f"!({comparison.name} in {both})"

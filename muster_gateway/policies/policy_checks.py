@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import yaml
 
-from muster_gateway.policies import comparisons, policy_documents
+from muster_gateway.policies import comparisons, memberships, policy_documents, reachability
 from muster_gateway.policies.compiled_policies import QUOTE, CompiledPolicy
 from scheduler.common import bad_input, document
 
@@ -28,7 +28,7 @@ NUMBERS = ("validS", "uses", "requests", "perS", "burst", "gpuHours", "tokens", 
 def faults(file: str, policy: CompiledPolicy) -> list[bad_input.BadInput]:
     """Return the faults of a policy in the order of their lines; `file` is its name in messages."""
     source = document.parse(file, policy.text, policy_documents.PolicyError)
-    found = [*_misread(source, policy.text), *_of_rules(source, policy), *_of_tenants(source, policy.document.spec)]
+    found = [*_misread(source, policy.text), *_of_rules(source, policy), *_of_tenants(source, policy)]
     return sorted({str(fault): fault for fault in found}.values(), key=lambda fault: fault.line)
 
 
@@ -80,15 +80,15 @@ def _swallows_lines(written: str, value: str) -> bool:
 
 
 def _of_rules(source: document.Document, policy: CompiledPolicy) -> Iterator[bad_input.BadInput]:
-    earlier: dict[str, str] = {}
+    earlier = reachability.EarlierRules(policy)
     for row, (rule, expression) in enumerate(policy.rules):
         place = ("spec", "rules", row)
-        for mistake in comparisons.mistakes(expression, policy.document.spec):
+        mistakes = list(comparisons.mistakes(expression, policy.document.spec))
+        if not mistakes and rule.when.strip() != "false":  # which turns a rule off on purpose
+            deciding = earlier.add(rule.name, expression)
+            mistakes = [] if deciding is None else [_unreachable(deciding)]
+        for mistake in mistakes:
             yield source.fault((*place, "when"), mistake.problem, remedy=mistake.remedy)
-        if first := earlier.get("true") or earlier.get(rule.when.strip()):
-            problem = f"no request reaches this rule, because rule {first} decides first"
-            yield source.fault((*place, "when"), problem, remedy=f"move it before {first}, or remove it")
-        earlier.setdefault(rule.when.strip(), rule.name)
         for field in ("approval", "rate") if rule.effect == "deny" else ():
             if getattr(rule, field):
                 problem = f"the rule denies, so its {field} never applies"
@@ -98,13 +98,21 @@ def _of_rules(source: document.Document, policy: CompiledPolicy) -> Iterator[bad
             yield source.fault((*place, "reason"), problem, remedy="add `effect: deny`, or `effect: allow`")
 
 
-def _of_tenants(source: document.Document, spec: policy_documents.PolicySpec) -> Iterator[bad_input.BadInput]:
+def _unreachable(deciding: list[str]) -> comparisons.Mistake:
+    if not deciding:
+        remedy = "join alternatives with ||; a request has one path, one tenant, and either a model or a tool"
+        return comparisons.Mistake("no request meets all conditions of this rule", remedy)
+    problem = f"no request reaches this rule, because rule {' or '.join(deciding)} decides first"
+    return comparisons.Mistake(problem, f"move it before {' and '.join(deciding)}, or remove it")
+
+
+def _of_tenants(source: document.Document, policy: CompiledPolicy) -> Iterator[bad_input.BadInput]:
+    spec = policy.document.spec
     issuers = [issuer.issuer for issuer in spec.trust.issuers if issuer.kind == "User"]
     for row, tenant in enumerate(spec.tenants):
         place = ("spec", "tenants", row)
-        for index, pattern in enumerate(tenant.principals):
-            if "*" not in pattern and (remedy := comparisons.unknown_identity(pattern, spec)):
-                yield source.fault((*place, "principals", index), "no principal has such an id", pattern, remedy)
+        for field, mistake in memberships.mistakes(policy, row):
+            yield source.fault((*place, *field), mistake.problem, remedy=mistake.remedy)
         for claim in tenant.claims:
             if remedy := comparisons.unknown_claim(claim, spec):
                 yield source.fault((*place, "claims", claim), f"no principal has the claim {claim}", remedy=remedy)

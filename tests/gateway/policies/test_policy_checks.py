@@ -1,5 +1,8 @@
 """`policy check` refuses what can't mean what was written, with line and remedy; the gateway still loads it."""
 
+import itertools
+import json
+import random
 import re
 from pathlib import Path
 
@@ -7,6 +10,8 @@ import pytest
 
 from muster_gateway import cli
 from muster_gateway.policies import compiled_policies, policy_checks
+from muster_gateway.policies.gateway_requests import GatewayRequest
+from muster_gateway.principals.principals import ANONYMOUS
 from tests.released import stored
 
 HEAD = """\
@@ -134,3 +139,84 @@ def test_the_guide_shows_the_shipped_policy_and_what_its_commands_print(monkeypa
     for command in commands.splitlines():
         assert cli.main(command.split()[1:]) == 0
     assert capsys.readouterr().out == output
+
+
+def policy_with(*conditions: str, tenant: dict | None = None) -> compiled_policies.CompiledPolicy:
+    first = {"principals": ["api-key:planner", "spiffe://a.org/ns/*/sa/*"], "groups": ["a"], "claims": {"name": "a"}}
+    spec = {
+        "trust": {
+            "apiKeys": [{"name": "planner", "sha256": "0" * 64}],
+            "issuers": [{"issuer": "https://a.org", "kind": "User", "keys": {"file": "keys.json"}}],
+        },
+        "tenants": [{"name": "research", **first}, {"name": "second", **(tenant or {})}],
+        "rules": [{"name": f"r{row}", "when": when} for row, when in enumerate(conditions)],
+    }
+    return compiled_policies.load("p", f"{HEAD.partition('spec:')[0]}spec: {json.dumps(spec)}")
+
+
+@pytest.mark.parametrize(
+    "conditions",
+    [
+        ['request.model == "llama" && request.tool == "pay"'],
+        ['request.tool.startsWith("pay") && request.action == "infer"'],
+        ['request.path.startsWith("/v1/") && request.path == "/mcp"'],
+        ['principal.tenant == "research"', 'principal.tenant == "research" && request.tool == "pay"'],
+        ['principal.tenant != ""', 'request.tool == "pay" && principal.tenant in ["research", "second"]'],
+        ['principal.tenant == "research"', 'principal.id == "api-key:planner"'],
+        ['request.path.startsWith("/v1/")', 'request.path.startsWith("/v1/files") || request.path == "/v1/a"'],
+        ['request.action == "call-tool"', 'request.tool == "pay"'],
+        ['"a" in principal.claims.groups', 'request.method == "GET" && "a" in principal.claims.groups'],
+        ['request.method == "GET"', 'request.method == "PUT"', 'request.method in ["GET", "PUT"]'],
+        ['principal.tenant == ""', 'principal.tenant != ""', 'request.tool == "pay"'],
+    ],
+)
+def test_a_rule_that_decides_no_request_is_refused(conditions) -> None:
+    [fault] = policy_checks.faults("p", policy_with(*conditions))
+    assert fault.field == f"spec.rules[{len(conditions) - 1}].when"
+    assert ("no request reaches" if conditions[1:] else "no request meets") in str(fault)
+
+
+@pytest.mark.slow
+@pytest.mark.regression
+def test_a_rule_that_decides_some_request_is_never_called_unreachable() -> None:
+    draw, texts, reported = random.Random(1), ["", "a", "b", "ab", "ba", "aba", "c"], 0
+    forms = ['@ == "#"', '@ != "#"', '@ in ["#", "b"]', '@ in ["#", request.host]', "size(@) > 1", "size(@) > 2"]
+    forms += [f'@.{test}("#")' for test in ("startsWith", "endsWith", "contains")]
+
+    def condition(depth: int) -> str:
+        if not depth:
+            name = draw.choice(["request.host", "request.model"])
+            return draw.choice(forms).replace("@", name).replace("#", draw.choice(texts[:5]))
+        return f"{draw.choice(['', '!'])}({condition(depth - 1)} {draw.choice(['&&', '||'])} {condition(0)})"
+
+    pairs = itertools.product(texts, texts)
+    requests = [GatewayRequest(host=host, model=model, action="infer") for host, model in pairs]
+    for _ in range(60):
+        policy = policy_with(*(condition(draw.randrange(3)) for _ in range(5)))
+        deciding = {f"spec.rules[{policy.verdict(ANONYMOUS, request).rule.name[1:]}].when" for request in requests}
+        unreachable = {fault.field for fault in policy_checks.faults("p", policy) if "no request" in str(fault)}
+        assert not deciding & unreachable, policy.text
+        reported += len(unreachable)
+    assert reported > 30
+
+
+@pytest.mark.parametrize(
+    ("members", "problem"),
+    [
+        ({}, "has no members"),
+        ({"groups": ["a"]}, "belong to tenant research"),
+        ({"claims": {"name": "a", "namespace": "b"}}, "belong to tenant research"),
+        *(({"principals": [each]}, "belong to tenant") for each in ("api-key:planner", "spiffe://a.org/ns/a/sa/b*")),
+        *(
+            ({"principals": [each]}, "no principal has")
+            for each in ("apikey:*", "api-key:x*", "system:serviceaccount:*", "*@a.org", "https://b.org#*", "ada")
+        ),
+        *(
+            ({"principals": [each]}, "")
+            for each in ("**", "**@a.org", "spiffe://a.org/ns/**", "system:serviceaccount:a:*", "https://*#ada")
+        ),
+    ],
+)
+def test_a_budget_that_applies_to_nobody_is_refused(members, problem) -> None:
+    found = policy_checks.faults("p", policy_with("true", tenant={"budget": {"tokens": 5000}, **members}))
+    assert [problem in str(fault) for fault in found] == ([True] if problem else [])
