@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from scheduler.common import lazy_imports
+from scheduler.common import approval_details, lazy_imports
 
 with lazy_imports.deferred():
     from muster_gateway.workers import approval_files, approval_objects
@@ -30,6 +30,5 @@ def command(ticket: str, run_folder: Path, by: str, deny: bool, reason: str) -> 
     status = {"state": "Denied" if deny else "Approved", "by": by, "reason": reason}
     item = approval_files.write_answer(run_folder, ticket, status, time.time())
     click.echo(f"{status['state']}: {item['spec']['principal']}: {item['spec']['wants']}")
-    for name in approval_objects.PRIVATE:
-        if name in item["spec"]["request"]:
-            click.echo(f"  {name}: {item['spec']['request'][name]}")
+    for line in approval_details.lines(item["spec"], approval_objects.PRIVATE):
+        click.echo(line)

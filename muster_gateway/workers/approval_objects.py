@@ -17,6 +17,7 @@ from typing import Any
 import orjson
 import structlog
 
+from muster_gateway.authorisation import bodies
 from muster_gateway.authorisation.deciders import Journal
 from muster_gateway.policies import request_details
 from muster_gateway.workers import state_files, tickets
@@ -61,7 +62,7 @@ def from_ticket(ticket: Mapping[str, Any], namespace: str) -> JsonDict:
             "actors": list(ticket["actors"]),
             "tenant": ticket["tenant"],
             "rule": ticket["rule"],
-            "wants": _wish(request)[:1024],
+            "wants": _summary(request),
             "asked": timestamps.timestamp(ticket["asked"]),
             "validSeconds": ticket["valid_s"],
             "uses": ticket["uses"],
@@ -70,13 +71,18 @@ def from_ticket(ticket: Mapping[str, Any], namespace: str) -> JsonDict:
     }
 
 
-def _wish(request: Mapping[str, str]) -> str:
-    """Return a request in a line."""
-    place = request.get("pool") or request.get("host", "") + (request.get("target") or request.get("path", ""))
-    for field_name, verb in (("tool", "call tool"), ("model", "use model")):
-        if request.get(field_name):
-            return f"{verb} {request[field_name]} at {place}"
-    return f"{request.get('action') or request.get('method', '')} {place}".strip()
+def _summary(request: Mapping[str, str]) -> str:
+    """Return a request in a line of at most 1,024 characters. A long field can't push another out of it."""
+
+    def part(name: str, label: str = "", longest: int = 100) -> str:
+        text = request.get(name, "")
+        return text and label + (text if len(text) <= longest else f"{text[:longest]}[...]")
+
+    address = part("host") + part("target" if "target" in request else "path", longest=400)
+    place = " ".join(filter(None, (part("method", longest=20), address, part("pool", "in pool " if address else ""))))
+    named = [part("tool", "call tool "), part("model", "use model ")]
+    action = "" if any(named) and request.get("action") in bodies.OWN_ACTIONS else part("action")
+    return " at ".join(filter(None, (", ".join(filter(None, (action, *named))), place)))
 
 
 def is_answered(item: JsonDict) -> bool:

@@ -1,6 +1,6 @@
 """List, approve and deny Approval objects: agent requests that the gateway holds until a person decides."""
 
-from scheduler.common import scheduler_client
+from scheduler.common import approval_details, scheduler_client
 from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.kubectl import tables, views
@@ -69,22 +69,27 @@ def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
     ]
     paper.table(["TICKET", "STATE", "BY", "AGE", "PRINCIPAL", "WANTS", "ARGUMENTS"], rows)
     for item in answer["approvals"]:
-        request = item["spec"].get("request") or {}
-        if not _state(item) and not request.keys().isdisjoint(DETAILS):
+        spec = item["spec"]
+        lines = list(approval_details.lines(spec, DETAILS))
+        if paper.rich:  # a terminal cuts the columns to its width
+            lines = [f"  {spec['principal']}: {spec['wants']}", *approval_details.lines(spec, ("arguments", *DETAILS))]
+        if lines and not _state(item):
             paper.line("")
-            paper.line(f"{item['metadata']['name']} also covers:")
-            for name in filter(request.get, DETAILS):
-                paper.line(f"  {name}: {request[name]}")
+            paper.line(f"{item['metadata']['name']} {'covers' if paper.rich else 'also covers'}:")
+            for line in lines:
+                paper.line(line)
 
 
 def sentence(paper: tables.Paper, item: JsonObject) -> None:
-    """Print one line stating what an answered approval request allows or forbids its AI agent to do."""
+    """Print what an answered approval request allows or forbids its AI agent to do."""
     spec = item["spec"]
     if _state(item) == "Denied":
         paper.line(f"Denied: {spec['principal']} may not {spec['wants']}.")
         return
     often = "once" if spec["uses"] == 1 else f"{spec['uses']} times"
     paper.line(f"Approved: {spec['principal']} may {spec['wants']}, {often} within {spec['validSeconds']:g} s.")
+    for line in approval_details.lines(spec):
+        paper.line(line)
 
 
 def _state(item: JsonObject) -> str:

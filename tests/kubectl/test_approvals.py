@@ -15,6 +15,7 @@ from muster_gateway.workers import approval_objects
 from scheduler.common.apiserver import client, paths
 from scheduler.kubectl import approvals, tables
 from tests import testbed
+from tests.gateway.workers import tickets
 from tests.kubectl import plugin
 from tests.testbed import embedded
 
@@ -86,3 +87,25 @@ async def test_what_waits_is_listed_first_with_its_arguments(kubeconfig: Path) -
     said = await plugin.call("approvals", "--kubeconfig", kubeconfig, "-o", "json")
     assert [item["metadata"]["name"] for item in said.json["approvals"]] == ["t-2", "t-1"]
     assert (await plugin.call("approvals", "-n", "default", "--kubeconfig", kubeconfig)).out.startswith("Nothing waits")
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        {},
+        {"model": "llama", "action": "infer"},
+        {"model": "llama", "tool": "pay", "action": "retire"},
+        dict.fromkeys(("model", "tool", "action", "pool"), "x" * 2000 + "end"),
+        {"path": "/v1/files/weights" + "/a" * 1000 + "/end"},
+    ],
+)
+@pytest.mark.parametrize("on_terminal", [False, True])
+def test_every_view_shows_method_host_and_path(more, on_terminal) -> None:
+    request = {"method": "DELETE", "host": "llm.test", "path": "/v1/files/weights", "pool": "ml/chat"} | more
+    item = approval_objects.from_ticket(tickets.ticket(request=request, actors=["writer"]), "muster-system")
+    item["metadata"]["creationTimestamp"] = item["spec"]["asked"]
+    assert "DELETE llm.test/v1/files/weights" in item["spec"]["wants"] and len(item["spec"]["wants"]) <= 1024
+    for view, shown in ((approvals.table, {"approvals": [item]}), (approvals.sentence, item)):
+        out = io.StringIO()
+        view(tables.Paper(out, on_terminal), shown)
+        assert {text for text in (*request.values(), "writer") if text not in out.getvalue()} <= {"infer"}

@@ -36,7 +36,7 @@ async def test_an_answer_reaches_the_workers(folder: Path, capsys) -> None:
     task = asyncio.create_task(approval_files.follow(folder, functools.partial(state_files.publish, folder), records))
     assert cli.main(["approve", NAME, "--run-folder", str(folder), "--by", "alice"]) == 0
     assert capsys.readouterr().out.splitlines() == [
-        "Approved: spiffe://example.org/agent: call tool pay at tools.test/mcp",
+        "Approved: spiffe://example.org/agent: call tool pay at POST tools.test/mcp",
         '  arguments: {"eur": 5}',
     ]
     await until(lambda: state() == "approved")

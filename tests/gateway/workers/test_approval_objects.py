@@ -79,7 +79,7 @@ async def test_a_ticket_is_asked_once_and_its_answer_reaches_the_workers(desk: D
         file = desk.ask(ticket())
         await until(lambda: not file.exists())
         [item] = (await desk.objects()).values()
-        assert item["spec"]["wants"] == "call tool pay at tools.test/mcp"
+        assert item["spec"]["wants"] == "call tool pay at POST tools.test/mcp"
         assert item["spec"]["request"]["arguments"] == '{"eur": 5}'
         assert desk.state() == "open"
         desk.ask(ticket())
