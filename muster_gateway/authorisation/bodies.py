@@ -22,6 +22,9 @@ MESSAGE_KEYS = frozenset(("jsonrpc", "id", "method", "params", "result", "error"
 
 OWN_ACTIONS = ("infer", "call-tool")
 CHARSET = re.compile(r"""charset\W*([^;,"' ]*)""")
+CHARSETS = frozenset(("utf-8", "utf8", "us-ascii"))
+FORM_CHARSETS = CHARSETS | {"iso-8859-1"}
+"""Only ASCII is read of a form in parts, and it is the same in all of these."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,10 +109,11 @@ def handed_over(content: bytes, method: str, headers: Mapping[str, str]) -> Body
 def _content(content: bytes, headers: Mapping[str, str], is_whole: bool) -> Body:
     kind = headers.get("content-type", "")
     lowered = kind.lower()
-    is_recoded = "charset" in lowered and not {*CHARSET.findall(lowered)} <= {"utf-8", "utf8", "us-ascii"}
+    has_parts = content.startswith((b"--", b"\r\n--"))  # which no JSON does
+    is_recoded = "charset" in lowered and not {*CHARSET.findall(lowered)} <= (FORM_CHARSETS if has_parts else CHARSETS)
     if content and (is_recoded or headers.get("content-encoding", "identity").lower() != "identity"):
         return Body(ambiguous=f"the body is compressed or not in UTF-8, {UNKNOWN}; send it as plain UTF-8")
-    if content.startswith(b"--"):  # which no JSON does
+    if has_parts:
         return _form(forms.multipart_model, content, kind)
     if "json" in lowered and "form" not in lowered:
         return read(content)

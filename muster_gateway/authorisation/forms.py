@@ -9,11 +9,15 @@ import re
 import urllib.parse
 from collections.abc import Mapping
 
-TYPE = re.compile(r"""multipart/form-data; *boundary=("?)([\w+.-]{1,70})\1""", re.ASCII | re.IGNORECASE)
-"""Boundaries may have other signs, at which some servers cut them."""
+from muster_gateway.policies import request_details
 
-PARAMETERS = re.compile(r"""form-data((?:; *[a-z]+\*?=(?:"[^";\\]*"|[^\s",;\\]+))+)""", re.IGNORECASE)
-PARAMETER = re.compile(r"""; *([a-z]+\*?)=("[^"]*"|[^;]+)""", re.IGNORECASE)
+TYPE = request_details.FORM_TYPE
+PARAMETER = re.compile(r"""; *([a-z-]+\*?)=("(?:[^"\\]|\\.)*+"|[^\s",;\\]++)""", re.IGNORECASE)
+PARAMETERS = re.compile(rf"form-data((?:{PARAMETER.pattern})+);?", re.IGNORECASE)
+KNOWN_PARAMETERS = frozenset(("name", "filename", "filename*", "size", "creation-date", "modification-date"))
+HIDDEN_NAME = re.compile(r"""[;"][\s,]*name[\s*\d]*=""", re.IGNORECASE)
+"""In a quoted value: what a server takes for the part's name if it ignores quotes or escapes."""
+
 FIELD = re.compile("(^|[&;])([^=&;g-knp-zG-KNP-Z]++)=([^&;]*+)(?=(;?))")
 """Of an encoded form, if its name can mean ``model``: other letters are in neither that word nor codes such as ``%6d``. Some
 servers divide fields by semicolons too."""
@@ -44,10 +48,14 @@ def multipart_model(body: bytes, content_type: str) -> str:
     """
     form = TYPE.fullmatch(content_type)
     if form is None:
-        raise FormError("the body looks like a form in parts, and its content-type names no boundary")
+        raise FormError("the body looks like a form, but its content-type is not multipart/form-data with one boundary")
     begin, *parts = body.split(f"--{form[2]}".encode(), MOST)
-    if begin or not parts or parts.pop() not in (b"--", b"--\r\n"):
+    if begin not in (b"", b"\r\n") or not parts or parts.pop().rstrip(b"\r\n") != b"--":
         raise FormError("the form does not begin and end with its boundary, or is very long")
+    if not request_details.PLAIN_BOUNDARY.fullmatch(form[2]) and body.lower().count(b"content-disposition") > len(
+        parts
+    ):
+        raise FormError("a server that cuts the form's boundary at a special character may find other fields in it")
     models = [value for part in parts for name, value in (_field(part),) if means_model(name)]
     return _only(models)
 
@@ -62,8 +70,10 @@ def _field(part: bytes) -> tuple[str, str]:
     listed = [(key.lower(), text.strip('"')) for key, text in PARAMETER.findall(disposition[1])] if disposition else []
     fields = dict(listed)
     name = fields.get("name", "")
-    if len(fields) < len(listed) or not fields.keys() <= {"name", "filename", "filename*"} or not NAME.fullmatch(name):
+    if len(fields) < len(listed) or not fields.keys() <= KNOWN_PARAMETERS or not NAME.fullmatch(name):
         raise FormError("a part of the form has an unusual name")
+    if any(HIDDEN_NAME.search(text) for text in fields.values()):
+        raise FormError("a file name in the form contains name=, which some servers take for the name of its field")
     if not means_model(name):
         return name, ""
     is_text = headers.get("content-type", "text/plain").lower().startswith("text/plain")

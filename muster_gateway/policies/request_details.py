@@ -22,6 +22,9 @@ INCIDENTAL = re.compile(
     ":.*|host|accept|accept-(encoding|language)|user-agent|content-length|transfer-encoding|connection|keep-alive|te|expect"
     "|date|via|forwarded|x-real-ip|x-forwarded-(for|proto|port|client-cert)|dpop|idempotency-key|sec-fetch-.*"
     "|traceparent|tracestate|baggage|b3|x-b3-.*|x-amzn-trace-id|x-cloud-trace-context|x-request-id"
+    "|sentry-trace|x-datadog-.*|uber-trace-id|uberctx-.*|newrelic|x-newrelic-.*|x-instana-.*|x-dynatrace|sw8(-.*)?"
+    "|elastic-apm-traceparent|ot-(tracer|baggage)-.*|x-ot-span-context|grpc-trace-bin|langsmith-trace"
+    "|request-(id|context)|correlation-context|x-correlation-id|x-(ms-)?client-request-id"
     "|x-envoy-.*|x-stainless-.*|x-muster-.*|mcp-(session-id|protocol-version|method|name)"
 )
 """Headers about the transport, which differ between two attempts at the same action."""
@@ -29,10 +32,19 @@ INCIDENTAL = re.compile(
 SECRET = re.compile("authorization|cookie|token|secret|password|api-?key")
 ROUTE_CONTEXT = ("pool", "hint", "near")
 INCIDENTAL_META = re.compile(
-    r"progressToken|traceparent|tracestate|baggage"
+    r"progressToken|traceparent|tracestate|baggage|sentry-trace|_dd_trace_context"
     r"|io\.modelcontextprotocol/(protocolVersion|clientInfo|clientCapabilities|logLevel)"
 )
-BOUNDARY = re.compile(r"""multipart/form-data; *boundary=("?)([\w+.-]{1,70})\1""", re.ASCII | re.IGNORECASE)
+_CHARSET = r"""(?:[ \t]*;[ \t]*charset=(?:[\w-]+|"[\w-]+"))?"""
+FORM_TYPE = re.compile(
+    rf"""multipart/form-data{_CHARSET}[ \t]*;[ \t]*boundary=(")?"""
+    rf"""((?(1)[\w'()+,./:=?* -]{{1,70}}(?<! )|[\w'+./:=*-]{{1,70}}))(?(1)"){_CHARSET};?""",
+    re.ASCII | re.IGNORECASE,
+)
+"""The content type of a form in parts. The second group is its boundary."""
+
+PLAIN_BOUNDARY = re.compile(r"[\w+.-]+")
+"""Some servers cut a boundary at other signs."""
 
 
 class _Number(str):
@@ -51,10 +63,12 @@ def of(request: GatewayRequest, ignored: Collection[str] = ()) -> dict[str, str]
         if not INCIDENTAL.fullmatch(name) and name not in ignored
     }
     body, kind = _body(request), headers.pop("content-type", "")
-    form = BOUNDARY.fullmatch(kind)
-    if form and body.startswith(f"--{form[2]}\r\n"):  # clients draw a new boundary for each attempt
+    form = FORM_TYPE.fullmatch(kind)
+    if form and request.unread and not request.action and not PLAIN_BOUNDARY.fullmatch(form[2]):
+        form = None  # the boundary may decide what a server reads
+    if form and body.removeprefix("\r\n").startswith(f"--{form[2]}\r\n"):  # each attempt has a new boundary
         parts = re.split(rf"(?:^|\r\n)--{re.escape(form[2])}(?=\r\n|--(?:\r\n)?\Z)", body)
-        body, kind = json.dumps(parts, ensure_ascii=False), "multipart/form-data"
+        body, kind = json.dumps(parts, ensure_ascii=False), re.sub("; *boundary=[^;]*", "", kind.lower())
     if kind and kind.replace(" ", "").lower() not in ("application/json", "application/json;charset=utf-8"):
         headers["content-type"] = kind
     context = {

@@ -123,6 +123,35 @@ def test_a_form_needs_the_boundary_of_its_type(kind) -> None:
     assert said((part("cheap") + END).encode(), kind).ambiguous
 
 
+@pytest.mark.parametrize(
+    ("parameters", "boundary"),
+    [
+        (";charset=UTF-8;boundary=b", "b"),
+        ("; boundary=b; charset=ISO-8859-1", "b"),
+        ('; charset="utf-8"; Boundary="b";', "b"),
+        ('; boundary="----=_Part_0_1.2"', "----=_Part_0_1.2"),
+        ('; boundary="===1 (a), b=="', "===1 (a), b=="),
+        ("; boundary=a/b==", "a/b=="),
+    ],
+)
+@pytest.mark.parametrize("margin", ["", "\r\n"])
+def test_a_form_with_one_reading_passes(parameters, boundary, margin) -> None:
+    form = (margin + part("whisper") + FILE + END + margin).replace("--b", f"--{boundary}")
+    assert said(form.encode(), f"multipart/form-data{parameters}").model == "whisper"
+
+
+@pytest.mark.parametrize(
+    ("name", "passes"),
+    [
+        *((name, True) for name in ('"call; part 2.wav"', r'"a \"b\".wav"', r'"C:\a\à.wav"', '"name=a"; size=4')),
+        *((name, False) for name in ('"a; name=model"', r'"a\"; name=\"model"', r'"a\"; name="model"', '"a;NAME*=b"')),
+    ],
+)
+def test_a_file_name_passes_unless_it_can_name_a_field(name, passes) -> None:
+    form = part("whisper") + FILE.replace('"a b.wav"', name) + END
+    assert said(form.encode(), PARTS).model == ("whisper" if passes else "")
+
+
 @pytest.mark.parametrize("sign", [",", ";", " ", "="])
 def test_a_boundary_that_servers_may_cut_is_refused(sign) -> None:
     """The file would then hold a field for them."""

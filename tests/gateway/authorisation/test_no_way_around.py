@@ -196,6 +196,8 @@ def test_another_attempt_has_the_same_ticket(deciders) -> None:
     for first, second in (
         (Sent(body=call("pay")), plus(*again, body=call("pay", number=8, more=',"_meta":{"progressToken":8}'))),
         (form("abc"), form("xyz")),
+        (form("=_a"), form("=_b")),
+        (Sent(), plus(("sentry-trace", "1"), ("x-datadog-trace-id", "1"), ("uber-trace-id", "1"))),
     ):
         assert ticket(deciders["approval"], first) == ticket(deciders["approval"], second) != ""
 
