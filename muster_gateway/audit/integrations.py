@@ -20,7 +20,7 @@ import secrets
 import shutil
 import threading
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -301,6 +301,14 @@ class Integrator:
         for folder in tiles.superseded(before, after):
             shutil.rmtree(self.folder / folder, ignore_errors=True)
             self._folders.discard(self.folder / folder)
+
+
+def left_behind(folder: Path) -> Iterator[bytes]:
+    """Yield the records of journals whose writers have ended. Some of them may be in the tree already."""
+    for path in sorted((folder / journals.FOLDER).glob(f"[!.]*{journals.SUFFIX}")):
+        with contextlib.suppress(FileNotFoundError, PermissionError), path.open("rb") as file:
+            if _has_no_writer(file.fileno()):
+                yield from frames.decode(file.read()).records
 
 
 def _read_journal(path: Path, position: int) -> _Journal:

@@ -105,10 +105,14 @@ def find(decision: str, places: Sequence[str], as_json: bool) -> int:
     if as_json:
         by_name = {log.files.name: log for log in opened}
         for entry in entries:
-            proof = proofs.prove(by_name[entry.log], entry.index)
+            proof = None if entry.index == searches.UNSIGNED else proofs.prove(by_name[entry.log], entry.index)
             click.echo(orjson.dumps({"log": entry.log, "record": entry.record, "proof": proof}))
     else:
         _print_table([("TIME", "HOOK", "OUTCOME", "WHAT"), *(_row(entry.record) for entry in entries)])
+    for entry in entries:
+        if entry.index == searches.UNSIGNED:
+            problem = f"the record of hook {entry.record.get('hook')!r} is only in a journal, so it has no proof yet"
+            click.echo(f"{entry.log}: {problem}; start the replica that writes this log", err=True)
     return 0
 
 
@@ -190,7 +194,8 @@ def summary(record: Mapping[str, Any]) -> str:
         parts.append(str(who))
     parts += [f"{name} {record[name]}" for name in FIELDS if record.get(name)]
     if "input_tokens" in record:
-        parts.append(f"{record['input_tokens']} + {record['output_tokens']} tokens")
+        note = " (estimate)" if record.get("tokens_from") == "estimate" else ""
+        parts.append(f"{record['input_tokens']} + {record['output_tokens']} tokens{note}")
     for device in record.get("devices") or ():
         parts.append(" ".join(filter(None, (device.get("device"), device.get("uuid")))))
     parts += map(str, record.get("gpus") or ())

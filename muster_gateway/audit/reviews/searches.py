@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import orjson
 
-from muster_gateway.audit import cluster_records, logs
+from muster_gateway.audit import cluster_records, integrations, logs
 
 LINKS = ("placement", "ticket")
 """Fields that name other decisions: that by which the pod has its place that served a request, and what a person agreed to."""
 
 ORDER = ("authorisation", "approval", "endpoints", "admission", "plan", "binding", "allocation", "device", "served")
 """Hooks as a request meets them, for records of the same time."""
+
+UNSIGNED = -1
+"""The index of a record that a crash has left in a journal. It enters the tree when its replica starts again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,10 +67,13 @@ def _without_copies(records: Iterable[Match]) -> Iterable[Match]:
 
 def _search(log: logs.Log, decisions: Iterable[str]) -> Iterable[Match]:
     signs = {decision: b'"decision":' + orjson.dumps(decision) for decision in decisions}
-    for index, entry in log.all():
+    left = integrations.left_behind(Path(log.files.name)) if isinstance(log.files, logs.Folder) else ()
+    found = []
+    for index, entry in itertools.chain(log.all(), ((UNSIGNED, entry) for entry in left)):
         if any(sign in entry for sign in signs.values()):
             record = log.record(entry)
-            if record.get("decision") in signs:
+            if record.get("decision") in signs and not (index == UNSIGNED and record in found):
+                found.append(record)
                 yield Match(log.files.name, index, record)
 
 

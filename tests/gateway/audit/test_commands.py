@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from muster_gateway import cli
-from muster_gateway.audit import checkpoints, integrations, journals
+from muster_gateway.audit import checkpoints, frames, integrations, journals
 
 POLICY = """
 apiVersion: muster.dev/v1alpha1
@@ -169,3 +169,13 @@ def test_the_key_is_printed_as_readers_of_signed_notes_take_it(folder, capsys):
     assert (name, key[0]) == (text.split()[0], 1)
     assert number == signature[:4].hex() == hashlib.sha256(f"{name}\n".encode() + key).hexdigest()[:8]
     ed25519.Ed25519PublicKey.from_public_bytes(key[1:]).verify(signature[4:], f"{text}\n".encode())
+
+
+def test_find_shows_what_a_crash_has_left_in_a_journal(folder, capsys):
+    left = [request(name, "spiffe://elsewhere/planner", "denied") for name in ("r3", "r4")]
+    data = b"".join(frames.encode(json.dumps(record, separators=(",", ":")).encode()) for record in left)
+    (folder / "journals/worker.000001.journal").write_bytes(data + bytes(100))
+    assert json.loads(run("find", "r3", folder, "--json")[1])["proof"], "it is in the tree too, and is shown once"
+    assert json.loads(run("find", "r4", folder, "--json")[1]) == {"log": str(folder), "record": left[1], "proof": None}
+    assert cli.main(["audit", "find", "r4", str(folder)]) == 0
+    assert "has no proof yet" in capsys.readouterr().err
