@@ -13,6 +13,7 @@ from typing import Any, Protocol
 from muster_gateway.authorisation import headers
 from muster_gateway.authorisation.decisions import Decision, Outcome
 from muster_gateway.authorisation.knowledge import Knowledge
+from muster_gateway.costs import open_requests, token_counts
 from muster_gateway.policies import approval_uses, approvals, policy_documents, rate_limits, request_details
 from muster_gateway.policies.compiled_policies import AMBIGUOUS, CompiledPolicy, Verdict
 from muster_gateway.policies.gateway_requests import GatewayRequest
@@ -190,7 +191,7 @@ class Decider:
     def _approved(self, case: _Case, approval: policy_documents.Approval) -> Decision | str:
         """Return the ticket that a person has approved, or else the refusal."""
         request, answers = case.request, self.knowledge.approvals
-        ignored = [*approval.ignore_headers, *(["authorization"] if case.principal.has_token else [])]
+        ignored = [*approval.ignore_headers, *headers.KEYS, *(["authorization"] if case.principal.has_token else [])]
         is_short = len(request.content) <= 4 * request_details.LONGEST  # or it is not worth parsing
         details = request_details.of(request, ignored) if is_short else {}
         if not is_short or not request_details.can_be_shown(request, details):
@@ -230,7 +231,7 @@ class _Case:
     ticket: str = ""
 
     def allowed(self, endpoints: str = "") -> Decision:
-        rule = self.verdict.rule
+        rule, content_type = self.verdict.rule, self.request.headers.get("content-type", "")
         return Decision(
             self.number,
             "allowed",
@@ -243,6 +244,8 @@ class _Case:
             ticket=self.ticket,
             endpoints=endpoints,
             near=self.request.near,
+            slot=open_requests.slot(self.now),
+            estimated_input=token_counts.input_with_media(self.request.content, content_type),
         )
 
     def forbidden(self) -> Decision:

@@ -50,6 +50,10 @@ class Decision:
         It is refused for the size of its body.
     details : mapping
         What the ticket covers beside the fields that rules read.
+    slot : int
+        The slot of time in which it was allowed, by which reports are reconciled.
+    estimated_input : int or None
+        Tokens of an allowed request with media, in case its response states none.
     """
 
     id: str
@@ -69,11 +73,17 @@ class Decision:
     login: tuple[str, ...] = ()
     is_too_large: bool = False
     details: Mapping[str, str] = field(default_factory=dict, repr=False, hash=False)
+    slot: int = 0
+    estimated_input: int | None = None
 
     @property
     def status(self) -> int:
         """Return the HTTP status."""
         return 413 if self.is_too_large else STATUS[self.outcome]
+
+    def accounting(self) -> dict[str, str]:
+        """Return the numbers that the access log has to bring back for the accounts."""
+        return {name: str(number) for name, number in (("slot", self.slot), ("input", self.estimated_input)) if number}
 
     def explanation(self) -> dict[str, str]:
         """Return what the client reads: a word, the reason, the rule and the decision's id."""

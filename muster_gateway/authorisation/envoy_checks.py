@@ -57,7 +57,7 @@ def read(attributes: authz_pb2.AttributeContext, with_body: bool, traceparent: s
     credentials = Credentials(
         peer=attributes.source.principal,
         certificate=attributes.source.certificate,
-        authorization=sent.get("authorization", ""),
+        authorization=headers.authorization(sent),
         forwarded=sent.get("x-forwarded-client-cert", ""),
         proof=sent.get("dpop", ""),
         target=(http.method, http.host, http.path.partition("?")[0]),
@@ -123,6 +123,7 @@ def answered(
         ("outcome", decision.outcome),
         ("near", decision.near),
         ("traceparent", traceparent),
+        *decision.accounting().items(),
     ):
         metadata[name].string_value = value
     return answer

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from muster_gateway.authorisation.decisions import Decision
 from muster_gateway.endpoints import envoy_configs
-from muster_gateway.principals import key_sets
+from muster_gateway.principals import api_keys, key_sets
 
 STEERING, ALSO_STEERING = envoy_configs.STEERING, (envoy_configs.PICKER_TEST_HEADER,)
 """What Envoy removes too: its configuration may lack that."""
@@ -17,6 +17,9 @@ LENGTH = envoy_configs.LENGTH_HEADER
 TENANT, PRINCIPAL, POOL = "x-muster-tenant", "x-muster-principal", "x-muster-pool"
 PRIORITY = "x-muster-priority"
 """Of the rule, for servers and filters that order requests. Endpoint pickers know priorities by the objective alone."""
+
+KEYS = ("x-api-key", "api-key", "x-goog-api-key")
+"""Where the clients of Anthropic, Azure OpenAI and Google send their key."""
 
 PROOF = "dpop"
 CHALLENGES = {"bearer": 'Bearer realm="muster-gateway"', "dpop": f'DPoP algs="{" ".join(sorted(key_sets.VERIFIERS))}"'}
@@ -31,6 +34,14 @@ TRACEPARENT = "x-muster-traceparent"
 FAIRNESS = ("x-llm-d-inference-fairness-id", "x-gateway-inference-fairness-id")
 OBJECTIVE = ("x-llm-d-inference-objective", "x-gateway-inference-objective")
 """The picker's present name of the header, and its former one."""
+
+
+def authorization(sent: Mapping[str, str]) -> str:
+    """Return the header ``authorization``, or else an API key or a JWT from another header as a bearer token."""
+    if own := sent.get("authorization"):
+        return own
+    keys = (sent[name] for name in KEYS if name in sent)
+    return next((f"Bearer {key}" for key in keys if api_keys.is_meant(key) or key.startswith("eyJ")), "")
 
 
 def given(decision: Decision) -> Iterator[tuple[str, str]]:
@@ -55,7 +66,7 @@ def removed(sent: Collection[str], decision: Decision, ours: Collection[str]) ->
     A credential that was made out for us would let the server act in the client's name.
     """
     for name in sent:
-        if (name.startswith(STEERING) or name in ALSO_STEERING) and name not in ours:
+        if (name.startswith(STEERING) or name in ALSO_STEERING or name in KEYS) and name not in ours:
             yield name
     if decision.principal.has_token:
         yield "authorization"

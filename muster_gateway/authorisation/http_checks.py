@@ -88,7 +88,7 @@ def answered(decision: Decision, sent: Mapping[str, str], traceparent: str) -> t
     """Return headers and content of the answer."""
     if decision.outcome != "allowed":
         return headers.refused(decision), orjson.dumps(decision.explanation())
-    ours = dict(headers.given(decision))
+    ours = dict(headers.given(decision)) | {f"x-muster-{name}": text for name, text in decision.accounting().items()}
     gone = ",".join(headers.removed(sent, decision, ours))
     return ours | {headers.POOL: decision.pool, headers.TRACEPARENT: traceparent, headers.GONE: gone}, b""
 
@@ -116,7 +116,7 @@ def read(method: str, target: str, sent: Mapping[str, str], body: bodies.Body, c
     _, prefix, namespace, pool, *rest = written.split("/", 4)
     path, host = "/" + "".join(rest), sent.get("host", "")
     credentials = Credentials(
-        authorization=sent.get("authorization", ""),
+        authorization=headers.authorization(sent),
         forwarded=sent.get("x-forwarded-client-cert", ""),
         proof=sent.get("dpop", ""),
         target=(method, host, path),

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import re
 import time
+import urllib.parse
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -11,6 +11,8 @@ from typing import Any
 import grpc
 import prometheus_client
 
+from muster_gateway.costs import token_counts
+from muster_gateway.costs.token_counts import Tokens
 from muster_gateway.endpoints.envoy_configs import AUTHORISATION, DECISION_HEADER, HINT, SUBSET, USAGE
 from muster_gateway.protocols.access_log import access_log_pb2, access_log_pb2_grpc
 
@@ -30,22 +32,8 @@ PERIODIC, POST = 5, 3
 GATEWAY_USAGE = "io.envoy.ai_gateway"
 """Namespace of Envoy AI Gateway's own count of tokens."""
 
-BYTES_PER_TOKEN = 4
-
-NO_MODEL = re.compile(r"[^?]*/(mcp|count_tokens|input_tokens)/?(\?|$)")
-"""Paths at which no model runs, although an answer may have numbers of tokens: a tool's result, or the size of a prompt."""
-
 TRANSIT_S = 2.0
 """An entry about a running request has no duration, and is at most this old on arrival: Envoy sends entries every second."""
-
-
-@dataclass(frozen=True, slots=True)
-class Tokens:
-    """Tokens of a request; `source` is ``usage`` (the answer's), ``gateway`` or ``estimate``."""
-
-    input: int = 0
-    output: int = 0
-    source: str = "usage"
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,9 +59,11 @@ class ServedRequest:
     busy : tuple of float, or None
         From when to when the server had it; None where the gateway does not say.
     tokens : Tokens or None
-        None where nothing in the gateway counts them.
+        Since its start. None where nothing in the gateway counts them.
     has_hint : bool
         Whether the hint reached the place where endpoint pickers read it.
+    slot : int
+        In which it was allowed, see `open_requests`.
     """
 
     decision: str
@@ -89,6 +79,7 @@ class ServedRequest:
     busy: tuple[float, float] | None = None
     tokens: Tokens | None = Tokens()
     has_hint: bool = True
+    slot: int = 0
 
     @property
     def is_successful(self) -> bool:
@@ -145,8 +136,6 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
         if common.HasField("time_to_first_upstream_tx_byte"):
             answered = _seconds(common.time_to_last_upstream_rx_byte)
             busy = (start + _seconds(common.time_to_first_upstream_tx_byte), start + answered if answered else end)
-        # Fetching a stored answer repeats its usage.
-        uses_tokens = entry.request.request_method == POST and not NO_MODEL.match(entry.request.path)
         is_hinted = bool(pool and endpoint) and SUBSET in hint and not is_running
         yield ServedRequest(
             decision=_text(decision, "decision"),
@@ -160,8 +149,9 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
             traceparent=_text(decision, "traceparent"),
             is_running=is_running,
             busy=busy,
-            tokens=_tokens(entry) if uses_tokens and not is_running else Tokens(),
+            tokens=_tokens(entry, decision, bool(pool)),
             has_hint=SUBSET in hint,
+            slot=_number(decision, "slot"),
         )
 
 
@@ -169,12 +159,15 @@ def _seconds(duration: Any) -> float:
     return float(duration.seconds + duration.nanos / 1e9)
 
 
-def _tokens(entry: access_log_pb2.HTTPAccessLogEntry) -> Tokens | None:
-    """Return the tokens of a request that has ended.
-
-    A client can leave the usage out of a stream, by not asking for it or by hanging up. That must not make it free.
-    Some streams begin with a usage, which does not cover the chunks after it.
-    """
+def _tokens(entry: access_log_pb2.HTTPAccessLogEntry, decision: Any, has_pool: bool) -> Tokens | None:
+    """Return the tokens that a request has used so far."""
+    path, status = urllib.parse.unquote(entry.request.path.partition("?")[0]), entry.response.response_code.value
+    if token_counts.NO_MODEL.search(path):
+        return Tokens()
+    if status == 101:  # nothing reads the frames of a WebSocket
+        return None
+    if entry.request.request_method != POST:  # fetching a stored answer repeats its usage
+        return Tokens()
     metadata = entry.common_properties.metadata.filter_metadata
 
     def numbers(namespace: str) -> dict[str, int]:
@@ -187,17 +180,14 @@ def _tokens(entry: access_log_pb2.HTTPAccessLogEntry) -> Tokens | None:
             return Tokens(given, output, "gateway")
     if USAGE not in metadata:
         return None
-    said = numbers(USAGE)
-    output = said.get("completion") or said.get("output", 0)
-    given = said.get("prompt") or said.get("input") or max(0, said.get("total", 0) - output)
-    if given or output:
-        # One later chunk is no stream: a plain answer may have its usage before its text.
-        uncounted = said["later"] if said.get("later", 0) > 1 else 0
-    else:
-        uncounted = said.get("chunks", 0)
-    if not uncounted:
-        return Tokens(given, output)
-    return Tokens(max(given, entry.request.request_body_bytes // BYTES_PER_TOKEN), output + uncounted, "estimate")
+    estimate = _number(decision, "input") or entry.request.request_body_bytes // token_counts.BYTES_PER_TOKEN
+    is_inference = 200 <= status < 300 and (has_pool or bool(token_counts.MODEL.search(path)))
+    return token_counts.of_response(numbers(USAGE), estimate, is_inference)
+
+
+def _number(fields: Any, name: str) -> int:
+    text = _text(fields, name)
+    return int(text) if text.isdecimal() else 0
 
 
 def _text(fields: Any, name: str) -> str:

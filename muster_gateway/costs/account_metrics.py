@@ -8,7 +8,7 @@ from typing import Any
 import prometheus_client
 import structlog
 
-from muster_gateway.costs import accounts, served_requests
+from muster_gateway.costs import accounts, open_requests, served_requests
 from muster_gateway.policies.policy_documents import PolicySpec
 
 UNREPORTED_S = 120.0
@@ -21,7 +21,8 @@ MISSING = {
     "give the endpoint picker Muster's hint",
     "pool": "requests reach the pods of a pool by a route that does not name it, so they get no hint; "
     "name the pool in the route's authorisation",
-    "tokens": "the gateway counts no tokens, so the tenant's limits in tokens can't refuse; add the filter that counts them",
+    "tokens": "the gateway counts no tokens, so the tenant's limits in tokens can't refuse; add the filter that "
+    "counts them, and deny WebSockets, in which it counts none",
 }
 
 log = structlog.get_logger()
@@ -53,6 +54,18 @@ class AccountMetrics:
             "Tokens by type (`input` or `output`) and by the source of the count: the response's `usage`, the "
             "`gateway` or an `estimate`.",
             [*labels, "type", "source"],
+            registry=registry,
+        )
+        self._estimated = prometheus_client.Counter(
+            "muster_gateway_estimated_requests",
+            "Requests whose tokens were estimated, because the response had no final count.",
+            labels,
+            registry=registry,
+        )
+        self._lost = prometheus_client.Counter(
+            "muster_gateway_lost_requests",
+            "Allowed requests whose end the access log never reported. Sum over the replicas.",
+            ["pool"],
             registry=registry,
         )
         self._incomplete = prometheus_client.Counter(
@@ -105,13 +118,27 @@ class AccountMetrics:
         """Count a request; missing tokens matter only where its tenant has a limit."""
         if report.is_successful:
             self._successful.labels(report.tenant, report.pool).inc()
-        for kind, count in (("input", report.input_tokens), ("output", report.output_tokens)):
-            if count:
-                self._tokens.labels(report.tenant, report.pool, kind, report.source).inc(count)
+        self._count_tokens(report, report.source)
         for missing in report.missing:
             if missing != "tokens" or limits_tokens:
                 self._incomplete.labels(report.pool, missing).inc()
                 self._warn(missing, report.pool, report.end)
+
+    def lost(self, losses: open_requests.Losses) -> None:
+        """Count the requests that this replica has found to be lost, and the tokens that it has charged for them."""
+        for pool, count in losses.counts.items():
+            self._lost.labels(pool).inc(count)
+            log.warning("the access log never reported the end of allowed requests", pool=pool, requests=count)
+        for request in losses.running:
+            if request.tokens:
+                self._count_tokens(request, "estimate")
+
+    def _count_tokens(self, request: served_requests.Report | open_requests.Running, source: str) -> None:
+        if source == "estimate":
+            self._estimated.labels(request.tenant, request.pool).inc()
+        for kind, count in (("input", request.input_tokens), ("output", request.output_tokens)):
+            if count:
+                self._tokens.labels(request.tenant, request.pool, kind, source).inc(count)
 
     def charged(self, bookings: Iterable[accounts.Booking], spec: PolicySpec) -> None:
         """Count the GPU time that this replica has charged."""

@@ -16,7 +16,15 @@ import orjson
 import prometheus_client
 import structlog
 
-from muster_gateway.costs import account_metrics, accounts, budgets, ledger_stores, ledgers, served_requests
+from muster_gateway.costs import (
+    account_metrics,
+    accounts,
+    budgets,
+    ledger_stores,
+    ledgers,
+    open_requests,
+    served_requests,
+)
 from muster_gateway.policies.policy_documents import PolicySpec
 from scheduler.common.apiserver import errors
 
@@ -66,6 +74,7 @@ class GpuAccounts:
     _exchanged: float | None = None
     _limits_tokens: frozenset[str] = frozenset()
     _problem: str = ""
+    _lost: open_requests.Losses = field(default_factory=open_requests.Losses)  # found by the write of `_sent`
 
     def __post_init__(self) -> None:
         self._metrics = account_metrics.AccountMetrics(self.registry)
@@ -101,19 +110,35 @@ class GpuAccounts:
                 if not self._heard.is_empty:
                     await self.exchange(time.time(), spec())
 
-    def allowed(self, pools: Iterable[str]) -> None:
-        """Take note of the pools to which requests were allowed."""
-        self._heard.allowed.update(pools)
+    def allowed(self, counts: Iterable[tuple[str, int, int]]) -> None:
+        """Take note of how many requests were allowed, each number after its pool and slot."""
+        for pool, slot, count in counts:
+            self._heard.allowed.add(pool)
+            self._heard.requests.balances[pool, slot] += count
 
-    def used(self, uses: Iterable[Sequence[Any]]) -> None:
+    def used(self, uses: Iterable[Sequence[Any]], now: float | None = None) -> None:
         """Take note of requests; each has the fields of `served_requests.Report`."""
+        now = time.time() if now is None else now
         for report in (served_requests.Report(*use) for use in uses):
-            self._metrics.served(report, report.tenant in self._limits_tokens)
             self._heard.reported.add(report.pool)
-            if tokens := report.input_tokens + report.output_tokens:
-                self._heard.tokens[report.tenant] += tokens
+            if report.is_running:
+                self._heard.requests.running[report.decision] = open_requests.Running(
+                    report.pool, report.slot, report.tenant, report.input_tokens, report.output_tokens, now
+                )
+            else:
+                self._ended(report)
             if report.server and len(self._heard.uses) < MOST:
                 self._heard.uses.append(accounts.Use(report.server, report.tenant, report.start, report.end))
+
+    def _ended(self, report: served_requests.Report) -> None:
+        self._metrics.served(report, report.tenant in self._limits_tokens)
+        if tokens := report.input_tokens + report.output_tokens:
+            self._heard.tokens[report.tenant] += tokens
+        requests = self._heard.requests
+        requests.balances[report.pool, report.slot] -= 1
+        requests.running.pop(report.decision, None)
+        if report.decision and len(requests.ended) < MOST:
+            requests.ended.add(report.decision)
 
     def close(self, now: float, spec: PolicySpec) -> None:
         """Book what was used in the ledger on this replica's disk, and say whose budget is used up."""
@@ -163,13 +188,15 @@ class GpuAccounts:
         ledger.add(self._sent, self._servers(), spec.tenants, now)
         ledger.sign(self.writer, self._sent.name, now)
         self._charged = ledger.charge(now - self.delay_s, now) if now >= ledger.charge_from else []
+        self._lost = ledger.charge_lost(spec.tenants, now) if now >= ledger.charge_from else open_requests.Losses()
         while len(changed := ledgers.encode(ledger)) > ledgers.LARGEST and len(ledger.gpu_time.open) > 1:
             self._charged += ledger.charge(ledger.gpu_time.open[0].end / accounts.MICRO, now)  # early, but not never
         return changed
 
     def _confirm(self, data: bytes, spec: PolicySpec) -> None:
         self._metrics.charged(self._charged, spec)
-        self._known, self._sent, self._charged = data, None, []
+        self._metrics.lost(self._lost)
+        self._known, self._sent, self._charged, self._lost = data, None, [], open_requests.Losses()
 
     def _show(self, now: float, spec: PolicySpec) -> None:
         """Publish the last known ledger, with what it still lacks of this replica."""

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from muster_gateway.costs import accounts, budgets
+from muster_gateway.costs import accounts, budgets, open_requests
 from muster_gateway.policies import policy_documents
 
 VERSION = 1
@@ -47,6 +47,7 @@ class Batch:
     tokens: Counter[str] = field(default_factory=Counter)
     allowed: set[str] = field(default_factory=set)
     reported: set[str] = field(default_factory=set)
+    requests: open_requests.Changes = field(default_factory=open_requests.Changes)
 
     @property
     def is_empty(self) -> bool:
@@ -82,6 +83,7 @@ class Ledger(msgspec.Struct):
     imported: list[str] = []
     unreported: dict[str, tuple[float, float]] = {}
     charge_from: float = 0.0
+    requests: open_requests.OpenRequests = msgspec.field(default_factory=open_requests.OpenRequests)
 
     def add(
         self,
@@ -97,11 +99,9 @@ class Ledger(msgspec.Struct):
         for use in batch.uses:
             gpu_time.add(use)
         gpu_time.extend((now // INTERVAL_S + 1) * INTERVAL_S, servers)
-        budgets.Budgets(tokens=self.token_days).add_tokens(batch.tokens, now)
-        limits = {tenant.name: tenant.tokens_per_minute for tenant in tenants if tenant.tokens_per_minute}
-        self.levels = {
-            name: (self._level(name, limit, now) + batch.tokens[name], now) for name, limit in limits.items()
-        }
+        tokens = batch.tokens.copy()
+        tokens.subtract(self.requests.add(batch.requests, now))
+        self._add_tokens(tokens, tenants, now)
         for pool in batch.allowed:
             self.unreported[pool] = (self.unreported.get(pool, (now, now))[0], now)
         self.unreported = {
@@ -125,6 +125,12 @@ class Ledger(msgspec.Struct):
         self.gpu_days = used.days
         return bookings
 
+    def charge_lost(self, tenants: Iterable[policy_documents.Tenant], now: float) -> open_requests.Losses:
+        """Charge the requests whose end was never reported, as far as their tokens are known, and return them."""
+        losses = self.requests.expire(now)
+        self._add_tokens(_by_tenant(losses.running), tenants, now)
+        return losses
+
     def import_days(self, writer: str, days: Mapping[str, Mapping[str, int]]) -> None:
         """Add, once, what a replica had counted by itself."""
         if days and writer not in self.imported:
@@ -137,8 +143,9 @@ class Ledger(msgspec.Struct):
         return max(1, sum(now - when < ABSENT_S for _, when in self.writers.values()))
 
     def view(self, tenants: list[policy_documents.Tenant], now: float) -> dict[str, Any]:
-        """Return topic ``budgets``. GPU time counts against a budget at once, also before it is charged."""
-        used = budgets.Budgets({day: dict(amounts) for day, amounts in self.gpu_days.items()}, self.token_days)
+        """Return topic ``budgets``. GPU time and running requests count against a budget before they are charged."""
+        used = budgets.Budgets(_copied(self.gpu_days), _copied(self.token_days))
+        used.add_tokens(_by_tenant(self.requests.running.values()), now)
         used.add(accounts.bookings(self.gpu_time.open), now)
         states = used.view(tenants, now)
         for tenant in tenants:
@@ -147,9 +154,25 @@ class Ledger(msgspec.Struct):
                 state["limited_until"] = now + excess / limit * 60
         return states
 
+    def _add_tokens(self, tokens: Counter[str], tenants: Iterable[policy_documents.Tenant], now: float) -> None:
+        budgets.Budgets(tokens=self.token_days).add_tokens(tokens, now)
+        limits = {tenant.name: tenant.tokens_per_minute for tenant in tenants if tenant.tokens_per_minute}
+        self.levels = {name: (self._level(name, limit, now) + tokens[name], now) for name, limit in limits.items()}
+
     def _level(self, tenant: str, per_minute: int, now: float) -> float:
         level, when = self.levels.get(tenant, (0.0, now))
         return max(0.0, level - max(0.0, now - when) * per_minute / 60)
+
+
+def _copied(days: Mapping[str, Mapping[str, int]]) -> dict[str, dict[str, int]]:
+    return {day: dict(amounts) for day, amounts in days.items()}
+
+
+def _by_tenant(requests: Iterable[open_requests.Running]) -> Counter[str]:
+    tokens: Counter[str] = Counter()
+    for request in requests:
+        tokens[request.tenant] += request.tokens
+    return +tokens
 
 
 _DECODER = msgspec.msgpack.Decoder(Ledger)

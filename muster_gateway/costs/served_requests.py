@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,8 +18,8 @@ import orjson
 import structlog
 
 from muster_gateway.audit import journals
-from muster_gateway.costs import access_logs
-from muster_gateway.endpoints import hints, pool_views
+from muster_gateway.costs import access_logs, token_counts
+from muster_gateway.endpoints import envoy_configs, hints, pool_views
 
 SOCKET = "served.sock"
 UNKNOWN = pool_views.Endpoint("")
@@ -27,7 +28,7 @@ RECORD_S = 0.1
 """No answer waits for these records, so they go to the disk with a decision's if one comes in this time."""
 
 TOGETHER = 200
-"""Usage records per datagram, which could hold a few thousand."""
+"""Usage records per datagram, which could hold several times as many."""
 
 MOST = 100_000
 """Uses that wait for the keeper while it is away."""
@@ -36,7 +37,10 @@ log = structlog.get_logger()
 
 
 class Report(NamedTuple):
-    """What a worker tells the keeper of a request; `missing` is what the gateway's configuration has lost."""
+    """What a worker tells the keeper of a request; `missing` is what the gateway's configuration has lost.
+
+    `decision` is set only for a request that may have several reports. Each has all tokens since the request's start.
+    """
 
     server: str
     tenant: str
@@ -48,6 +52,9 @@ class Report(NamedTuple):
     output_tokens: int = 0
     source: str = ""
     missing: Sequence[str] = ()
+    slot: int = 0
+    decision: str = ""
+    is_running: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -61,15 +68,15 @@ class ServedRequests:
     _uses: list[tuple[Any, ...]] = field(default_factory=list)
     _flush: asyncio.TimerHandle | None = None
     _tasks: set[asyncio.Task[None]] = field(default_factory=set)
-    _allowed: set[str] = field(default_factory=set)
+    _allowed: Counter[tuple[str, int]] = field(default_factory=Counter)
     _running: dict[str, float] = field(default_factory=dict)  # by decision, until when its use was handed over
 
     def __post_init__(self) -> None:
         self._socket.setblocking(False)
 
-    def allowed(self, pool: str) -> None:
+    def allowed(self, pool: str, slot: int) -> None:
         """Take note that a request was allowed, so that the keeper expects to hear of it."""
-        self._allowed.add(pool)
+        self._allowed[pool, slot] += 1
         self._send_soon()
 
     def served(self, requests: Iterable[access_logs.ServedRequest]) -> None:
@@ -107,19 +114,24 @@ class ServedRequests:
     def _use(self, request: access_logs.ServedRequest, endpoint: pool_views.Endpoint) -> tuple[Any, ...]:
         """Return the fields of a `Report`, for the part of a request that is new."""
         start, end = request.busy or (request.start, request.end)
+        is_long = request.end - request.start > envoy_configs.REPORT_S - 1  # another worker may have heard of it
+        decision = request.decision if is_long or request.is_running or request.decision in self._running else ""
         start = self._running.pop(request.decision, start)
         if request.is_running:
             if len(self._running) >= MOST:  # their ends went to another worker
                 self._running.clear()
             self._running[request.decision] = max(start, end)
-        is_successful, tokens = request.is_successful and not request.is_running, request.tokens or access_logs.Tokens()
+        is_successful, tokens = (
+            request.is_successful and not request.is_running,
+            request.tokens or token_counts.Tokens(),
+        )
         absent = {
             "pool": endpoint is not UNKNOWN and not request.pool,
             "hint": request.pool and not request.has_hint,
             "tokens": request.tokens is None,
         }
         missing = [name for name, is_absent in absent.items() if is_absent and is_successful]
-        counted = (tokens.input, tokens.output, tokens.source, missing)
+        counted = (tokens.input, tokens.output, tokens.source, missing, request.slot, decision, request.is_running)
         return endpoint.uid, request.tenant, request.pool, start, end, is_successful, *counted
 
     def _send_soon(self) -> None:
@@ -131,7 +143,8 @@ class ServedRequests:
         self._flush = None
         try:
             if self._allowed:
-                self._socket.sendto(orjson.dumps({"allowed": list(self._allowed)}), str(self.keeper))
+                counts = [(*key, count) for key, count in self._allowed.items()]
+                self._socket.sendto(orjson.dumps({"allowed": counts}), str(self.keeper))
                 self._allowed.clear()
             while self._uses:
                 self._socket.sendto(orjson.dumps(self._uses[:TOGETHER]), str(self.keeper))

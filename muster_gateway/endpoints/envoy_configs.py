@@ -161,6 +161,8 @@ def bootstrap(gateway: Gateway) -> Value:
     clusters = [_cluster("models", gateway.servers), _cluster("muster", gateway.workers, is_grpc=True)]
     if gateway.over_http:
         clusters.append(_cluster("muster-http", gateway.over_http))
+    for cluster in clusters[1:]:
+        cluster["outlier_detection"] = _ejection()
     if gateway.muster_tls is not None:
         for cluster, protocol in zip(clusters[1:], ("h2", "http/1.1"), strict=False):
             cluster["transport_socket"] = _muster_tls(gateway.muster_tls, protocol)
@@ -245,6 +247,7 @@ def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
     removed: list[Value] = [{"remove_on_match": {"key_matcher": {"prefix": prefix}}} for prefix in STEERING]
     answers = [{"remove": name} for name in PICKER_TEST_ANSWERS]
     length = {"header": {"key": LENGTH_HEADER, "value": "%REQ(CONTENT-LENGTH)%"}}
+    plain = {"header": {"key": "accept-encoding", "value": "identity"}, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD"}
     hint = _hint_by_stream() if gateway.hint == "ext_proc" else _hint_by_header()
     return {
         "strip": {
@@ -253,7 +256,7 @@ def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
                 "request_mutations": [
                     *removed,
                     *([{"append": length}] if gateway.over_http else []),
-                    {"remove": "accept-encoding"},  # tokens can't be counted in a compressed answer
+                    {"append": plain},  # tokens can't be counted in a compressed answer
                     {"remove": PICKER_TEST_HEADER},
                 ],
                 "response_mutations": answers,
@@ -265,7 +268,7 @@ def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
             **(
                 _asked_over_http(gateway, gateway.pool)
                 if gateway.over_http
-                else {"grpc_service": _service("muster", _patience(gateway))}
+                else {"grpc_service": _service("muster", _patience(gateway)) | _retries(gateway)}
             ),
             **({"include_peer_certificate": True} if gateway.verifies_clients else {}),  # only it shows a second URI
             "failure_mode_allow": False,
@@ -283,6 +286,34 @@ def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
     }
 
 
+def _retries(gateway: Gateway) -> Value:
+    """Return the retries of a check that reached no worker. Repeating any other could use up an approval or a rate."""
+    other = {"@type": f"{TYPES}.retry.host.previous_hosts.v3.PreviousHostsPredicate"}
+    policy = {
+        "retry_on": "connect-failure,refused-stream",
+        "num_retries": 4,
+        # Envoy also uses max_interval as the timeout of each attempt.
+        "retry_back_off": {"base_interval": "0.01s", "max_interval": _patience(gateway)},
+        "retry_host_predicate": [{"name": "other-worker", "typed_config": other}],
+        "host_selection_retry_max_attempts": 4,
+    }
+    return {"retry_policy": policy}
+
+
+def _ejection() -> Value:
+    """Return when Envoy avoids a worker: while it can't be reached, but not for a 503 that is its decision."""
+    return {
+        "split_external_local_origin_errors": True,
+        "consecutive_local_origin_failure": 2,
+        "enforcing_consecutive_5xx": 0,
+        "enforcing_success_rate": 0,
+        "max_ejection_percent": 100,
+        "interval": "1s",
+        "base_ejection_time": "5s",
+        "max_ejection_time": "30s",
+    }
+
+
 def _patience(gateway: Gateway) -> str:
     """Return how long Envoy waits for a decision. A busy machine needs some time for a large body."""
     return f"{1 + gateway.body_bytes // (4 << 20)}s"
@@ -296,6 +327,7 @@ def _asked_over_http(gateway: Gateway, pool: str) -> Value:
         "disallowed_headers": {"patterns": [{"exact": "connection"}]},
         "http_service": {
             "server_uri": {"uri": "http://muster", "cluster": "muster-http", "timeout": _patience(gateway)},
+            **_retries(gateway),
             "path_prefix": f"{MTLS_PREFIX if gateway.verifies_clients else HTTP_PREFIX}/{pool or '-/-'}",
             "authorization_response": {
                 "allowed_upstream_headers": ours,

@@ -12,6 +12,7 @@ from muster_gateway.policies.policy_documents import PolicySpec
 
 DEFAULT_BREAKER, DEFAULT_IDLE_S, CLIENT_S = 1024, 300.0, 600.0
 CHART_PORTS = (443, 9450, *range(9460, 9524))
+GRPC_LOG = ".HttpGrpcAccessLogConfig"
 
 
 def faults(value: Any, spec: PolicySpec | None = None) -> list[Fault]:
@@ -59,8 +60,9 @@ def _of_manager(manager: Part, routes: list[Part]) -> Iterator[Fault]:
         problem = "models with a slash in their name (/v1/models/org%2Fname) can't be retrieved"
         place = (*manager.place, "path_with_escaped_slashes_action")
         yield Fault(place, problem, "set KEEP_UNCHANGED; Muster refuses other encoded slashes")
-    logs = [type_of(entry.get("typed_config")) for entry in manager.each("access_log")]
-    if not any(kind.endswith(".HttpGrpcAccessLogConfig") for kind in logs):
+    logs = [entry for entry in manager.each("access_log") if type_of(entry.get("typed_config")).endswith(GRPC_LOG)]
+    yield from _of_reports(manager, logs)
+    if not logs:
         problem = "Muster is not told which requests were served, so nothing is charged and no budget can refuse"
         yield Fault(
             (*manager.place, "access_log"), problem, "add the access log `muster` of `muster-gateway envoy example`"
@@ -76,6 +78,26 @@ def _of_manager(manager: Part, routes: list[Part]) -> Iterator[Fault]:
             yield Fault((*body.place, "max_request_bytes"), problem, f"set it to {envoy_configs.BODY_BYTES}")
 
 
+def _of_reports(manager: Part, logs: list[Part]) -> Iterator[Fault]:
+    """Find an access log that leaves requests out, and a script that counts tokens in another way than this release's."""
+    ours = [entry for entry in logs if "muster" in str(entry.get("typed_config", "common_config"))] or logs
+    if ours and all(entry.get("filter") for entry in ours):
+        problem = "the access log is filtered or sampled, so the requests that it leaves out are not charged"
+        yield Fault((*ours[0].place, "filter"), problem, "remove the filter from Muster's access log")
+    current = envoy_configs.token_filter()["default_source_code"]["inline_string"]
+    for part in _filter_parts(manager):
+        script = str(part.get("inline_string"))
+        if envoy_configs.USAGE in script and script.split() != current.split():
+            problem = "the script that counts tokens is not that of this release, so its counts may be wrong"
+            yield Fault(part.place, problem, "replace it with the filter `tokens` of `muster-gateway envoy example`")
+
+
+def _refuses_compression(mutation: Part) -> bool:
+    """Return whether a mutation replaces ``accept-encoding``. Without that header, a server may use any encoding."""
+    header = str(mutation.get("header", "key")).lower(), mutation.get("header", "value")
+    return header == ("accept-encoding", "identity") and mutation.get("append_action") == "OVERWRITE_IF_EXISTS_OR_ADD"
+
+
 def _of_policy(manager: Part, spec: PolicySpec) -> Iterator[Fault]:
     filters, has_limits = str(manager.get("http_filters")), any(tenant.limits_tokens for tenant in spec.tenants)
     if has_limits and not any(word in filters for word in (envoy_configs.USAGE, "io.envoy.ai_gateway")):
@@ -83,10 +105,11 @@ def _of_policy(manager: Part, spec: PolicySpec) -> Iterator[Fault]:
         yield Fault(
             (*manager.place, "http_filters"), problem, "add the filter `tokens` of `muster-gateway envoy example`"
         )
-    is_plain = any(part.get("remove") == "accept-encoding" for part in envoy_parts.walk(manager, is_dump=False))
+    is_plain = any(map(_refuses_compression, envoy_parts.walk(manager, is_dump=False)))
     if has_limits and envoy_configs.USAGE in filters and not is_plain:
-        problem = "a client that asks for a compressed answer is charged no tokens"
-        yield Fault((*manager.place, "http_filters"), problem, "remove the header accept-encoding from requests")
+        problem = "a server may send a compressed answer, whose tokens can only be estimated"
+        remedy = "set the request header accept-encoding to identity, with append_action OVERWRITE_IF_EXISTS_OR_ADD"
+        yield Fault((*manager.place, "http_filters"), problem, remedy)
     for config in _asked(manager) if any(rule.approval for rule in spec.rules) else ():
         if not envoy_faults.shows_all_headers(config):
             problem = "an approval holds whatever the headers say that Muster is not shown"

@@ -1,41 +1,145 @@
--- Notes the token usage of an answer for Muster's access log. The answer streams through; nothing is buffered.
--- Quotes inside JSON strings are escaped, so a model's text can't look like a field. The largest number counts, and
--- so do the chunks after the last one, so fields that a server echoes from the request can only raise the client's bill.
-local KINDS = {prompt = true, completion = true, input = true, output = true, total = true}
+-- Notes the token usage of a response for Muster's access log. The response streams through; nothing is buffered.
+-- Only the fields listed here are read, and only at these places. Any other object may come from the client or the
+-- model. An array has the shape of its elements.
+local TEXT, CHUNK = 1, 2
+local USAGE = {
+  prompt_tokens = "prompt", completion_tokens = "completion", total_tokens = "total", seconds = "seconds",
+  input_tokens = "input", output_tokens = "output", image_tokens = "images",
+  cache_read_input_tokens = "cache_read", cache_creation_input_tokens = "cache_written",
+}
+local PLAIN = {
+  usage = USAGE, meta = {billed_units = USAGE},
+  text = TEXT, content = {text = TEXT}, output = {content = {text = TEXT}},
+  choices = {text = TEXT, message = {content = TEXT}},
+}
+local EVENT = {usage = USAGE, message = {usage = USAGE}, response = {usage = USAGE}, choices = CHUNK, delta = CHUNK}
 
-local function count(text, word, seen)
-  local found, at = 0, math.max(1, seen - #word + 2)
-  while true do
-    at = text:find(word, at, true)
-    if not at then return found end
-    found, at = found + 1, at + #word
+local NEWLINE, QUOTE, COLON, BACKSLASH, OPEN, CLOSE, ZERO, NINE, SPACE, D = ('\n":\\{}09 d'):byte(1, -1)
+local LONGEST_KEY = 32
+local byte, find, max = string.byte, string.find, math.max
+
+-- A stream may state its usage several times, or in parts. The counts never decrease.
+local function end_usage(s)
+  local n, counts = s.numbers, s.counts
+  local output = n.completion or n.output or 0
+  local input = n.prompt or (n.input or 0) + (n.cache_read or 0) + (n.cache_written or 0) + (n.images or 0)
+  if input == 0 then input = max(0, (n.total or 0) - output) end
+  counts.seconds = n.seconds or counts.seconds
+  if input + output > 0 then
+    counts.input, counts.output = max(input, counts.input or 0), max(output, counts.output or 0)
+    counts.later, counts.partial = 0, s.path[s.depth] == EVENT.message and 1 or 0
+    s.has_usage = true
   end
 end
 
-function envoy_on_response(response)
-  local function note(key, value) -- Envoy's objects are valid for one chunk only
-    response:streamInfo():dynamicMetadata():set("muster.usage", key, value)
+local function end_event(s)
+  local counts = s.counts
+  if s.is_chunk and not s.has_usage then
+    if counts.later then counts.later = counts.later + 1 else counts.chunks = (counts.chunks or 0) + 1 end
   end
-  note("chunks", 0)
-  local largest, tail, choices, deltas, covered = {}, "", 0, 0, 0
-  for chunk in response:bodyChunks() do
-    local text = tail .. chunk:getBytes(0, chunk:length())
-    choices, deltas = choices + count(text, '"choices":', #tail), deltas + count(text, '"delta":', #tail)
-    local chunks = math.max(choices, deltas)
-    if text:find('_tokens"', 1, true) then
-      for kind, digits in text:gmatch('"(%l+)_tokens"%s*:%s*(%d+)') do
-        if KINDS[kind] then covered = chunks end
-        if KINDS[kind] and tonumber(digits) > (largest[kind] or 0) then
-          largest[kind] = tonumber(digits)
-          note(kind, largest[kind])
+  s.is_chunk, s.has_usage = false, false
+end
+
+-- Reads a string up to its next quote, or to the end of the text. Returns where to continue.
+local function read_string(s, text, at)
+  local stop = find(text, '"', at, true) or #text + 1
+  local before = stop - 1
+  while before >= at and byte(text, before) == BACKSLASH do before = before - 1 end
+  local is_escaped = (stop - before) % 2 == 0
+  if s.foreign == 0 then
+    if s.shape == TEXT then s.counts.text = (s.counts.text or 0) + stop - at end
+    s.word = #s.word + stop - at <= LONGEST_KEY and s.word .. text:sub(at, stop - 1) or "?"
+  end
+  if is_escaped then return stop + 1 end
+  if stop > #text then return stop end
+  s.in_string = false
+  return stop + 1
+end
+
+-- Reads a byte of a listed object that is not in a string.
+local function read_sign(s, sign)
+  local shape = s.shape
+  if sign == COLON and s.depth > 0 then
+    s.shape = s.path[s.depth][s.word]
+    if s.shape == CHUNK then s.is_chunk = true end
+  elseif sign == CLOSE and s.depth > 0 then
+    s.shape, s.depth = s.path[s.depth], s.depth - 1
+    if s.shape == USAGE then end_usage(s) elseif s.depth == 0 then end_event(s) end
+  elseif type(shape) == "table" then
+    if sign == OPEN then
+      s.depth, s.shape = s.depth + 1, nil
+      s.path[s.depth] = shape
+      if shape == USAGE then s.numbers = {} end
+    end
+  elseif sign == OPEN then
+    s.foreign = 1
+  elseif type(shape) == "string" and sign >= ZERO and sign <= NINE then
+    s.numbers[shape] = (s.numbers[shape] or 0) * 10 + sign - ZERO
+  elseif sign > SPACE then
+    s.shape = nil
+  end
+end
+
+local function read(s, text)
+  local at, size = s.first, #text
+  while at <= size do
+    if s.in_string then
+      at = read_string(s, text, at)
+    else
+      local sign = byte(text, at)
+      at = at + 1
+      if s.is_stream and sign == NEWLINE then
+        s.line = "new"
+      elseif s.line ~= "data" then -- of the fields of a server-sent event, only `data` begins with d
+        s.line = s.line == "new" and sign == D and "data" or "other"
+      elseif sign == QUOTE then
+        s.in_string, s.word = true, ""
+      elseif s.foreign == 0 then
+        read_sign(s, sign)
+      elseif sign == OPEN then
+        s.foreign = s.foreign + 1
+      elseif sign == CLOSE then
+        s.foreign = s.foreign - 1
+      else -- a short loop for the many numbers of embeddings
+        while at <= size and byte(text, at) >= SPACE and byte(text, at) < OPEN and byte(text, at) ~= QUOTE do
+          at = at + 1
         end
       end
     end
-    -- At each chunk, because the script ends when the client hangs up.
-    if chunks > 0 then
-      note("chunks", chunks)
-      note("later", chunks - covered)
+  end
+  s.first = at - size -- 2 if the text ends with the backslash of an escape
+end
+
+function envoy_on_response(response)
+  local headers = response:headers()
+  local kind = (headers:get("content-type") or ""):lower():match("^[^; ]*")
+  local is_stream = kind == "text/event-stream"
+  local is_json = is_stream or kind:sub(-4) == "json"
+  local is_readable = (headers:get("content-encoding") or "identity"):lower() == "identity"
+  -- `path` has the shapes of the open listed objects, `shape` is that of the next value, and `foreign` counts the open
+  -- objects that are not listed.
+  local s = {
+    path = {}, depth = 0, shape = is_stream and EVENT or PLAIN, foreign = 0, word = "", first = 1, counts = {},
+    is_stream = is_stream, line = is_stream and "new" or "data", in_string = false, is_chunk = false, has_usage = false,
+  }
+  local noted = {}
+  local function note()
+    for key, value in pairs(s.counts) do
+      if value ~= (noted[key] or 0) then
+        noted[key] = value
+        response:streamInfo():dynamicMetadata():set("muster.usage", key, value)
+      end
     end
-    tail = text:sub(-64)
+  end
+  response:streamInfo():dynamicMetadata():set("muster.usage", "chunks", 0)
+  if is_readable and (is_json or kind:sub(1, 5) == "text/") then
+    for chunk in response:bodyChunks() do
+      local size = chunk:length()
+      if is_json then read(s, chunk:getBytes(0, size)) else s.counts.text = (s.counts.text or 0) + size end
+      note() -- at each chunk, because the script ends when the client disconnects
+    end
+  else
+    read(s, headers:get("metadata") or "") -- where vLLM states the usage of binary embeddings
+    note()
   end
 end

@@ -91,7 +91,8 @@ class Keeper:
             async with asyncio.TaskGroup() as group:
                 group.create_task(web.serve())
                 group.create_task(self.audit.run(self.api))
-                group.create_task(policy_files.follow(Path(self.config.policy), self._take_policy))
+                rejected = policy_files.rejected_gauge(self.registry)
+                group.create_task(policy_files.follow(Path(self.config.policy), self._take_policy, rejected.set))
                 await self._has_policy.wait()
                 group.create_task(self._follow_endpoints())
                 group.create_task(self._follow_approvals())
@@ -130,7 +131,7 @@ class Keeper:
         now = time.time()
         await self.audit.journal.append(records.policy(policy.digest, policy.text, now))
         self.publish("policy", {"file": self.config.policy, "text": policy.text}, now)
-        faults = policy_checks.faults(self.config.policy, policy)
+        faults = await asyncio.to_thread(policy_checks.faults, self.config.policy, policy)
         self._faults.set(len(faults))
         for fault in faults:
             log.error("the policy is in force, but `policy check` refuses it", problem=str(fault))
@@ -176,6 +177,7 @@ class Keeper:
 
 async def main(config: Config) -> None:
     """Run the keeper with the API server that the settings name."""
+    compiled_policies.read(Path(config.policy))  # an invalid policy ends the program before anything has started
     async with contextlib.AsyncExitStack() as stack:
         api = None
         if not config.cluster_file:

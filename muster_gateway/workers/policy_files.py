@@ -26,10 +26,23 @@ def fault_gauge(registry: prometheus_client.CollectorRegistry) -> prometheus_cli
     )
 
 
-async def follow(path: Path, changed: Callable[[compiled_policies.CompiledPolicy], Awaitable[None]]) -> None:
+def rejected_gauge(registry: prometheus_client.CollectorRegistry) -> prometheus_client.Gauge:
+    """Return the metric of whether the file has a policy that can't be loaded."""
+    return prometheus_client.Gauge(
+        "muster_gateway_policy_rejected",
+        "1 while the policy file is invalid, so that an earlier policy stays in effect.",
+        registry=registry,
+    )
+
+
+async def follow(
+    path: Path,
+    changed: Callable[[compiled_policies.CompiledPolicy], Awaitable[None]],
+    rejected: Callable[[bool], None] = lambda is_rejected: None,
+) -> None:
     """Call `changed` with the policy and with each later one, until cancelled.
 
-    A file that becomes wrong is logged once, and the policy before holds.
+    A file that becomes wrong is logged once, and the policy before holds. `rejected` gets whether that is so.
 
     Raises
     ------
@@ -40,6 +53,7 @@ async def follow(path: Path, changed: Callable[[compiled_policies.CompiledPolicy
     await changed(policy)
     problem = ""
     while True:
+        rejected(bool(problem))
         await asyncio.sleep(REREAD_S)
         try:
             text = await asyncio.to_thread(document.read_text, path, policy_documents.PolicyError)

@@ -69,7 +69,7 @@ class Worker:
         def decided(hook: str, decision: decisions.Decision, seconds: float) -> None:
             counted.decided(hook, decision, seconds)
             if hook == "authorisation" and decision.outcome == "allowed":
-                served.allowed(decision.pool)
+                served.allowed(decision.pool, decision.slot)
 
         decider = deciders.Decider(
             published.known,

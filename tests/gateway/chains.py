@@ -71,6 +71,7 @@ class Chain:
     domain: authorities.Domain
     restart: Callable[[], None]
     envoy: envoy.Envoy
+    operations: int
 
     @property
     def audit(self) -> Path:
@@ -197,7 +198,8 @@ def running(
                 **envoy_settings,
             )
         )
-        yield Chain(parts, folder, clients, web, models, domain, start, envoy.start(parts, folder / "envoy", config))
+        proxy = envoy.start(parts, folder / "envoy", config)
+        yield Chain(parts, folder, clients, web, models, domain, start, proxy, operations)
     finally:
         parts.close()
 

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import json
 import time
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from aiohttp import web
+
+from tests.gateway.vllm_responses import Reply
 
 PROMPT_TOKENS = 1000
 TRICK = ' "prompt_tokens": 999999, '
@@ -19,12 +22,17 @@ TRICK = ' "prompt_tokens": 999999, '
 
 @dataclass
 class Servers:
-    """`max_tokens` of a request is the length of its answer, and `seconds` how long that takes."""
+    """`max_tokens` of a request is the length of its answer, and `seconds` how long that takes.
+
+    A request with the header `x-reply` gets that one of the `replies` instead, and its headers are kept.
+    """
 
     tokens: Counter[str] = field(default_factory=Counter)
     spans: dict[tuple[str, str], list[tuple[float, float]]] = field(default_factory=lambda: defaultdict(list))
     waiting: int = 0
     may_answer: asyncio.Event = field(default_factory=asyncio.Event)
+    replies: dict[str, Reply] = field(default_factory=dict)
+    headers: list[Mapping[str, str]] = field(default_factory=list)
 
     def busy_s(self, tenant: str) -> float:
         """Return the sum of the times in which each server had a request of a tenant."""
@@ -69,6 +77,29 @@ class Servers:
         self.spans[tenant, address].append((began, time.time()))
         return response
 
+    @web.middleware
+    async def scripted(self, request: web.Request, handler) -> web.StreamResponse:
+        if "x-reply" not in request.headers:
+            return await handler(request)
+        await request.read()
+        self.headers.append(request.headers)
+        reply = self.replies[request.headers["x-reply"]]
+        response = web.StreamResponse(status=reply.status, headers={"content-type": reply.kind, **reply.headers})
+        await response.prepare(request)
+        for start, end in itertools.pairwise([0, *reply.cuts, None]):
+            await response.write(reply.body[start:end])
+            await asyncio.sleep(0.001)
+        if reply.hangs:
+            await asyncio.Event().wait()
+        return response
+
+    async def echo(self, request: web.Request) -> web.WebSocketResponse:
+        connection = web.WebSocketResponse()
+        await connection.prepare(request)
+        async for message in connection:
+            await connection.send_str(message.data)
+        return connection
+
     async def wait(self, request: web.Request) -> web.Response:
         self.waiting += 1
         await self.may_answer.wait()
@@ -83,6 +114,8 @@ async def running(addresses: Iterable[str], port: int) -> AsyncIterator[Servers]
     """Serve until the end of the block."""
     servers, app = Servers(), web.Application(client_max_size=64 << 20)
     app.router.add_post("/v1/chat/completions", servers.chat)
+    app.middlewares.append(servers.scripted)
+    app.router.add_get("/v1/realtime", servers.echo)
     app.router.add_get("/v1/wait", servers.wait)
     app.router.add_route("*", "/{path:.*}", servers.other)
     runner = web.AppRunner(app, shutdown_timeout=0.1, handler_cancellation=True)

@@ -1,4 +1,4 @@
-"""The official `openai` and `mcp` libraries as people use them; runs in the environment of harness/locks/clients.txt.
+"""The official `openai`, `anthropic` and `mcp` libraries as people use them, in the environment of harness/locks/clients.txt.
 
 python official_clients.py serve PORT       an MCP server
 python official_clients.py                  answers each line of JSON, [function, arguments...], with one
@@ -33,6 +33,40 @@ async def chat(url, key, model="llama", stream=False, more=None):
             return {"error": type(error).__name__, "code": error.code, "message": str(error)}
 
 
+async def every_api(url, key):
+    """Ask for the replies of `vllm_responses.every_api`, and return the output tokens that the clients read."""
+    import anthropic
+    import openai
+
+    def reply(name, **more):
+        return {"model": "llama", "extra_headers": {"x-reply": name}, **more}
+
+    said = [{"role": "user", "content": "Hello"}]
+    async with http() as web:
+        settings = {"api_key": key, "max_retries": 0, "http_client": web}
+        client = openai.AsyncOpenAI(base_url=f"{url}/v1", **settings)
+        azure = openai.AsyncAzureOpenAI(azure_endpoint=url, api_version="2024-10-21", **settings)
+        messages = anthropic.AsyncAnthropic(base_url=url, **settings).messages
+        chats = [await each.chat.completions.create(**reply("chat", messages=said)) for each in (client, azure)]
+        chunks = await client.chat.completions.create(**reply("chat stream", messages=said, stream=True))
+        chats.append([chunk async for chunk in chunks][-1])
+        others = [await client.responses.create(**reply("responses", input="Hello"))]
+        events = await client.responses.create(**reply("responses stream", input="Hello", stream=True))
+        others.append([event async for event in events][-1].response)
+        others.append(await messages.create(**reply("messages", messages=said, max_tokens=50)))
+        async with messages.stream(**reply("messages stream", messages=said, max_tokens=50)) as events:
+            others.append(await events.get_final_message())
+        await client.embeddings.create(**reply("embeddings", input="Hello"))
+        await client.audio.transcriptions.create(**reply("audio", file=("call; part 2.wav", b"RIFF")))
+        refusal = ""
+        try:
+            await messages.create(model="llama-draft", messages=said, max_tokens=50)
+        except anthropic.PermissionDeniedError as error:
+            refusal = str(error)
+    outputs = [each.usage.completion_tokens for each in chats] + [each.usage.output_tokens for each in others]
+    return {"outputs": outputs, "refusal": refusal}
+
+
 async def tool(url, key, name, arguments):
     import mcp
     from mcp.client import streamable_http
@@ -61,7 +95,7 @@ async def together(*calls):
     return await asyncio.gather(*(FUNCTIONS[name](*arguments) for name, *arguments in calls))
 
 
-FUNCTIONS = {"chat": chat, "tool": tool, "login": login, "together": together}
+FUNCTIONS = {"chat": chat, "every_api": every_api, "tool": tool, "login": login, "together": together}
 
 
 def serve(port):

@@ -84,7 +84,7 @@ async def test_tokens_come_from_the_usage_or_are_estimated(chain: chains.Chain, 
     assert large == (inference_servers.PROMPT_TOKENS, 700_000, "usage")
     assert without == (100, 20, "estimate")
     assert (cut[0], cut[2]) == (100, "estimate") and 1 <= cut[1] < 600
-    assert (early[0], early[2]) == (100, "estimate") and 1 < early[1] <= 20
+    assert early == (1, 20, "estimate")
 
 
 async def test_pictures_slashes_and_tools_pass(web: aiohttp.ClientSession) -> None:

@@ -81,12 +81,13 @@ def gateway(folder: Path) -> list[metrics_core.Metric]:
             "rules": [{"name": "all", "when": "true"}],
         }
     )
-    costs.used([("uid", "research", "ml/chat", 0.0, 1.0, True, 5, 5, "usage", ["hint"])])
-    costs.allowed(["ml/other"])
+    costs.used([("uid", "research", "ml/chat", 0.0, 1.0, True, 5, 5, "estimate", ["hint"])])
+    costs.allowed([("ml/other", 1, 1)])
     for now in range(0, 100, 10):
         costs.close(now, policy)
     access_logs.OUTSIDE_HINT.labels("documented", "ml/chat")
     exports.counter(registry)
     policy_files.fault_gauge(registry)
+    policy_files.rejected_gauge(registry)
     families = (*registry.collect(), *access_logs.OUTSIDE_HINT.collect(), *access_logs.UNDECIDED.collect())
     return [family for family in families if not family.name.endswith("_created")]

@@ -27,8 +27,23 @@ groups:
           summary: "Requests to pool {{ $labels.pool }} are allowed, but the gateway never reports them as served"
           description: >-
             Nothing is charged, so no budget can refuse. Send the gateway's access log to Muster (docs/reference/gateway-attach.md).
+      - alert: MusterRequestsLost
+        expr: >-
+          sum by (cluster, pool) (increase(muster_gateway_lost_requests_total[10m])) > 0
+          or sum by (cluster, pool)
+          (muster_gateway_lost_requests_total unless muster_gateway_lost_requests_total offset 10m) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The gateway has not reported the end of some allowed requests to pool {{ $labels.pool }}"
+          description: >-
+            These requests are charged in part or not at all. A few are lost whenever Envoy or muster-gateway stops.
+            If the losses continue, run `muster-gateway envoy check FILE`.
       - alert: MusterRequestsIncomplete
-        expr: sum by (cluster, pool, missing) (increase(muster_gateway_incomplete_requests_total[10m])) > 0
+        expr: >-
+          sum by (cluster, pool, missing) (increase(muster_gateway_incomplete_requests_total[10m])) > 0
+          or sum by (cluster, pool, missing)
+          (muster_gateway_incomplete_requests_total unless muster_gateway_incomplete_requests_total offset 10m) > 0
         labels:
           severity: warning
         annotations:
@@ -53,6 +68,14 @@ groups:
           description: >-
             A rule that should deny requests may allow them. `muster-gateway policy check` names each line and its
             remedy.
+      - alert: MusterPolicyRejected
+        expr: max by (cluster) (muster_gateway_policy_rejected) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: The gateway's new policy is invalid, so the previous one is still in effect
+          description: >-
+            A replica that restarts now cannot start. `muster-gateway policy check` names the line and its remedy.
       - alert: MusterTokenBudgetLow
         expr: >-
           (sum by (cluster, tenant, over) (muster_gateway_budget_used_tokens)

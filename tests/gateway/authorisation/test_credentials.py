@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import pytest
 
-from muster_gateway.authorisation import envoy_checks, headers, http_checks
+from muster_gateway.authorisation import decisions, envoy_checks, headers, http_checks
 from muster_gateway.principals import authentications
 from muster_gateway.principals.principals import Credentials, UnknownPrincipal
 from muster_gateway.protocols.authz import authz_pb2
@@ -178,3 +178,12 @@ async def test_without_verified_certificates_a_description_counts_for_nothing(de
         assert answer.status == 401
         answer = await web.get("/authorise-mtls/-/-/", headers={"x-forwarded-client-cert": described(Form([PLANNER]))})
         assert answer.headers["x-muster-principal"] == PLANNER
+
+
+@pytest.mark.parametrize("name", ["x-api-key", "api-key", "x-goog-api-key"])
+def test_a_key_in_another_header_counts_and_never_reaches_the_server(name) -> None:
+    for key in ("sk-muster-a", "eyJa.b.c"):
+        assert headers.authorization({name: key}) == f"Bearer {key}"
+    assert headers.authorization({name: "a", "authorization": "Bearer b"}) == "Bearer b"
+    assert headers.authorization({name: "not needed"}) == ""
+    assert list(headers.removed([name, "accept"], decisions.Decision("d", "allowed"), ())) == [name]

@@ -85,14 +85,15 @@ async def test_a_server_outside_the_hint_is_an_incident(hint, host, is_outside):
         ({"muster.usage": {"total": 15}}, (15, 0, "usage")),
         ({"muster.usage": {"chunks": 7}}, (100, 7, "estimate")),
         ({"muster.usage": {"input": 500, "output": 1, "chunks": 7, "later": 7}}, (500, 8, "estimate")),
-        ({"muster.usage": {"input": 1, "chunks": 7, "later": 7}}, (100, 7, "estimate")),
+        ({"muster.usage": {"input": 1, "chunks": 7, "later": 7}}, (1, 7, "estimate")),
         ({"muster.usage": {"prompt": 10, "completion": 5, "chunks": 1, "later": 1}}, (10, 5, "usage")),
-        ({"muster.usage": {"chunks": 0, "prompt": float("inf")}}, (0, 0, "usage")),
+        ({"muster.usage": {"chunks": 0, "prompt": float("inf")}}, (100, 0, "estimate")),
+        ({"muster.usage": {"output": 5}}, (100, 5, "estimate")),
         ({"io.envoy.ai_gateway": {"llm_input_token": 3, "llm_output_token": 4}}, (3, 4, "gateway")),
         ({}, None),
     ],
 )
-async def test_tokens_of_a_request_that_has_ended(metadata, tokens):
+async def test_tokens_of_a_request_so_far(metadata, tokens):
     logged = entry()
     logged.request.request_body_bytes = 400
     for namespace, values in metadata.items():
@@ -101,7 +102,7 @@ async def test_tokens_of_a_request_that_has_ended(metadata, tokens):
     logged.request.request_method = access_logs.POST
     assert (await recorded(logged))[0].tokens == (tokens and access_logs.Tokens(*tokens))
     logged.common_properties.access_log_type = access_logs.PERIODIC
-    assert (await recorded(logged))[0].tokens == access_logs.Tokens()
+    assert (await recorded(logged))[0].tokens == (tokens and access_logs.Tokens(*tokens))
 
 
 @pytest.mark.parametrize(
@@ -113,6 +114,17 @@ async def test_numbers_in_an_answer_are_charged_only_where_a_model_runs(path, to
     logged.request.request_method, logged.request.path = access_logs.POST, path
     logged.common_properties.metadata.filter_metadata["muster.usage"].update({"total": 9})
     assert (await recorded(logged))[0].tokens == access_logs.Tokens(tokens)
+
+
+@pytest.mark.parametrize(
+    ("path", "source"),
+    [("/openai/deployments/a/chat/completions?a=1", "estimate"), ("/v1/%65mbeddings", "estimate"), ("/pay", "usage")],
+)
+async def test_without_a_pool_only_the_paths_of_models_are_estimated(path, source):
+    logged = entry(pool="", input="9")
+    logged.request.request_method, logged.request.path = access_logs.POST, path
+    logged.common_properties.metadata.filter_metadata["muster.usage"].update({"chunks": 0})
+    assert (await recorded(logged))[0].tokens == access_logs.Tokens(9 * (source == "estimate"), 0, source)
 
 
 async def test_a_long_request_is_handed_over_in_parts_and_what_the_gateway_lost_is_named(tmp_path, monkeypatch):

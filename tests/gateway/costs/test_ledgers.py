@@ -15,7 +15,15 @@ import structlog
 from hypothesis import given, settings, strategies
 
 from muster_gateway.audit import journals
-from muster_gateway.costs import access_logs, accounts, gpu_accounts, ledger_stores, ledgers, served_requests
+from muster_gateway.costs import (
+    access_logs,
+    accounts,
+    gpu_accounts,
+    ledger_stores,
+    ledgers,
+    open_requests,
+    served_requests,
+)
 from muster_gateway.policies import policy_documents
 from scheduler.common.apiserver import client
 from tests import patience
@@ -23,6 +31,7 @@ from tests.released import stored
 from tests.testbed import embedded
 
 NOW = 1_800_000_000.0
+SLOT = open_requests.slot(NOW)
 VIEW = {"pools": {"ml/chat": {"endpoints": [{"uid": uid, "gpu_milli": 1000} for uid in "ab"]}}}
 
 
@@ -205,14 +214,55 @@ async def test_what_each_released_replica_had_counted_is_added_once(release, tmp
 async def test_requests_that_are_never_reported_are_a_warning_and_those_that_another_replica_hears_are_not(tmp_path):
     site = Replicas(tmp_path)
     asked, hearing = site.start("asked"), site.start("hearing")
-    asked.allowed(["ml/chat", "ml/silent"])
-    hearing.used([(*use(0, 1), ["hint", "tokens"])])
+    asked.allowed([("ml/chat", SLOT, 1), ("ml/silent", SLOT, 1)])
+    hearing.used([(*use(0, 1), ["hint", "tokens"], SLOT)])
     with structlog.testing.capture_logs() as logs:
         for replica, after in ((asked, 0), (hearing, 2), (asked, 130), (asked, 140)):
             await replica.exchange(NOW + after, spec())
-    assert [(entry["pool"], "never reported" in entry["event"]) for entry in logs] == [("ml/silent", True)]
+    assert [(entry["pool"], "never reported" in entry["event"]) for entry in logs] == [("ml/silent", True)] * 2
     assert site.total("unreported_seconds", pool="ml/silent") == 142
     assert (site.total("incomplete_requests_total", missing="hint"), site.total("incomplete_requests_total")) == (1, 1)
+
+
+def report(tokens: int, decision: str = "", is_running: bool = False, slot: int = SLOT) -> tuple:
+    return *use(0, 1, tokens), [], slot, decision, is_running
+
+
+@pytest.mark.parametrize("failure", ["", "before", "after", "conflict"])
+async def test_lost_requests_are_counted_once_among_others_that_are_reported(tmp_path, failure) -> None:
+    site, policy = Replicas(tmp_path), spec(budget={"tokens": 1000, "over": "refuse"})
+    asked, hearing = site.start("asked"), site.start("hearing")
+    asked.allowed([("ml/chat", SLOT, 37)])
+    hearing.used([*[report(0)] * 29, report(600, "lost", True)], NOW)
+    for tick in range(12):
+        now, site.store.failure = NOW + 10 * tick, failure
+        asked.allowed([("ml/chat", SLOT + tick + 1, 5)])  # some are always on their way
+        hearing.used([*[report(0, slot=SLOT + tick)] * (5 if tick else 0), report(400, "long", True)], now)
+        for replica in (asked, hearing, asked):
+            await replica.exchange(now, policy)
+        assert site.views["asked"]["research"]["used_tokens"] == 1000 and site.views["asked"]["research"]["refuse"]
+    assert (site.total("lost_requests_total"), site.total("tokens_total", source="estimate")) == (7, 600)
+
+
+@pytest.mark.parametrize(
+    "writes", [("running", "ended"), ("ended", "running"), (*["ended"] * 4, "running"), (*["running"] * 16, "ended")]
+)
+async def test_the_final_count_replaces_that_of_a_running_request_whichever_replica_writes_first(tmp_path, writes):
+    site, policy = Replicas(tmp_path), spec(budget={"tokens": 1000})
+    replicas = {name: site.start(name) for name in ("running", "ended")}
+    replicas["running"].used([report(600, "a", True)], NOW)
+    replicas["ended"].used([report(500, "a")], NOW)
+    for tick, name in enumerate((*writes, *["ended"] * 16)):
+        await replicas[name].exchange(NOW + 5 * tick, policy)
+    assert site.views["ended"]["research"]["used_tokens"] == 500
+
+
+def test_more_running_requests_than_the_ledger_holds_are_not_lost(monkeypatch) -> None:
+    monkeypatch.setattr(open_requests, "MOST", 2)
+    requests = open_requests.OpenRequests({("ml/chat", SLOT): 3})
+    running = dict.fromkeys("abc", open_requests.Running("ml/chat", SLOT, "research", 1, 1, NOW + 50))
+    requests.add(open_requests.Changes(running=running), NOW + 50)
+    assert (len(requests.running), requests.expire(NOW + 80).counts, requests.balances) == (2, {}, {})
 
 
 async def test_of_two_replicas_that_read_the_same_ledger_only_the_first_writes(tmp_path) -> None:

@@ -172,6 +172,12 @@ def forget_served(config):
             "approval",
         ),
         (lambda config: filters(config)["strip"]["mutations"]["request_mutations"].pop(-2), "compressed"),
+        (lambda config: manager(config)["access_log"][0].update(filter={"runtime_filter": {}}), "sampled"),
+        (lambda config: manager(config)["access_log"][0].update(filter={"status_code_filter": {}}), "filtered"),
+        (
+            lambda config: filters(config)["tokens"]["default_source_code"].update(inline_string="muster.usage"),
+            "script",
+        ),
         (forget_served, "x-gateway-destination-endpoint-served"),
     ],
 )
