@@ -4,6 +4,7 @@ from collections.abc import Set
 from dataclasses import replace
 
 from scheduler.gang import capacity_search, decision_machine, protections
+from scheduler.gang.queries import placing
 from scheduler.model import gangs
 from scheduler.placement import engine
 from scheduler.snapshot import node_masks, snapshots
@@ -33,7 +34,7 @@ def names(machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool 
 
 
 def if_unprotected(machine: decision_machine.MachineView, gang: gangs.Gang) -> set[str]:
-    """Return the gangs that `gang` could preempt if nothing protected them, or none if they would free too little quota."""
+    """Return the gangs that `gang` could preempt if nothing protected them, or none if it would still not start."""
     held = machine.held.copy()
     for each in (each for each in machine.held if not each.may_leave):
         held.retime(
@@ -41,9 +42,22 @@ def if_unprotected(machine: decision_machine.MachineView, gang: gangs.Gang) -> s
         )
     running = gang.name in held
     holders = replace(machine.holders(machine.now, None if running else gang), held=held)
-    sets = capacity_search.victim_sets(gang, holders, widely=True)
-    victims = {each.gang.name: each for _, some in sets for each in some}
-    return set(victims) if running or holders.ledger_without(victims.values()).allows(gang) else set()
+
+    def sufficing(widely: bool) -> set[str]:
+        victims = {
+            each.gang.name: each for _, some in capacity_search.victim_sets(gang, holders, widely) for each in some
+        }
+        if not victims or not (running or holders.ledger_without(victims.values()).allows(gang)):
+            return set()
+        gone = (each for each in held if each.ending or each.gang.name in victims or each.gang.name == gang.name)
+        free = machine.capacity.open_to(gang, [grant for each in gone for grant in each.placement.grants])
+        return set(victims) if engine.fits(free, gang, machine.scoring, machine.tiers) else set()
+
+    if (found := sufficing(widely=False)) or running or not (machine.ledger.quotas and sufficing(widely=True)):
+        return found
+    # The borrowing tenants may lose only some of their gangs. Only a search shows whether those suffice.
+    offer = capacity_search.find_offer(placing.search_for(machine, gang), gang, holders, "preempt")
+    return {each.gang.name for each in offer.gone} if offer else set()
 
 
 def snapshot_without(

@@ -165,7 +165,7 @@ def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     others = (each for each in lower if not each.ending and each.gang.name != gang.name)
     others = (each for each in others if not machine.ledger.quotas or each.gang.tenant == gang.tenant)
     staying = _in_its_way(wait, gang, (each for each in others if never or delayed or not each.gang.preemptible))
-    if staying and _starts_without(machine, gang, preemptible_gangs.if_unprotected(machine, gang)):
+    if staying and preemptible_gangs.if_unprotected(machine, gang):
         until = evicts_from if delayed and any(each.preemptible for each in staying) else None
         names, partly = tuple(sorted(each.name for each in staying)), any(each.protected_pods for each in staying)
         yield Cause.of("LowerPriorityStays", names=names, never=never, by_pods=by_pods, until=until, partly=partly)
@@ -179,7 +179,7 @@ def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     exempt = _in_its_way(wait, gang, (each for each in machine.held if not (each.may_leave or each.ending)))
     names = preemptible_gangs.if_unprotected(machine, gang) if exempt else set()
     staying = [machine.held[name] for name in sorted(names.intersection(each.name for each in exempt))]
-    if not (staying and _starts_without(machine, gang, names)):
+    if not staying:
         return
     overridden = protections.overridden(machine.held, machine.ledger, gang)
     by_users = [each.gang for each in staying if each.user_protected and each.gang.name not in overridden]
@@ -201,12 +201,6 @@ def _in_its_way(wait: waits.Wait, gang: gangs.Gang, others: Iterable[holdings.Ho
     if wait.refusal.reason is Reason.QUOTA:
         return [each.gang for each in others]
     return _on_its_nodes(wait.machine, gang, others, up=True)
-
-
-def _starts_without(machine: decision_machine.MachineView, gang: gangs.Gang, victims: Set[str]) -> bool:
-    """Return whether there are `victims`, and the gang would fit without them and the terminating gangs."""
-    ending = (each.gang.name for each in machine.held if each.ending)
-    return bool(victims) and _fits_without(machine, gang, {*victims, *ending})
 
 
 def _lacks_capacity_or_quota(wait: waits.Wait, gang: gangs.Gang) -> bool:

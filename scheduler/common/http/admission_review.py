@@ -166,10 +166,12 @@ def whole(asked: ReviewRequest) -> dict[str, Any]:
 def allowed(uid: str, patch: Sequence[Mapping[str, Any]] = (), warnings: Sequence[str] = ()) -> bytes:
     """Encode a response that admits the object, with an optional JSON patch and warnings."""
     wrapped = (
-        textwrap.wrap(each, WARNING_LENGTH, max_lines=MAX_LINES, break_on_hyphens=False)
+        textwrap.wrap(each, WARNING_LENGTH, break_on_hyphens=False, break_long_words=False)
         for each in warnings[:MAX_WARNINGS]
     )
-    answer = Answer(uid, True, warnings=[line for lines in wrapped for line in lines] or None)
+    answer = Answer(
+        uid, True, warnings=[line[:WARNING_LENGTH] for lines in wrapped for line in lines[:MAX_LINES]] or None
+    )
     if patch:
         answer.patch_type = "JSONPatch"
         answer.patch = base64.b64encode(extender_messages.encode(patch)).decode()

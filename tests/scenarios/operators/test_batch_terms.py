@@ -133,9 +133,6 @@ def test_the_owner_of_a_quota_learns_which_borrower_stays(
         await asyncio.sleep(30)
         phase, _, text = invariants.records(cluster)["job-owner"]
         assert phase == "Waiting"
-        assert (
-            "borrow quota are not preempted (they have a higher priority, or are not preemptible): default/job-second"
-            in text
-        ) == named
+        assert ("not preempted during their minimum runtime: default/job-" in text) == named
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute", min_runtime="1h")

@@ -144,7 +144,7 @@ def test_they_leave_for_the_pod_that_a_running_gang_lacks(
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6", preempt="execute")
 
 
-@pytest.mark.parametrize(("tenant", "size", "stay"), [("b", 1, "acd"), ("b", 3, "abcd"), ("a", 1, "acd")])
+@pytest.mark.parametrize(("tenant", "size", "stay"), [("b", 1, "acd"), ("b", 3, ""), ("a", 1, "acd")])
 def test_they_give_back_quota(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tenant: str, size: int, stay: str
 ) -> None:
@@ -157,6 +157,6 @@ def test_they_give_back_quota(
         await start(cluster, "cd", 2, tenant="a")
         cluster.submit(mock_clusters.Gang("urgent", "job", size, 8, 100 if tenant == "a" else 0, tenant))
         await asyncio.sleep(60)
-        assert started(cluster) == stay and running(cluster, "urgent") == 4 - len(stay)
+        assert started(cluster) == stay and running(cluster, "urgent") == size
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
