@@ -47,6 +47,7 @@ def test_the_policy_reads_as_it_did_and_passes_its_examples(release: Path) -> No
 async def test_an_approval_allows_the_action_that_it_was_given_for(release: Path, tmp_path: Path) -> None:
     item = stored.load("gateway/read.json", release)["approval"]
     ticket, answer = item["metadata"]["name"], {"approved": True, "by": "ada", "until": NOW + 605, "uses": 2}
+    item["spec"]["wants"] = "call tool pay at POST tools/mcp"  # the summary now has the method too
     assert list(stored.differences(approval_files.read(release / "gateway/run"), {ticket: item})) == []
     assert approval_objects.answer(item) == answer
     published = state_files.read(release / "gateway/run", "approvals")
