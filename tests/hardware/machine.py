@@ -119,6 +119,20 @@ def _links(row: state.Gpu, gpu: devices.Gpu, machine: nodes.NodeTopology) -> Non
         place.mbps = round(mine[0].gbps * 1000)
 
 
+def partition(path: Path, gpu: devices.Gpu, profiles: Sequence[str]) -> None:
+    """Enable MIG on a GPU and create instances side by side, each with one compute instance, as MIG Manager does."""
+    with state.changed(path) as nvml:
+        row, start = nvml.gpu[gpu.index], 0
+        row.mig_current = row.mig_pending = 1
+        for number, name in enumerate(profiles):
+            profile = gpu.model.profile(name)
+            assert profile is not None and start in profile.starts, f"{name} can't start at slice {start}"
+            uuid = f"MIG-{gpu.index + 1:08x}-{number:04x}-5000-8000-{profile.profile_id:06x}{start:06x}".encode()
+            shape = (1, 2, 3, 4, 7).index(profile.compute)
+            row.instance[number] = state.Instance(1, profile.profile_id, start, profile.memory_slices, 0, shape, uuid)
+            start += profile.memory_slices
+
+
 def event(path: Path, gpu: int, kind: int, data: int, gpu_instance: int = WHOLE) -> None:
     """Let a GPU report an event."""
     with state.changed(path) as nvml:

@@ -18,6 +18,7 @@ from tests.driver.on_nodes import live
 from tests.live import audit, sites, teams, work
 from tests.testbed import clusters, fixtures, versions
 from tests.testbed.fleet import presets
+from tests.testbed.parts import nvidia_plugin
 
 ONE = os.environ.get("MUSTER_KUBERNETES", "")
 VERSIONS = [versions.kubernetes(ONE).version] if ONE else [versions.NEWEST, versions.FLOOR]
@@ -96,6 +97,34 @@ async def real_team(real_site: RealSite) -> AsyncIterator[teams.Team]:
     site, _ = real_site
     async with await client.Client.connect(site.home.kubeconfig) as api, teams.Team.open(site, api) as opened:
         yield opened
+
+
+NvidiaSite = tuple[sites.Site, dict[str, nvidia_plugin.NvidiaPlugin]]
+
+
+@pytest.fixture(scope="session")
+def nvidia_site(kubernetes_version: str) -> Iterator[NvidiaSite]:
+    """Muster, and two real HGX H100 nodes under NVIDIA's device plugin. The last GPU of ``real-1`` has MIG devices."""
+    partitions = {"real-0": {}, "real-1": {7: ("3g.40gb", "1g.10gb", "1g.10gb", "1g.10gb")}}
+    for home in fixtures.started(kubernetes_version, real_nodes=2):
+        plugins = {}
+        for name in home.nodes:
+            plugins[name] = nvidia_plugin.NvidiaPlugin(home, catalog.build("hgx-h100", name), partitions[name])
+            plugins[name].label()
+            plugins[name].start()
+        site = sites.of(home, presets.Fleet("none", ()))
+        site.start(())
+        yield site, plugins
+        print(audit.replayed(site.audit))
+
+
+@pytest.fixture
+async def nvidia_team(nvidia_site: NvidiaSite) -> AsyncIterator[teams.Team]:
+    site, _ = nvidia_site
+    async with await client.Client.connect(site.home.kubeconfig) as api, teams.Team.open(site, api) as opened:
+        yield opened
+        # After a forced deletion, the kubelet could reject the next test's pods for a lack of devices.
+        opened.kubectl("delete", "jobs,pods", "--all")
 
 
 @pytest.hookimpl(wrapper=True)

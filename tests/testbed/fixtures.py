@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 REQUIRED = bool(os.environ.get("MUSTER_TESTBED_REQUIRED"))  # .ci/run sets it: a part that is missing is a failure there
 CLUSTERS = ("control_plane", "controlled", "floor_nodes", "real_session", "cluster_session")
 """The fixtures that start a cluster."""
-SITES = ("live_site", "real_site", "set_up_cluster")
+SITES = ("live_site", "real_site", "nvidia_site", "set_up_cluster")
 """Those of ``tests/live``, which start one with Muster."""
 AUDITED = "system:serviceaccount:muster-system:muster-dra-driver"  # whose requests the server of real nodes writes down
 LOG_LINES, LOG_WIDTH = 12, 400
