@@ -57,6 +57,8 @@ def deadline(
 
     `expected_s` comes from `RunTimes.own_s`, and is 0 or None if the gang has no estimate of its own.
     """
+    if gang.keeps_order:
+        return submitted
     bounds = bounds_of(config)
     # An inference replica has no run time to declare, and must not fall behind all jobs because of that.
     if expected_s or gang.serves:

@@ -107,6 +107,12 @@ async def _leader(installation: Installation, now: datetime.datetime) -> Finding
         await asyncio.sleep(min(1.0, installation.succession_s))
 
 
+async def has_leader(api: client.Client, namespace: str) -> bool:
+    """Return whether a replica of the scheduler in a namespace renews the Lease."""
+    installation = Installation(api, namespace, "muster-scheduler", "muster-scheduler")
+    return (await _lease(installation, datetime.datetime.now(datetime.UTC))).verdict == "ok"
+
+
 async def _lease(installation: Installation, now: datetime.datetime) -> Finding:
     path = paths.of("coordination.k8s.io/v1", "leases", installation.namespace, installation.lease)
     remedy = f"kubectl -n {installation.namespace} logs deployment/{installation.service}"

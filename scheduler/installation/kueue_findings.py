@@ -1,15 +1,16 @@
-"""Whether Kueue's queues for an extended resource go on working once Muster's webhook turns that resource into claims."""
+"""Whether Kueue's queues work with Muster's admission check, and once its webhook turns extended resources into claims."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 import yaml
 
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.installation import device_protection, findings
+from scheduler.installation import connections, device_protection, findings, kueue_bypass
 from scheduler.installation.findings import Finding
-from scheduler.model import plugin_resources
+from scheduler.model import names, plugin_resources
+from scheduler.objects.kueue import RETRY
 
 GROUP = "kueue.x-k8s.io"
 GATE = "TopologyAwareScheduling"
@@ -26,7 +27,7 @@ class Configuration:
 
 
 async def examine(api: client.Client, namespace: str) -> list[Finding]:
-    """Return a finding for each accelerator that has quota in Kueue. `namespace` is Muster's, installed or not."""
+    """Return findings about the check, and each accelerator that has quota. `namespace` is Muster's, installed or not."""
     try:
         served = (await device_protection.api_groups(api)).get(GROUP, ())
         version = next((f"{GROUP}/{each}" for each in ("v1beta2", "v1beta1") if each in served), "")
@@ -42,7 +43,38 @@ async def examine(api: client.Client, namespace: str) -> list[Finding]:
         return [Finding("kueue", "warn", f"its queues were not checked: {error}", remedy)]
     pairs = (pair.partition("=") for pod in schedulers for pair in _option(pod, "--extended-resources"))
     claimed = {resource: device_class for resource, _, device_class in pairs}
-    return list(_findings(queues, flavors, claimed, await _configuration(api)))
+    found = list(_findings(queues, flavors, claimed, await _configuration(api)))
+    try:
+        return found + [finding async for finding in _of_check(api, namespace, queues)]
+    except errors.FAILED as error:
+        remedy = "ask for the permission to list admissionchecks, and to get Muster's Lease"
+        return [*found, Finding("kueue", "warn", f"its admission checks were not examined: {error}", remedy)]
+
+
+async def _of_check(api: client.Client, namespace: str, queues: Sequence[JsonObject]) -> AsyncIterator[Finding]:
+    """Yield what Muster's admission check means for the queues that have it."""
+    if bypassed := [queue["metadata"]["name"] for queue in queues if kueue_bypass.bypassed(queue)]:
+        observation = f"Muster's admission check is bypassed in {findings.some(bypassed)}"
+        yield Finding("kueue", "warn", observation, "once Muster has a leader: kubectl muster bypass --undo")
+    uses = [(queue["metadata"]["name"], entry["name"]) for queue in queues for entry in kueue_bypass.checks_of(queue)]
+    ours = await kueue_bypass.own_checks(api) if uses else {}
+    if checked := {queue for queue, check in uses if check in ours}:
+        named, remedy = findings.some(checked), "kubectl muster bypass lets them run without Muster"
+        if await connections.has_leader(api, namespace):
+            yield Finding(
+                "kueue", "ok", f"queues that admit only while Muster runs: {named}", f"in an outage, {remedy}"
+            )
+        else:
+            yield Finding("kueue", "fail", f"queues that are blocked, because Muster has no leader: {named}", remedy)
+    for name, check in ours.items():
+        if check.without_capacity == RETRY and (own := [queue for queue, used in uses if used == name]):
+            observation = (
+                f"in {findings.some(own)}, a Workload that does not fit gets Retry: no autoscaler adds nodes for it without "
+                "a ProvisioningRequest, and smaller ones can overtake it indefinitely, even with StrictFIFO"
+            )
+            yield Finding(
+                "kueue", "warn", observation, f"kubectl annotate admissioncheck {name} {names.WITHOUT_CAPACITY}-"
+            )
 
 
 def _findings(

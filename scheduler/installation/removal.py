@@ -16,16 +16,14 @@ from typing import Any
 
 from scheduler.common import admission_names
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.installation import node_owners
-from scheduler.kueue import admission_check
+from scheduler.installation import kueue_bypass, node_owners
 from scheduler.model import claims, names, reasons
-from scheduler.objects import kueue
 from scheduler.writer import pod_patch
 
 CHECK = "muster-placement"
 """The admission check that comes with Muster. Others that name it as their controller are the user's."""
 
-KUEUE = f"{kueue.GROUP}/{kueue.VERSIONS[0]}"
+KUEUE = kueue_bypass.KUEUE
 
 ADMISSION = (
     ("mutatingwebhookconfigurations", admission_names.POOLS),
@@ -152,18 +150,8 @@ async def _unbind(api: client.Client, report: Report) -> None:
 
 async def _free_queues(api: client.Client, report: Report) -> None:
     """Take Muster's checks out of Kueue's queues: a queue with an unknown check admits nothing."""
-    checks = await _listed(api, paths.of(KUEUE, "admissionchecks"))
-    ours = {
-        item["metadata"]["name"] for item in checks if item["spec"].get("controllerName") == admission_check.CONTROLLER
-    }
-    for queue in await _listed(api, paths.of(KUEUE, "clusterqueues")) if ours else ():
-        wanted = (queue["spec"].get("admissionChecksStrategy") or {}).get("admissionChecks") or []
-        others = [check for check in wanted if check["name"] not in ours]
-        if len(others) < len(wanted):
-            name = queue["metadata"]["name"]
-            change = {"spec": {"admissionChecksStrategy": {"admissionChecks": others} if others else None}}
-            await api.patch(paths.of(KUEUE, "clusterqueues", name=name), change)
-            report(f"removed the admission check from clusterqueue/{name}")
+    if ours := await kueue_bypass.own_checks(api):
+        await kueue_bypass.remove_checks(api, ours, report, remember=False)
     if CHECK in ours:
         await _delete(api, paths.of(KUEUE, "admissionchecks", name=CHECK), report)
 

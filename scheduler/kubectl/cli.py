@@ -492,6 +492,39 @@ def doctor(bundle: Path | None, **values: Any) -> None:
 
 
 @group.command()
+@click.option("--undo", is_flag=True, help="Put the admission check back into the queues from which it was removed.")
+@common
+def bypass(undo: bool, **values: Any) -> None:
+    """Let Kueue's queues run without Muster.
+
+    Removes Muster's admission check from all ClusterQueues. If the scheduler has no leader, also ungates Kueue's waiting
+    pods that use a device plugin, so that kube-scheduler places them one by one. Needs only the API server.
+    """
+    from scheduler.installation import connections, kueue_bypass  # the other commands start sooner without them
+
+    call = Call(values)
+
+    async def change(api: client.Client) -> scheduler_client.Answer:
+        changes: list[str] = []
+        if undo:
+            await kueue_bypass.restore_checks(api, changes.append)
+            return {"changes": changes}
+        await kueue_bypass.remove_checks(api, await kueue_bypass.own_checks(api), changes.append, remember=True)
+        if not await connections.has_leader(api, call.home):
+            await kueue_bypass.ungate(api, changes.append)
+        return {"changes": changes}
+
+    def show(paper: tables.Paper) -> None:
+        for line in answer["changes"] or ["Nothing had to be changed."]:
+            paper.line(line)
+        if answer["changes"] and not undo:
+            paper.line("When Muster is back, run: kubectl muster bypass --undo")
+
+    answer = call.ask_api_server(change)
+    call.write(answer, show)
+
+
+@group.command()
 @click.option(
     "--from",
     "folder",

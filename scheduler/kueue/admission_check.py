@@ -4,6 +4,9 @@ When a Workload has quota and Muster's check is Pending, the planner is requeste
 `Start`, `Wait` and `Reject` set the check to Ready, Retry and Rejected. Reserved devices are held until the pods exist,
 and are freed if the Workload loses its quota, finishes or times out.
 
+A gang that only lacks capacity is Ready too, unless the administrator prefers Retry (`admits_waiting`). Autoscalers
+see only pods, and Kueue queues a Workload anew after a Retry, so that it may never get its quota again.
+
 Retry makes Kueue evict the Workload and reset all its checks, which would discard the nodes that a ProvisioningRequest
 is creating. So while another check is Pending, Muster's stays Pending too, and planning is retried when that check
 completes. It also stays Pending for a running job that is scaling up, whose pods Kueue would stop, and when terminating
@@ -28,6 +31,7 @@ from typing import Any
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.kueue import quota_releases
 from scheduler.messages import reservation_answer
+from scheduler.model import names
 from scheduler.objects import kueue
 
 CONTROLLER = "muster.dev/placement"
@@ -289,6 +293,14 @@ class CheckedWorkloads:
         case.answer, case.reworded = replace(case.answer, message=message), True
         return self._report(case, now)
 
+    def admits_waiting(self, uid: str) -> bool:
+        """Return whether a Workload's check may be Ready now although its gang has to wait for capacity."""
+        workload = self.workloads.get(uid)
+        if workload is None or self._undecided(workload):
+            return False
+        own = (self.checks[check.name] for check in workload.checks if check.name in self.checks)
+        return all(check.without_capacity != kueue.RETRY for check in own)
+
     def pods_came(self, uid: str) -> list[Effect]:
         """Record that all of a Workload's pods exist, so that its reservation no longer times out."""
         if uid in self._cases:
@@ -455,6 +467,8 @@ def _entry(check: kueue.Check, check_state: Mapping[str, Any]) -> dict[str, Any]
 def _activation(check: kueue.AdmissionCheck) -> Iterator[Activate]:
     """Yield a write of the AdmissionCheck's Active condition if it is outdated. A check with parameters is inactive."""
     active, reason, message = True, ACTIVE, "Muster plans the gangs of Workloads with this check"
+    if check.without_capacity not in (kueue.ADMIT, kueue.RETRY):
+        message += f"; the annotation {names.WITHOUT_CAPACITY} is ignored: set it to {kueue.ADMIT} or {kueue.RETRY}"
     if check.parameters:
         active, reason = False, UNKNOWN_PARAMETERS
         message = f"spec.parameters names {check.parameters}, but this check takes none: remove spec.parameters"

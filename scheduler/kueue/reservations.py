@@ -94,6 +94,17 @@ class Reservations:
         """
         self._look(workload, asyncio.get_running_loop().time() + NOT_YET_S)
 
+    def may_wait(self, uid: str, needs_nodes: bool) -> bool:
+        """Return whether to admit a Workload that does not fit. `needs_nodes`: it would not on empty nodes either.
+
+        In a flavor with a topology, Kueue itself admits only what the existing nodes can hold.
+        """
+        if not self.check.workloads.admits_waiting(uid):
+            return False
+        podsets, flavors = self.check.workloads.workloads[uid].podsets, self.cache.store[kueue.FLAVORS]
+        assigned = (flavors.get(("", name)) for podset in podsets for name in podset.flavors)
+        return not (needs_nodes and any(flavor and flavor.topology for flavor in assigned))
+
     def _look(self, workload: kueue.Workload, until: float) -> None:
         """Convert a Workload to a gang and request its reservation, or answer the check directly if that is not possible.
 
@@ -109,13 +120,18 @@ class Reservations:
             self.check.answer(workload.uid, reservation_answer.Start("", "", "its pods run"))
             self.loop.runs_for(workload_gang.key(workload, self.loop.view), workload.uid)
             return
+        if workload_gang.has_started(workload, self.loop.view):
+            self.check.answer(
+                workload.uid, reservation_answer.Start("", "", reservation_answer.UNCHECKED, provisional=True)
+            )
+            return
         try:
             gang = workload_gang.of(workload, self.loop.view, self.loop.compiled)
         except outlines.NotYet as missing:
             self._wait(workload, until, reservation_answer.Wait(f"waiting for {missing}", NOT_YET_S))
             return
         except needs.RequestError as problem:
-            self._wait(workload, until if problem.passing else 0.0, reservation_answer.Wait(str(problem)))
+            self._wait(workload, until if problem.passing else 0.0, self._without_devices(workload, problem))
             return
         except workload_gang.NoGang as note:
             self._cancel_prebuilt(workload)
@@ -134,6 +150,15 @@ class Reservations:
             return
         self._asked[workload.uid] = gang.gang
         self.loop.reserve(gang, workload.uid)
+
+    def _without_devices(self, workload: kueue.Workload, problem: needs.RequestError) -> reservation_answer.Answer:
+        """Return the answer for a Workload whose device requests can't be planned. A pool at zero publishes no devices."""
+        assert self.loop is not None
+        if not (problem.passing and self.may_wait(workload.uid, needs_nodes=True)):
+            return reservation_answer.Wait(str(problem))
+        name, podsets = workload_gang.annotated(workload, self.loop.view)
+        message = reservation_answer.QUEUED.format(why=problem)
+        return reservation_answer.Start("", "", message, shared_name=name, podsets=podsets)
 
     def _awaits_labels(self, gang: gangs.Gang, workload: kueue.Workload) -> bool:
         """Start tracking the node labels that a gang uses, and return whether its topology spread must wait for them.
@@ -155,7 +180,7 @@ class Reservations:
         ):
             self.loop.cancel(workload.uid)
 
-    def _wait(self, workload: kueue.Workload, until: float, answer: reservation_answer.Wait) -> None:
+    def _wait(self, workload: kueue.Workload, until: float, answer: reservation_answer.Answer) -> None:
         """Schedule another planning attempt shortly, or give `answer` to the check once the deadline `until` has passed."""
         running = asyncio.get_running_loop()
         if running.time() < until:

@@ -91,6 +91,17 @@ def runs(asked: kueue.Workload, view: gang_views.GangView) -> bool:
     return any(pod.node and names.PLANNED_RANK in pod.annotations and not (pod.gone or pod.deleting) for pod in members)
 
 
+def annotated(asked: kueue.Workload, view: gang_views.GangView) -> tuple[str, frozenset[str]]:
+    """Return the gang name that the check has to annotate, and the pod sets that get it, without resolving their claims."""
+    raw = _raw(asked, view)
+    identity = identities.of_workload(raw) if raw is not None else None
+    if raw is None or identity is None or identity.kind != identities.ANNOTATED:
+        return "", frozenset()
+    asked = _completed(asked, raw, view)
+    podsets = tuple(podset for podset in asked.podsets if podset.count and podset.template.has_devices)
+    return identity.owner, frozenset(podset.name for podset in _of_gang(identity, podsets, asked))
+
+
 def _raw(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | None:
     """Return the unparsed Workload, or None while its watch lags behind.
 
@@ -261,9 +272,27 @@ def _of_pods(
 
 def is_promised(asked: kueue.Workload, cache: caches.ClusterCache) -> bool:
     """Return whether one of Muster's admission checks is Ready on a Workload."""
+    return any(check.state == "Ready" for check in own_checks(asked, cache))
+
+
+def has_started(asked: kueue.Workload, view: gang_views.GangView) -> bool:
+    """Return whether an admitted Workload has no use for a reservation, because its pods started without Muster.
+
+    Kueue adds a check to running jobs too, for example at the end of a bypass.
+    """
+    if not asked.admitted:
+        return False
+    members = view.cache.gangs.members(key(asked, view))
+    if living := [pod for pod in members if pod.has_devices and not (pod.gone or pod.deleting)]:
+        return all(pod.node for pod in living)
+    return not is_promised(asked, view.cache)
+
+
+def own_checks(asked: kueue.Workload, cache: caches.ClusterCache) -> list[kueue.Check]:
+    """Return a Workload's entries for Muster's admission checks."""
     checks = cache.store[kueue.CHECKS]
     ours = {name for (_, name), check in checks.items() if check.controller == admission_check.CONTROLLER}
-    return any(check.state == "Ready" and check.name in ours for check in asked.checks)
+    return [check for check in asked.checks if check.name in ours]
 
 
 def _check_queue(asked: kueue.Workload, view: gang_views.GangView) -> None:

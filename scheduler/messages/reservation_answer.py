@@ -24,8 +24,11 @@ MESSAGE_LENGTH = 1024
 EXPIRED = "the pods were not created in time; the reserved devices were freed"
 
 EVICTED = "Muster has evicted the gang; its GangPlacement says what it waits for"
-NOTHING_KEPT = "no devices are reserved for it any more; its pods wait for capacity as they would without Kueue"
+NOTHING_KEPT = "no devices are reserved for it; its pods wait for capacity as they would without Kueue"
 """The message of a check whose reservation has ended, but which stays Ready because the job is admitted."""
+
+QUEUED = "the gang does not fit yet, so it keeps its quota, and its pods wait for capacity or new nodes: {why}"
+UNCHECKED = "the job has started without this check, so no devices are reserved for it"
 
 KEEPS_QUOTA = (
     "; it holds its Kueue quota between retries, which blocks Workloads that would fit: deactivate it (spec.active: "
@@ -35,7 +38,7 @@ KEEPS_QUOTA = (
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """The admission check result Ready: devices are reserved for the gang.
+    """The admission check result Ready: devices are reserved for the gang, or its pods may wait for them.
 
     Attributes
     ----------

@@ -304,6 +304,8 @@ class Gang:
         Its own hard and soft time limits, or 0 for none. See `time_limits.TimeLimits`.
     policy : str
         The ScoringPolicy that its workload selects, or "" for the tenant's or the cluster's.
+    keeps_order : bool
+        Whether Kueue has already decided its turn, so that its starvation deadline is its submission.
 
     Raises
     ------
@@ -344,6 +346,7 @@ class Gang:
     time_limit_s: float = 0.0
     soft_limit_s: float = 0.0
     policy: str = ""
+    keeps_order: bool = field(default=False, compare=False)
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

@@ -346,6 +346,26 @@ Set by: Muster
 Values: the level and the name of the domain
 """
 
+WITHOUT_CAPACITY = "muster.dev/without-capacity"
+"""What Muster's admission check does with a Workload that has quota, but does not fit on the nodes. With `admit`, its
+pods wait in Muster's queue, where autoscalers see them. With `retry`, it stays suspended and loses its quota and its
+position in Kueue's queue.
+
+Kind: annotation
+Object: AdmissionCheck
+Set by: administrator
+Values: `admit` (default) or `retry`
+"""
+
+BYPASSED_CHECKS = "muster.dev/bypassed-checks"
+"""The admission checks that `kubectl muster bypass` has removed from a ClusterQueue. `--undo` restores them.
+
+Kind: annotation
+Object: ClusterQueue
+Set by: Muster
+Values: a JSON list of entries of `spec.admissionChecksStrategy.admissionChecks`
+"""
+
 LATE_POD = "muster.dev/late-pod"
 """Marks a gang admitted by Kueue that has one pod beyond `muster.dev/gang-size`, which may be created late or never.
 

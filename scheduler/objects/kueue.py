@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import node_constraints
+from scheduler.model import names, node_constraints
 from scheduler.objects import node_selection, pods
 
 GROUP = "kueue.x-k8s.io"
@@ -21,6 +21,9 @@ WORKLOADS, CHECKS, FLAVORS, TOPOLOGIES = "workloads", "admissionchecks", "resour
 
 FIELD_MANAGER = "muster-admission-check"
 """The field manager with which Muster applies its part of a Kueue status."""
+
+ADMIT, RETRY = "admit", "retry"
+"""The values of the annotation `names.WITHOUT_CAPACITY`."""
 
 MAX_DOMAINS = 100_000
 """The maximum number of domains in a topology assignment. Kueue applies this limit per slice, and Muster in total."""
@@ -234,6 +237,7 @@ class AdmissionCheck:
     parameters: str = ""
     active: bool | None = None
     message: str = ""
+    without_capacity: str = ADMIT
 
 
 @dataclass(frozen=True, slots=True)
@@ -309,6 +313,7 @@ def read_check(item: JsonObject) -> AdmissionCheck:
         parameters=f"{parameters['kind']} {parameters['name']}" if parameters else "",
         active=conditions[0]["status"] == "True" if conditions else None,
         message=conditions[0].get("message") or "" if conditions else "",
+        without_capacity=(metadata.get("annotations") or {}).get(names.WITHOUT_CAPACITY, ADMIT),
     )
 
 

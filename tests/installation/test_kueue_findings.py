@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.installation import kueue_findings
+from scheduler.installation import kueue_bypass, kueue_findings
 from tests.support import fake_kueue, live
 
 RECIPE = (Path(__file__).parents[2] / "deploy/kueue/configuration.yaml").read_text()
@@ -48,3 +48,26 @@ async def test_queues_for_gpus_are_compared_with_the_configuration(
     [finding] = await kueue_findings.examine(home.api, "default")
     assert finding.verdict == verdict and said in finding.observation
     assert ("deploy/kueue/configuration.yaml" in finding.remedy) is (configuration != RECIPE)
+
+
+async def test_a_blocked_queue_is_named_and_a_bypass_can_be_undone(home: live.Cluster) -> None:
+    definitions = paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions")
+    await home.api.create(definitions, fake_kueue.definition("clusterqueues", "ClusterQueue"))
+    required = [{"name": fake_kueue.CHECK, "onFlavors": ["plain"]}, {"name": "budget"}]
+    spec = {"admissionChecksStrategy": {"admissionChecks": required}}
+    await fake_kueue.create(home, "clusterqueues", "ClusterQueue", "main", spec)
+    path = paths.of(fake_kueue.VERSION, "clusterqueues", "", "main")
+    blocked, retrying = await kueue_findings.examine(home.api, "default")
+    assert blocked.verdict == "fail" and "main" in blocked.observation and "muster bypass" in blocked.remedy
+    assert retrying.verdict == "warn" and "StrictFIFO" in retrying.observation
+
+    changes: list[str] = []
+    for _ in range(2):
+        await kueue_bypass.remove_checks(home.api, [fake_kueue.CHECK], changes.append, remember=True)
+    assert len(changes) == 1 and kueue_bypass.checks_of(await home.api.get(path)) == required[1:]
+    [bypassed] = await kueue_findings.examine(home.api, "default")
+    assert "--undo" in bypassed.remedy
+
+    await kueue_bypass.restore_checks(home.api, changes.append)
+    assert (await home.api.get(path))["spec"] == spec
+    assert await kueue_findings.examine(home.api, "default") == [blocked, retrying]

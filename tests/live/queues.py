@@ -12,11 +12,14 @@ import yaml
 
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.kueue import admission_check
+from scheduler.model import names
 from tests.live import sites, teams, work
 from tests.testbed.controllers import kueue, manifests
 
 GPU = "nvidia.com/gpu"
 CHECK = "muster-placement"
+RETRYING = "muster-retrying"
 QUEUE = "main"
 QUEUED = {work.QUEUE_LABEL: QUEUE}
 """The label of a workload."""
@@ -64,6 +67,14 @@ async def create(
         )
     objects.append(kueue.cluster_queue_of(team.name, {"cpu": 1000, "memory": "1Ti", GPU: gpus}, CHECK))
     await manifests.apply(team.api, [*objects, kueue.local_queue(team.name, QUEUE, team.name)])
+
+
+async def retrying_check(team: teams.Team) -> str:
+    """Create a check of Muster that answers Retry for gangs that do not fit, and return its name."""
+    check = kueue.admission_check(RETRYING, admission_check.CONTROLLER)
+    check["metadata"]["annotations"] = {names.WITHOUT_CAPACITY: "retry"}
+    await manifests.apply(team.api, [check])
+    return RETRYING
 
 
 async def used_gpus(team: teams.Team) -> int:

@@ -8,6 +8,7 @@ import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.kueue import admission_check
+from scheduler.model import names
 from scheduler.objects import kueue
 from tests.support import live
 
@@ -46,12 +47,19 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
 
 
 async def install(cluster: live.Cluster) -> None:
-    """Create Kueue's kinds, Muster's check and a flavor."""
+    """Create Kueue's kinds, a flavor, and Muster's check. That is set to retry, so its state shows whether a gang fits."""
     kinds = (("workloads", "Workload", "Namespaced"), ("admissionchecks", "AdmissionCheck"))
     for kind in (*kinds, ("resourceflavors", "ResourceFlavor"), ("topologies", "Topology")):
         await cluster.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), definition(*kind))
     await create(cluster, "admissionchecks", "AdmissionCheck", CHECK, {"controllerName": admission_check.CONTROLLER})
     await create(cluster, "resourceflavors", "ResourceFlavor", "plain", {})
+    await set_without_capacity(cluster.api, kueue.RETRY)
+
+
+async def set_without_capacity(api: client.Client, value: str | None, check: str = CHECK) -> None:
+    """Set what a check does with Workloads that do not fit. None restores the default."""
+    change = {"metadata": {"annotations": {names.WITHOUT_CAPACITY: value}}}
+    await api.patch(paths.of(VERSION, "admissionchecks", "", check), change, client.MERGE)
 
 
 async def create(home: live.Cluster, plural: str, kind: str, name: str, spec: dict[str, Any], space: str = "") -> Any:

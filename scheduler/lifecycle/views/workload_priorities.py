@@ -9,7 +9,8 @@ from scheduler.workloads import observed_gangs, well_known
 
 
 def given(gang: gangs.Gang, workload: kueue.Workload) -> gangs.Gang:
-    """Return a gang with the priority of a Workload; kube-scheduler still sees that of its pods."""
+    """Return a gang with the priority and the turn of a Workload; kube-scheduler still sees the priority of its pods."""
+    gang = replace(gang, keeps_order="QuotaReserved" in workload.true)
     same = workload.priority == gang.priority
     return gang if same else replace(gang, priority=workload.priority, pod_priority=gang.kube_priority)
 

@@ -77,6 +77,8 @@ class Executor:
         Changes the message of an admission check that stays Ready.
     deadline : callable
         Returns the Unix time at which a Workload's reservation expires, or None if it has none.
+    may_wait : callable
+        Returns whether a Workload that does not fit is admitted, given whether it needs new nodes.
     tracked : mapping of gang key to TrackedGang
         The control loop's gangs.
 
@@ -98,6 +100,7 @@ class Executor:
     evictor: evictors.Evictor
     answer: Callable[[str, reservation_answer.Answer], None]
     came: Callable[[str], None] = lambda _: None
+    may_wait: Callable[[str, bool], bool] = field(default=lambda *_: False, kw_only=True)
     observer: observers.Observer = field(default_factory=observers.Observer)
     _: KW_ONLY
     plan_index: plan_indexes.PlanIndex
@@ -228,21 +231,28 @@ class Executor:
 
     def reserved(self, gang: tracked_gangs.TrackedGang, more: int = 0) -> None:
         """Pass Kueue's admission check, because devices are reserved for the gang or it has capacity for `more` pods."""
+        self._pass_check(gang, gang_messages.grows(gang, more, None) if more else gang_messages.promised(gang))
+        if gang.plan is None and (deadline := self.deadline(gang.reserver)) is not None:
+            self.kept_until[gang.key] = math.ceil(deadline)
+
+    def queued(self, gang: tracked_gangs.TrackedGang, why: str) -> None:
+        """Pass Kueue's admission check for a gang that has to wait for capacity."""
+        self._pass_check(gang, reservation_answer.QUEUED.format(why=why))
+
+    def _pass_check(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         placement = gang.placement
-        text = gang_messages.grows(gang, more, None) if more else gang_messages.promised(gang)
-        decision = placement.gang.decision_id if placement else ""
+        asked = placement.gang if placement else gang.workload.gang
+        decision = asked.decision_id if asked else ""
         # Kueue writes the domain into all pods of the Workload, also into those that follow their leader to other nodes.
         followed = placement is not None and any(role.followers for role in placement.gang.roles)
         domain = f"{placement.level} {placement.domain}" if placement and not followed else ""
         identity = gang.workload.identity
         provisional = identity.kind == identities.PREBUILT
         start = reservation_answer.Start(identity.name, decision, text, domain, provisional=provisional)
-        if identity.kind == identities.ANNOTATED and placement is not None:
-            podsets = frozenset(role.name for role in placement.gang.roles)
+        if identity.kind == identities.ANNOTATED and asked is not None:
+            podsets = frozenset(role.name for role in asked.roles)
             start = replace(start, shared_name=identity.owner, podsets=podsets)
         self.answer(gang.reserver, start)
-        if gang.plan is None and (deadline := self.deadline(gang.reserver)) is not None:
-            self.kept_until[gang.key] = math.ceil(deadline)
 
     def drop_deadlines(self, is_reserved: Callable[[str], bool]) -> bool:
         """Remove the Kueue reservations that have ended from `kept_until`, and return whether there were any."""

@@ -8,7 +8,7 @@ from scheduler.gang.diagnosis import diagnoses
 from scheduler.kueue import unannotated_pods
 from scheduler.lifecycle import kueue_reservations, patience, tracked_gangs, transitions
 from scheduler.messages import gang_messages, kueue_messages, refusal_messages, reservation_answer
-from scheduler.model import names
+from scheduler.model import names, reasons
 from scheduler.objects import kueue
 from scheduler.service.loop import capacity_offers, decisions, gang_updates
 from scheduler.workloads import identities, observed_gangs, operators
@@ -97,14 +97,18 @@ class ReservationRequests:
             self.core.registry.look_again(gang)
 
     def answer(self, now: float) -> None:
-        """Send Kueue the refusals for gangs that got no capacity, and drop those gangs. Kueue then revokes their quota.
+        """Answer for the gangs that got no capacity. Those that are refused are dropped, and Kueue revokes their quota.
 
         This runs at the end of an iteration, because a gang that was refused at first may still get capacity.
         """
         answers = self.core.reporter.take_answers()
         for key, answer in answers.items():
             gang = self.core.registry.gangs.get(key)
-            if gang is not None and gang.reserver and key not in self.core.machine.held:
+            if gang is None or not gang.reserver or key in self.core.machine.held:
+                continue
+            if self._may_wait(gang, answer):  # it stays queued, so that nobody overtakes it before its pods exist
+                self.core.executor.queued(gang, answer.message)
+            else:
                 self.core.executor.answer(gang.reserver, self._with_offer(gang, answer, now))
                 if isinstance(answer, reservation_answer.Wait):
                     self.core.declines.add(gang, now + ASKS_AGAIN_S)
@@ -114,6 +118,19 @@ class ReservationRequests:
         self._report_reserved(now)
         if self.core.reporter.answers:  # the freed capacity has caused further refusals
             self.core.cache.pending.wake.set()
+
+    def _may_wait(self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer) -> bool:
+        """Return whether to admit a gang that does not fit, because freed capacity or new nodes would let it start.
+
+        A gang beyond its tenant's quota is refused: it would hold Kueue's quota against other tenants.
+        """
+        machine, asked = self.core.machine, gang.workload.gang
+        if not isinstance(answer, reservation_answer.Wait) or asked is None or not machine.ledger.allows(asked):
+            return False
+        needs_nodes = not machine.knows(gang.key)
+        if needs_nodes and gang.lacks_nodes_since is None:
+            return False
+        return self.core.executor.may_wait(gang.reserver, needs_nodes)
 
     def _with_offer(
         self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer, now: float
@@ -226,7 +243,7 @@ class ReservationRequests:
             self.core.executor.reports.report_growth(gang, more, refusal)
             if refusal is not None:
                 self._growing[gang.key] = reserver
-                self.core.executor.answer(reserver, reservation_answer.Wait(gang.status.growth, soon=refusal.ends_soon))
+                self._answer_growth(gang, reserver, refusal)
                 return
         self._end_growth(gang.key)
         gang.reserved_by(reserver)
@@ -242,6 +259,16 @@ class ReservationRequests:
             self.core.run(transitions.submit(self.core, workload, now, prebuilt.key if prebuilt else ""), now)
         self._refuse_at_once(gang)
 
+    def _answer_growth(self, gang: tracked_gangs.TrackedGang, reserver: str, refusal: reasons.Rejection) -> None:
+        """Answer for a running gang whose further pods do not fit."""
+        executor = self.core.executor
+        if refusal.reason is reasons.Reason.QUOTA or not executor.may_wait(reserver, refusal.permanent):
+            executor.answer(reserver, reservation_answer.Wait(gang.status.growth, soon=refusal.ends_soon))
+            return
+        gang.reserved_by(reserver)
+        executor.queued(gang, refusal_messages.text(refusal))
+        self._end_growth(gang.key)
+
     def _refuse_at_once(self, gang: tracked_gangs.TrackedGang) -> None:
         """Send the refusal immediately if the gang's pods exist before its admission, as those of an elastic job do.
 
@@ -251,9 +278,11 @@ class ReservationRequests:
         let_in = any(set(pod.gates) == {names.GATE} and not (pod.gone or pod.deleting) for pod in members)
         if gang.key not in self.core.reporter.answers or not let_in:
             return
-        workloads = self.core.cache.store[kueue.WORKLOADS].values()
-        if any(each.uid == gang.reserver and not each.admitted for each in workloads):
-            self.core.executor.answer(gang.reserver, self.core.reporter.answers[gang.key])
+        answer, workloads = self.core.reporter.answers[gang.key], self.core.cache.store[kueue.WORKLOADS].values()
+        if self._may_wait(gang, answer):
+            self.core.executor.queued(gang, answer.message)
+        elif any(each.uid == gang.reserver and not each.admitted for each in workloads):
+            self.core.executor.answer(gang.reserver, answer)
 
 
 def _is_other_job(gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:

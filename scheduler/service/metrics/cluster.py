@@ -9,6 +9,8 @@ from prometheus_client import metrics_core, registry
 from prometheus_client.metrics_core import GaugeMetricFamily
 
 from scheduler.explain import unavailable_gpus
+from scheduler.kueue import workload_gang
+from scheduler.objects import kueue
 from scheduler.service.loop import control_loop
 from scheduler.service.metrics import fleet, gauges, tenants, waste
 
@@ -64,6 +66,12 @@ class Cluster(registry.Collector):
         yield from fleet.families(core.snapshot, self._models, core.held, unavailable.failed, elsewhere)
         yield from tenants.families(core, loop.tracked.values(), loop.clock())
         yield from self._waste.families(core)
+        cache = loop.core.cache
+        yield GaugeMetricFamily(
+            "muster_kueue_workloads",
+            "Kueue Workloads that have Muster's admission check, finished ones included.",
+            sum(bool(workload_gang.own_checks(each, cache)) for each in cache.store[kueue.WORKLOADS].values()),
+        )
         yield gauges.gauge(
             "muster_document_accepted",
             "1 if the current version of a configuration file or object is in effect. With 0, the last "

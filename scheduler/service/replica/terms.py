@@ -162,6 +162,7 @@ class Term:
         runs, past_use = await run_time_records.restore(hasty, self.config.namespace) if self.number else ((), ())
         tracked: dict[str, tracked_gangs.TrackedGang] = {}
         check: check_controller.Controller  # it asks the loop, whose executor answers it, so it is created last
+        planner: reservations.Reservations
         executor = executors.Executor(
             self.cache,
             writer,
@@ -173,6 +174,7 @@ class Term:
             plan_index=self.cache.plans,
             reword=lambda uid, message: check.reword(uid, message),
             deadline=lambda uid: check.workloads.kept_until(uid),
+            may_wait=lambda uid, needs_nodes: planner.may_wait(uid, needs_nodes),
             tracked=tracked,
         )
         make = self._journal if self.number else self._machine  # a standby's decisions are not logged

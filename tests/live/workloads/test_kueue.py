@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
-from tests.live import racks, teams, work
+from tests.live import queues, racks, teams, work
 from tests.live.workloads import rack_checks
 from tests.testbed.controllers import kueue, manifests
 
@@ -17,10 +17,10 @@ RETRY_S = 30
 """After which Muster lets Kueue ask again."""
 
 
-async def submit(team: teams.Team, pods: int) -> None:
-    """Apply a JobSet of pods of eight GPUs in one rack to a queue of the team that requires the check of deploy/."""
+async def submit(team: teams.Team, pods: int, required: str = CHECK) -> None:
+    """Apply a JobSet of pods of eight GPUs in one rack to a queue of the team that requires a check."""
     quota: dict[str, str | int] = {"cpu": 64, "memory": "64Gi", "muster.dev/gpu": 40}
-    objects = [kueue.flavor(team.name), kueue.cluster_queue_of(team.name, quota, CHECK)]
+    objects = [kueue.flavor(team.name), kueue.cluster_queue_of(team.name, quota, required)]
     await manifests.apply(team.api, [*objects, kueue.local_queue(team.name, "main", team.name)])
     await team.apply(work.jobset("train", {"workers": work.job_spec(pods, notes=work.IN_ONE_RACK)}, queue="main"))
 
@@ -31,7 +31,7 @@ async def check(team: teams.Team, state: str, within_s: float = teams.WAIT_S) ->
     async def ask() -> Any:
         for workload in await team.list(kueue.VERSION, "workloads"):
             for entry in workload.get("status", {}).get("admissionChecks") or ():
-                if (entry["name"], entry["state"]) == (CHECK, state):
+                if entry["name"] in (CHECK, queues.RETRYING) and entry["state"] == state:
                     return entry, workload
         return None
 
@@ -51,7 +51,7 @@ async def test_a_jobset_that_kueue_admits_lands_in_one_rack(team: teams.Team) ->
 
 async def test_a_jobset_without_capacity_is_told_what_is_missing_and_runs_later(team: teams.Team) -> None:
     async with racks.cordoned(team, "e2e-b00-r00", 1) as [node], racks.cordoned(team, "e2e-b00-r01", 2):
-        await submit(team, 4)
+        await submit(team, 4, await queues.retrying_check(team))
         entry, _ = await check(team, "Retry")
         shut = "unschedulable GPU nodes: 3 (is cordoned)"
         nearest = f"the closest fit is {racks.RACK}, which lacks capacity for 1 pod; {shut}"
@@ -68,7 +68,7 @@ async def test_a_jobset_without_capacity_is_told_what_is_missing_and_runs_later(
 
 async def test_a_jobset_that_never_fits_is_told_so_and_stays_active(team: teams.Team) -> None:
     """Kueue would set a rejected Workload aside for good, though nodes may come."""
-    await submit(team, 5)
+    await submit(team, 5, await queues.retrying_check(team))
     nearest = f"the closest fit is {racks.RACK}, which lacks capacity for 1 pod"
     text = f"NoDomainLargeEnough: no rack can hold gang {team.name}/jobset-train even when empty; {nearest}"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from scheduler.objects.kueue import read_workload
-from tests.live import teams, work
+from tests.live import queues, teams, work
 from tests.testbed.controllers import kueue, manifests
 from tests.testbed.fleet import nodes
 
@@ -26,7 +26,7 @@ async def queue(team: teams.Team) -> None:
     flavor = kueue.flavor(team.name)
     flavor["spec"] = {"nodeLabels": {nodes.FLEET_LABEL: "e2e"}, "topologyName": team.name}
     quota = {"cpu": 8 * CPUS, "memory": "64Gi", GPUS: 64}
-    owned = kueue.cluster_queue_of(team.name, quota, "muster-placement")
+    owned = kueue.cluster_queue_of(team.name, quota, await queues.retrying_check(team))
     await manifests.apply(team.api, [topology, flavor, owned, kueue.local_queue(team.name, "main", team.name)])
 
 

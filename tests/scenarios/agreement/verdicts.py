@@ -81,6 +81,7 @@ async def _install(home: live.Cluster, case: Case) -> None:
         await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), each)
     ours = {"controllerName": admission_check.CONTROLLER}
     await fake_kueue.create(home, "admissionchecks", "AdmissionCheck", fake_kueue.CHECK, ours)
+    await fake_kueue.set_without_capacity(home.api, "retry")
     await fake_kueue.create(home, "resourceflavors", "ResourceFlavor", "plain", {"nodeLabels": case.flavor})
     if case.queue:
         await custom_resources.install(home, VOLCANO, "Queue", "Cluster")

@@ -4,7 +4,7 @@
 {{- $release := lookup "v1" "Namespace" "" "default" }}
 {{- /* Queues keep a check that they name from being deleted, and Helm 3 creates no object twice: one that exists stays. */}}
 {{- if not (and $served (lookup "kueue.x-k8s.io/v1beta2" "AdmissionCheck" "" "muster-placement")) }}
-# Muster as an admission check: a Workload of a queue that requires it starts when its gang has exact devices.
+# Muster as an admission check: it reserves the devices of a Workload before the pods exist.
 #
 # Name the check in a ClusterQueue:
 #

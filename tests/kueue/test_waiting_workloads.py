@@ -1,0 +1,133 @@
+"""By default, a Workload that has quota but does not fit is admitted. It keeps its turn, and asks for nodes."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from scheduler.common.apiserver import client, paths
+from scheduler.model import names
+from tests.support import fake_kueue, live
+from tests.support.cluster_nodes import nodes
+from tests.support.fake_kueue import admit, come, job, says, shell, state
+
+pytestmark = pytest.mark.regression
+
+POOL = {"example.com/pool": "on-demand"}
+WAITS = "does not fit yet"
+
+
+@pytest.fixture
+async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
+    """Four nodes, each with capacity for one pod."""
+    async with live.cluster(tmp_path) as cluster:
+        await fake_kueue.install(cluster)
+        await fake_kueue.set_without_capacity(cluster.api, None)
+        await fake_kueue.create(cluster, "resourceflavors", "ResourceFlavor", "empty", {"nodeLabels": POOL})
+        yield cluster
+
+
+async def mark_admitted(home: live.Cluster, name: str) -> None:
+    conditions = [{"type": each, "status": "True"} for each in ("QuotaReserved", "Admitted")]
+    await home.api.patch(fake_kueue.workload_path(name, "status"), {"status": {"conditions": conditions}}, client.MERGE)
+
+
+async def submit(home: live.Cluster, name: str, pods: int, flavor: str = "plain") -> dict:
+    owner = await job(home, name, pods)
+    await admit(home, name, pods, flavor=flavor)
+    await state(home, name, "Ready")
+    await mark_admitted(home, name)
+    return owner
+
+
+async def asks_for_nodes(home: live.Cluster, name: str) -> bool:
+    await asyncio.sleep(45)
+    pod = await home.api.get(paths.of("v1", "pods", "default", name))
+    return any(each.get("reason") == "Unschedulable" for each in pod["status"].get("conditions", ()))
+
+
+async def test_a_workload_for_an_empty_pool_asks_for_nodes_and_runs_on_them(home: live.Cluster) -> None:
+    await home.start()
+    await come(home, await submit(home, "queued", 2, "empty"), 2, nodeSelector=POOL)
+    assert await asks_for_nodes(home, "queued-0")
+    for node in (await nodes(home))[:2]:
+        await home.api.patch(paths.of("v1", "nodes", "", node), {"metadata": {"labels": POOL}}, client.MERGE)
+    await home.bound("queued-0", "queued-1")
+
+
+@pytest.mark.parametrize("pods", [2, 5], ids=["full", "too small"])
+async def test_a_workload_for_a_pool_that_must_grow_asks_for_nodes(home: live.Cluster, pods: int) -> None:
+    await home.start()
+    await come(home, await submit(home, "first", 3), 3)
+    await come(home, await submit(home, "queued", pods), pods)
+    assert await asks_for_nodes(home, "queued-0")
+
+
+@pytest.mark.parametrize("published", [True, False])
+async def test_the_pods_of_a_training_job_form_a_gang_without_a_reservation(
+    home: live.Cluster, published: bool
+) -> None:
+    slices = paths.of(paths.RESOURCE, "resourceslices")
+    for item in () if published else (await home.api.list(slices))[0]:
+        await home.api.delete(f"{slices}/{item['metadata']['name']}")
+    await home.start()
+    await fake_kueue.training_job(home, "train", 4)
+    await admit(home, "train", 5)
+    entry = await state(home, "train", "Ready")
+    assert WAITS in entry["message"]
+    assert [each["annotations"][names.GANG_SIZE] for each in entry["podSetUpdates"]] == ["5", "5"]
+
+
+@pytest.mark.parametrize("stage", ["no pods yet", "pods", "new leader"])
+async def test_small_workloads_do_not_take_the_nodes_of_an_earlier_large_one(home: live.Cluster, stage: str) -> None:
+    await home.start()
+    await come(home, await submit(home, "first", 1), 1)
+    await home.bound("first-0")
+    large = await submit(home, "large", 4)
+    if stage != "no pods yet":
+        await come(home, large, 4)
+    for name in ("b-small", "a-small"):
+        await asyncio.sleep(2)
+        small = await submit(home, name, 1)
+        assert await says(home, name, WAITS) == "Ready"
+        await come(home, small, 1)
+    await asyncio.sleep(10)
+    if stage == "new leader":
+        await home.stop()
+        await home.start()
+        await asyncio.sleep(10)
+    assert [each.gang.name for each in shell(home).machine.held] == ["default/job-first"]
+    await home.api.delete(paths.of("batch/v1", "jobs", "default", "first"), propagation="Background")
+    if stage == "no pods yet":
+        await says(home, "large", "4 pods on 4 nodes")
+        await come(home, large, 4)
+    await home.bound(*(f"large-{index}" for index in range(4)))
+
+
+@pytest.mark.parametrize("flavor", ["plain", "empty"])
+async def test_a_waiting_workload_that_loses_its_quota_leaves_nothing_behind(home: live.Cluster, flavor: str) -> None:
+    await home.start()
+    await submit(home, "first", 1)
+    await submit(home, "large", 4, flavor)
+    await fake_kueue.evict(home, "large")
+    await fake_kueue.forgotten(home, "large")
+    await submit(home, "next", 3)
+    assert len(fake_kueue.placed(home, "next")) == 3
+
+
+async def test_a_flavor_with_a_topology_admits_only_what_its_nodes_can_hold(home: live.Cluster) -> None:
+    await fake_kueue.create(home, "resourceflavors", "ResourceFlavor", "racks", {"topologyName": "racks"})
+    await home.start()
+    await job(home, "huge", 5)
+    await admit(home, "huge", 5, flavor="racks")
+    assert await says(home, "huge", "GangLargerThanCluster") == "Retry"
+
+
+async def test_nothing_is_reserved_for_a_job_that_got_the_check_after_its_admission(home: live.Cluster) -> None:
+    await job(home, "early", 2)
+    await admit(home, "early", 2)
+    await mark_admitted(home, "early")
+    await home.start()
+    assert await says(home, "early", "without this check") == "Ready"
+    assert not len(shell(home).machine.held)
