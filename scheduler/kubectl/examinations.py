@@ -1,17 +1,23 @@
 """``kubectl muster doctor``: checks the installation or previews one, and writes a support bundle if one is wanted."""
 
+import asyncio
 import contextlib
 import datetime
 from dataclasses import asdict
 from pathlib import Path
 from urllib import parse
 
-from scheduler.common import scheduler_client
+from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import errors
 from scheduler.installation import kueue_findings, observer_findings
+from scheduler.installation.findings import Finding
 from scheduler.kubectl import health_checks, installation_preview, support_bundles, tables
+from scheduler.kubectl.assess import runs
 
 MARKS = {"ok": "ok", "warn": "warning", "fail": "BROKEN"}
+
+JOBS = 5
+"""The maximum number of jobs that get a finding of their own."""
 
 
 async def examined(where: scheduler_client.Location, bundle: Path | None) -> scheduler_client.Answer:
@@ -35,10 +41,26 @@ async def examined(where: scheduler_client.Location, bundle: Path | None) -> sch
             findings = [finding async for finding in health_checks.examine(whole, datetime.datetime.now(datetime.UTC))]
         if changes or not absent:
             findings += await kueue_findings.examine(api, whole.namespace)
+        if all(finding.verdict != "fail" for finding in findings):  # in an outage, a quick answer matters more
+            findings += await asyncio.to_thread(_of_jobs, where)
         missing = await support_bundles.write(bundle, whole, findings) if bundle else []
     answer: scheduler_client.Answer = {"findings": [asdict(finding) for finding in findings], "installed": not absent}
     answer |= {"changes": changes} if changes else {}
     return answer | ({"bundle": str(bundle), "missing": missing} if bundle else {})
+
+
+def _of_jobs(where: scheduler_client.Location) -> list[Finding]:
+    """Return warnings about the jobs that would fare worse once their namespace is labelled."""
+    try:
+        worse = runs.assess(where).differences
+    except (bad_input.BadInput, *errors.FAILED) as error:
+        return [Finding("jobs", "warn", f"they were not checked: {error}")]
+    found = [
+        Finding("jobs", "warn", f"{job.kind} {job.namespace}/{job.name} {job.message}", job.remedy) for job in worse
+    ]
+    if len(found) > JOBS:
+        found[JOBS:] = [Finding("jobs", "warn", f"and {len(found) - JOBS} more", "kubectl muster assess lists them")]
+    return found
 
 
 def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:

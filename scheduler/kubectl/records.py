@@ -98,7 +98,7 @@ def line(item: JsonObject) -> scheduler_client.Answer:
         "pods": len(planned),
         "placed": status.get("placedPods", len(planned)),
         "wanted": status.get("desiredPods", sum(role.get("count", 0) for role in roles)),
-        "gpus": sum(len(claim.get("devices") or ()) for member in planned for claim in member.get("claims") or ()),
+        "gpus": _gpus(item),
         "nodes": len({member["node"] for member in planned}),
         "level": plan.get("level", ""),
         "domain": plan.get("domain", ""),
@@ -108,6 +108,19 @@ def line(item: JsonObject) -> scheduler_client.Answer:
         "why": _why(status),
         "since": status.get("changedAt", ""),
     }
+
+
+def _gpus(item: JsonObject) -> int:
+    """Count the GPUs of a gang's planned pods, or those that it requests if it has no plan."""
+    roles, planned = item["spec"].get("roles") or (), _planned(item)
+    if not planned:
+        return sum(role["count"] * role.get("gpus", 0) for role in roles)
+    per_pod = {role["name"]: role["gpus"] for role in roles if "gpus" in role}
+
+    def by_name(member: JsonObject) -> int:  # earlier releases stored no requests
+        return sum(row["device"].startswith("gpu-") for row in _member(member)["devices"])
+
+    return sum(per_pod.get(member["role"], by_name(member)) for member in planned)
 
 
 def _story(item: JsonObject, history: list[scheduler_client.Answer]) -> scheduler_client.Answer:

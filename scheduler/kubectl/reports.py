@@ -6,7 +6,7 @@ import sys
 import textwrap
 import time
 import zipfile
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 import click
@@ -23,6 +23,9 @@ QUIET_S = 2.0
 """The minimum interval between progress lines."""
 
 WIDTH = 110
+
+NAMED = 20
+"""The maximum number of jobs that the text names as faring worse."""
 
 Files = Mapping[str, bytes]
 
@@ -132,11 +135,17 @@ def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
         paper.line()
         rows = ((row["title"], *row["shown"], row["change"]) for row in answer["figures"].values())
         paper.table(("", "RECORDED", "UNDER MUSTER", "CHANGE"), rows)
-    if answer["assumptions"]:
+    worse = [f"{each['job']} {each['message']}. Remedy: {each['remedy']}." for each in answer.get("differences", ())]
+    if len(worse) > NAMED:
+        worse[NAMED:] = [f"... and {len(worse) - NAMED} more; -o json lists all."]
+    _bullets(paper, "Before you label their namespaces:", worse)
+    _bullets(paper, "Assumptions:", answer["assumptions"])
+
+
+def _bullets(paper: tables.Paper, title: str, items: Sequence[str]) -> None:
+    if items:
         paper.line()
-        paper.line("Assumptions:")
-    for assumption in answer["assumptions"]:
-        for line in textwrap.wrap(
-            assumption, WIDTH, initial_indent="- ", subsequent_indent="  ", break_on_hyphens=False
-        ):
+        paper.line(title)
+    for item in items:
+        for line in textwrap.wrap(item, WIDTH, initial_indent="- ", subsequent_indent="  ", break_on_hyphens=False):
             paper.line(line)

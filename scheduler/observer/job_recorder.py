@@ -101,6 +101,7 @@ class JobRecorder:
                     self._state.admissions.pop(self._queueing.pop(gang).workload.uid, None)
             if item and workload and (identity := identities.of_workload(item)):
                 self._queueing_gang[key] = identity.key
+                self._state.kueue_namespaces.add(workload.namespace)
                 queueing, other = _queueing(identity, workload, item), self._queueing.get(identity.key)
                 if other is None or other.workload.uid == workload.uid or other.since_s <= queueing.since_s:
                     self._queueing[identity.key] = queueing

@@ -152,6 +152,8 @@ class State(msgspec.Struct):
         Whether the oldest data was dropped because of the size limit.
     exported_jobs : int or None
         The row count of an export, whose trace includes unfinished jobs. None in the observer's own directory.
+    kueue_namespaces : set of str
+        The namespaces in which a Kueue Workload was seen.
     """
 
     version: int
@@ -165,6 +167,7 @@ class State(msgspec.Struct):
     admissions: dict[str, int] = {}
     trimmed: bool = False
     exported_jobs: int | None = None
+    kueue_namespaces: set[str] = set()
 
 
 def most_runs(pods: int) -> int:

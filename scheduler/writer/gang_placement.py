@@ -109,7 +109,9 @@ def body(
         spec["runTimeUnknown"] = True
     if gang.gang is not None:
         spec["tenant"], spec["priority"] = gang.gang.tenant, gang.gang.priority
-        spec["roles"] = [{"name": role.name, "count": role.count} for role in gang.gang.roles]
+        spec["roles"] = [
+            {"name": role.name, "count": role.count, "gpus": role.request.gpus} for role in gang.gang.roles
+        ]
         if gang.gang.replica is not None:
             spec["pool"] = gang.gang.replica.pool
     if planned is not None:

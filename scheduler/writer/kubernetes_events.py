@@ -144,6 +144,14 @@ class Reason(enum.Enum):
     Remedy: Check the node that the message names. Pods without a controller must be applied again.
     """
 
+    STARTED_WITHOUT_MUSTER = ("StartedWithoutMuster", "Warning", "Reading")
+    """kube-scheduler bound some pods of a job before its namespace was managed, or while Muster was down, and the others
+    do not fit. Muster leaves such a job alone, so two of them can block each other.
+
+    Object: the controller of the pending pods, or else one of these pods
+    Remedy: If its pods need each other, suspend and resume the job, or recreate it.
+    """
+
     ANNOTATION_NOT_READ = ("AnnotationNotRead", "Warning", "Reading")
     """An annotation or field has no effect: it is misspelt, has an unreadable value, or is a setting of another
     scheduler that Muster does not support.

@@ -14,6 +14,7 @@ from enum import StrEnum
 import numpy as np
 from numpy.typing import NDArray
 
+from scheduler.messages import differences
 from scheduler.model import gangs, requests
 from scheduler.observer import records
 from scheduler.placement import engine, scorings
@@ -78,19 +79,35 @@ def sort_out(history: histories.History, scoring: scorings.Scoring) -> dict[Trea
 
 
 def _treatment(job: histories.Job, history: histories.History, scoring: scorings.Scoring) -> Treatment:
-    whole = all(role.request.kind is requests.RequestKind.WHOLE for role in job.gang.roles)
-    if not whole or any(run.node not in history.in_service for run in job.runs):
+    if not _has_whole_gpus(job, history):
         return Treatment.NOT_WHOLE_GPUS
     if 0 < job.start_s < history.began_s:
         return Treatment.RUNNING_AT_START
-    independent = any(run.succeeded and (not job.start_s or run.end_s < job.start_s) for run in job.runs)
     asked_s = histories.gpus(job) * (job.end_s - job.start_s + STARTUP_S)
-    if independent or (job.start_s and job.gpu_seconds(job.start_s, job.end_s) > GROWTH * asked_s):
+    if _ran_in_turn(job) or (job.start_s and job.gpu_seconds(job.start_s, job.end_s) > GROWTH * asked_s):
         return Treatment.NO_GANG
     if not job.queued_s:
         return Treatment.NEVER_QUEUED
     refused = engine.never(_on_its_models(job, scoring.topology), scoring)
     return Treatment.COMPARED if refused is None else Treatment.REFUSED
+
+
+def _ran_in_turn(job: histories.Job) -> bool:
+    return any(run.succeeded and (not job.start_s or run.end_s < job.start_s) for run in job.runs)
+
+
+def worse_jobs(history: histories.History, scoring: scorings.Scoring) -> Iterator[tuple[str, differences.Difference]]:
+    """Yield by name the jobs that had running pods, and that Muster would never start or would hold until all pods fit."""
+    for job in (job for job in history.jobs if job.runs):
+        if _has_whole_gpus(job, history) and (never := engine.never(job.gang, scoring)):
+            yield job.gang.name, differences.never_starts(never)
+        elif job.gang.minimum > 1 and _ran_in_turn(job):
+            yield job.gang.name, differences.waits_for_all(job.gang)
+
+
+def _has_whole_gpus(job: histories.Job, history: histories.History) -> bool:
+    whole = all(role.request.kind is requests.RequestKind.WHOLE for role in job.gang.roles)
+    return whole and all(run.node in history.in_service for run in job.runs)
 
 
 def _on_its_models(job: histories.Job, fleet: topologies.Topology) -> gangs.Gang:

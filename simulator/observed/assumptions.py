@@ -14,6 +14,12 @@ NOT_COMPARED = {
     Treatment.REFUSED: "can't fit on the recorded nodes as they ask, so Muster would refuse them",
 }
 
+BEHIND_KUEUE = (
+    "Behind Kueue, the replay compares what follows each admission: the wait for nodes, partial starts and racks. It "
+    "cannot compare the wait for quota, or Kueue's order and preemptions: each job is admitted when it was, even if an "
+    "earlier end would have freed quota. To try Muster's queue in place of Kueue's, use --save and muster-sim replay."
+)
+
 ALWAYS = (
     "Run times are as recorded, on the same GPU model: a better placement makes no job faster. The replay knows only the "
     "run times that jobs declare and those of jobs that have ended.",
@@ -29,6 +35,8 @@ def of(
     compared: figures.Comparison,
 ) -> Iterator[str]:
     """Yield the assumptions that apply."""
+    if any(job.gang.keeps_order for job in history.jobs):
+        yield BEHIND_KUEUE
     if arrived:
         yield from ALWAYS
         yield from _waits(arrived)
@@ -38,7 +46,7 @@ def of(
     for treatment, why in NOT_COMPARED.items():
         if own := by_treatment.get(treatment):
             named = units.listing([job.gang.name for job in own], 1)
-            yield f"Not compared, and the same on both sides: {units.counted(len(own), 'job')}, {why}: {named}."
+            yield f"Not compared, and replayed as recorded: {units.counted(len(own), 'job')}, {why}: {named}."
     if delays_s := compared.delays_s:
         yield (
             f"The replay delays {units.counted(len(delays_s), 'job')} of these by {units.duration(sum(delays_s))} in all. "

@@ -117,7 +117,13 @@ def _jobs(file: str, data: bytes, state: records.State) -> Iterator[Job]:
     for row, name in enumerate(table.text("state")):
         end_s = end[row] or state.observed[-1][1]
         gang = trace.gang(index[names[row]])
-        gang = replace(gang, template=templates[row], serves=bool(serves[row]), expected_s=declared[row])
+        gang = replace(
+            gang,
+            template=templates[row],
+            serves=bool(serves[row]),
+            expected_s=declared[row],
+            keeps_order=gang.name.partition("/")[0] in state.kueue_namespaces,
+        )
         runs = tuple(msgspec.structs.replace(run, end_s=run.end_s or end_s) for run in observed.runs_of(table, row))
         yield Job(
             gang, _state(table, row, name), submit[row], queued[row], start[row], end_s, bool(estimated[row]), runs

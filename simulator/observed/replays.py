@@ -123,14 +123,14 @@ def trace_of(history: histories.History, arrived: Sequence[arrivals.Arrival], fl
     rows += [
         (each.gang, each.time_s - origin_s, each.latency_s + run_s(each.job, history, assumed_s)) for each in arrived
     ]
-    shapes: dict[tuple[gangs.Gang, bool], int] = {}
+    shapes: dict[tuple[gangs.Gang, bool, bool], int] = {}
     tenants: dict[str, int] = {}
     bare = (replace(gang, name="shape", tenant="", priority=0, expected_s=0.0) for gang, _, _ in rows)
-    shape = [shapes.setdefault((gang, gang.serves), len(shapes)) for gang in bare]
+    shape = [shapes.setdefault((gang, gang.serves, gang.keeps_order), len(shapes)) for gang in bare]
     tenant = [tenants.setdefault(gang.tenant, len(tenants)) for gang, _, _ in rows]
     return jobs.build(
         "record",
-        [jobs.JobShape(gang) for gang, _ in shapes],
+        [jobs.JobShape(gang) for gang, *_ in shapes],
         names=[gang.name for gang, _, _ in rows],
         submit_s=[submit_s for _, submit_s, _ in rows],
         duration_s=[duration_s for _, _, duration_s in rows],

@@ -3,6 +3,7 @@
 import datetime
 from typing import Any
 
+from scheduler.messages import differences
 from scheduler.observer import records
 from simulator.observed import arrivals, assumptions, figures, histories, replays, verdicts
 from simulator.report import units
@@ -19,15 +20,19 @@ def report(files: records.Files, folder: str = "", progress: replays.Progress = 
     by_treatment: dict[arrivals.Treatment, list[histories.Job]] = {arrivals.Treatment.REFUSED: [*history.jobs]}
     arrived: list[arrivals.Arrival] = []
     compared = figures.Comparison()
+    worse: dict[str, differences.Difference] = {}
     if history.fleet is not None:
         scoring = replays.scoring_of(history.fleet)
         by_treatment = arrivals.sort_out(history, scoring)
+        worse = dict(arrivals.worse_jobs(history, scoring))
         if arrived := arrivals.of(history, by_treatment[arrivals.Treatment.COMPARED], scoring.topology):
             compared = figures.compare(
                 history, history.fleet, arrived, replays.run(history, arrived, scoring, progress)
             )
     table = verdicts.rows(compared)
-    verdict, summary = verdicts.verdict(table, len(arrived))
+    behind_kueue = sum(job.gang.keeps_order for job in history.jobs)
+    codes = [each.code for each in worse.values()]
+    verdict, summary = verdicts.qualified(verdicts.verdict(table, len(arrived)), codes, behind_kueue)
     nodes = [*history.fleet.nodes()] if history.fleet else []
     return {
         "verdict": verdict,
@@ -53,6 +58,8 @@ def report(files: records.Files, folder: str = "", progress: replays.Progress = 
             }
             for row in table
         },
+        "behindKueue": behind_kueue,
+        "differences": [{"job": name, **each._asdict()} for name, each in worse.items()],
         "gaps": [{"from": _stamp(start), "to": _stamp(end)} for start, end in history.gaps],
         "assumptions": list(assumptions.of(history, by_treatment, arrived, compared)),
     }

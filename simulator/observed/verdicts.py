@@ -1,10 +1,11 @@
 """Which differences count, and the sentence that a report begins with. Losses come before gains."""
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from scheduler.messages import differences
 from simulator.observed import arrivals, figures
 from simulator.report import units
 
@@ -84,3 +85,17 @@ def verdict(table: list[Row], jobs: int) -> tuple[Verdict, str]:
     if better:
         return "gain", f"Muster would gain: {better}.{few}"
     return "no-gain", f"Muster would gain nothing on these jobs.{few}"
+
+
+def qualified(found: tuple[Verdict, str], worse: Sequence[differences.Code], behind_kueue: int) -> tuple[Verdict, str]:
+    """Add to a verdict what the figures leave out: jobs that would fare worse, and waits in Kueue."""
+    code, summary = found
+    if worse:
+        never = worse.count("NeverStarts")
+        parts = ((never, "never start"), (len(worse) - never, "wait until all pods fit"))
+        losses = ", and ".join(f"{units.counted(count, 'job')} that ran would {what}" for count, what in parts if count)
+        others = "" if code == "no-jobs" else f" For the compared jobs: {summary}"
+        code, summary = "mixed" if code in ("gain", "mixed") else "loss", f"Under Muster, {losses}.{others}"
+    if behind_kueue:
+        summary += f" For {units.counted(behind_kueue, 'job')} behind Kueue, the wait before admission is not compared."
+    return code, summary

@@ -17,6 +17,10 @@ def both(answer, figure):
     return answer["figures"][figure]["recorded"], answer["figures"][figure]["muster"]
 
 
+def worse(answer):
+    return {each["job"].partition("#")[0]: each["code"] for each in answer["differences"]}
+
+
 def assumes(answer, words):
     return any(words in assumption for assumption in answer["assumptions"])
 
@@ -130,7 +134,8 @@ def test_another_choice_of_node_gives_the_replay_no_more_gpus(tmp_path, happens,
     cluster = clusters.Cluster(tmp_path, racks={"n0": "a", "n1": "a"}).start().at(100).job("a", 1).bind(a_0=nodes[0])
     wait_s = happens(cluster, *nodes)
     recorded, muster = both(answer := cluster.at(3000).report(), "meanWaitS")
-    assert recorded == wait_s / 2 and muster >= recorded - 1 and answer["verdict"] == "no-gain"
+    assert recorded == wait_s / 2 and muster >= recorded - 1
+    assert answer["verdict"] == ("loss" if happens is a_job_that_is_not_compared_takes_the_idle_node else "no-gain")
 
 
 def test_the_delay_of_a_job_that_is_not_compared_counts_against_muster(tmp_path):
@@ -193,7 +198,36 @@ def test_jobs_that_are_not_compared_are_counted_and_keep_their_gpus(cluster):
     answer = cluster.at(100).finish("waves-0").at(101).bind(waves_1="n0").at(200).report()
     counts = {name: count for name, count in answer["jobs"].items() if count}
     assert counts == {"recorded": 5, "neverQueued": 1, "notWholeGpus": 2, "noGang": 1, "refused": 1}
-    assert answer["verdict"] == "no-jobs" and assumes(answer, "Muster would refuse them: ml/job-huge")
+    assert answer["verdict"] == "loss" and assumes(answer, "Muster would refuse them: ml/job-huge")
+    assert worse(answer) == {"ml/job-waves": "WaitsForAllPods"}
+
+
+@pytest.mark.parametrize(("completions", "expected"), [(5, {"ml/job-sweep": "NeverStarts"}), (40, {})])
+def test_a_sweep_that_muster_would_never_start_comes_before_any_gain(tmp_path, completions, expected):
+    cluster = clusters.busy_hour(tmp_path).job("sweep", 5, completions=completions).bind(sweep_0="n1")
+    answer = cluster.at(3700).finish("sweep-0").at(3800).report()
+    assert worse(answer) == expected and answer["verdict"] == ("mixed" if expected else "gain")
+    assert answer["summary"].startswith("Under Muster, 1 job that ran would never start") == bool(expected)
+    assert all(names.MIN_MEMBER in each["remedy"] for each in answer["differences"])
+
+
+def test_a_job_that_ran_across_racks_although_it_requires_one_is_named(cluster):
+    cluster.start().job("wide", 3, {names.REQUIRED_LEVEL: "rack"}).bind(wide_0="n0", wide_1="n1", wide_2="n2")
+    [difference] = cluster.at(100).report()["differences"]
+    assert difference["code"] == "NeverStarts" and "constraint on rack" in difference["remedy"]
+
+
+def test_the_replay_keeps_the_order_of_kueue(cluster):
+    cluster.start().job("a", 4).bind(a_0="n0", a_1="n1", a_2="n2", a_3="n3")
+    for at, name, pods in ((10, "b", 4), (20, "c", 1)):
+        cluster.at(at).job(name, pods, suspended=True).workload(name).admit(name)
+    cluster.at(1000).finish("a-0", "a-1", "a-2", "a-3").bind(b_0="n0", b_1="n1", b_2="n2", b_3="n3")
+    cluster.at(2000).finish("b-0", "b-1", "b-2", "b-3").bind(c_0="n0").at(2100).finish("c-0")
+    answer = cluster.at(3000).report()
+    assert both(answer, "meanWaitS") == (990, 990)
+    assert "before admission is not compared" in answer["summary"] and assumes(
+        answer, "cannot compare the wait for quota"
+    )
 
 
 def test_the_replay_knows_only_declared_run_times(cluster):

@@ -6,7 +6,7 @@ from typing import Any
 import numpy as np
 
 from scheduler.gang import quotas
-from scheduler.kubectl.assess import gaps, inputs, racks, report_types, starts, stranded_gpus, texts
+from scheduler.kubectl.assess import gaps, inputs, racks, report_types, starts, stranded_gpus, texts, worse_jobs
 from scheduler.kubectl.assess.report_types import gpus
 from scheduler.messages import refusal_messages
 from scheduler.model import devices, reasons
@@ -62,6 +62,9 @@ def of(cluster: clusters.Cluster, read: inputs.Input) -> report_types.Assessment
         pending=[_pending(each, under_muster.answers.get(each.job.key)) for each in asked],
         notes=[*read.notes, *gaps.notes(cluster, read)],
         definitions=dict(texts.DEFINITIONS),
+        differences=[
+            report_types.Difference(*_name(job), *how) for job, how in worse_jobs.find(cluster, under_muster.answers)
+        ],
     )
     assessment.summary.extend(texts.summary(assessment))
     return assessment

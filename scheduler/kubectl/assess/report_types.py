@@ -98,6 +98,14 @@ class Pending(JobName, frozen=True):
     message: str = ""
 
 
+class Difference(JobName, frozen=True):
+    """A job that would fare worse once its namespace is labelled. `code` is one of `differences.Code`."""
+
+    code: str
+    message: str
+    remedy: str
+
+
 class Assessment(Value, frozen=True):
     """The report of a cluster's wasted GPU capacity at the time `at`. For a dump, `at` is its newest pod's creation.
 
@@ -117,3 +125,4 @@ class Assessment(Value, frozen=True):
     pending: list[Pending]
     notes: list[str]
     definitions: dict[str, str]
+    differences: list[Difference] = []

@@ -45,8 +45,14 @@ def account(found: report_types.Assessment) -> Iterator[tuple[str, report_types.
 
 
 def of(found: report_types.Assessment) -> Iterator[Section]:
-    """Yield the report's tables: partly started jobs, jobs across racks, free GPUs that no job can use, and pending jobs."""
+    """Yield the report's tables: the jobs that need attention, each kind of waste, and the pending jobs."""
     defined = found.definitions
+    yield Section(
+        "Before you label their namespaces",
+        ("NAMESPACE", "JOB", "WITH MUSTER"),
+        [(*_called(job), f"{job.message}. Remedy: {job.remedy}") for job in found.differences],
+        texts.DEFINITIONS["differences"],
+    )
     yield Section(
         "Partly started jobs",
         ("NAMESPACE", "JOB", "PODS ON NODES", "GPUS HELD", "PENDING FOR"),
@@ -123,7 +129,7 @@ def _called(job: report_types.JobName) -> tuple[str, str]:
 def _outcome(job: report_types.Pending) -> str:
     verdict = texts.VERDICTS[job.verdict]
     if job.verdict in ("Starts", "FitsOnceAdmitted"):
-        return f"{verdict}{' whole' * job.partly_started}: {job.message}"
+        return f"{verdict}{' whole after a restart' * job.partly_started}: {job.message}"
     return f"{verdict}: {f'{job.reason}: ' * bool(job.reason)}{job.message}"
 
 

@@ -9,6 +9,8 @@ DEFINITIONS = {
     "job": "A job is the pods that Muster would start together, in any namespace and for any scheduler. A plain Job with "
     "parallelism N is one gang of N pods, as it is for Muster's scheduler, even if its pods could work alone. Only pods "
     "that ask for devices count. The figures are of one moment, and count GPUs as allocated, not as busy.",
+    "differences": "A job needs attention if Muster would reject it or never start it although each of its pods fits, if "
+    "it stays partly started, or if it may rely on kube-scheduler's preemption. Muster's default settings are assumed.",
     "partlyStarted": "A job is partly started if some of its pods have nodes, but fewer than its minimum. The GPUs of "
     "these pods count. A job that was created seconds ago may still be starting. A Job with more completions than "
     "parallelism counts neither here nor as across racks: its pods work alone.",
@@ -81,6 +83,8 @@ def summary(found: report_types.Assessment) -> Iterator[str]:
             "and no free GPU is out of reach of a waiting job."
         )
     yield from _starts(found.pending)
+    if stopped := sum(job.code in ("NeverStarts", "Invalid") for job in found.differences):
+        yield f"{reasons.counted(stopped, 'job')} would stop working under Muster, unless changed as described below."
 
 
 def _losses(found: report_types.Assessment) -> Iterator[str]:
@@ -108,7 +112,8 @@ def _starts(pending: list[report_types.Pending]) -> Iterator[str]:
     starting = [job for job in pending if job.verdict == "Starts"]
     jobs = reasons.counted(len(pending), "pending job")
     if starting:
-        yield f"Muster would start {len(starting)} of {jobs} now, on {_gpus(sum(job.starting_gpus for job in starting))}."
+        when = "once the partly started ones are restarted" if any(job.partly_started for job in pending) else "now"
+        yield f"Muster would start {len(starting)} of {jobs} {when}, on {_gpus(sum(job.starting_gpus for job in starting))}."
     else:
         yield f"Muster would start {'none of' if len(pending) > 1 else '0 of'} {jobs} now."
     if fitting := sum(job.verdict == "FitsOnceAdmitted" for job in pending):

@@ -110,11 +110,16 @@ class JobReader:
             if living:
                 with_pods.add(identity.key)
                 on_one_node = all(pod.node and pod.node == living[0].node for pod in living)
-                if not on_one_node or self._lacks_pods(identity, members):
+                if not on_one_node or self._lacks_pods(identity, members) or self._may_be_refused(identity, living[0]):
                     yield from self._of_pods(identity, members)
         yield from (job for job in self._in_kueue() if identities.base(job.seen.identity).key not in with_pods)
         if self._supposed.pending.fleet_changed:
             self._cache.pending.mark_fleet()
+
+    def _may_be_refused(self, identity: observed_gangs.Identity, pod: pods.Pod) -> bool:
+        """Return whether a job that runs without Muster has annotations that Muster would enforce."""
+        keys = (*pod.annotations, *outlines.annotations(self._view.owner(identity)))
+        return not pod.ungated and any(key.startswith((f"{names.GROUP}/", well_known.KUEUE_REQUIRED)) for key in keys)
 
     def _lacks_pods(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> bool:
         """Return whether a gang has fewer pods than its owner specifies. This is also True if the size is unknown."""

@@ -14,15 +14,22 @@ import structlog
 from scheduler.cluster import caches, mirror, ownership
 from scheduler.common.apiserver import backoffs, client, errors, paths
 from scheduler.gang import effects, events
+from scheduler.messages import event_messages
 from scheduler.model import names
 from scheduler.objects import pods
 from scheduler.workloads import replacements
+from scheduler.writer import kubernetes_events
 
 LOOK_S = 2.0
 """The polling interval while pods may have missed the webhook. It also batches the pods of one controller."""
 
 PAUSES = backoffs.Backoff(10.0, 600.0)
 """The back-off between evictions for one controller. Its pods may keep missing the webhook if one API server is cut off."""
+
+REPEAT_S = 1800.0
+"""The interval between Events about one partly started job. The API server keeps an Event for an hour."""
+
+Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
 log = structlog.get_logger()
 
@@ -45,9 +52,11 @@ class MissedPods:
     Attributes
     ----------
     _ungated : dict of key to Pod
-        Pending pods that have a controller and extended resources, but not Muster's gate.
+        Pending pods that have extended resources, but not Muster's gate.
     _evictions : dict of UID to (int, float)
         For each controller, the number of recent evictions and the time of the last.
+    _reported : dict of gang key to float
+        When each partly started job last got an Event.
     """
 
     cache: caches.ClusterCache
@@ -55,6 +64,8 @@ class MissedPods:
     _ungated: dict[mirror.Key, pods.Pod] = field(default_factory=dict)
     _evictions: dict[str, tuple[int, float]] = field(default_factory=dict)
     _some: asyncio.Event = field(default_factory=asyncio.Event)
+    _reported: dict[str, float] = field(default_factory=dict, kw_only=True)
+    record: Record = field(default=lambda *_: None, kw_only=True)
 
     async def run(self) -> None:
         """Evict pods that missed the webhook whenever it is reachable again, until cancelled."""
@@ -68,6 +79,7 @@ class MissedPods:
             for namespace in sorted({missed[0].namespace for missed in self._replaceable()}):
                 if await webhook_answers(self.cache.api, namespace):
                     self._replace(namespace)
+            self._report_partly_started()
             if not self._ungated:
                 self._some.clear()
 
@@ -76,16 +88,33 @@ class MissedPods:
             return
         self._ungated.pop(change.key, None)
         pod: pods.Pod | None = change.after
-        if pod and pod.extended and pod.owner.uid and not (pod.node or pod.gone or names.GATE in pod.gates):
+        if pod and pod.extended and not (pod.node or pod.gone or names.GATE in pod.gates):
             self._ungated[change.key] = pod
             self._some.set()
+
+    def _report_partly_started(self) -> None:
+        """Record an Event for each job that kube-scheduler has started in part. No GangPlacement explains its wait."""
+        cache, now = self.cache, asyncio.get_running_loop().time()
+        refused = (pod for pod in self._ungated.values() if pod.unbound and cache.managed(pod.namespace))
+        by_gang = {gang.key: pod for pod in refused if (gang := cache.gang_of(pod))}
+        self._reported = {key: at for key, at in self._reported.items() if key in by_gang and now < at + REPEAT_S}
+        for key in sorted(by_gang.keys() - self._reported.keys()):
+            pod, living = by_gang[key], [member for member in cache.gangs.members(key) if not member.gone]
+            if ownership.asks_plugin(pod, cache) and _started_by_others(living, cache):
+                self._reported[key] = now
+                subject = kubernetes_events.Subject
+                self.record(
+                    subject.owner(pod.namespace, pod.owner) if pod.owner.uid else subject.pod(pod),
+                    kubernetes_events.Reason.STARTED_WITHOUT_MUSTER,
+                    event_messages.started_without_muster(living),
+                )
 
     def _replaceable(self) -> list[list[pods.Pod]]:
         """Return the pods that may be evicted now, by controller."""
         cache, now = self.cache, asyncio.get_running_loop().time()
         by_controller: dict[str, list[pods.Pod]] = defaultdict(list)
         with cache.unchanged():
-            for pod in self._ungated.values():
+            for pod in (pod for pod in self._ungated.values() if pod.owner.uid):
                 count, last = self._evictions.get(pod.owner.uid, (0, now))
                 if cache.managed(pod.namespace) and now >= last + PAUSES.pause_s(count) and _needs_webhook(pod, cache):
                     by_controller[pod.owner.uid].append(pod)

@@ -212,7 +212,7 @@ class Term:
                 tasks.append(group.create_task(keeping, name="run times and past use"))
                 tasks.append(group.create_task(_after_intake(loop, _forecast), name="forecasts"))
                 tasks.append(group.create_task(claim_templates.supply(self.api, self.cache), name="claim templates"))
-                missed = missed_pods.MissedPods(self.cache, loop.request_eviction)
+                missed = missed_pods.MissedPods(self.cache, loop.request_eviction, record=recorder.record)
                 tasks.append(group.create_task(missed.run(), name="missed pods"))
             elif self.config.audit_folder:
                 tasks.append(group.create_task(_keep_packed(loop), name="packed fleet"))

@@ -23,7 +23,7 @@ def test_two_jobs_that_block_each_other(source, tmp_path):
     assert verdicts(found) == {"first": "Starts", "second": "InsufficientGPUs"}
     assert found.summary == [
         "2 partly started jobs hold 32 GPUs.",
-        "Muster would start 1 of 2 pending jobs now, on 32 GPUs.",
+        "Muster would start 1 of 2 pending jobs once the partly started ones are restarted, on 32 GPUs.",
     ]
     assert found.notes == []
 

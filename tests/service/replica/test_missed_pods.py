@@ -122,6 +122,23 @@ async def test_pods_of_a_device_plugin_are_replaced_once_they_wait_unless_others
         assert set(await home.pods()) == {"runs", "beside-running", "gated", "new", "leader", "worker"}
 
 
+@clocks.virtual
+async def test_a_half_started_job_gets_an_event_when_its_namespace_is_labelled(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1@device-plugin") as home:
+        await home.api.create(paths.of("v1", "configmaps", "default"), {"metadata": {"name": "web"}})
+        await home.start()
+        [node], _ = await home.api.list(paths.of("v1", "nodes"))
+        await replica(home, "runs", "old", nodeName=node["metadata"]["name"])
+        await replica(home, "waits", "old")
+        await home.refuse("waits")
+        await asyncio.sleep(10)
+        assert not await events_with_reason(home, "StartedWithoutMuster")
+        await home.manage()
+        await asyncio.sleep(10)
+        [event] = await events_with_reason(home, "StartedWithoutMuster")
+        assert "bound 1 of 2 pods" in str(event) and "suspend and resume" in str(event)
+
+
 class Owners(outlines.Objects):
     def __init__(self, **by_kind: Any) -> None:
         self.by_kind = by_kind
