@@ -48,6 +48,8 @@ class Planner(Protocol):
 
     def runs_for(self, key: str, reserver: str) -> None: ...
 
+    def queued_at(self, key: str) -> float: ...
+
     def cancel(self, reserver: str) -> None: ...
 
 
@@ -77,14 +79,20 @@ class Reservations:
     def start(self) -> None:
         """Feed all cached Kueue objects to the check controller, and then subscribe it to further changes.
 
-        Workloads that a previous leader marked Ready go first, so that they get their devices back.
+        Workloads that a previous leader marked Ready go first, so that they get their devices back. Among them, the
+        order of the queue holds, because some may still wait.
         """
         for change in self.cache.present(kueue.CHECKS, kueue.FLAVORS):
             self.check.changed(change)
         present = self.cache.present(kueue.WORKLOADS)
-        for change in sorted(present, key=lambda change: not workload_gang.is_promised(change.after, self.cache)):
+        for change in sorted(present, key=lambda change: self._turn(change.after)):
             self.check.changed(change)
         self.cache.listen(self._changed)
+
+    def _turn(self, workload: kueue.Workload) -> tuple[bool, int, float]:
+        assert self.loop is not None
+        queued_at = self.loop.queued_at(workload_gang.key(workload, self.loop.view))
+        return not workload_gang.is_promised(workload, self.cache), -workload.priority, queued_at
 
     def reserve(self, workload: kueue.Workload) -> None:
         """Start reserving devices for a Workload. The check controller gets exactly one answer.

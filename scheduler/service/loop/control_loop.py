@@ -317,6 +317,10 @@ class ControlLoop:
         self._asked.append((workload, reserver))
         self.cache.pending.wake.set()
 
+    def queued_at(self, key: str) -> float:
+        """Return the Unix time that is a gang's position in the queue, or infinity if it has none."""
+        return self.core.places.since_s(key)
+
     def runs_for(self, key: str, reserver: str) -> None:
         """Link a gang that a previous leader placed to its Kueue Workload, so that the admission check stays up to date."""
         if key in self.tracked:
