@@ -2,7 +2,7 @@
 
 from typing import Literal, NamedTuple
 
-from scheduler.messages import event_messages, refusal_messages
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, names, reasons
 
 Code = Literal["NeverStarts", "Invalid", "StaysPartlyStarted", "WaitsForAllPods", "DoesNotPreempt"]
@@ -18,8 +18,8 @@ class Difference(NamedTuple):
 
 PARTLY_STARTED = Difference(
     "StaysPartlyStarted",
-    "stays partly started when its namespace is labelled, and its next run waits until all its pods fit",
-    f"{event_messages.RESTART}; {INDEPENDENT}",
+    "stays partly started",
+    f"suspend and resume it after labelling; {INDEPENDENT}",
 )
 
 DOES_NOT_PREEMPT = Difference(

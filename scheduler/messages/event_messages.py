@@ -24,15 +24,13 @@ REMEDY = (
 CURE = "delete one of the pods; the driver serves only the claim that was prepared first"
 
 
-RESTART = "if its pods need each other, suspend and resume the job, or recreate it: it then starts whole"
-
-
 def started_without_muster(living: Sequence[Pod]) -> str:
     """Format the warning that Muster leaves a partly started job to kube-scheduler."""
     bound = sum(bool(pod.node) for pod in living)
     return (
         f"kube-scheduler has bound {bound} of {len(living)} pods, which were created without Muster's gate, and finds no "
-        f"node for the others; Muster neither places nor evicts them; {RESTART}"
+        "node for the others; Muster neither places nor evicts them; if they need each other, suspend and resume the "
+        "job, or recreate it"
     )
 
 

@@ -305,7 +305,8 @@ class Gang:
     policy : str
         The ScoringPolicy that its workload selects, or "" for the tenant's or the cluster's.
     keeps_order : bool
-        Whether Kueue has already decided its turn, so that its starvation deadline is its submission.
+        Whether Kueue has already decided its turn. Its starvation deadline is then its submission, and no gang
+        backfills on the nodes that are reserved for it.
 
     Raises
     ------

@@ -13,6 +13,7 @@ from tests.chart import manifests
 from tests.installation import clusters_in_use
 from tests.installation.clusters_in_use import NVIDIA
 from tests.kubectl import plugin
+from tests.kubectl.assess import dumps
 from tests.testbed import build, embedded
 
 SPACE = "muster-system"
@@ -60,6 +61,15 @@ async def test_the_command_prints_tables_and_ends_with_0(api, tmp_path):
     rows = [" ".join(line.split()) for line in said.out.splitlines()]
     assert "would stand by 1 plugin a device plugin offers nvidia.com/gpu" in rows
     assert "DeviceTaintRule muster-owned" in rows and rows[-1].startswith("Muster can be installed on this cluster.")
+
+
+async def test_a_running_job_that_muster_would_never_start_gets_a_warning(api, tmp_path):
+    dump = dumps.Dump()
+    await api.create(paths.of("v1", "nodes"), dump.node("a1"))
+    pod = dump.pod("train", 8, "a1", {"namespace": "default", "annotations": {names.REQUIRED_LEVEL: "row"}})
+    await api.create(paths.of("v1", "pods", "default"), pod)
+    said = await plugin.call("doctor", "--kubeconfig", tmp_path / "kubeconfig")
+    assert said.code == 0 and "Pod default/train would never start" in said.out and "label the nodes" in said.out
 
 
 async def test_conflicts_that_would_stop_the_installation_are_faults(api):

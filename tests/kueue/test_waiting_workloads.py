@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import client, paths
+from scheduler.gang import run_times
 from scheduler.model import names
 from tests.support import fake_kueue, live
 from tests.support.cluster_nodes import nodes
@@ -79,11 +80,15 @@ async def test_the_pods_of_a_training_job_form_a_gang_without_a_reservation(
     assert [each["annotations"][names.GANG_SIZE] for each in entry["podSetUpdates"]] == ["5", "5"]
 
 
-@pytest.mark.parametrize("stage", ["no pods yet", "pods", "new leader"])
-async def test_small_workloads_do_not_take_the_nodes_of_an_earlier_large_one(home: live.Cluster, stage: str) -> None:
+@pytest.mark.parametrize("stage", ["no pods yet", "pods", "new leader", "known run times"])
+async def test_small_workloads_do_not_take_the_nodes_of_an_earlier_large_one(
+    home: live.Cluster, stage: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     await home.start()
     await come(home, await submit(home, "first", 1), 1)
     await home.bound("first-0")
+    if stage == "known run times":
+        monkeypatch.setattr(run_times.RunTimes, "own_s", lambda _, gang: 5.0 if "small" in gang.name else 0.0)
     large = await submit(home, "large", 4)
     if stage != "no pods yet":
         await come(home, large, 4)

@@ -120,7 +120,7 @@ class Reservation:
     def excludes(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None, now: float) -> bool:
         """Return whether a waiting gang is denied this reservation: it is further back in the queue and cannot backfill."""
         # Round, so that the microseconds between events do not affect the decision.
-        backfills = lasts_s and lasts_s <= round(self.needed_at - now, 3)
+        backfills = lasts_s and lasts_s <= round(self.needed_at - now, 3) and not self.owner.keeps_order
         return key > self.key and not backfills and not self.is_for(gang)
 
 

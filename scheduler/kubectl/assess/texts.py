@@ -7,13 +7,13 @@ from scheduler.model import reasons
 
 DEFINITIONS = {
     "job": "A job is the pods that Muster would start together, in any namespace and for any scheduler. A plain Job with "
-    "parallelism N is one gang of N pods, as it is for Muster's scheduler, even if its pods could work alone. Only pods "
+    "parallelism N and N completions is one gang of N pods, even if they could work alone. Only pods "
     "that ask for devices count. The figures are of one moment, and count GPUs as allocated, not as busy.",
     "differences": "A job needs attention if Muster would reject it or never start it although each of its pods fits, if "
     "it stays partly started, or if it may rely on kube-scheduler's preemption. Muster's default settings are assumed.",
     "partlyStarted": "A job is partly started if some of its pods have nodes, but fewer than its minimum. The GPUs of "
     "these pods count. A job that was created seconds ago may still be starting. A Job with more completions than "
-    "parallelism counts neither here nor as across racks: its pods work alone.",
+    "parallelism is no gang unless it declares one: Muster runs its pods in turn.",
     "acrossRacks": "A running job counts if its pods are in several racks, and one rack could hold it by its requests, "
     "selectors and tolerations. It fits now if its own GPUs and free ones suffice; no free GPU is offered to two jobs. "
     "Without a level called rack, the finest level above the node stands for it.",

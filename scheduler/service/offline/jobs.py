@@ -111,7 +111,7 @@ class JobReader:
                 with_pods.add(identity.key)
                 on_one_node = all(pod.node and pod.node == living[0].node for pod in living)
                 if not on_one_node or self._lacks_pods(identity, members) or self._may_be_refused(identity, living[0]):
-                    yield from self._of_pods(identity, members)
+                    yield from _with_pending_followers(list(self._of_pods(identity, members)))
         yield from (job for job in self._in_kueue() if identities.base(job.seen.identity).key not in with_pods)
         if self._supposed.pending.fleet_changed:
             self._cache.pending.mark_fleet()
@@ -234,6 +234,37 @@ class JobReader:
             if with_devices:
                 return replace(unread, waiting_for=str(error)) if waits else replace(unread, problem=str(error))
         return None
+
+
+def _with_pending_followers(stages: Sequence[Job]) -> Iterator[Job]:
+    """Yield the stages of a workload. One that runs while the pods that follow it are pending forms one job with them."""
+    joined: set[str] = set()
+    for stage in stages:
+        if stage.key in joined:
+            continue
+        later = [each for each in stages if each.seen.gang and each.seen.gang.follows(stage.key)]
+        if stage.bound and stage.seen.gang and any(each.pending for each in later):
+            joined.update(each.key for each in later)
+            yield functools.reduce(_joined, later, stage)
+        else:
+            yield stage
+
+
+def _joined(first: Job, later: Job) -> Job:
+    """Return one job with the pods of two stages, under the name and the constraint of the first."""
+    one, other = first.seen.gang, later.seen.gang
+    assert one is not None and other is not None
+    taken = {role.name for role in one.roles}
+    named = {role.name: f"{role.name}-{one.size}" if role.name in taken else role.name for role in other.roles}
+    parts = (*one.roles, *(replace(role, name=named[role.name]) for role in other.roles))
+    gang = replace(
+        one, roles=tuple(replace(role, followers=None) for role in parts), min_member=one.minimum + other.minimum
+    )
+    members = (replace(each, rank=each.rank + one.size, role=named[each.role]) for each in later.seen.members)
+    seen = replace(first.seen, gang=gang, members=(*first.seen.members, *members))
+    pending = first.pending + later.pending
+    created = min((pod.created for pod in pending), default=first.created)
+    return replace(first, seen=seen, bound=first.bound + later.bound, pending=pending, created=created)
 
 
 def _is_queued(workload: kueue.Workload) -> bool:
