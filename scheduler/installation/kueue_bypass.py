@@ -89,6 +89,8 @@ def _requeued(ours: Collection[str], workload: JsonDict) -> JsonDict | None:
     evicted = conditions.get("Evicted", {})
     if evicted.get("status") != "True" or evicted.get("message") != quota_releases.RELEASED:
         return None
+    if conditions.get("QuotaReserved", {}).get("status") == "True":
+        return None  # Kueue has yet to take the quota, and would then overwrite Requeued
     message = {"message": "Muster's admission check was removed from the queue"}
     requeued = {"type": "Requeued", "status": "True", "reason": "BackoffFinished", **message}
     conditions |= {"Evicted": evicted | message, "Requeued": requeued | {"lastTransitionTime": timestamps.timestamp()}}

@@ -54,12 +54,12 @@ def _of_jobs(where: scheduler_client.Location) -> list[Finding]:
     try:
         worse = runs.assess(where).differences
     except (bad_input.BadInput, *errors.FAILED) as error:
-        return [Finding("jobs", "warn", f"they were not checked: {error}")]
+        return [Finding("gangs", "warn", f"they were not checked: {error}")]
     found = [
-        Finding("jobs", "warn", f"{job.kind} {job.namespace}/{job.name} {job.message}", job.remedy) for job in worse
+        Finding("gangs", "warn", f"{job.kind} {job.namespace}/{job.name} {job.message}", job.remedy) for job in worse
     ]
     if len(found) > JOBS:
-        found[JOBS:] = [Finding("jobs", "warn", f"and {len(found) - JOBS} more", "kubectl muster assess lists them")]
+        found[JOBS:] = [Finding("gangs", "warn", f"and {len(found) - JOBS} more", "kubectl muster assess lists them")]
     return found
 
 

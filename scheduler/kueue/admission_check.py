@@ -5,7 +5,7 @@ When a Workload has quota and Muster's check is Pending, the planner is requeste
 and are freed if the Workload loses its quota, finishes or times out.
 
 A gang that only lacks capacity is Ready too, unless the administrator prefers Retry (`admits_waiting`). Autoscalers
-see only pods, and Kueue queues a Workload anew after a Retry, so that it may never get its quota again.
+see only pods, and Kueue requeues a Workload after a Retry, so that it may never get its quota again.
 
 Retry makes Kueue evict the Workload and reset all its checks, which would discard the nodes that a ProvisioningRequest
 is creating. So while another check is Pending, Muster's stays Pending too, and planning is retried when that check

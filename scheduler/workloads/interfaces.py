@@ -285,10 +285,6 @@ class GangOperator(Operator, ABC):
         """Return whether the owner still exists and would recreate the gang's missing pods from its templates."""
         return False
 
-    def runs_in_waves(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-        """Return whether the owner needs more pods to succeed than run at a time, so that they can't all work together."""
-        return False
-
     def is_suspended(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
         """Return whether the owner was stopped before its end, as Kueue does to evict it."""
         return self.is_job and bool(((self.owner(identity, objects) or {}).get("spec") or {}).get("suspend"))

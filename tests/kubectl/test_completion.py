@@ -37,6 +37,7 @@ async def offered(*words: str) -> tuple[list[str], str]:
                 "approvals",
                 "approve",
                 "assess",
+                "bypass",
                 "calendar",
                 "console",
                 "doctor",

@@ -9,6 +9,7 @@ import pytest
 from scheduler.common.apiserver import client, paths
 from scheduler.gang import run_times
 from scheduler.model import names
+from scheduler.workloads import well_known
 from tests.support import fake_kueue, live
 from tests.support.cluster_nodes import nodes
 from tests.support.fake_kueue import admit, come, job, says, shell, state
@@ -119,6 +120,46 @@ async def test_a_waiting_workload_that_loses_its_quota_leaves_nothing_behind(hom
     await fake_kueue.forgotten(home, "large")
     await submit(home, "next", 3)
     assert len(fake_kueue.placed(home, "next")) == 3
+
+
+async def test_a_running_job_that_grows_beyond_its_pool_asks_for_nodes(home: live.Cluster) -> None:
+    await home.start()
+    await come(home, owner := await submit(home, "ring", 4), 4)
+    await home.bound(*(f"ring-{index}" for index in range(4)))
+    await home.api.patch(
+        paths.of("batch/v1", "jobs", "default", "ring"), {"spec": {"parallelism": 5, "completions": 5}}
+    )
+    await job(home, "larger", 5)
+    await home.api.patch(fake_kueue.workload_path("larger"), {"metadata": {"ownerReferences": [owner]}})
+    await admit(home, "larger", 5)
+    await state(home, "larger", "Ready")
+    await mark_admitted(home, "larger")
+    pod = live.pod("ring-4")
+    pod["metadata"] |= {"ownerReferences": [owner], "annotations": {well_known.COMPLETION_INDEX: "4"}}
+    await home.create(pod)
+    assert await asks_for_nodes(home, "ring-4") and len(await home.claims()) == 4
+
+
+async def test_a_plain_pod_group_for_an_empty_pool_asks_for_nodes(home: live.Cluster) -> None:
+    await job(home, "group", 2)
+    for name in "ab":
+        pod = live.pod(name)
+        pod["metadata"] |= {
+            "labels": {well_known.KUEUE_GROUP: "job-group"},
+            "annotations": {well_known.KUEUE_TOTAL: "2"},
+        }
+        pod["spec"]["schedulingGates"].append({"name": well_known.KUEUE_ADMISSION_GATE})
+        await home.create(pod)
+    owners = [{"apiVersion": "v1", "kind": "Pod", "name": name, "uid": name} for name in "ab"]
+    await home.api.patch(fake_kueue.workload_path("group"), {"metadata": {"ownerReferences": owners}})
+    await home.start()
+    await admit(home, "group", 2, flavor="empty")
+    assert await says(home, "group", WAITS) == "Ready"
+    await mark_admitted(home, "group")
+    for name in "ab":
+        admitted = {"spec": {"schedulingGates": [{"name": names.GATE}], "nodeSelector": POOL}}
+        await home.api.patch(paths.of("v1", "pods", "default", name), admitted, client.MERGE)
+    assert await asks_for_nodes(home, "a")
 
 
 async def test_a_flavor_with_a_topology_admits_only_what_its_nodes_can_hold(home: live.Cluster) -> None:

@@ -56,7 +56,7 @@ def _candidates(cluster: clusters.Cluster) -> Iterator[tuple[SpreadJob, gangs.Ga
     tree = topology.tree
     for job in cluster.jobs:
         gang, nodes = job.seen.gang, {pod.node for pod in job.bound}
-        if gang is None or job.in_waves or not 1 < gang.minimum <= len(job.bound) or not nodes <= topology.row.keys():
+        if gang is None or not 1 < gang.minimum <= len(job.bound) or not nodes <= topology.row.keys():
             continue
         rows = [topology.row[node] for node in nodes]
         level = _rack_level(tree, rows)

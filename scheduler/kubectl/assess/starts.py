@@ -40,7 +40,7 @@ def is_partly_started(job: jobs.Job) -> bool:
     A group with neither templates nor pending pods does not count: its other pods may have finished and been deleted.
     """
     expects_more = bool(job.pending) or operators.of(job.seen.identity).has_templates
-    return 0 < len(job.bound) < job.needed and expects_more and not (job.lacks_owner or job.in_waves)
+    return 0 < len(job.bound) < job.needed and expects_more and not job.lacks_owner
 
 
 def submissions(every: Iterable[jobs.Job], restart: bool) -> list[Submission]:

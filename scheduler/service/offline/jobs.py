@@ -35,8 +35,6 @@ class Job:
         Whether the job awaits admission by Kueue. It then has no pods, or gated pods.
     created : str
         The creation time of the oldest pending pod, or of the owner if there are no pods.
-    in_waves : bool
-        Whether it is a Job with more completions than parallelism, so that its pods can't all work together.
     """
 
     seen: observed_gangs.ObservedGang
@@ -44,7 +42,6 @@ class Job:
     pending: tuple[pods.Pod, ...] = ()
     in_kueue: bool = False
     created: str = ""
-    in_waves: bool = False
 
     @property
     def key(self) -> str:
@@ -143,8 +140,7 @@ class JobReader:
                 created = min((pod.created for pod in pending or bound), default="")
                 seen = self._priorities.apply(seen)
                 seen = self._with_any_flavor(seen) if in_kueue else seen
-                in_waves = operators.of(identity).runs_in_waves(identity, self._view.objects)
-                yield Job(seen, bound, pending, in_kueue, created, in_waves)
+                yield Job(seen, bound, pending, in_kueue, created)
 
     def _recreated(self, pod: pods.Pod) -> pods.Pod:
         """Return a pod as Muster's webhook would leave it at its creation, and once Kueue has admitted it."""

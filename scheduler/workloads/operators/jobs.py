@@ -231,9 +231,6 @@ class Job(interfaces.WorkloadOperator):
     def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
         return f"{identity.where} has ended" if ended(item.get("status") or {}) else ""
 
-    def runs_in_waves(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-        return independent_pods.runs_in_waves(self.described(identity, objects).get("spec") or {})
-
     def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
         return (
             super().wants(stage, objects) and (self.described(stage, objects).get("spec") or {}).get("parallelism") != 0
