@@ -17,6 +17,20 @@ groups:
             Running gangs are not affected, but no new gang starts and gated pods wait. Check the logs of the replicas,
             and the Lease muster-scheduler in their namespace.
 
+      - alert: MusterKueueBlocked
+        # A scheduler that is down exports nothing, so the past week shows whether any queue has the check.
+        expr: >-
+          max by (cluster) (max_over_time(muster_kueue_workloads[7d])) > 0
+          unless max by (cluster) (muster_leader) == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Kueue's queues with Muster's admission check are blocked, because muster-scheduler has no leader
+          description: >-
+            These queues admit no Workload. To let them run without Muster, run "kubectl muster bypass". The alert
+            lasts until Muster is back; then run "kubectl muster bypass --undo".
+
       - alert: MusterTwoLeaders
         expr: sum by (cluster) (muster_leader) > 1
         for: 1m

@@ -87,6 +87,7 @@ spec:
                     properties:
                       name: {type: string, maxLength: 253, description: The name of the role.}
                       count: {type: integer, minimum: 1, description: The number of pods in the role.}
+                      gpus: {type: integer, minimum: 0, description: The GPUs or partitions that each pod requests.}
                 plan:
                   type: object
                   description: The nodes and devices of all pods. It is absent until the gang is placed.

@@ -16,7 +16,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: muster-s
 subjects:
 - {kind: ServiceAccount, namespace: muster-system, name: muster-scheduler}
 ---
-# Muster as an admission check: a Workload of a queue that requires it starts when its gang has exact devices.
+# Muster as an admission check: it reserves the devices of a Workload before the pods exist.
 #
 # Name the check in a ClusterQueue:
 #

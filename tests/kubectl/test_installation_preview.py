@@ -65,7 +65,8 @@ async def test_the_command_prints_tables_and_ends_with_0(api, tmp_path):
 
 async def test_a_running_job_that_muster_would_never_start_gets_a_warning(api, tmp_path):
     dump = dumps.Dump()
-    await api.create(paths.of("v1", "nodes"), dump.node("a1"))
+    await api.create(paths.of("v1", "nodes"), node := dump.node("a1"))
+    await api.patch(paths.of("v1", "nodes", "", "a1", "status"), {"status": node["status"]})
     pod = dump.pod("train", 8, "a1", {"namespace": "default", "annotations": {names.REQUIRED_LEVEL: "row"}})
     await api.create(paths.of("v1", "pods", "default"), pod)
     said = await plugin.call("doctor", "--kubeconfig", tmp_path / "kubeconfig")
