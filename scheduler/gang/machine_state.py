@@ -338,7 +338,9 @@ class MachineState:
         """Free a gang's devices, requeue it at its former position, and emit `Evict`."""
         lost_gpu_s = self.holders(now).lost_gpu_s(holding.gang.name) if why in effects.CHOSEN else 0
         self.release(holding.gang.name)
-        self.requeue(holding, why, now, lost_gpu_s, spared if lost_gpu_s else "", detail, by)
+        self._queue_again(holding, now)
+        evicted = effects.Evict(holding.gang, holding.placement, why, self.outbox.because, detail=detail, by=by)
+        self.outbox.emit(replace(evicted, lost_gpu_s=lost_gpu_s, spared=spared) if lost_gpu_s else evicted)
 
     def preempt(
         self,
@@ -378,24 +380,16 @@ class MachineState:
             effects.Refill(gang, rest, (), self.decisions, self.outbox.because, tuple(range(pods)), why, by)
         )
 
-    def requeue(  # noqa: PLR0913 - the fields of `Evict`
-        self,
-        holding: holdings.Holding,
-        why: effects.Eviction,
-        now: float,
-        lost_gpu_s: int = 0,
-        spared: str = "",
-        detail: str = "",
-        by: effects.Claimant | None = None,
+    def requeue(
+        self, holding: holdings.Holding, why: effects.Eviction, now: float, lost_gpu_s: int = 0, spared: str = ""
     ) -> None:
         """Requeue a gang whose devices are already freed at its former position, and emit `Evict`."""
+        self._queue_again(holding, now)
+        self.outbox.emit(effects.Evict(holding.gang, holding.placement, why, self.outbox.because, lost_gpu_s, spared))
+
+    def _queue_again(self, holding: holdings.Holding, now: float) -> None:
         self.enqueue(holding.gang, holding.number, now)
         self.queue.waiting[holding.gang.name].absent = self.config.awaits_pods
-        self.outbox.emit(
-            effects.Evict(
-                holding.gang, holding.placement, why, self.outbox.because, lost_gpu_s, spared, detail=detail, by=by
-            )
-        )
 
     def check_invariants(self) -> None:
         """Raise `InvariantError` if free capacity, quota usage or the queue is inconsistent with the gangs' allocations."""

@@ -41,7 +41,8 @@ def if_unprotected(machine: decision_machine.MachineView, gang: gangs.Gang) -> s
             replace(each, gang=replace(each.gang, preemptible=True), protected=False, hangs=False, cooldown=False)
         )
     running = gang.name in held
-    holders = replace(machine.holders(machine.now, None if running else gang), held=held)
+    # Reservations are lifted too, or one of them would hide the protected gangs that block it as well.
+    holders = replace(machine.holders(machine.now, None if running else gang), held=held, out_of_reach=lambda _: ())
 
     def sufficing(widely: bool) -> set[str]:
         victims = {

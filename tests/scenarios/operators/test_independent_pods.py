@@ -113,3 +113,12 @@ def test_a_sweep_in_a_jobset_needs_one_pod_beside_the_other_roles():
     item = bodies.jobset({"server": bodies.role(1, 2), "trials": {"template": {"spec": bodies.job_spec(8, 40)}}})
     seen = bodies.Cluster(item).gang(*bodies.jobset_pods("server", [0], 2), *bodies.jobset_pods("trials", [0], 8))
     assert (seen.gang.minimum, seen.gang.size) == (3, 10)
+
+
+def test_the_job_fails_when_a_pod_reaches_the_time_limit(tmp_path, monkeypatch):
+    async def play(cluster):
+        await submit(cluster, {"parallelism": 2})
+        await asyncio.sleep(90)
+        assert [each["reason"] for each in cluster.of("jobs.batch")[0]["status"]["conditions"]] == ["TimeLimitExceeded"]
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2), time_limit="1m")
