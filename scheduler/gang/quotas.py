@@ -443,6 +443,8 @@ def minimum(gang: gangs.Gang) -> gangs.Gang:
     # The workers of a service go with their leader. Those of a Job may outlive it, and are then charged already.
     workers = (gangs.Role(f"after {leader.name}", followers.count, followers.asks or leader.request),)
     later = followers.roles or (workers if gang.serves and followers.level else ())
+    if not later:
+        return gang
     return replace(gang, roles=(replace(leader, followers=None), *gang.roles[1:], *later), min_member=0)
 
 

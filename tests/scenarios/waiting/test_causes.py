@@ -69,8 +69,11 @@ def test_a_first_stage_that_fills_its_only_node_names_the_later_ones() -> None:
     chosen = node_constraints.Requirement(node_constraints.NAME, "In", tuple(NAMES[:1]), field=True)
     request = replace(first.roles[0].request, nodes=node_constraints.NodeConstraints((chosen,)))
     role = replace(first.roles[0], request=request, followers=gangs.Followers("", 1, replace(request, cpu_milli=1)))
-    machine.handle(events.GangSubmitted(replace(first, roles=(role,))), 0)
+    first = replace(first, roles=(role,))
+    machine.handle(events.GangSubmitted(replace(first, constraint=gangs.TopologyConstraint("rack"))), 0)
     assert "with the pods of its later stages" in refusal_messages.summary(diagnoses.why(machine, "first"))
+    machine.handle(events.GangChanged(first), 1)
+    assert "first" in machine.held, "without a required level, stages that never fit together start one by one"
 
 
 @pytest.mark.parametrize(
