@@ -296,3 +296,11 @@ def test_the_rest_of_a_reserved_node_is_free_once_the_last_stage_runs() -> None:
 def test_later_roles_are_in_the_decision_log() -> None:
     event = events.GangSubmitted(staged("a", 1, 2)[0])
     assert lines.decode(lines.encode(1, 0.0, event, "", (), core()), bytes)[2] == event
+
+
+def test_a_borrower_s_later_stage_starts_although_an_owner_waits_for_the_first() -> None:
+    machine = core(quotas=(queue_config.Quota("ml", 0, 24), queue_config.Quota("web", 24)))
+    first, launcher = staged("a", 3, 4, tenant="ml")
+    for now, each in enumerate((first, gang("owner", 6, 4, tenant="web"), launcher)):
+        machine.handle(events.GangSubmitted(each), now)
+    assert {each.gang.name for each in machine.held} == {"a", "a.0"}

@@ -23,7 +23,7 @@ def nodes_against(
     lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
     by_place = state.reservations.nodes_against(gang, queue_order.beside_starving(state, gang, key), lasts_s, state.now)
     if completes_leaders(state, gang):
-        by_place = [each for each in by_place if each.purpose is not Purpose.STARVING]
+        by_place = [each for each in by_place if each.purpose not in (Purpose.STARVING, Purpose.NOMINAL)]
     return by_place + calendar_against(state, gang)
 
 
