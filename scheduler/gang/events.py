@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from scheduler.gang import effects, queue_config, run_times
 from scheduler.gang.tenants import fair_shares, specs
-from scheduler.model import advance_reservations, gangs, node_constraints
+from scheduler.model import activities, advance_reservations, gangs, node_constraints
 from scheduler.placement import scoring_policies, scorings
 from scheduler.snapshot import snapshots
 
@@ -318,6 +318,14 @@ class GangLacksRetries:
 
 
 @dataclass(frozen=True, slots=True)
+class ActivityChanged:
+    """The GPUs of a running gang are idle, hung, active or unknown from now on. A new placement starts as unknown."""
+
+    name: str
+    activity: activities.Activity
+
+
+@dataclass(frozen=True, slots=True)
 class ReservationUnusable:
     """A request to free the devices of a running gang's lost pods, by rank, because replacements could not use them."""
 
@@ -445,6 +453,7 @@ Event = (
     | GangEnding
     | GangHangs
     | GangLacksRetries
+    | ActivityChanged
     | ReservationUnusable
     | FollowersAwaited
     | DeviceFailed
@@ -500,6 +509,8 @@ def describe(event: Event) -> str:
             return f"pods of {name} don't end" if hangs else f"{name} may be preempted again"
         case GangLacksRetries(name):
             return f"retries of {name} changed"
+        case ActivityChanged(name, activity):
+            return f"GPUs of {name} are {activity.value.lower()}"
         case ReservationUnusable(name):
             return f"{name} can't use its reserved devices"
         case FollowersAwaited(name):

@@ -5,7 +5,7 @@ import math
 from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
-from scheduler.model import devices, gangs, nodes, plugin_resources
+from scheduler.model import activities, devices, gangs, nodes, plugin_resources
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots, topologies
 
@@ -35,6 +35,8 @@ class Holding:
         See `events.GangEnding` and `events.GangHangs`.
     lacks_retries : bool
         See `events.GangLacksRetries`.
+    activity, activity_since
+        What its GPUs do, and when `events.ActivityChanged` reported that.
     protected, past_soft_limit : bool
         Whether it is still within its minimum runtime, and whether it has exceeded its soft time limit.
     check_at : float
@@ -57,6 +59,8 @@ class Holding:
     check_at: float = math.inf
     cooldown: bool = False
     lacks_retries: bool = False
+    activity: activities.Activity = activities.Activity.UNKNOWN
+    activity_since: float = 0.0
 
     @property
     def started_at(self) -> float:

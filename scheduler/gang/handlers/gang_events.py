@@ -123,6 +123,14 @@ def end_back_offs(state: machine_state.MachineState, now: float) -> bool:
     return bool(over)
 
 
+def set_activity(state: machine_state.MachineState, event: events.ActivityChanged, now: float) -> bool:
+    """Record what a running gang's GPUs do. That frees nothing at once, so no scheduling pass is needed."""
+    if event.name in state.held and (holding := state.held[event.name]).activity is not event.activity:
+        holding = replace(holding, activity=event.activity, activity_since=now)
+        state.held.retime(run_limits.timed(holding, gang_times.limits(state, holding.gang), now))
+    return False
+
+
 def check_limits(state: machine_state.MachineState, now: float) -> bool:
     """Enforce time limits and advance reservations; return whether a gang was evicted or may have become preemptible."""
     reached = state.held.to_check(now)
