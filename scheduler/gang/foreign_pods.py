@@ -371,6 +371,11 @@ class ForeignPods:
         """Yield the resources that count as used by each pod, claim or device taint outside Muster's gangs."""
         return self._all_taken(self._by_holder)
 
+    def passing_grants(self) -> list[snapshots.Grant]:
+        """Return what terminating pods and pods with GPUs use. Failed devices are left out."""
+        pods = ((holder, pod) for holder, pod in self._by_holder.items() if not pod.taints)
+        return list(self._all_taken(holder for holder, pod in pods if holder in self.ending or pod.wanted.gpu_milli))
+
     def _in_turn(self, node: str) -> list[str]:
         """Return a node's holders in charging order: running ones by arrival, then nominated ones by descending priority.
 

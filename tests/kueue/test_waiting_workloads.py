@@ -111,6 +111,20 @@ async def test_small_workloads_do_not_take_the_nodes_of_an_earlier_large_one(
     await home.bound(*(f"large-{index}" for index in range(4)))
 
 
+@pytest.mark.parametrize("policy", ["Background", "Orphan"])
+async def test_the_nodes_stay_reserved_while_the_pods_of_a_deleted_job_remain(home: live.Cluster, policy: str) -> None:
+    await home.start()
+    await come(home, await submit(home, "first", 1), 1, terminationGracePeriodSeconds=live.LONG_S)
+    await home.bound("first-0")
+    for name, pods in (("large", 4), ("small", 1)):
+        await come(home, await submit(home, name, pods), pods)
+    await home.api.delete(paths.of("batch/v1", "jobs", "default", "first"), propagation=policy)
+    await asyncio.sleep(90)
+    assert set(await home.claims()) == {"first-0"}
+    await home.api.delete(paths.of("v1", "pods", "default", "first-0"), grace_s=0)
+    await home.bound(*(f"large-{index}" for index in range(4)))
+
+
 @pytest.mark.parametrize("flavor", ["plain", "empty"])
 async def test_a_waiting_workload_that_loses_its_quota_leaves_nothing_behind(home: live.Cluster, flavor: str) -> None:
     await home.start()

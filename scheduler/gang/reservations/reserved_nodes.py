@@ -126,6 +126,8 @@ def in_vain(state: state_views.StateView) -> bool:
     entry = state.queue.waiting.get(reserved.owner.name)
     if entry is None or not entry.shape.blocked or any(map(state.held.on_node, rows)):
         return False
+    if reserved.owner.keeps_order and any(grant.node in rows for grant in state.foreign.passing_grants()):
+        return False
     return not any(grant.node in rows for _, grants in hidden_grants(state) for grant in grants)
 
 
@@ -150,11 +152,16 @@ def _choose(state: state_views.StateView, gang: gangs.Gang, now: float) -> tuple
     """Choose the nodes to reserve for a starving gang; return them with its expected start, or -inf outside ``quick``."""
     if state.config.mode == "quick":
         ends = [(gang_times.expected_end(state, holding), holding.placement.grants) for holding in state.held]
+        of_gangs = list(ends)
         for other, grants in hidden_grants(state):
             ends.append(
                 (now + gang_times.left_s(state, other, now - state.records.hidden[other.name].started_at), grants)
             )
-        return earliest(state.search, gang, ends, now)
+        nodes, needed_at = earliest(state.search, gang, ends, now)
+        if not nodes and gang.keeps_order:  # It keeps its turn behind pods outside gangs too, whose end is unknown.
+            last = max([now, *(end for end, _ in of_gangs if end < math.inf)]) + REST_S
+            nodes, _ = earliest(state.search, gang, [*of_gangs, (last, state.foreign.passing_grants())], now)
+        return nodes, needed_at
     # Nodes with terminating pods become free first, and would go to later gangs. Holders that represent a hidden gang
     # only go when that gang does.
     hidden = {holder for each in state.records.hidden.values() for holder in each.holders}
