@@ -150,8 +150,8 @@ def _of_role(role: gangs.Role, ranks: Sequence[int], kept: Kept) -> Iterator[_Gr
         yield from _of_segments(_Group(role, tuple(ranks)), role.segment, kept)
         return
     missing, mates = _parted(ranks, kept)
-    if role.request.caps:
-        # Caps count running pods too, so the missing pods are placed one at a time.
+    if role.request.caps or (role.spread and mates):
+        # These limits count running pods too, so the missing pods are placed one at a time.
         for rank in missing:
             yield _Group(role, (rank,), mates)
     elif missing:
@@ -189,7 +189,9 @@ def _place(
     to its running pods. If it has none, the new pods may go to another domain together.
     """
     alone = gangs.TopologyConstraint(_finest(search.tree, _unbound(gang, group, grants)))
-    role = gangs.Role(group.role.name, len(group.ranks), group.role.request, alone, group.segment, places=group.places)
+    role = gangs.Role(
+        group.role.name, len(group.ranks), group.role.request, alone, group.segment, group.role.spread, group.places
+    )
     part = gangs.Gang(gang.name, (role,), gang.tenant, within=gang.within, label_rules=gang.label_rules)
     if group.whole:
         part = replace(part, roles=group.whole, constraint=gang.constraint)
@@ -209,10 +211,10 @@ def _place(
 def _full(tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: Kept) -> Iterator[str]:
     """Yield the domains where a role may not add pods, because its cap is reached or an anti-affine role runs there."""
     own = _nodes(gang, role, grants)
-    for name, most in role.request.caps:
-        level = tree.level_index(name)
+    for spread in assigned_domains.spreads(role):
+        level = tree.level_index(spread.level)
         above = Counter(int(tree.ancestor[level][node]) for node in own) if level is not None else {}
-        yield from (tree.names[vertex] for vertex, pods in above.items() if vertex >= 0 and pods >= most)
+        yield from (tree.names[vertex] for vertex, pods in above.items() if vertex >= 0 and pods >= spread.max_pods)
     for rule in gang.roles_apart:
         level = tree.level_index(rule.level)
         for other in gang.roles if role.name in rule.roles and level is not None else ():

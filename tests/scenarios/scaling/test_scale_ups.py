@@ -266,3 +266,30 @@ def test_gangs_are_protected_from_consolidation_but_not_from_preemption(run, aut
         assert staying == {"timed"}
 
     run(play, fleet(1), autoscaler)
+
+
+def test_a_replacement_requests_a_node_that_it_can_take_without_a_restart(run):
+    async def play(cluster):
+        def make(name):
+            spread = {"spread_level": "node", "spread_max_pods": "1"}
+            pod = live.on_plugin(live.pod(name, "train", 2, **spread), 4)
+            pod["metadata"] |= {"labels": {"gang": "train"}, "ownerReferences": [owner]}
+            cluster.create("pods", pod)
+
+        add_nodes(cluster, "c0", gpus=0)
+        owner = cluster.controller("v1", "ConfigMap", "train")
+        add_nodes(cluster, "a1", "a2")
+        make("w-0")
+        make("w-1")
+        await asyncio.sleep(10)
+        lost = next(name for name in ("w-0", "w-1") if scenarios.node_of(cluster, name) == "a2")
+        remove_nodes(cluster, "a2")
+        cluster.delete("pods", lost, 0)
+        make("w-2")
+        await asyncio.sleep(45)
+        assert requests(cluster, "train") == [f"{levels.HOSTNAME} not in (a1)"]
+        add_nodes(cluster, "c3")
+        await asyncio.sleep(10)
+        assert sorted(scenarios.nodes_of(cluster, "train")) == ["a1", "c3"]
+
+    run(play)
