@@ -91,8 +91,8 @@ class Holders:
         The preemptor, if it is blocked by quota. The victims must then free quota as well as capacity.
     scope : Excess
         See `Ledger.scope`.
-    overran : collection of str
-        See `DisruptionLimits.overran`.
+    overran, paused : collection of str
+        See `DisruptionLimits`.
     claimed_share : collection of str
         The gangs that have preempted for fair sharing, and may not do so again.
     out_of_reach : callable
@@ -108,6 +108,7 @@ class Holders:
     shared: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
     held_back: gangs.Gang | None = None
     overran: Collection[str] = ()
+    paused: Collection[str] = ()
     claimed_share: Collection[str] = ()
     out_of_reach: Callable[[gangs.Gang], Collection[str]] = field(default=lambda _: ())
     scope: accounts.Excess = field(init=False, default=accounts.NONE)
@@ -133,12 +134,22 @@ class Holders:
 
         Another tenant's gangs must be borrowing, and other gangs must have no higher priority, or they would return at
         once. A workload that was itself preempted this way gets no candidates, or two long jobs would take turns forever.
+        A gang past its idle time limit yields to any other workload, because it is then `paused`.
         """
-        if not self.held.past_soft_limit or run_limits.workload(gang) in self.overran:
+        if not self.held.past_soft_limit:
             return []
+        workload = run_limits.workload(gang)
         ledger, staying = self.ledger, {gang.name, *self.out_of_reach(gang)}
 
         def yields(holding: holdings.Holding) -> bool:
+            # A service gains nothing if one of its replicas replaces another.
+            is_own = holding.gang.name in gang.parents or (
+                gang.serves and run_limits.workload(holding.gang) == workload
+            )
+            if holding.past_idle_limit:
+                return holding.may_leave and not is_own
+            if workload in self.overran:
+                return False
             if ledger.quotas and holding.gang.tenant != gang.tenant:
                 return holding.may_leave and self.held_back is None and ledger.borrows(holding.gang.tenant)
             return holding.may_leave and holding.gang.victim_priority <= gang.priority
@@ -213,12 +224,16 @@ class Holders:
     def lacking(self, weaker: Sequence[victim_search.Running]) -> int:
         """Return how much quota the victims must free for the preemptor.
 
-        If any candidate belongs to another tenant, the preemptor must fit in its own quota without borrowing.
+        If any candidate belongs to another tenant and is not idle, the preemptor must fit in its own quota.
         """
         waits = self.held_back
         if waits is None:
             return 0
-        return self.ledger.lacking(waits, own=any(victim.gang.tenant != waits.tenant for victim in weaker))
+        return self.ledger.lacking(waits, own=any(self.is_others_work(victim, waits) for victim in weaker))
+
+    def is_others_work(self, victim: victim_search.Running, gang: gangs.Gang) -> bool:
+        """Return whether another tenant's quota can protect a victim from `gang`. It does not protect idle gangs."""
+        return victim.gang.tenant != gang.tenant and not self.held[victim.gang.name].past_idle_limit
 
     def pods_left(self, victim: victim_search.Running) -> int:
         """Return how many pods a victim keeps, or 0 if the whole gang is evicted."""
@@ -264,6 +279,8 @@ def victim_sets(
         Include `Holders.unprotected`. These candidates cover only some grants of a gang that must keep running.
     """
     if holders.held_back is not None and gang.name not in holders.held and holders.ledger.beyond_guarantee(gang):
+        return
+    if holders.paused and run_limits.workload(gang) in holders.paused:
         return
     candidates = _Candidates(gang, holders, spare=holders.unprotected(gang) if shrink else {})
     lower = candidates.of_lower_priority()
@@ -384,7 +401,7 @@ def _least_loss(gang: gangs.Gang, holders: Holders, shrink: bool) -> gangs.Gang 
 
 
 def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders: Holders) -> bool:
-    """Return whether preempting `victims` takes only borrowed quota from other tenants.
+    """Return whether preempting `victims` takes only borrowed quota and idle GPUs from other tenants.
 
     Only a tenant's last victim may bring it below its quota. If `gang` must borrow too, the other tenants have to keep
     their fair share. In a tenant tree, the victims must also free all the quota that `gang` lacks.
@@ -392,7 +409,11 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders:
     ledger = holders.ledger
     if not ledger.quotas:
         return True
-    others = [holders.parted(victim) for victim in victims if victim.gang.tenant != gang.tenant]
+    if idle := [victim for victim in victims if holders.held[victim.gang.name].past_idle_limit]:
+        if holders.held_back is not None and not holders.ledger_without(victims).allows(gang):
+            return False
+        ledger = holders.ledger_without(idle)
+    others = [holders.parted(victim) for victim in victims if holders.is_others_work(victim, gang)]
     others.sort(key=lambda other: ledger.need(other[0]))
     taken = [other for other, _ in others]
     if ledger.tree.fair:
@@ -400,7 +421,7 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders:
             return False
         if all(holders.held[other.name].past_soft_limit for other, _ in others):  # Fair shares do not apply.
             return len(holders.borrowed(ledger, taken, None)) == len(others)
-        ledger = holders.ledger_without(victim for victim in victims if victim.gang.tenant == gang.tenant)
+        ledger = holders.ledger_without(victim for victim in victims if not holders.is_others_work(victim, gang))
         if not ledger.entitled(gang):
             if not all(
                 holders.borrowed(ledger, [other], None) or ledger.tree[other.tenant].has_children for other in taken

@@ -254,6 +254,8 @@ class Machine(machine_state.MachineState):
             case events.CalendarChanged(wanted, epoch_s):
                 calendars.update(self, wanted, epoch_s)
                 return True
+            case events.PreemptionPaused(workload, preemptor):
+                return self.disruptions.set_paused(workload, preemptor)
             case events.RunTimesRestored(known):
                 self.runs.restore(known)
                 return False

@@ -326,6 +326,14 @@ class ActivityChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class PreemptionPaused:
+    """Restores that a workload may not preempt since it was evicted as idle for `preemptor`, or with "" ends that."""
+
+    workload: str
+    preemptor: str
+
+
+@dataclass(frozen=True, slots=True)
 class ReservationUnusable:
     """A request to free the devices of a running gang's lost pods, by rank, because replacements could not use them."""
 
@@ -454,6 +462,7 @@ Event = (
     | GangHangs
     | GangLacksRetries
     | ActivityChanged
+    | PreemptionPaused
     | ReservationUnusable
     | FollowersAwaited
     | DeviceFailed
@@ -511,6 +520,8 @@ def describe(event: Event) -> str:
             return f"retries of {name} changed"
         case ActivityChanged(name, activity):
             return f"GPUs of {name} are {activity.value.lower()}"
+        case PreemptionPaused(workload, preemptor):
+            return f"{workload} was idle" if preemptor else f"{workload} may preempt again"
         case ReservationUnusable(name):
             return f"{name} can't use its reserved devices"
         case FollowersAwaited(name):

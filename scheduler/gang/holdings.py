@@ -37,10 +37,12 @@ class Holding:
         See `events.GangLacksRetries`.
     activity, activity_since
         What its GPUs do, and when `events.ActivityChanged` reported that.
+    idle_limit_s, idle_deadline, past_idle_limit
+        While it is idle: its idle time limit, when that is reached, and whether it has been.
     protected, past_soft_limit : bool
-        Whether it is still within its minimum runtime, and whether it has exceeded its soft time limit.
+        Whether it is still within its minimum runtime, and whether it has exceeded its soft or idle time limit.
     check_at : float
-        When one of those two flags next changes, or the hard time limit is reached.
+        When one of those flags next changes, or the hard time limit is reached.
     """
 
     gang: gangs.Gang
@@ -61,6 +63,9 @@ class Holding:
     lacks_retries: bool = False
     activity: activities.Activity = activities.Activity.UNKNOWN
     activity_since: float = 0.0
+    idle_limit_s: float = math.inf
+    idle_deadline: float = math.inf
+    past_idle_limit: bool = False
 
     @property
     def started_at(self) -> float:
@@ -91,12 +96,12 @@ class Holding:
     def importance(self) -> float:
         """The sort key for choosing preemption victims, lowest first.
 
-        Terminating gangs come first, then gangs past their soft time limit, then the rest by priority. A gang that
-        cannot start elsewhere comes last within its priority.
+        Terminating gangs come first, then gangs past their idle and then their soft time limit, then the rest by
+        priority. A gang that cannot start elsewhere comes last within its priority.
         """
         if self.ending:
             return -math.inf
-        return self.gang.priority + self.gang.resident / 2 - BELOW_ALL * self.past_soft_limit
+        return self.gang.priority + self.gang.resident / 2 - BELOW_ALL * (self.past_soft_limit + self.past_idle_limit)
 
     def ran_s(self, now: float) -> float:
         return self.earlier_s + now - self.since

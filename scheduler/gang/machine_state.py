@@ -169,6 +169,7 @@ class MachineState:
             now=now,
             shared=shared_budgets.SharedBudgets(self.disruptions.allowed, self.records.covers),
             held_back=held_back,
+            paused=self.disruptions.paused,
             overran=self.disruptions.overran,
             claimed_share=self.records.claimed_share,
             out_of_reach=partial(exclusions.out_of_reach, self),
@@ -352,7 +353,10 @@ class MachineState:
         by: effects.Claimant | None = None,
     ) -> None:
         """Preempt a running gang: shrink it to `pods` pods, or evict it entirely if `pods` is 0."""
-        if holding.past_soft_limit and not holding.ending:
+        if holding.past_idle_limit and not holding.ending:
+            why = effects.Eviction.IDLE
+            self.disruptions.set_paused(run_limits.workload(holding.gang), by.gang if by else "")
+        elif holding.past_soft_limit and not holding.ending:
             why = effects.Eviction.SOFT_LIMIT
             self.disruptions.add_overrun(holding.gang)
         if pods:

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from scheduler.gang import holdings
-from scheduler.model import gangs, time_limits
+from scheduler.model import activities, gangs, time_limits
 
 REMEMBERED = 2000
 """The maximum number of workloads that are remembered as preempted past their soft time limit."""
@@ -15,11 +15,12 @@ OF_POD = "Pod/"
 
 
 class Limits(NamedTuple):
-    """A gang's minimum runtime and its soft and hard time limits, in seconds. An absent limit is infinite."""
+    """A gang's minimum runtime and its soft, hard and idle time limits, in seconds. An absent limit is infinite."""
 
     min_runtime_s: float
     soft_limit_s: float
     limit_s: float
+    idle_limit_s: float = math.inf
 
 
 UNLIMITED = Limits(0.0, math.inf, math.inf)
@@ -31,22 +32,34 @@ def of(gang: gangs.Gang, administered: time_limits.TimeLimits) -> Limits:
     The soft limit is never shorter than the minimum runtime.
     """
     least_s = administered.min_runtime_s or 0.0
+    idle_s = administered.idle_limit_s or math.inf
     if not (least_s or gang.time_limit_s or gang.soft_limit_s or administered.limit_s or administered.soft_limit_s):
-        return UNLIMITED
+        return UNLIMITED if idle_s == math.inf else UNLIMITED._replace(idle_limit_s=idle_s)
     soft_s = min(gang.soft_limit_s or math.inf, administered.soft_limit_s or math.inf)
-    return Limits(least_s, max(least_s, soft_s), min(gang.time_limit_s or math.inf, administered.limit_s or math.inf))
+    hard_s = min(gang.time_limit_s or math.inf, administered.limit_s or math.inf)
+    return Limits(least_s, max(least_s, soft_s), hard_s, idle_s)
 
 
 def timed(holding: holdings.Holding, limits: Limits, now: float) -> holdings.Holding:
     """Return a running gang's allocation, updated with whether its minimum runtime and soft time limit are over at `now`.
 
-    The time of the next such check is updated too.
+    The time of the next such check is updated too. A changed idle time limit counts from `now`, as does its warning.
     """
     if limits == UNLIMITED and not (holding.past_soft_limit or holding.check_at < math.inf):
         return holding
-    protected_until, soft_at, evicted_at = (holding.started_at + each for each in limits)
-    check_at = min([evicted_at, *(time for time in (protected_until, soft_at) if time > now)])
-    return replace(holding, protected=now < protected_until, past_soft_limit=now >= soft_at, check_at=check_at)
+    protected_until, soft_at, evicted_at = (holding.started_at + each for each in limits[:3])
+    idle_s = limits.idle_limit_s if holding.activity is activities.Activity.IDLE else math.inf
+    idle_at = holding.idle_deadline if idle_s == holding.idle_limit_s else now + idle_s
+    check_at = min([evicted_at, *(time for time in (protected_until, soft_at, idle_at) if time > now)])
+    return replace(
+        holding,
+        protected=now < protected_until,
+        past_soft_limit=now >= min(soft_at, idle_at),
+        check_at=check_at,
+        idle_limit_s=idle_s,
+        idle_deadline=idle_at,
+        past_idle_limit=now >= idle_at,
+    )
 
 
 def workload(gang: gangs.Gang) -> str:

@@ -71,6 +71,10 @@ class Topic(Enum):
     COMPANIONS_REFUSED = auto()
     FOLLOWERS_RESERVED = auto()
     FOLLOWERS_MISSING = auto()
+    IDLE = auto()
+    IDLE_WARNING = auto()
+    HUNG = auto()
+    HUNG_WARNING = auto()
     INVALID_CHECKPOINT = auto()
 
     # Missing pods, and the end.

@@ -12,7 +12,7 @@ from typing import Protocol, TypeVar
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.lifecycle import gang_phases, scale_ups
-from scheduler.model import reasons
+from scheduler.model import activities, reasons
 from scheduler.model.causes import Cause
 from scheduler.objects.pods import Pod
 from scheduler.placement import placements
@@ -111,6 +111,8 @@ class Status:
         The last reported reason why the pods do not use the devices that are reserved for Kueue.
     obstacle_event_at : float
         When that reason has lasted long enough for an Event. Every start briefly passes through several reasons.
+    inactivity : (Activity, float) or None
+        While the gang is idle or hung, the activity and the `Holding.idle_deadline` of which an Event has warned.
     """
 
     message: str = ""
@@ -130,6 +132,7 @@ class Status:
     has_own_events: bool = False
     obstacle: str | None = None
     obstacle_event_at: float = math.inf
+    inactivity: tuple[activities.Activity, float] | None = None
 
 
 @dataclass(slots=True, eq=False)

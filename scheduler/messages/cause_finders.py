@@ -7,6 +7,7 @@ list the finder here.
 from collections.abc import Iterable
 
 from scheduler.messages import (
+    activity_messages,
     device_holders,
     empty_domains,
     eviction_advice,
@@ -54,6 +55,7 @@ WAITING: tuple[waits.Finder, ...] = (
     unavailable_nodes.booked,
     quota_advice.further_limits,
     quota_advice.over_share,
+    activity_messages.paused,
     eviction_advice.not_preempted,
     eviction_advice.protected,
     retry_advice.not_moved,

@@ -2,6 +2,9 @@
 
 from enum import Enum
 
+PAUSE_S = 86_400.0
+"""The longest time for which a workload may not preempt after it was evicted as idle."""
+
 
 class Activity(Enum):
     """A gang is `IDLE` or `HUNG` only if all its GPUs are. Without complete and fresh metrics it is `UNKNOWN`."""
@@ -10,3 +13,7 @@ class Activity(Enum):
     ACTIVE = "Active"
     IDLE = "Idle"
     HUNG = "Hung"
+
+    @property
+    def is_wasteful(self) -> bool:
+        return self in (Activity.IDLE, Activity.HUNG)

@@ -20,12 +20,13 @@ class TimeLimits:
     """An administrator's run time limits for the cluster or a tenant. None inherits a value, and 0 disables it.
 
     A gang is neither preempted nor moved before `min_runtime_s`. After `soft_limit_s` it is the first victim if another
-    gang waits. At `limit_s` it is evicted.
+    gang waits. At `limit_s` it is evicted. `idle_limit_s` is a soft limit that counts from the warning that it is idle.
     """
 
     min_runtime_s: float | None = None
     soft_limit_s: float | None = None
     limit_s: float | None = None
+    idle_limit_s: float | None = None
 
     def __post_init__(self) -> None:
         if not all(0 <= (each or 0) <= MAX_S for each in astuple(self)):
@@ -35,12 +36,13 @@ class TimeLimits:
         """Return these limits with each unset (None) value taken from `parent`.
 
         >>> TimeLimits(limit_s=0).over(TimeLimits(60, None, 3600))
-        TimeLimits(min_runtime_s=60, soft_limit_s=None, limit_s=0)
+        TimeLimits(min_runtime_s=60, soft_limit_s=None, limit_s=0, idle_limit_s=None)
         """
         return TimeLimits(
             parent.min_runtime_s if self.min_runtime_s is None else self.min_runtime_s,
             parent.soft_limit_s if self.soft_limit_s is None else self.soft_limit_s,
             parent.limit_s if self.limit_s is None else self.limit_s,
+            parent.idle_limit_s if self.idle_limit_s is None else self.idle_limit_s,
         )
 
 

@@ -90,6 +90,12 @@ class Spec(pydantic.BaseModel):
         description="A gang that has run this long is preempted when another gang waits. It is inherited from the "
         "parent; 0s turns it off.",
     )
+    idle_time_limit: str | None = pydantic.Field(
+        None,
+        description="A gang whose GPUs stay idle for this long after the warning is preempted when another gang waits, "
+        "even within the nominal quota. It needs the scheduler's setting prometheus. It is inherited from the parent; "
+        "0s turns it off.",
+    )
     time_limit: str | None = pydantic.Field(
         None,
         description="A gang is evicted when it has run this long, such as 7d. It is inherited from the parent; 0s "
@@ -127,6 +133,7 @@ def checked(source: document.Document) -> specs.Tenant:
             _duration_s(source, "minRuntime", spec.min_runtime),
             _duration_s(source, "softTimeLimit", spec.soft_time_limit),
             _duration_s(source, "timeLimit", spec.time_limit),
+            _duration_s(source, "idleTimeLimit", spec.idle_time_limit),
         ),
     )
 

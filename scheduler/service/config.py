@@ -130,6 +130,19 @@ class Config(pydantic.BaseModel):
     time_limit: Duration = pydantic.Field(
         "0", description="Run time after which a gang is evicted, such as 7d. 0 disables it. A Tenant can override it."
     )
+    idle_time_limit: Duration = pydantic.Field(
+        "0",
+        description=(
+            "Time from the warning that a gang is idle until a waiting gang can preempt it, such as 30m. 0 disables "
+            "it. It needs --prometheus. A Tenant can override it."
+        ),
+    )
+    idle_after: Duration = pydantic.Field(
+        "10m", description="Time for which a gang's GPUs must look idle or hung before that is reported."
+    )
+    idle_startup: Duration = pydantic.Field(
+        "1h", description="Time after a pod's start in which unused GPUs are not idle, so that it can download a model."
+    )
     max_grace_s: Annotated[int, pydantic.Field(ge=0, le=31_536_000)] = pydantic.Field(
         600,
         description=(
@@ -221,8 +234,8 @@ class Config(pydantic.BaseModel):
     prometheus: Annotated[str, pydantic.Field(pattern=r"^(https?://\S+)?$")] = pydantic.Field(
         "",
         description=(
-            "URL of the Prometheus server from which the console reads GPU memory usage. If empty, the usage is not "
-            "shown."
+            "URL of the Prometheus server that has the GPU metrics. If empty, idle and hung gangs are not detected, "
+            "and the console shows no GPU memory usage."
         ),
     )
     sync_s: Annotated[float, pydantic.Field(gt=0, le=3600)] = pydantic.Field(
@@ -252,8 +265,8 @@ class Config(pydantic.BaseModel):
 
     @property
     def limits(self) -> time_limits.TimeLimits:
-        """Return the cluster's default minimum run time, soft time limit and time limit for `QueueConfig.limits`."""
-        given = (self.min_runtime, self.soft_time_limit, self.time_limit)
+        """Return the cluster's default minimum run time and time limits for `QueueConfig.limits`."""
+        given = (self.min_runtime, self.soft_time_limit, self.time_limit, self.idle_time_limit)
         return time_limits.TimeLimits(*(time_limits.duration_s(each) or None for each in given))
 
     @property
@@ -268,6 +281,8 @@ class Config(pydantic.BaseModel):
             raise ValueError("tls_certificate and tls_key must be set together")
         if self.tls_secret and self.tls_certificate:
             raise ValueError("tls_secret and tls_certificate are two sources of the same certificate; give one")
+        if self.limits.idle_limit_s and not self.prometheus:
+            raise ValueError("idle_time_limit needs prometheus")
         if self.client_ca and not self.tls_certificate:
             raise ValueError("client_ca needs tls_certificate")
         if (self.tls_certificate or self.tls_secret) and self.port and self.port == self.webhook_port:

@@ -69,6 +69,20 @@ class Reason(enum.Enum):
     Remedy: The message says what is missing. Read the Events of the pods and of their controller.
     """
 
+    GANG_IDLE = ("GangIdle", "Warning", "Following")
+    """The gang has used none of its GPUs for `--idle-after`. Its idle time limit, if it has one, counts from now.
+
+    Object: workload and pods
+    Remedy: Use the GPUs, or stop the workload.
+    """
+
+    GANG_HUNG = ("GangHung", "Warning", "Following")
+    """The gang's GPUs have shown full utilisation at low power for `--idle-after`, as they do when a collective hangs.
+
+    Object: workload and pods
+    Remedy: Check the logs of all its pods, and restart the job if it makes no progress.
+    """
+
     GANG_REJECTED = ("GangRejected", "Warning", "Planning")
     """The gang would not fit even if the cluster were empty, so it is not queued.
 

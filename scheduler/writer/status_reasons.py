@@ -102,6 +102,18 @@ keep running, and Muster resumes managing the gang when the devices are back.
 Remedy: Check the DRA driver's pod on the node that the message names.
 """
 
+IDLE = "Idle"
+"""The gang runs, but has used none of its GPUs for `--idle-after`.
+
+Remedy: Stop the workload if it no longer needs them. The message says whether it can be preempted for this.
+"""
+
+HUNG = "Hung"
+"""The gang's GPUs have shown full utilisation at low power for `--idle-after`, as they do when a collective hangs.
+
+Remedy: Check the logs of all its pods, and restart the job if it makes no progress. Muster does not evict it for this.
+"""
+
 TIME_LIMIT = "TimeLimitExceeded"
 """The gang was evicted at its hard time limit. A job does not start again, and its recreated pods stay gated.
 

@@ -8,7 +8,7 @@ from scheduler.model import gangs
 
 @dataclass(slots=True, eq=False)
 class DisruptionLimits:
-    """What disruption budgets allow, and which workloads may not preempt gangs past a soft time limit.
+    """What disruption budgets allow, and which workloads may not preempt.
 
     Attributes
     ----------
@@ -16,13 +16,16 @@ class DisruptionLimits:
         The number of disruptions that each PodDisruptionBudget allows.
     overran : dict of str to None
         The latest workloads that were preempted past their soft time limit and have not finished since.
+    paused : dict of str to str
+        The latest workloads that were evicted as idle and may not preempt, each with the gang that got its GPUs.
     """
 
     allowed: dict[str, int] = field(default_factory=dict)
     overran: dict[str, None] = field(default_factory=dict)
+    paused: dict[str, str] = field(default_factory=dict)
 
     def copy(self) -> "DisruptionLimits":
-        return DisruptionLimits(dict(self.allowed), dict(self.overran))
+        return DisruptionLimits(dict(self.allowed), dict(self.overran), dict(self.paused))
 
     def allow(self, budget: str, pods: int) -> None:
         self.allowed[budget] = pods
@@ -31,6 +34,15 @@ class DisruptionLimits:
         self.overran[run_limits.workload(gang)] = None
         if len(self.overran) > run_limits.REMEMBERED:
             del self.overran[next(iter(self.overran))]
+
+    def set_paused(self, workload: str, preemptor: str) -> bool:
+        """Start a workload's pause, or end it if `preemptor` is ""; return whether one has ended."""
+        if not preemptor:
+            return self.paused.pop(workload, None) is not None
+        self.paused[workload] = preemptor
+        if len(self.paused) > run_limits.REMEMBERED:
+            del self.paused[next(iter(self.paused))]
+        return False
 
     def forget_overrun(self, gang: gangs.Gang) -> None:
         self.overran.pop(run_limits.workload(gang), None)

@@ -9,7 +9,10 @@ from scheduler.lifecycle.phases import pending_followers
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.binding import scheduler_signs
+from scheduler.model.activities import Activity
 from scheduler.objects import pods
+
+INACTIVE = {Activity.IDLE: Topic.IDLE, Activity.HUNG: Topic.HUNG}
 
 
 def report_startup(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
@@ -23,7 +26,8 @@ def report_startup(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if obstacle := _obstacle(ctx, gang, now):
         yield obstacle
     elif not (yield from pending_followers.report(ctx, gang, now)):
-        yield Report(gang, Topic.BOUND)
+        holding = ctx.holding(gang)
+        yield Report(gang, INACTIVE.get(holding.activity, Topic.BOUND) if holding else Topic.BOUND)
     gang.status.tracks_startup = bool(gang.status.message)
 
 

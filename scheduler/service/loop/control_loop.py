@@ -151,7 +151,7 @@ class ControlLoop:
     _podless: podless_groups.PodlessGroups = field(init=False)
     _reservations: reservation_requests.ReservationRequests = field(init=False)
     _asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
-    _evictions: list[events.EvictionRequested] = field(default_factory=list, init=False)
+    _sent: list[events.Event] = field(default_factory=list, init=False)
     _announced_fleet: fleet.Compiled | None = None
     _holders_changed: bool = field(default=False, init=False)
     _expired_at: float = field(default=-math.inf, init=False)
@@ -267,8 +267,8 @@ class ControlLoop:
                 self.cache.pending.wake.set()
             else:
                 self._reservations.take(now)
-            while self._evictions:
-                self.core.decide(self._evictions.pop(0), now)
+            while self._sent:
+                self.core.decide(self._sent.pop(0), now)
             self._update_overdue(now)
             self._gangs.update_gangs(now)
             self.core.budgets.update(now)
@@ -336,6 +336,9 @@ class ControlLoop:
         self.core.decide(event, now)
         if self._name_tenants():
             self.cache.gangs.mark_all()  # the tenant that a label or a PodGroup's queue names may have changed
+        for gang in self.tracked.values():
+            if gang.status.inactivity:  # a changed idle time limit needs a new warning
+                self.core.registry.look_again(gang)
         self.core.registry.fleet_changed()  # gangs that were rejected for good are evaluated again
         self.offer_search.forget()
         self.core.capacity_appeared = True
@@ -347,7 +350,11 @@ class ControlLoop:
 
     def request_eviction(self, event: events.EvictionRequested) -> None:
         """Queue an eviction request for the decision machine's next iteration."""
-        self._evictions.append(event)
+        self.send(event)
+
+    def send(self, event: events.Event) -> None:
+        """Queue an event from a background task. The next iteration applies it before it reconciles any gang."""
+        self._sent.append(event)
         self.cache.pending.wake.set()
 
     def declined(self) -> Iterator[tracked_gangs.TrackedGang]:

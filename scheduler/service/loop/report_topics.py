@@ -5,10 +5,11 @@ from typing import NamedTuple
 
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
-from scheduler.messages import report_messages, reservation_answer
+from scheduler.messages import activity_messages, report_messages, reservation_answer
 from scheduler.model import names, reasons
 from scheduler.service.loop.reporters import Reporter
 from scheduler.writer import report_channels
+from scheduler.writer.kubernetes_events import Reason
 
 
 class Row(NamedTuple):
@@ -80,6 +81,14 @@ ROWS: dict[Topic, Row] = {
     Topic.COMPANIONS_REFUSED: Row(report_channels.NOT_BOUND, report_messages.companions_refused),
     Topic.FOLLOWERS_RESERVED: Row(report_channels.FOLLOWED, report_messages.followers_reserved),
     Topic.FOLLOWERS_MISSING: Row(report_channels.INCOMPLETE, report_messages.followers_missing),
+    Topic.IDLE: Row(report_channels.IDLE, activity_messages.idle),
+    Topic.IDLE_WARNING: Row(
+        lambda to, report, text: to.reports.record(report.gang, Reason.GANG_IDLE, text), activity_messages.idle
+    ),
+    Topic.HUNG: Row(report_channels.HUNG, activity_messages.hung),
+    Topic.HUNG_WARNING: Row(
+        lambda to, report, text: to.reports.record(report.gang, Reason.GANG_HUNG, text), activity_messages.hung
+    ),
     Topic.INVALID_CHECKPOINT: Row(
         lambda to, report, text: to.reports.report_no_time(report.gang, names.CHECKPOINT, text)
     ),

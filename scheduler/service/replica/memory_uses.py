@@ -17,6 +17,8 @@ KEPT_S = 15.0
 
 TIMEOUT_S = 10.0
 
+FAILED = (aiohttp.ClientError, TimeoutError, OSError, ValueError, OverflowError, msgspec.MsgspecError)
+
 log = structlog.get_logger()
 
 
@@ -37,6 +39,15 @@ class Response(msgspec.Struct):
     """The response to a Prometheus instant query."""
 
     data: Vector
+
+
+async def query(url: str, promql: str) -> list[Sample]:
+    """Run an instant query on the Prometheus server at `url`. Raises one of `FAILED`."""
+    async with (
+        aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(TIMEOUT_S), raise_for_status=True) as session,
+        session.get(f"{url.rstrip('/')}/api/v1/query", params={"query": promql}) as answer,
+    ):
+        return msgspec.json.decode(await answer.read(), type=Response).data.result
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,15 +76,10 @@ class MemoryUses:
             return self._kept[1]
 
     async def _asked(self) -> MemoryUse:
-        timeout = aiohttp.ClientTimeout(TIMEOUT_S)
         try:
-            async with (
-                aiohttp.ClientSession(timeout=timeout, raise_for_status=True) as session,
-                session.get(f"{self.url.rstrip('/')}/api/v1/query", params={"query": QUERY}) as answer,
-            ):
-                samples = msgspec.json.decode(await answer.read(), type=Response).data.result
+            samples = await query(self.url, QUERY)
             used = {sample.metric.get("UUID", ""): int(float(sample.value[1])) for sample in samples}
-        except (aiohttp.ClientError, TimeoutError, OSError, ValueError, OverflowError) as error:
+        except FAILED as error:
             problem = str(error) or type(error).__name__
             log.warning("the memory use of GPUs is not known", prometheus=self.url, problem=problem)
             return MemoryUse(problem="the query to Prometheus failed; the scheduler's log says why")

@@ -22,7 +22,9 @@ from scheduler.gang import decision_machine, queue_config
 from scheduler.kueue import check_controller, inadmissible_workloads, reservations
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import gang_views
+from scheduler.model import time_limits
 from scheduler.record import journals
+from scheduler.service.activity import monitor, pauses, trends
 from scheduler.service.config import Config
 from scheduler.service.loop import control_loop, executors
 from scheduler.service.replica import (
@@ -190,6 +192,8 @@ class Term:
             counted=self.standby.foreign if self.standby else None,
             past_use=past_use,
         )
+        monitors = bool(self.number and self.config.prometheus)
+        paused = await pauses.restore(hasty, self.config.namespace, loop) if monitors else {}
         make_check = functools.partial(check_controller.Controller, hasty, self.cache.store.served)
         planner = reservations.Reservations(self.cache, loop, make_check=make_check)
         check = planner.check
@@ -216,12 +220,19 @@ class Term:
                 tasks.append(group.create_task(missed.run(), name="missed pods"))
             elif self.config.audit_folder:
                 tasks.append(group.create_task(_keep_packed(loop), name="packed fleet"))
+            if monitors:
+                tasks.append(group.create_task(self._monitor(loop), name="GPU activity"))
+                tasks.append(group.create_task(pauses.keep(hasty, self.config.namespace, loop, paused), name="pauses"))
             tasks.append(group.create_task(loop.run(), name="control loop"))
             following = self.documents.mounted.follow(self.documents.changed, hasty if self.number else None)
             tasks.append(group.create_task(following, name="document files"))
             yield loop
             for task in tasks:
                 task.cancel()
+
+    async def _monitor(self, loop: control_loop.ControlLoop) -> None:
+        periods = trends.Periods(*map(time_limits.duration_s, (self.config.idle_after, self.config.idle_startup)))
+        await monitor.ActivityMonitor(loop, self.config.prometheus, periods).run()
 
     def _log_fleet(self, compiled: fleet.Compiled) -> None:
         log.info("synced", nodes=len(compiled.topology.nodes), left_out=len(compiled.rejected), leading=self.number > 0)

@@ -1,0 +1,1 @@
+"""Finds idle and hung gangs in the GPU metrics that Prometheus has."""

@@ -1,0 +1,88 @@
+"""Decides from consecutive readings whether a workload is idle or hung. This module does no I/O."""
+
+import math
+import re
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from scheduler.model.activities import Activity
+from scheduler.service.activity import readings
+
+IDLE_PERCENT, FULL_PERCENT = 0.1, 99.0
+
+LOADING_MIB = 16
+"""A larger change of the used memory means that a program is loading something."""
+
+HUNG_WATTS = {r"V100": 80, r"A[18]00": 110, r"G?H[128]00": 160, r"MI3[02][05]X": 230, r"G?B[23]00": 280}
+"""By GPU model, an estimate of the most that a GPU draws while it only waits for its peers."""
+
+HUNG_SHARE = 0.4
+"""For other models, the same as a fraction of the most that a GPU of the workload has drawn."""
+
+
+class Periods(NamedTuple):
+    """How long GPUs must look idle or hung, and how long a new pod may leave them unused before that time counts."""
+
+    after_s: float
+    startup_s: float
+
+
+class PodUse(NamedTuple):
+    """A pod with GPUs, and their metrics. `age_s` is the time since its start, and None unless it runs and is ready."""
+
+    uid: str
+    gpus: int
+    model: str
+    age_s: float | None
+    reading: readings.Reading
+
+
+class Trend(NamedTuple):
+    """What is remembered of a workload between readings: its GPUs have had these `looks` from `since` to `read_at`."""
+
+    looks: Activity = Activity.UNKNOWN
+    since: float = 0.0
+    read_at: float = -math.inf
+    started_at: float = -math.inf
+    most_watts: float = 0.0
+    uids: frozenset[str] = frozenset()
+
+    def activity(self, periods: Periods) -> Activity:
+        """Return the verdict. A workload counts as active until it has looked idle or hung for long enough."""
+        since = max(self.since, self.started_at + periods.startup_s) if self.looks is Activity.IDLE else self.since
+        settled = self.looks is Activity.UNKNOWN or self.read_at >= since + periods.after_s
+        return self.looks if settled else Activity.ACTIVE
+
+
+def advance(before: Trend, pods: Sequence[PodUse], now: float) -> Trend:
+    """Add a reading of all pods of a workload. The time starts again after a change of pods, and after any gap."""
+    uids = frozenset(pod.uid for pod in pods)
+    most_watts = max([before.most_watts, *(pod.reading.watts for pod in pods if pod.reading.watts > 0)])
+    started_at = max([before.started_at, *(now - (pod.age_s or 0.0) for pod in pods)])
+    looks = _looks(pods, most_watts)
+    continues = (looks, uids) == (before.looks, before.uids) and now - before.read_at <= readings.WINDOW_S
+    return Trend(looks, before.since if continues else now, now, started_at, most_watts, uids)
+
+
+def _looks(pods: Sequence[PodUse], most_watts: float) -> Activity:
+    if not pods or not all(map(_is_measured, pods)):
+        return Activity.UNKNOWN
+    if any(pod.reading.moved_mib > LOADING_MIB for pod in pods):
+        return Activity.ACTIVE
+    if all(pod.reading.peak < IDLE_PERCENT for pod in pods):
+        return Activity.IDLE
+    # The rank that the others wait for often shows no utilisation, so one spinning GPU is enough.
+    spins = sum(pod.gpus for pod in pods) > 1 and any(pod.reading.sustained >= FULL_PERCENT for pod in pods)
+    if spins and all(0 < pod.reading.watts <= _hung_watts(pod.model, most_watts) for pod in pods):
+        return Activity.HUNG
+    return Activity.ACTIVE
+
+
+def _is_measured(pod: PodUse) -> bool:
+    reading = pod.reading
+    return pod.age_s is not None and reading.gpus >= pod.gpus and reading.peak >= 0 and reading.moved_mib >= 0
+
+
+def _hung_watts(model: str, most_watts: float) -> float:
+    known = (watts for name, watts in HUNG_WATTS.items() if re.search(rf"{name}(?!\d)", model, re.IGNORECASE))
+    return next(known, HUNG_SHARE * most_watts)
