@@ -181,7 +181,11 @@ class Holders:
 
     def _gives_back(self, gang: gangs.Gang) -> int:
         """Return how much quota the eviction of `gang` would free for the quota-blocked preemptor."""
-        if self.held_back is None or (self.scope.node and self.scope.node not in self.ledger.tree[gang.tenant].path):
+        if self.held_back is None:
+            return 0
+        # Among the tenants of a quota file, `scope` confines a borrower to its own gangs. Idle gangs are open to all.
+        node = (self.ledger.excess(self.held_back) if self.held[gang.name].past_idle_limit else self.scope).node
+        if node and node not in self.ledger.tree[gang.tenant].path:
             return 0
         return self.ledger.on_model(self.held[gang.name].counted(), self.scope.model)
 

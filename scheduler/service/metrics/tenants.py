@@ -43,6 +43,7 @@ def families(
     )
     yield from _waiting(core.queue.waiting.values(), called, now)
     yield from _running(core.held)
+    yield _inactive(core.held, called)
     yield from _shares(core, called)
     yield from _borrowing(core, called, now)
 
@@ -90,6 +91,17 @@ def _running(held: Iterable[holdings.Holding]) -> Iterator[metrics_core.Metric]:
         "or more GPUs. Includes predictions from assumed links.",
         ["level", "statistic"],
         ((level, name, of(bandwidths[level]) * 1e6) for level in sorted(bandwidths) for name, of in _STATISTICS),
+    )
+
+
+def _inactive(held: Iterable[holdings.Holding], called: Mapping[str, str]) -> metrics_core.Metric:
+    wasteful = (each for each in held if each.activity.is_wasteful)
+    counts = Counter((each.activity.value, called.get(each.gang.tenant, OTHER)) for each in wasteful)
+    return gauge(
+        "muster_inactive_gangs",
+        "Running gangs that are Idle or Hung, by tenant. There are no samples without --prometheus.",
+        ["reason", "tenant"],
+        ((*labels, count) for labels, count in sorted(counts.items())),
     )
 
 

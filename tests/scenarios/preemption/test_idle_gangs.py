@@ -6,6 +6,7 @@ import pytest
 
 from scheduler.model import activities
 from scheduler.service.activity import readings
+from scheduler.service.metrics import tenants
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
 from tests.support import scenarios
 
@@ -58,6 +59,8 @@ def test_nobody_is_evicted_by_default_or_in_an_outage(tmp_path, monkeypatch):
         cluster.submit(gang("train", "job", 2))
         await asyncio.sleep(300)
         assert "stop the workload" in scenarios.message(cluster, "job-notebook")
+        gauges = {each.name: each.samples for each in tenants.families(scenarios.machine(cluster), (), 0)}
+        assert [(each.labels["reason"], each.value) for each in gauges["muster_inactive_gangs"]] == [("Idle", 1)]
         cluster.create("tenants.muster.dev", {"metadata": {"name": "default"}, "spec": {"idleTimeLimit": "3m"}})
         await asyncio.sleep(3)
         assert "idle for 3m" in scenarios.last_event(cluster, "notebook", "GangIdle")
