@@ -12,6 +12,8 @@ from muster_gateway.costs import access_logs, gpu_accounts
 from muster_gateway.policies import policy_documents
 from muster_gateway.workers import meters, policy_files
 from muster_gateway.workers.spans import exports
+from scheduler.gang import events
+from scheduler.model import activities
 from scheduler.service.tracing import exporter
 from tests.service.metrics import quota_file
 from tests.support import driver_readings, live
@@ -30,13 +32,15 @@ def labels(family: metrics_core.Metric) -> frozenset[str] | None:
 
 
 async def scheduler(folder: Path) -> list[metrics_core.Metric]:
-    """Return the metrics of a scheduler that has a running gang, a waiting one, a quota and traces."""
+    """Return the metrics of a scheduler that has an idle gang, a waiting one, a quota and traces."""
     async with live.cluster(folder) as home:
         await home.start(quotas=quota_file.give(folder / "quotas.yaml", 64))
         await home.create(*(live.pod(f"w-{i}", "g", 3) for i in range(3)))
         await home.bound("w-0", "w-1", "w-2")
+        assert home.scheduler is not None and home.scheduler.loop is not None
+        [running] = home.scheduler.loop.machine.held
+        home.scheduler.loop.send(events.ActivityChanged(running.gang.name, activities.Activity.IDLE))
         await home.create(*(live.pod(f"x-{i}", "h", 2) for i in range(2)))
-        assert home.scheduler is not None
         registry = home.scheduler.meters.registry
 
         async def is_waiting() -> bool:
