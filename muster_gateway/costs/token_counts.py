@@ -64,7 +64,7 @@ def of_response(noted: Mapping[str, int], estimated_input: int, is_inference: bo
     ----------
     noted : mapping
         What ``token_usage.lua`` found in the response. ``input``, ``output`` and ``seconds`` are from its usage, which
-        is ``partial`` if it only opens a stream. ``chunks`` came before any usage and ``later`` ones after the last.
+        is ``partial`` before a stream's total. ``chunks`` came before any usage and ``later`` ones after the last.
         ``text`` is the bytes of generated text. The script of 0.2.0 also notes ``prompt``, ``completion`` and ``total``.
     is_inference : bool
         Whether a model has worked on the request, so that it is not free even if the response has no count.

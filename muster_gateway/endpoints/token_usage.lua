@@ -1,7 +1,7 @@
 -- Notes the token usage of a response for Muster's access log. The response streams through; nothing is buffered.
 -- Only the fields listed here are read, and only at these places. Any other object may come from the client or the
 -- model. An array has the shape of its elements.
-local TEXT, CHUNK = 1, 2
+local TEXT, CHUNK, INDEX, FINISH = 1, 2, 3, 4
 local USAGE = {
   prompt_tokens = "prompt", completion_tokens = "completion", total_tokens = "total", seconds = "seconds",
   input_tokens = "input", output_tokens = "output", image_tokens = "images",
@@ -12,7 +12,8 @@ local PLAIN = {
   text = TEXT, content = {text = TEXT}, output = {content = {text = TEXT}},
   choices = {text = TEXT, message = {content = TEXT}},
 }
-local EVENT = {usage = USAGE, message = {usage = USAGE}, response = {usage = USAGE}, choices = CHUNK, delta = CHUNK}
+local CHOICE = {index = INDEX, finish_reason = FINISH}
+local EVENT = {usage = USAGE, message = {usage = USAGE}, response = {usage = USAGE}, choices = CHOICE, delta = CHUNK}
 
 local NEWLINE, QUOTE, COLON, BACKSLASH, OPEN, CLOSE, ZERO, NINE, SPACE, D = ('\n":\\{}09 d'):byte(1, -1)
 local LONGEST_KEY = 32
@@ -26,18 +27,33 @@ local function end_usage(s)
   if input == 0 then input = max(0, (n.total or 0) - output) end
   counts.seconds = n.seconds or counts.seconds
   if input + output > 0 then
-    counts.input, counts.output = max(input, counts.input or 0), max(output, counts.output or 0)
+    s.most_input, s.most_output = max(input, s.most_input), max(output, s.most_output)
+    counts.input, counts.output = s.most_input, s.most_output
     counts.later, counts.partial = 0, s.path[s.depth] == EVENT.message and 1 or 0
-    s.has_usage = true
+    s.has_usage, s.input, s.output = true, input, output
   end
+end
+
+-- A usage beside a choice is that of this choice so far. Choices with equal input are taken to share their prompt.
+local function add_choice(s)
+  local all, counts = s.choices, s.counts
+  local before = all.outputs[s.index]
+  if not before then
+    all.count = all.count + 1
+    if not all.inputs[s.input] then all.inputs[s.input], all.input = true, all.input + s.input end
+  end
+  all.outputs[s.index], all.output = s.output, all.output + s.output - (before or 0)
+  counts.input, counts.output, counts.partial = max(counts.input, all.input), max(counts.output, all.output), 1
 end
 
 local function end_event(s)
   local counts = s.counts
+  if s.index and s.has_usage then add_choice(s) end
+  if s.has_finished and s.choices.count == 1 then counts.partial = 0 end
   if s.is_chunk and not s.has_usage then
     if counts.later then counts.later = counts.later + 1 else counts.chunks = (counts.chunks or 0) + 1 end
   end
-  s.is_chunk, s.has_usage = false, false
+  s.is_chunk, s.has_usage, s.index = false, false, nil
 end
 
 -- Reads a string up to its next quote, or to the end of the text. Returns where to continue.
@@ -48,6 +64,7 @@ local function read_string(s, text, at)
   local is_escaped = (stop - before) % 2 == 0
   if s.foreign == 0 then
     if s.shape == TEXT then s.counts.text = (s.counts.text or 0) + stop - at end
+    if s.shape == FINISH and stop > at then s.has_finished = true end
     s.word = #s.word + stop - at <= LONGEST_KEY and s.word .. text:sub(at, stop - 1) or "?"
   end
   if is_escaped then return stop + 1 end
@@ -61,7 +78,7 @@ local function read_sign(s, sign)
   local shape = s.shape
   if sign == COLON and s.depth > 0 then
     s.shape = s.path[s.depth][s.word]
-    if s.shape == CHUNK then s.is_chunk = true end
+    if s.shape == CHUNK or s.shape == CHOICE then s.is_chunk = true end
   elseif sign == CLOSE and s.depth > 0 then
     s.shape, s.depth = s.path[s.depth], s.depth - 1
     if s.shape == USAGE then end_usage(s) elseif s.depth == 0 then end_event(s) end
@@ -69,12 +86,14 @@ local function read_sign(s, sign)
     if sign == OPEN then
       s.depth, s.shape = s.depth + 1, nil
       s.path[s.depth] = shape
-      if shape == USAGE then s.numbers = {} end
+      if shape == USAGE then s.numbers = {} elseif shape == CHOICE then s.index = 0 end
     end
   elseif sign == OPEN then
     s.foreign = 1
   elseif type(shape) == "string" and sign >= ZERO and sign <= NINE then
     s.numbers[shape] = (s.numbers[shape] or 0) * 10 + sign - ZERO
+  elseif shape == INDEX and sign >= ZERO and sign <= NINE then
+    s.index = s.index * 10 + sign - ZERO
   elseif sign > SPACE then
     s.shape = nil
   end
@@ -121,6 +140,7 @@ function envoy_on_response(response)
   local s = {
     path = {}, depth = 0, shape = is_stream and EVENT or PLAIN, foreign = 0, word = "", first = 1, counts = {},
     is_stream = is_stream, line = is_stream and "new" or "data", in_string = false, is_chunk = false, has_usage = false,
+    most_input = 0, most_output = 0, choices = {count = 0, input = 0, output = 0, inputs = {}, outputs = {}},
   }
   local noted = {}
   local function note()

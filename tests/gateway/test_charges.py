@@ -213,6 +213,28 @@ async def test_what_a_response_does_not_state_is_estimated(site: Site) -> None:
     assert {(sent["accept-encoding"], sent.get("x-api-key")) for sent in site.servers.headers} == {("identity", None)}
 
 
+@pytest.mark.regression
+@OVER_GRPC
+async def test_the_choices_of_a_stream_are_added_up_as_an_estimate_until_it_states_a_total(site: Site) -> None:
+    def chunk(index: int, output: int, given: int = 1000, reason: str | None = None) -> dict[str, Any]:
+        choice = {"index": index, "delta": {"tool_calls": [{"index": output}]}, "finish_reason": reason}
+        return {"choices": [choice], "usage": {"prompt_tokens": given, "completion_tokens": output}}
+
+    chat, twelve = "/v1/chat/completions", [chunk(index, output) for output in (0, 5, 20) for index in range(12)]
+    cases = [
+        (abandoned(chat, *twelve), (1000, 240, "estimate")),
+        (abandoned(chat, *(dict(reversed(each.items())) for each in twelve)), (1000, 240, "estimate")),
+        (abandoned(chat, *twelve, chunk(0, 21, reason="stop")), (1000, 241, "estimate")),
+        (abandoned("/v1/completions", chunk(0, 5), chunk(1, 7, given=300)), (1300, 12, "estimate")),
+        (abandoned(chat, chunk(0, 0)), (1000, 0, "estimate")),  # hidden reasoning sends no chunks
+        (stream(chat, *twelve, chunk(0, 250) | {"choices": []}), (1000, 250, "usage")),
+        (stream(chat, chunk(0, 5), chunk(1, 10), chunk(0, 10) | {"choices": []}), (1000, 10, "usage")),
+        (stream(chat, chunk(0, 5), chunk(0, 9, reason="stop")), (1000, 9, "usage")),
+        (stream(chat, chunk(0, 9), {"choices": [{"finish_reason": "stop"}]}), (1000, 9, "usage")),
+    ]
+    assert await site.charges([await site.ask(reply) for reply, _ in cases]) == [charge for _, charge in cases]
+
+
 @IN_CI_OVER_GRPC
 async def test_a_stopped_replica_fails_no_request(site: Site) -> None:
     config = site.config()
