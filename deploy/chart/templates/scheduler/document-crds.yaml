@@ -126,6 +126,11 @@ spec:
                 type: string
                 description: A gang that has run this long is preempted when another gang waits. It is inherited
                   from the parent; 0s turns it off.
+              idleTimeLimit:
+                type: string
+                description: A gang whose GPUs stay idle for this long after the warning is preempted when another
+                  gang waits, even within the nominal quota. It needs the scheduler's setting prometheus. It is
+                  inherited from the parent; 0s turns it off.
               timeLimit:
                 type: string
                 description: A gang is evicted when it has run this long, such as 7d. It is inherited from the parent;
