@@ -69,7 +69,7 @@ def refusal(
         return why
     if (queue.mode != "quick" and queue.patience_s) or (queue.mode == "skip" and queue.least_bandwidth):
         return "it keeps nodes for gangs, and lets them wait for better places, in the queue quick only"
-    if broken.gpu_mtbf_s or broken.node_mtbf_s or broken.domain_mtbf_s or broken.maintenance:
+    if broken.any:
         return "it knows no failures and no maintenance"
     if any(shape.gpus > 8 for shape in scored.topology.shapes):
         return "it knows no nodes with more than eight GPUs"

@@ -1,11 +1,14 @@
-"""Failures, repairs and maintenance as a stream of timed events, drawn from a seeded generator."""
+"""Failures, repairs and maintenance as a stream of timed events, recorded or drawn from a seeded generator."""
 
+import math
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
 
 from scheduler.gang import events
+from scheduler.model import health_signals
 from scheduler.snapshot import topologies
 
 
@@ -31,6 +34,15 @@ class Maintenance:
             )
 
 
+@dataclass(frozen=True, slots=True, order=True)
+class Outage:
+    """A recorded failure of a node, in seconds from the arrival of the first job."""
+
+    start_s: float
+    end_s: float
+    node: str
+
+
 @dataclass(frozen=True, slots=True)
 class Faults:
     """How often things break and what that costs.
@@ -45,6 +57,10 @@ class Faults:
         Run time between checkpoints; 0 for jobs that lose everything.
     restart_s : float
         Run time that every restart adds.
+    recorded_nodes : int
+        The size of the cluster in which the `recorded` outages happened; 0 for that of the fleet.
+    node_health : bool
+        Whether the scheduler learns of faults, and uses their nodes last.
     """
 
     gpu_mtbf_s: float = 0.0
@@ -55,6 +71,9 @@ class Faults:
     checkpoint_s: float = 0.0
     restart_s: float = 0.0
     maintenance: tuple[Maintenance, ...] = field(default=())
+    recorded: tuple[Outage, ...] = ()
+    recorded_nodes: int = 0
+    node_health: bool = True
 
     def __post_init__(self) -> None:
         for name in ("gpu_mtbf_s", "node_mtbf_s", "domain_mtbf_s", "checkpoint_s", "restart_s"):
@@ -66,7 +85,7 @@ class Faults:
     @property
     def any(self) -> bool:
         """Return whether anything fails or is under maintenance."""
-        return bool(self.gpu_mtbf_s or self.node_mtbf_s or self.domain_mtbf_s or self.maintenance)
+        return bool(self.gpu_mtbf_s or self.node_mtbf_s or self.domain_mtbf_s or self.maintenance or self.recorded)
 
     def kept_s(self, run_s: float) -> float:
         """Return how much of an interrupted run survives in checkpoints."""
@@ -83,11 +102,14 @@ class Incident:
         Everything here undoes an earlier happening.
     drawn : bool
         It came by chance, so that the next one of its kind is to be drawn after it.
+    fault : bool
+        It is a failure or its repair, and no planned work.
     """
 
     events: tuple[events.Event, ...]
     repair: bool = False
     drawn: bool = False
+    fault: bool = False
 
 
 Timed = tuple[float, Incident]
@@ -106,6 +128,47 @@ def maintenance(fleet: topologies.Topology, faults: Faults) -> Iterator[Timed]:
         yield max(0.0, window.start_s - window.notice_s), Incident(tuple(map(events.NodeCordoned, nodes)))
         yield window.start_s, Incident(tuple(map(events.NodeFailed, nodes)))
         yield window.start_s + window.duration_s, Incident(_together_up(nodes), repair=True)
+
+
+def recorded(fleet: topologies.Topology, faults: Faults, first_s: float, seed: int) -> Iterator[Timed]:
+    """Yield start and end of every recorded outage. `first_s` is when the first job arrives.
+
+    If the fleet has all recorded names, these nodes fail. Otherwise each node gets the history of a random recorded one.
+    """
+    if not faults.recorded:
+        return
+    names = sorted({outage.node for outage in faults.recorded})
+    twins = {name: [name] for name in names}
+    if not twins.keys() <= fleet.row.keys():
+        nodes = [node.name for node in fleet.nodes if node.gpus]
+        size, generator = max(faults.recorded_nodes or len(nodes), len(names)), np.random.default_rng(seed)
+        generator.shuffle(nodes)
+        twins = {name: nodes[first::size] for name, first in zip(names, generator.permutation(size), strict=False)}
+    for outage in (each for each in faults.recorded if twins[each.node]):
+        yield first_s + outage.start_s, Incident(_together_down(twins[outage.node]), fault=True)
+        if outage.end_s < math.inf:
+            end_s = max(outage.end_s, outage.start_s + 1)  # At equal times, the clock takes repairs first.
+            yield first_s + end_s, Incident(_together_up(twins[outage.node]), repair=True, fault=True)
+
+
+@dataclass(slots=True, eq=False)
+class Signals:
+    """Turns failures into the health signals that a live scheduler would read."""
+
+    _firing: dict[str, Counter[str]] = field(default_factory=dict)
+
+    def changes(self, incident: Incident) -> Iterator[events.NodeSignalsChanged]:
+        for event in incident.events if incident.fault else ():
+            match event:
+                case events.NodeFailed(node) | events.NodeRepaired(node):
+                    signal = health_signals.NOT_READY
+                case events.DeviceFailed(node) | events.DeviceRepaired(node):
+                    signal = health_signals.UNHEALTHY_GPUS
+                case _:
+                    continue
+            firing = self._firing.setdefault(node, Counter())
+            firing[signal] += -1 if incident.repair else 1
+            yield events.NodeSignalsChanged(node, tuple(sorted(+firing)), () if firing[signal] else (signal,))
 
 
 def undoes(event: events.Event) -> events.Event | None:
@@ -181,7 +244,7 @@ class Breakage:
         kind = int(self.generator.choice(3, p=np.array(self.rates) / total))
         down, up = self._unit(kind)
         repaired = time + float(self.generator.exponential(self.faults.repair_s))
-        return (time, Incident(down, drawn=True)), (repaired, Incident(up, repair=True))
+        return (time, Incident(down, drawn=True, fault=True)), (repaired, Incident(up, repair=True, fault=True))
 
     def _unit(self, kind: int) -> tuple[tuple[events.Event, ...], tuple[events.Event, ...]]:
         """Choose the unit that fails; return what happens now and at its repair."""

@@ -175,6 +175,7 @@ class Replay:
     _broken: Counter[events.Event] = field(default_factory=Counter)
     _hopeless: dict[queues.ShapeKey, bool] = field(default_factory=dict)
     _cut: bool = False
+    _signals: faults.Signals = field(default_factory=faults.Signals, init=False)
     _wakes_s: float = math.inf
     _meter: outcomes.GpuMeter = field(init=False)
 
@@ -185,7 +186,10 @@ class Replay:
         self._breakage = faults.Breakage(fleet, self.broken, np.random.default_rng(self.seed))
         self._reference = References(fleet, self.tiers)
         self._meter = outcomes.GpuMeter(self.trace, fleet)
-        for time, happening in (*faults.maintenance(fleet, self.broken), *self.incidents):
+        recorded = faults.recorded(
+            fleet, self.broken, float(self.trace.submit_s[0]) if len(self.trace) else 0.0, self.seed
+        )
+        for time, happening in (*faults.maintenance(fleet, self.broken), *recorded, *self.incidents):
             self._schedule(time, happening)
         for time in self.aged_s:
             self._clock.add(time, clock.Rank.TICK, Aging())
@@ -377,6 +381,8 @@ class Replay:
     def _happen(self, item: faults.Incident) -> None:
         """Pass failures or repairs on, and draw the failure after a drawn one."""
         self._repairs -= item.repair
+        for changed in self._signals.changes(item) if self.broken.node_health else ():
+            self._decide(changed)
         for event in item.events:
             if self._changes(event):
                 self._decide(event)

@@ -9,7 +9,7 @@ from scheduler.common import bad_input, document
 from scheduler.gang import queue_config
 from scheduler.gang.tenants import specs
 from scheduler.policies import quota_documents, tenant_documents
-from simulator import faults
+from simulator import faults, recorded_faults
 from simulator.fleet import cluster_queues
 from simulator.trace import content
 
@@ -44,6 +44,9 @@ class FaultSpec(_Frozen):
     checkpoint_s: Seconds = 0.0
     restart_s: Seconds = 0.0
     maintenance: list[Window] = []
+    recorded: str = ""
+    recorded_nodes: Annotated[int, pydantic.Field(ge=0, le=1_000_000)] = 0
+    node_health: bool = True
 
 
 class Faults(_Frozen):
@@ -101,13 +104,20 @@ def _has_tenant(value: object) -> bool:
 
 
 def broken(path: Path) -> faults.Faults:
-    """Read a fault document.
+    """Read a fault document, or a fault trace by itself.
 
     Raises
     ------
     SettingsError
     """
-    spec = document.read(path, SettingsError).check(Faults).spec
+    if recorded_faults.is_trace(path):
+        return faults.Faults(recorded=recorded_faults.read(path))
+    source = document.read(path, SettingsError)
+    spec = source.check(Faults).spec
+    outages = recorded_faults.read(path.parent / spec.recorded) if spec.recorded else ()
+    if 0 < spec.recorded_nodes < (named := len({each.node for each in outages})):
+        problem, remedy = f"the record names {named} nodes", "give the size of the recorded cluster"
+        raise source.fault(("spec", "recordedNodes"), problem, spec.recorded_nodes, remedy)
     windows = tuple(faults.Maintenance(w.domain, w.start_s, w.duration_s, w.notice_s) for w in spec.maintenance)
-    rest = spec.model_dump(exclude={"maintenance"})
-    return faults.Faults(**rest, maintenance=windows)
+    rest = spec.model_dump(exclude={"maintenance", "recorded"})
+    return faults.Faults(**rest, maintenance=windows, recorded=outages)

@@ -85,7 +85,7 @@ class Compiled:
     rejected : dict of node to reason
         Nodes that are left out of the fleet.
     closed : dict of node to reason
-        Unschedulable nodes: cordoned, not ready, tainted, being deleted, or with incomplete ResourceSlices.
+        Unschedulable nodes: cordoned, not ready, tainted, faulty, being deleted, or with incomplete ResourceSlices.
     entrances : dict of node to tuple of Taint
         Unschedulable nodes that still accept pods which tolerate these taints by key.
     failed : tuple of (node, GPU)
@@ -199,6 +199,7 @@ class Fleet:
     _scoring: scorings.Scoring | None = None
     _topology: topologies.Topology | None = None
     _closed: dict[str, str] = field(default_factory=dict)
+    _faulty: dict[str, str] = field(default_factory=dict, init=False)
     _taints: dict[str, tuple[tainted_devices.Tainted, ...]] = field(default_factory=dict)
     _unexamined: set[str] = field(default_factory=set)  # nodes whose entry in `_taints` may be outdated
     _device_taints: dict[tuple[str, str], tuple[node_constraints.Taint, ...]] = field(default_factory=dict)
@@ -276,6 +277,14 @@ class Fleet:
         self.options, self._stale = replace(self.options, paths=paths), True
         return True
 
+    def set_faulty(self, node: str, why: str) -> bool:
+        """Make a node unschedulable because of its health, or end that with ""; return whether this is a change."""
+        if changed := self._faulty.pop(node, "") != why:
+            self.dirty.add(node)
+        if why:
+            self._faulty[node] = why
+        return changed
+
     def compile(
         self, chosen: scoring_policies.ScoringPolicy, expected: targets.TargetWorkload | None = None, seed: int = 0
     ) -> Compiled:
@@ -309,6 +318,7 @@ class Fleet:
             entrances={
                 name: taints
                 for name in closed
+                if name not in self._faulty or self._facts.nodes[name].unschedulable
                 if name not in self._decoder.gaps and (taints := nodes.entrance(self._facts.nodes[name]))
             },
             failed=tuple(sorted(barred)),
@@ -590,7 +600,7 @@ class Fleet:
         if node.name in self._decoder.gaps and not node.away:
             error = self._decoder.gaps[node.name]
             return WITHDRAWN if error is None else f"{FLAWED}: {error}"
-        return nodes.closed(node, nodes.opened(node, self._facts.tolerations))
+        return nodes.closed(node, nodes.opened(node, self._facts.tolerations)) or self._faulty.get(node.name, "")
 
     def _compiled(self) -> topologies.Topology:
         """Rebuild the topology tree from all nodes that have a valid position in it."""

@@ -13,6 +13,7 @@ from scheduler.common import bad_input, document
 from scheduler.common.apiserver import paths
 from scheduler.gang import decision_machine, events
 from scheduler.model import names
+from scheduler.model.advance_reservations import AdvanceReservation
 
 Value = TypeVar("Value")
 
@@ -31,6 +32,9 @@ class Loop(Protocol):
 
     @property
     def machine(self) -> decision_machine.MachineView: ...
+
+    def notices(self) -> list[AdvanceReservation]:
+        """Return the maintenance that clouds have announced on nodes."""
 
     def reconfigure(self, event: events.Event, now: float) -> None:
         """Apply and log a change of the scheduling configuration, and re-evaluate the waiting gangs."""

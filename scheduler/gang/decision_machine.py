@@ -188,6 +188,12 @@ class Machine(machine_state.MachineState):
                 return cluster_events.mark_down(self, node, "failed", now)
             case events.NodeRepaired(node):
                 return cluster_events.mark_up(self, node, "failed")
+            case events.NodeSignalsChanged(node, signals, repaired):
+                self.faults.set_signals(node, signals, repaired, self.scoring.topology, now)
+                return False
+            case events.LastRepairChanged(node, ago_s):
+                self.faults.set_repaired(node, None if ago_s is None else now - ago_s)
+                return False
             case events.DeviceFailed(node, gpu, evict):
                 return cluster_events.device_failed(self, node, gpu, evict, now)
             case events.DeviceRepaired(node, gpu):

@@ -88,6 +88,20 @@ class Eviction(Enum):
     Remedy: Check the driver's pod and the Events of the node. The replacement pods get other devices.
     """
 
+    UNHEALTHY = (
+        "Unhealthy",
+        EvictionRule(
+            "a GPU or node is faulty, and the workload requests replacements",
+            pod_condition="this pod's GPU or node is faulty; Muster keeps the rest of its gang running",
+            in_metric=False,
+            waits_for_budget=True,
+        ),
+    )
+    """The pod's GPU or node was faulty, and its workload has the annotation `muster.dev/replace-unhealthy-pods`.
+
+    Remedy: Repair the node that the gang's Event `GangUnhealthy` names.
+    """
+
     NODE_REMOVED = (
         "NodeRemoved",
         EvictionRule(

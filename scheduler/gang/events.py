@@ -257,6 +257,26 @@ class NodeRepaired:
 
 
 @dataclass(frozen=True, slots=True)
+class NodeSignalsChanged:
+    """Replaces the health signals that fire on a node. New pods get such a node last.
+
+    `repaired` names the signals that have just ended, if they were failures and no false alarms or planned work.
+    """
+
+    node: str
+    signals: tuple[str, ...] = ()
+    repaired: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class LastRepairChanged:
+    """Restores how long ago a node's last fault ended or, with None, forgets that it had one."""
+
+    node: str
+    ago_s: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class BudgetsChanged:
     """Updates the number of PodDisruptionBudgets (`broken`) that evicting the named gang would violate.
 
@@ -455,6 +475,8 @@ Event = (
     | NodeUncordoned
     | NodeFailed
     | NodeRepaired
+    | NodeSignalsChanged
+    | LastRepairChanged
     | BudgetsChanged
     | BudgetAllows
     | CheckpointWritten
@@ -540,6 +562,8 @@ def describe(event: Event) -> str:
             return f"{node} failed"
         case NodeRepaired(node):
             return f"{node} repaired"
+        case NodeSignalsChanged(node) | LastRepairChanged(node):
+            return f"health of {node} changed"
         case TopologyChanged():
             return "topology changed"
         case QuotasChanged():

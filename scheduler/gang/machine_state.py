@@ -24,7 +24,7 @@ from scheduler.gang import (
     shared_budgets,
 )
 from scheduler.gang.constraints import pool_replicas, separate_roles
-from scheduler.gang.parts import cluster_capacity, disruption_limits, gang_memory, outboxes
+from scheduler.gang.parts import cluster_capacity, disruption_limits, gang_memory, node_faults, outboxes
 from scheduler.gang.queries import exclusions, gang_times, wait_reasons
 from scheduler.gang.reservations import followed_gangs, reserved_capacity
 from scheduler.gang.reservations.reserved_capacity import Purpose
@@ -74,6 +74,7 @@ class MachineState:
     reservations: reserved_capacity.Reservations = field(default_factory=reserved_capacity.Reservations)
     calendar: reserved_capacity.Calendar = field(default_factory=reserved_capacity.Calendar)
     disruptions: disruption_limits.DisruptionLimits = field(default_factory=disruption_limits.DisruptionLimits)
+    faults: node_faults.NodeFaults = field(default_factory=node_faults.NodeFaults)
     runs: run_times.RunTimes = field(default_factory=run_times.RunTimes)
     past_replicas: pool_replicas.PastReplicas = field(default_factory=pool_replicas.PastReplicas)
     outbox: outboxes.Outbox = field(default_factory=outboxes.Outbox)

@@ -13,7 +13,7 @@ from scheduler.gang import (
     run_times,
 )
 from scheduler.gang.constraints import pool_replicas
-from scheduler.gang.parts import cluster_capacity, disruption_limits, gang_memory
+from scheduler.gang.parts import cluster_capacity, disruption_limits, gang_memory, node_faults
 from scheduler.gang.reservations import reserved_capacity
 from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, scorings, searches
@@ -67,6 +67,9 @@ class StateView(Protocol):
 
     @property
     def disruptions(self) -> disruption_limits.DisruptionLimits: ...
+
+    @property
+    def faults(self) -> node_faults.NodeFaults: ...
 
     @property
     def runs(self) -> run_times.RunTimes: ...

@@ -14,7 +14,7 @@ from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import gang_views, workload_priorities
 from scheduler.lifecycle.views.binding import refused_nodes, scheduler_signs
 from scheduler.lifecycle.views.planning import pins
-from scheduler.model import names, node_constraints
+from scheduler.model import health_signals, names, node_constraints
 from scheduler.objects import pods
 from scheduler.workloads import holds, identities, observed_gangs, outlines, plans, well_known
 
@@ -82,6 +82,7 @@ class Context:
     yielding: gang_histories.Pauses = field(default_factory=gang_histories.Pauses)
     stopped: gang_histories.StoppedJobs = field(default_factory=gang_histories.StoppedJobs)
     replaced: set[str] = field(default_factory=set)
+    health_table: health_signals.Table = field(default_factory=lambda: health_signals.BUILT_IN)
 
     def __post_init__(self) -> None:
         self.overdue = overdue_pods.OverduePods(self.cache, wall_clock=self.wall_clock)

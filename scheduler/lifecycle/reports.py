@@ -65,6 +65,8 @@ class Topic(Enum):
     NODES_GONE = auto()
     DRIVER_GONE = auto()
     CLAIM_REPLACED = auto()
+    UNHEALTHY = auto()
+    UNHEALTHY_WHILE_SHORT = auto()
     SOME_STALLED = auto()
     ALL_STALLED = auto()
     NO_SANDBOX = auto()

@@ -39,6 +39,8 @@ class AdvanceReservation:
         How long before `start` the nodes stop accepting gangs with an unknown run time.
     recorded : Booking or None
         The booking that an earlier leader made.
+    notice : bool
+        Whether it stands for a cloud's notice of maintenance. It then evicts no gang, and conflicts with no other one.
     """
 
     name: str
@@ -52,3 +54,4 @@ class AdvanceReservation:
     level: str = ""
     drain_s: float = DRAIN_S
     recorded: Booking | None = None
+    notice: bool = False

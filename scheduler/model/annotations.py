@@ -47,6 +47,7 @@ READ = (
     names.PREEMPTIBLE,
     names.DECISION,
     names.CHECKPOINT,
+    names.REPLACE_UNHEALTHY,
     names.ALIKE,
     names.SEPARATE_GPUS,
     names.SCORING_POLICY,

@@ -37,6 +37,15 @@ Set by: administrator
 Values: `"true"`
 """
 
+FAULTS_CLEARED = "muster.dev/faults-cleared"
+"""Makes Muster forget the node's past faults and failed starts whenever the value changes.
+
+Kind: annotation
+Object: Node
+Set by: administrator
+Values: any text, such as the time of the repair
+"""
+
 MACHINE_MODEL = "muster.dev/machine-model"
 """Names the machine model of a node whose GPUs Muster's driver does not serve. Muster assumes the NVLinks and NICs of
 that model.
@@ -258,6 +267,16 @@ Kind: annotation
 Object: workload or Pod
 Set by: user
 Values: an RFC 3339 time such as `2026-12-01T08:30:00Z`
+"""
+
+REPLACE_UNHEALTHY = "muster.dev/replace-unhealthy-pods"
+"""Lets Muster evict a pod of the gang whose GPU or node has been faulty for 30 seconds, so that its controller recreates
+it. Muster does not do so if that would fail the job.
+
+Kind: annotation
+Object: workload or Pod
+Set by: user
+Values: `"true"`
 """
 
 TENANT = "muster.dev/tenant"

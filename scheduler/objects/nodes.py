@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import node_constraints, plugin_resources, quantities
+from scheduler.model import names, node_constraints, plugin_resources, quantities
 from scheduler.objects import node_selection, pod_resources
 
 
@@ -51,6 +51,10 @@ class Node:
         The Node object was deleted, but may be recreated.
     accelerators : tuple of (str, int)
         Device-plugin capacity, which includes unhealthy devices, sorted.
+    conditions : tuple of (type, status)
+        The conditions other than Ready, sorted.
+    faults_cleared : str
+        The value of the annotation `names.FAULTS_CLEARED`.
     """
 
     name: str
@@ -70,6 +74,8 @@ class Node:
     features: tuple[str, ...] = ()
     absent: bool = False
     accelerators: tuple[tuple[str, int], ...] = ()
+    conditions: tuple[tuple[str, str], ...] = ()
+    faults_cleared: str = ""
 
     @property
     def away(self) -> bool:
@@ -81,6 +87,8 @@ def read(item: JsonObject) -> Node:
     """Parse a Node. An invalid field raises a ValueError that names the node and the field."""
     metadata, spec, status = item["metadata"], item.get("spec") or {}, item.get("status") or {}
     name, allocatable = metadata["name"], status.get("allocatable") or {}
+    conditions = {each["type"]: each.get("status") or "" for each in status.get("conditions") or ()}
+    ready = conditions.pop("Ready", "") == "True"
     try:
         return Node(
             name=name,
@@ -97,11 +105,13 @@ def read(item: JsonObject) -> Node:
                 )
             ),
             unschedulable=bool(spec.get("unschedulable")),
-            ready=_ready(status),
+            ready=ready,
             taints=_taints(spec, node_selection.BARRING),
             deleting="deletionTimestamp" in metadata,
             avoided=_taints(spec, (node_selection.ASKING,)),
             accelerators=plugin_resources.accelerators(_extended(status.get("capacity") or {})),
+            conditions=tuple(sorted(conditions.items())),
+            faults_cleared=(metadata.get("annotations") or {}).get(names.FAULTS_CLEARED, ""),
             features=tuple(status.get("declaredFeatures") or ()),
         )
     except (TypeError, ValueError) as error:
@@ -173,8 +183,3 @@ def _taints(spec: JsonObject, effects: Collection[str]) -> tuple[Taint, ...]:
 
 def _extended(allocatable: JsonObject) -> tuple[tuple[str, int], ...]:
     return tuple(sorted((name, int(quantities.parse(value))) for name, value in allocatable.items() if "/" in name))
-
-
-def _ready(status: JsonObject) -> bool:
-    conditions = {condition["type"]: condition.get("status") for condition in status.get("conditions") or ()}
-    return conditions.get("Ready") == "True"

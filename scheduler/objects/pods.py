@@ -9,7 +9,7 @@ import msgspec
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import gangs, names, node_constraints, plugin_resources
-from scheduler.objects import node_selection, pod_resources, pod_spreading, volumes
+from scheduler.objects import node_selection, pod_health, pod_resources, pod_spreading, volumes
 
 FINISHED = ("Succeeded", "Failed")
 
@@ -21,7 +21,7 @@ FOREGROUND = "foregroundDeletion"
 PROGRESS = ("phase", "started", "ready", "prepared", "preparing")
 """Fields of a `Pod` that change while its containers start."""
 
-STATUS = ("version", *PROGRESS, "unbound", "nominated", "hints", "stalled")
+STATUS = ("version", *PROGRESS, "unbound", "nominated", "hints", "stalled", "start_error", "unhealthy")
 """`Pod` fields that do not affect a gang's composition until the pod finishes."""
 
 PLACEMENT = ("labels", "annotations", "gates", "affine", "pinned", "node")
@@ -177,6 +177,8 @@ class Pod:
         Whether a required rule uses ``matchLabelKeys`` or ``mismatchLabelKeys``.
     grace_s : int
         ``spec.terminationGracePeriodSeconds``.
+    start_error, unhealthy
+        See `pod_health`. Only set for pods with devices.
     hints : Terms
         The preferred node affinity that Muster has added for an autoscaler. It is not part of `nodes`.
     """
@@ -234,6 +236,8 @@ class Pod:
     awaits_dependents: bool = False
     has_label_keys: bool = False
     grace_s: int = 0
+    start_error: str = ""
+    unhealthy: tuple[str, ...] = ()
     hints: node_selection.Terms = ()
 
     @property
@@ -354,6 +358,8 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         prepared=bool(spec.get("resourceClaims") and _true(status, SANDBOX)),
         preparing=bool(spec.get("resourceClaims")) and _is_false(status, SANDBOX),
         stalled=_stalled(status) if has_devices and "deletionTimestamp" not in metadata else "",
+        start_error=pod_health.start_error(status) if has_devices else "",
+        unhealthy=pod_health.unhealthy(status) if has_devices and status.get("phase") not in FINISHED else (),
         ready=not has_devices or _is_ready(status),
         unbound="" if spec.get("nodeName") else _unbound(status),
         rejected=status.get("phase") == "Failed" and bool(status.get("reason")) and not status.get("containerStatuses"),

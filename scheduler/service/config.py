@@ -4,7 +4,7 @@ from typing import Annotated, Literal
 
 import pydantic
 
-from scheduler.model import time_limits
+from scheduler.model import health_signals, time_limits
 
 Port = Annotated[int, pydantic.Field(ge=0, le=65535)]
 
@@ -12,6 +12,11 @@ Port = Annotated[int, pydantic.Field(ge=0, le=65535)]
 def _duration(value: object) -> str:
     time_limits.duration_s(str(value))
     return str(value)
+
+
+def _signals(rows: str) -> str:
+    health_signals.table(rows)
+    return rows
 
 
 Duration = Annotated[str, pydantic.BeforeValidator(_duration)]
@@ -203,6 +208,13 @@ class Config(pydantic.BaseModel):
         description=(
             "Comma-separated DRA drivers whose whole devices are scheduled as GPUs, in addition to those of NVIDIA, "
             "AMD, Intel and Google."
+        ),
+    )
+    health_signals: Annotated[str, pydantic.AfterValidator(_signals)] = pydantic.Field(
+        "",
+        description=(
+            "Comma-separated SIGNAL:ACTION rows that extend or override the table of node health signals, such as "
+            "condition:FanFailed=True:exclude. The actions are exclude, avoid, maintenance and ignore."
         ),
     )
     level_labels: str = pydantic.Field(

@@ -17,7 +17,17 @@ from scheduler.model import annotations, gangs, names, reasons
 from scheduler.objects import pods
 from scheduler.workloads import outlines, well_known
 
-OWN = frozenset((names.RANK, names.ROLE, names.DECISION, names.GANG_NAME, names.GANG_SIZE, names.CHECKPOINT))
+OWN = frozenset(
+    (
+        names.RANK,
+        names.ROLE,
+        names.DECISION,
+        names.GANG_NAME,
+        names.GANG_SIZE,
+        names.CHECKPOINT,
+        names.REPLACE_UNHEALTHY,
+    )
+)
 """Annotations that may differ between the pods of a role, or that are checked elsewhere."""
 
 _LABEL = re.compile(r"([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?", re.ASCII)

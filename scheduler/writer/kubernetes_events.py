@@ -83,6 +83,13 @@ class Reason(enum.Enum):
     Remedy: Check the logs of all its pods, and restart the job if it makes no progress.
     """
 
+    GANG_UNHEALTHY = ("GangUnhealthy", "Warning", "Following")
+    """A pod of the gang is on a faulty GPU or node, or the node cannot start its container.
+
+    Object: workload and pods
+    Remedy: Delete the pod that the message names, or set `muster.dev/replace-unhealthy-pods: "true"`.
+    """
+
     GANG_REJECTED = ("GangRejected", "Warning", "Planning")
     """The gang would not fit even if the cluster were empty, so it is not queued.
 
@@ -235,6 +242,20 @@ class Reason(enum.Enum):
     Object: ResourceClaims, their pods, or the workload
     Remedy: Delete one of the pods. To prevent it, let only Muster allocate these devices: see the chart value
         `ownership`.
+    """
+
+    NODE_UNHEALTHY = ("NodeUnhealthy", "Warning", "Verifying")
+    """A health signal fires on the node, so Muster uses it last or gives it no new gang.
+
+    Object: Node
+    Remedy: Repair the node. To change what a signal does, set `--health-signals`.
+    """
+
+    HEALTH_SIGNAL_IGNORED = ("HealthSignalIgnored", "Warning", "Verifying")
+    """A health signal fires on so many GPU nodes that Muster does not act on it.
+
+    Object: one of the Nodes
+    Remedy: Check the agent that sets the signal. If the nodes are really faulty, cordon them.
     """
 
     DEVICE_NOT_OWNED = ("DeviceNotOwned", "Warning", "Verifying")

@@ -88,6 +88,12 @@ Remedy: Run `kubectl describe` on the pod that the message names. Correct the ca
     the devices.
 """
 
+UNHEALTHY = "Unhealthy"
+"""A pod of the gang is on a faulty GPU or node, or the node cannot start its container. The gang keeps its devices.
+
+Remedy: Delete the pod that the message names, or set `muster.dev/replace-unhealthy-pods: "true"`.
+"""
+
 DEVICE_CONFLICT = "DeviceConflict"
 """Another claim holds a device that a pod of this gang also has.
 

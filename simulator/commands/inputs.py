@@ -195,7 +195,7 @@ OPTIONS = [
     click.option(
         "--faults",
         type=click.Path(path_type=Path),
-        help="Faults document with failure rates, repair times and checkpoint intervals.",
+        help="Faults document with failure rates, repair times and checkpoint intervals, or a fault trace.",
     ),
     click.option(
         "--runtime",
@@ -285,6 +285,8 @@ class Inputs:
             for role, path in (("quota", given.quota), ("faults", given.faults), ("reservations", given.reservations))
             if path is not None
         ]
+        if self.broken.recorded:
+            inputs.append(provenance.text_input("outages", "recorded", repr(self.broken.recorded)))
         options = {
             "jobs": len(trace),
             "queue": given.queue,

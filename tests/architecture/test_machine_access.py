@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 
 from scheduler.gang import decision_machine, foreign_pods, holdings, queues, quotas, run_times
-from scheduler.gang.parts import cluster_capacity, disruption_limits, gang_memory, node_health
+from scheduler.gang.parts import cluster_capacity, disruption_limits, gang_memory, node_faults, node_health
 from scheduler.gang.reservations import reserved_capacity
 from scheduler.snapshot import snapshots
 
@@ -25,6 +25,7 @@ PARTS = {
     "assumed": cluster_capacity.AssumedPreemption,
     "capacity": cluster_capacity.ClusterCapacity,
     "disruptions": disruption_limits.DisruptionLimits,
+    "faults": node_faults.NodeFaults,
     "foreign": foreign_pods.ForeignPods,
     "health": node_health.NodeHealth,
     "held": holdings.Holdings,

@@ -15,7 +15,7 @@ from scheduler.common import heap
 from simulator import whole_files
 from simulator.packing_study import studies
 from simulator.report import sheet, tables
-from tests.bench import assess, core, figure, forecasts, gangs, host, openb, room
+from tests.bench import assess, core, figure, forecasts, gangs, host, node_health, openb, room
 from tests.bench.cluster import churn, full_clusters, live, node_changes, starts, stock
 from tests.bench.gateway import hooks
 from tests.bench.node import driver
@@ -59,6 +59,15 @@ def run_gangs(traces: Path | None, check: bool) -> None:
 def run_lending(seeds: int, check: bool) -> None:
     """Measure what it costs and gains to withhold GPUs from borrowers while their owners wait."""
     finish("lending", list(progress(figure.take("lending", lending.measurements(seeds)))), check)
+
+
+@bench.command("health")
+@click.option("--traces", type=click.Path(path_type=Path), help="Folder with elasticflow/ and infinitehbd/.")
+@click.option("--seeds", default=node_health.SEEDS, show_default=True, help="Draws of jobs and nodes for each trace.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_health(traces: Path | None, seeds: int, check: bool) -> None:
+    """Take interruptions and waits on recorded faults, with and without node health."""
+    finish("health", list(progress(figure.take("health", node_health.measurements(traces, seeds)))), check)
 
 
 @bench.command("time")

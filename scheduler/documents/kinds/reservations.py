@@ -57,7 +57,7 @@ RESOURCE = interfaces.Resource(
 
 def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> None:
     """If the Reservations changed, apply them to the scheduler, with the reserved nodes and times stored in their status."""
-    wanted = list(in_force.objects(KIND).values())
+    wanted = [*in_force.objects(KIND).values(), *loop.notices()]
     if wanted != [replace(each.wanted, recorded=None) for each in loop.machine.calendar.entries.values()]:
         for each in wanted:
             loop.cache.look_for(node_constraints.NodeConstraints(each.selector))

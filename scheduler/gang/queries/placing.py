@@ -12,7 +12,7 @@ from scheduler.gang.constraints import (
     separate_roles,
     soft_constraints,
 )
-from scheduler.gang.queries import exclusions, lending, queue_order
+from scheduler.gang.queries import exclusions, healthy_nodes, lending, queue_order
 from scheduler.gang.reservations import followed_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs, reasons
@@ -108,6 +108,9 @@ def _place(
     reserved = _on_planned_nodes(state, search, gang, entry.gang) or _on_booked_nodes(state, search, gang)
     gang, answer = reserved or (gang, separate_roles.place(search, gang, state.held))
     if isinstance(answer, placements.Placement):
+        gang, answer = healthy_nodes.preferred(
+            state, (gang, answer), lambda own: separate_roles.place(search, own, state.held)
+        )
         gang, answer = soft_constraints.preferred(search, gang, entry.gang, answer, state.held)
         past = state.past_replicas.of(gang.replica, state.now) if gang.replica else ()
         answer = pool_replicas.preferred(search, gang, answer, state.held, past)

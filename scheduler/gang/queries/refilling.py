@@ -18,7 +18,7 @@ from scheduler.gang.constraints import (
     spread_replacements,
 )
 from scheduler.gang.constraints.label_values import Answer
-from scheduler.gang.queries import placing
+from scheduler.gang.queries import healthy_nodes, placing
 from scheduler.gang.replacements import Kept
 from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs, reasons, requests
@@ -186,6 +186,9 @@ def _fill_beside_own(
     answer = fill_in(state, free, asked, kept, chosen)
     if isinstance(answer, reasons.Rejection) or len(kept) == len(answer.grants):
         return answer
+    asked, answer = healthy_nodes.preferred(
+        state, (asked, answer), lambda own: fill_in(state, free, own, kept, chosen), kept
+    )
     others = [holding for holding in state.held if holding.gang.name != gang.name] if gang.balances else []
     for roles in dict.fromkeys(((), *(rule.for_roles for rule in gang.balances if rule.soft))):
         if roles and all(rank in kept for rank, role, _ in gang.ranks() if role.name in roles):

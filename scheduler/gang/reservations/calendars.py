@@ -99,7 +99,7 @@ def _booked(
     taken = {
         node: other.wanted.name
         for other in others
-        if other.booking and _conflicts(wanted, other.booking, today)
+        if other.booking and not (wanted.notice or other.wanted.notice) and _conflicts(wanted, other.booking, today)
         for node in other.booking.nodes
     }
     started = had is not None and max(had.start, wanted.start) <= today < had.end
@@ -148,6 +148,8 @@ def _reservation(state: state_views.StateView, entry: Entry, booking: Booking) -
 
 def intruders(state: state_views.StateView, reserved: Reservation) -> Iterator[holdings.Holding]:
     """Yield the gangs that run on a reservation's nodes but do not belong to its tenant, oldest first."""
+    if state.calendar.entries[reserved.owner.name].wanted.notice:
+        return
     rows = state.scoring.topology.row
     there = {each for node in reserved.nodes if node in rows for each in state.held.on_node(rows[node])}
     for holding in sorted(there, key=lambda each: (each.decision, each.gang.name)):

@@ -1,4 +1,4 @@
-"""Reports bound pods that do not start."""
+"""Reports bound pods that do not start, or are on a faulty GPU or node."""
 
 import math
 
@@ -8,6 +8,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import pending_followers
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import faulty_pods
 from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.model.activities import Activity
 from scheduler.objects import pods
@@ -42,6 +43,8 @@ def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:
         return Report(gang, Topic.DRIVER_GONE, stuck)
     if lost := without_devices(ctx, gang):
         return Report(gang, Topic.CLAIM_REPLACED, lost)
+    if unhealthy := faulty_pods.report(ctx, gang):
+        return unhealthy
     if stalled := [pod for pod in bound if pod.stalled]:
         return Report(gang, Topic.SOME_STALLED if len(stalled) < len(bound) else Topic.ALL_STALLED, stalled)
     since = gang.startup.preparing_since

@@ -10,7 +10,7 @@ from scheduler.lifecycle.holds import stale_gangs
 from scheduler.lifecycle.phases import bindings, missing_pods, pending_followers
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import running_parts
+from scheduler.lifecycle.views import faulty_pods, running_parts
 from scheduler.lifecycle.views.capacity import partial_growths
 from scheduler.lifecycle.views.eviction import last_checkpoints, retry_limits
 from scheduler.model import gangs
@@ -35,6 +35,9 @@ def monitor(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Monitor the binding and size of a gang that has devices, and update its eviction cost in the decision machine."""
     yield from pending_followers.renew(ctx, gang, now)
     yield from bindings.watch(ctx, gang, now)
+    status_is_taken = gang.key in ctx.registry.short or (gang.status.message and not gang.status.tracks_startup)
+    if status_is_taken and (unhealthy := faulty_pods.report(ctx, gang, Topic.UNHEALTHY_WHILE_SHORT)):
+        yield unhealthy
     yield from missing_pods.report_below_minimum(ctx, gang)
     yield from sync_eviction_cost(ctx, gang, now)
 

@@ -13,8 +13,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from scheduler.cluster import caches, fleet, foreign_usage, mirror
+from scheduler.cluster.health import monitors
 from scheduler.common.apiserver import timestamps
 from scheduler.documents import in_force
+from scheduler.documents.kinds import reservations
 from scheduler.forecast import start_times
 from scheduler.gang import decision_machine, events, foreign_pods, run_times
 from scheduler.gang.diagnosis import diagnoses
@@ -29,7 +31,7 @@ from scheduler.lifecycle import (
 from scheduler.lifecycle.phases import pending_followers
 from scheduler.lifecycle.views import gang_views
 from scheduler.lifecycle.views.binding import scheduler_signs
-from scheduler.model import reasons
+from scheduler.model import advance_reservations, health_signals, reasons
 from scheduler.objects import kueue
 from scheduler.placement import scoring_policies
 from scheduler.placement.pricing import targets
@@ -39,6 +41,7 @@ from scheduler.service.loop import (
     decisions,
     executors,
     gang_updates,
+    health_updates,
     podless_groups,
     reservation_requests,
     standbys,
@@ -96,6 +99,7 @@ class Settings:
     target: targets.TargetWorkload | None = None
     owned: bool = True
     bind_s: float = patience.BIND_S
+    health_signals: str = field(default="", kw_only=True)
     scale_up_s: float = patience.NODE_S
 
 
@@ -120,6 +124,8 @@ class ControlLoop:
         The forecast start times of waiting gangs, by `clock`. They are computed outside the loop.
     past_use : tuple of PastUse
         The tenants' borrowing under previous leaders, which `begin` restores.
+    past_faults : dict of node to Record
+        The faults that previous leaders saw, which `begin` restores.
     packed : PackedFleet or None
         A standby's recently serialized fleet, ready for the start of its decision log.
     documents : Documents
@@ -141,6 +147,8 @@ class ControlLoop:
     documents: in_force.Documents = field(default_factory=in_force.Documents, kw_only=True)
     counted: foreign_usage.ForeignUsage | None = field(default=None, kw_only=True)
     past_use: tuple[fair_shares.PastUse, ...] = field(default=(), kw_only=True)
+    past_faults: dict[str, monitors.Record] = field(default_factory=dict, kw_only=True)
+    health: health_updates.HealthUpdates = field(init=False)
     packed: journals.PackedFleet | None = field(default=None, init=False)
     verifier: verifiers.Verifier = field(init=False)
     core: decisions.Decisions = field(init=False)
@@ -209,11 +217,13 @@ class ControlLoop:
         self._usage.begin(now)
         self.documents.update(self, now)
         if self.leads:
+            self.health.begin(self.past_faults, now)
             self._gangs.adopt_running(now)
         yield from standbys.count_plain(self.core, plain, now)
         yield from self._usage.count_crowd(now)
         self._usage.update_foreign_usage(now)
         self._usage.update_taints(now)
+        self._update_nodes(now)
         self.core.run(pending_followers.reserve_again(self.core, now), now)
 
     async def taken_in(self) -> None:
@@ -257,8 +267,7 @@ class ControlLoop:
         self._usage.update_bound_pods(now)
         self._gangs.apply_write_results(self.executor.take_done(), now)
         self.documents.update(self, now)
-        self._usage.update_fleet(now)
-        self._usage.update_closed_nodes(now)
+        self._update_nodes(now)
         self._usage.update_foreign_usage(now)
         self._usage.update_conflicts(now)
         if self.leads:
@@ -289,6 +298,18 @@ class ControlLoop:
                 self.core.expire(now)
         self.executor.observer.turned(time.perf_counter() - began)
         self._turned.set()
+
+    def _update_nodes(self, now: float) -> None:
+        """Apply the changes of nodes. Health is read from the new topology, and may then exclude nodes."""
+        self._usage.update_fleet(now)
+        if self.leads and self.health.update(now):
+            reservations.apply(self, self.documents, now)
+        self._usage.update_fleet(now)
+        self._usage.update_closed_nodes(now)
+
+    def notices(self) -> list[advance_reservations.AdvanceReservation]:
+        """Return the maintenance that clouds have announced on nodes."""
+        return self.health.notices()
 
     async def catch_up(self) -> None:
         """Process the pod events that the watch cache has deferred, and wait up to `TURN_S` for the loop to apply them.
@@ -392,6 +413,7 @@ class ControlLoop:
             leads=self.leads,
             foreign=self.foreign,
             stopped=records.stopped,
+            health_table=health_signals.table(settings.health_signals),
             executor=self.executor,
             journal=journal,
             epoch_s=timestamps.now() - self.clock(),
@@ -400,6 +422,9 @@ class ControlLoop:
         self.core.places.restore(records.inherited, self.clock() + patience.OWNER_S)
         self._usage = usage_updates.UsageUpdates(
             self.cache, self.core, self.foreign, self.verifier, settings.policy, settings.target
+        )
+        self.health = health_updates.HealthUpdates(
+            core, monitors.HealthMonitor(self.cache, core.health_table, core.wall_clock)
         )
         self._closed = unschedulable_nodes.UnschedulableNodes(self.core)
         self.cache.listen(core.budgets.take, core.priorities.take, core.signs.take)
@@ -433,7 +458,7 @@ class ControlLoop:
         search = self.offer_search.due(self.machine) if self.leads else math.inf
         due = min(self.machine.next_tick(), search, self.core.registry.next_due(), self._usage.next_due)
         due = min(due, self.core.overdue.next_due, self._podless.next_due, self._ages_at()) if self.leads else due
-        due = due if self.leads else min(due, self._preparation.next_due)
+        due = min(due, self.health.next_due(self.clock()) if self.leads else self._preparation.next_due)
         timeout = None if due == math.inf else max(0.0, due - self.clock())
         try:
             async with asyncio.timeout(timeout):

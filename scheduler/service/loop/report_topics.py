@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
-from scheduler.messages import activity_messages, report_messages, reservation_answer
+from scheduler.messages import activity_messages, health_messages, report_messages, reservation_answer
 from scheduler.model import names, reasons
 from scheduler.service.loop.reporters import Reporter
 from scheduler.writer import report_channels
@@ -75,6 +75,11 @@ ROWS: dict[Topic, Row] = {
     Topic.NODES_GONE: Row(report_channels.INCOMPLETE, report_messages.nodes_gone),
     Topic.DRIVER_GONE: Row(report_channels.INCOMPLETE, report_messages.driver_gone),
     Topic.CLAIM_REPLACED: Row(report_channels.INCOMPLETE, report_messages.claim_without_devices),
+    Topic.UNHEALTHY: Row(report_channels.UNHEALTHY, health_messages.unhealthy),
+    Topic.UNHEALTHY_WHILE_SHORT: Row(
+        lambda to, report, text: to.reports.record(report.gang, Reason.GANG_UNHEALTHY, text),
+        health_messages.unhealthy,
+    ),
     Topic.SOME_STALLED: Row(report_channels.INCOMPLETE, report_messages.stalled),
     Topic.ALL_STALLED: Row(report_channels.NOT_STARTED, report_messages.stalled),
     Topic.NO_SANDBOX: Row(report_channels.INCOMPLETE, report_messages.no_sandbox),

@@ -7,10 +7,12 @@ from scheduler.cluster import shared_claims
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import context, cooldowns, tracked_gangs
 from scheduler.lifecycle.holds import stale_gangs
+from scheduler.lifecycle.views import faulty_pods
 from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.messages import (
     cause_finders,
     gang_messages,
+    health_messages,
     overdue_messages,
     refusal_messages,
     reservation_answer,
@@ -88,9 +90,11 @@ class Reporter:
             self.reports.report_waiting(gang, refusal, self.beside(gang, refusal))
 
     def beside(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> str:
-        """Return a message suffix with the causes, other than `refusal`, that keep the gang waiting."""
+        """Return a message suffix with the causes, other than `refusal`, that keep the gang waiting, and its faults."""
         causes = cause_finders.find(self._circumstances(gang, refusal), cause_finders.WAITING)
-        return wording.suffix(causes) + scale_up_messages.stalled(gang.scale_up, refusal, self.epoch_s)
+        unhealthy = faulty_pods.report(self.ctx, gang) if gang.plan else None
+        fault = f"; {health_messages.unhealthy(self.ctx, unhealthy)}" if unhealthy else ""
+        return wording.suffix(causes) + scale_up_messages.stalled(gang.scale_up, refusal, self.epoch_s) + fault
 
     def _circumstances(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> waits.Wait:
         is_short = gang.plan is not None and gang.count_ranked(gang.workload) < gang.workload.needed

@@ -30,6 +30,7 @@ from scheduler.service.loop import control_loop, executors
 from scheduler.service.replica import (
     admission_plugins,
     claim_templates,
+    fault_records,
     forecasts,
     lost_records,
     missed_pods,
@@ -162,6 +163,7 @@ class Term:
             self.api, self.number, writer.leads, patience_s=0.0, fenced=self.observer.fenced
         )
         runs, past_use = await run_time_records.restore(hasty, self.config.namespace) if self.number else ((), ())
+        past_faults = await fault_records.restore(hasty, self.config.namespace) if self.number else {}
         tracked: dict[str, tracked_gangs.TrackedGang] = {}
         check: check_controller.Controller  # it asks the loop, whose executor answers it, so it is created last
         planner: reservations.Reservations
@@ -191,6 +193,7 @@ class Term:
             documents=self.documents,
             counted=self.standby.foreign if self.standby else None,
             past_use=past_use,
+            past_faults=past_faults,
         )
         monitors = bool(self.number and self.config.prometheus)
         paused = await pauses.restore(hasty, self.config.namespace, loop) if monitors else {}
@@ -214,6 +217,7 @@ class Term:
                 tasks.append(group.create_task(_after_intake(loop, lost_records.keep), name="lost records"))
                 keeping = run_time_records.keep(hasty, self.config.namespace, loop)
                 tasks.append(group.create_task(keeping, name="run times and past use"))
+                tasks.append(group.create_task(fault_records.keep(hasty, self.config.namespace, loop), name="faults"))
                 tasks.append(group.create_task(_after_intake(loop, _forecast), name="forecasts"))
                 tasks.append(group.create_task(claim_templates.supply(self.api, self.cache), name="claim templates"))
                 missed = missed_pods.MissedPods(self.cache, loop.request_eviction, record=recorder.record)
@@ -248,7 +252,11 @@ class Term:
         file = self.documents.file(scoring.KIND)
         policy = file.policy if file else policies.load(self.config.policy)
         return control_loop.Settings(
-            policy, owned=self.config.owned, bind_s=self.config.bind_s, scale_up_s=self.config.scale_up_s
+            policy,
+            owned=self.config.owned,
+            bind_s=self.config.bind_s,
+            health_signals=self.config.health_signals,
+            scale_up_s=self.config.scale_up_s,
         )
 
     def _machine(self, compiled: fleet.Compiled) -> decision_machine.Machine:

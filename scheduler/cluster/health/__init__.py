@@ -1,0 +1,1 @@
+"""Reads the health of nodes from Nodes and pods."""

@@ -1,0 +1,55 @@
+"""Persists the recent faults of nodes, beside the learned run times. Without the data, the leader starts from scratch."""
+
+import asyncio
+
+import msgspec
+import structlog
+
+from scheduler.cluster.health import monitors
+from scheduler.common.apiserver import paths
+from scheduler.service.loop import control_loop
+from scheduler.service.replica import run_time_records
+from scheduler.writer import fenced_client
+
+KEY = "node-faults.json"
+
+NODES = 500
+"""The maximum number of saved nodes, the latest faults first. A ConfigMap holds 1 MiB."""
+
+REST_S, RETRY_S = 2.0, 60.0
+"""The pause after a write, and after a failed one."""
+
+log = structlog.get_logger()
+
+
+async def restore(api: fenced_client.FencedClient, namespace: str) -> dict[str, monitors.Record]:
+    try:
+        data = (await api.get(_path(namespace))).get("data") or {}
+        return msgspec.json.decode(data.get(KEY) or "{}", type=dict[str, monitors.Record])
+    except run_time_records.UNANSWERED:
+        return {}  # The restore of the run times reports this.
+    except msgspec.MsgspecError as error:
+        log.warning("earlier faults of nodes are unknown", key=KEY, problem=str(error))
+        return {}
+
+
+async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> None:
+    """Save the records whenever they change, until cancelled."""
+    written = msgspec.json.encode(loop.past_faults)
+    while await loop.health.unsaved.wait():
+        loop.health.unsaved.clear()
+        records = loop.health.monitor.records(loop.machine.faults, loop.clock())
+        data = msgspec.json.encode(dict(sorted(records.items(), key=lambda each: -each[1].failed_at)[:NODES]))
+        if data == written:
+            continue
+        try:
+            await api.patch(_path(namespace), {"data": {KEY: data.decode()}})
+            written = data
+        except run_time_records.UNANSWERED as error:
+            log.warning("faults of nodes not written", key=KEY, problem=str(error))
+            loop.health.unsaved.set()
+        await asyncio.sleep(REST_S if written == data else RETRY_S)
+
+
+def _path(namespace: str) -> str:
+    return paths.of("v1", "configmaps", namespace, run_time_records.NAME)
