@@ -1,5 +1,6 @@
 """Traces and results of the released simulator, read and made again."""
 
+import dataclasses
 import json
 from pathlib import Path
 from typing import Any
@@ -8,7 +9,7 @@ import polars as pl
 import pytest
 
 from scheduler.placement.pricing import price_tables
-from simulator import cli
+from simulator import cli, settings
 from simulator.trace import traces
 from tests.released import stored
 
@@ -41,8 +42,10 @@ def decisions(folder: Path) -> list[dict[str, Any]]:
 
 def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules and measures were corrected after 0.1.0, so its results keep their form, and those of later ones their values."""
-    if release in stored.RELEASES[:2]:  # the one intended change: they did not spare NVL72 trays
+    if release in stored.RELEASES[:2]:  # an intended change: they did not spare NVL72 trays
         monkeypatch.setattr(price_tables, "FABRIC_PRESSURE", 0)
+    read = settings.broken  # They had no node health, which `nodeHealth: false` turns off.
+    monkeypatch.setattr(settings, "broken", lambda path: dataclasses.replace(read(path), node_health=False))
     files = {"--fleet": "fleet.yaml", "--quota": "quotas.yaml", "--faults": "faults.yaml"}
     documents = [f"{option}={release / 'documents' / name}" for option, name in files.items()]
     before, out = release / "simulator/replay", tmp_path / "out"

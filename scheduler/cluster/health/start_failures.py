@@ -63,8 +63,11 @@ class StartFailures:
         """Drop a node's failures, and return whether they had proved it faulty."""
         own = self.nodes.pop(node, Failures(0.0))
         was_faulty = self._blamed(own) > 1
-        for workload in list(own.workloads):
+        for workload, started in list(own.workloads.items()):
             self._drop(own, workload)
+            # Otherwise the last node of a workload that fails everywhere would get the blame.
+            for other in () if started else self._nodes_of(workload):
+                self._drop(self.nodes[other], workload)
         return was_faulty
 
     def expire(self, now: float) -> None:

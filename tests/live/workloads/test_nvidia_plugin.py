@@ -81,3 +81,25 @@ async def test_a_gpu_with_an_xid_is_not_planned(nvidia_team: teams.Team, nvidia_
         plugin.stop()
         plugin.start()
     assert len(await visible_devices(team, pods)) == 15
+
+
+async def test_an_xid_reaches_the_status_of_the_gang(nvidia_team: teams.Team, nvidia_site: NvidiaSite) -> None:
+    team, plugin = nvidia_team, nvidia_site[1]["real-0"]
+
+    async def names_the_gpu() -> str:
+        message = (await team.placement("gang-train"))["status"].get("message", "")
+        return message if plugin.hardware.gpus[3].uuid in message else ""
+
+    async def has_an_event() -> bool:
+        return "GangUnhealthy" in team.kubectl("get", "events")
+
+    pods = gang("train", {GPU: 8}, {GPU: 7})
+    await team.create(pods)
+    await visible_devices(team, pods)
+    machine.xid(plugin.state, 3, 79)
+    try:
+        assert "pod train-0 on node real-0" in await team.until(names_the_gpu, 60)
+        await team.until(has_an_event)
+    finally:
+        plugin.stop()
+        plugin.start()
