@@ -111,6 +111,12 @@ def standalone(namespace: str, name: str) -> observed_gangs.Identity:
     return operators.registry().gangs[STANDALONE].identity(namespace, name)
 
 
+def is_independent(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> bool:
+    """Return whether a gang is one of the independent pods of a job, and so shares the job's retries with others."""
+    alone = (member.pod for member in workload.members) if workload.identity.kind == STANDALONE else ()
+    return any(each.is_independent(pod, objects) for pod in alone for each in operators.owning(pod))
+
+
 def staged(identity: observed_gangs.Identity, stage: str) -> observed_gangs.Identity:
     """Return the identity, named ``gang.stage``, of a part of a workload that starts later as a separate gang.
 

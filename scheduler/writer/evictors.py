@@ -69,6 +69,7 @@ class Evictor:
         why: str = WHOLE,
         politely: bool = False,
         is_spared: Callable[[], bool] = lambda: False,
+        as_failure: bool = False,
     ) -> None:
         """Set the disruption conditions on all pods and then evict them, skipping pods that are gone or already being evicted.
 
@@ -82,6 +83,8 @@ class Evictor:
         is_spared : callable
             Called while the API server refuses to delete every pod. If it returns True, the eviction is cancelled and
             the conditions are cleared.
+        as_failure : bool
+            Delete the pods without ``DisruptionTarget``, so that a Job which ignores disruptions counts them as failed.
 
         Raises
         ------
@@ -94,7 +97,7 @@ class Evictor:
         log.info("evicting", pods=len(fresh), first=fresh[0].key, because=reason)
         self._going |= uids
         try:
-            await self._until_done(fresh, _condition(reason, why), politely, is_spared)
+            await self._until_done(fresh, _condition(reason, why, as_failure), politely, is_spared)
         finally:
             self._going -= uids
             for uid in uids:
@@ -125,13 +128,16 @@ class Evictor:
 
     async def _mark(self, pod: pods.Pod, mark: Condition) -> None:
         keeps_record = pod.evicted and mark["message"] != WHOLE  # preserve an earlier eviction of the whole gang
-        marks = [mark] if keeps_record else [mark, mark | {"type": names.EVICTED}]
+        marks = [mark] if keeps_record or mark["type"] == names.EVICTED else [mark, mark | {"type": names.EVICTED}]
         change = {"metadata": {"uid": pod.uid}, "status": {"conditions": marks}}
         if await self._reaches(pod, self.api.patch(f"{_path(pod)}/status", change, client.STRATEGIC)):
             faultpoint.reach("pod-marked")
 
     async def _remove(self, pod: pods.Pod, mark: Condition) -> None:
         """Evict a pod, or delete it where that is refused: by a budget, or by a webhook that guards drains."""
+        if mark["type"] != names.DISRUPTED:  # the Eviction API would add that condition
+            await self._delete(pod, self._grace_s(pod, mark))
+            return
         try:
             await self._evict(pod, mark)
         except errors.ApiError as error:
@@ -205,9 +211,9 @@ def _forced(mark: Condition, against: str, refusal: str) -> str:
     return f'{text}; a gang with the annotation {names.PREEMPTIBLE}: "false" is never preempted'
 
 
-def _condition(reason: str, why: str) -> Condition:
-    now = timestamps.timestamp()
-    return {"type": names.DISRUPTED, "status": "True", "reason": reason, "message": why, "lastTransitionTime": now}
+def _condition(reason: str, why: str, as_failure: bool) -> Condition:
+    kind, now = names.EVICTED if as_failure else names.DISRUPTED, timestamps.timestamp()
+    return {"type": kind, "status": "True", "reason": reason, "message": why, "lastTransitionTime": now}
 
 
 def _path(pod: pods.Pod) -> str:

@@ -17,7 +17,7 @@ from scheduler.messages import (
 from scheduler.messages.eviction_messages import EvictionFacts
 from scheduler.model import names
 from scheduler.objects import pods
-from scheduler.workloads import observed_gangs
+from scheduler.workloads import identities, observed_gangs
 from scheduler.writer import (
     background_writes,
     evictors,
@@ -30,6 +30,7 @@ from scheduler.writer.report_channels import Channel
 EVENTS = {reason.word: reason for reason in kubernetes_events.Reason}
 
 WAITING_FOR_BUDGETS = frozenset(reason.value for reason in effects.Eviction if reason.rule.waits_for_budget)
+FAILING = frozenset(reason.value for reason in effects.Eviction if not reason.rule.requeues)
 
 
 @dataclass(slots=True, eq=False)
@@ -50,11 +51,14 @@ class GangEvictions:
                 self.reports.tracked.get(gang.key, gang).spared = True  # it may have a new record by now
             return stays
 
-        jobs = [] if rule.requeues else failed_jobs.of(gang.workload)
+        alone = self._fails_alone(gang.workload, facts.reason.value)
+        jobs = [] if rule.requeues or alone else failed_jobs.of(gang.workload)
         text = eviction_messages.of_gang(replace(facts, stopped=True) if jobs else facts)
 
         async def evict() -> None:
-            await self.evictor.evict(facts.pods, facts.reason.value, evictors.WHOLE, rule.waits_for_budget, is_spared)
+            await self.evictor.evict(
+                facts.pods, facts.reason.value, evictors.WHOLE, rule.waits_for_budget, is_spared, as_failure=alone
+            )
             # Only now, or the job's controller would delete the pods, with their whole grace period.
             self._fail(jobs, facts.reason.value, text)
 
@@ -66,6 +70,10 @@ class GangEvictions:
         if text != gang.status.message:
             self._fail(failed_jobs.of(gang.workload), reason, text)
         self.reports.publish(gang, Channel(kubernetes_events.Reason.GANG_WAITING, reason), text)
+
+    def _fails_alone(self, workload: observed_gangs.ObservedGang, reason: str) -> bool:
+        """Return whether only the pod fails instead of its job, whose failure policy then decides about the rest."""
+        return reason in FAILING and identities.is_independent(workload, self.cache.gangs.objects)
 
     def _fail(self, jobs: Sequence[failed_jobs.Job], reason: str, text: str) -> None:
         for job in jobs:
@@ -126,7 +134,8 @@ class GangEvictions:
             unfinished = {member.pod.uid for member in workload.members if not member.pod.finished}
             whole = not workload.missing and unfinished <= {pod.uid for pod in left}
             politely = whole and workload.evicted in WAITING_FOR_BUDGETS
-            rest = self.evictor.evict(left, workload.evicted, politely=politely)
+            alone = self._fails_alone(workload, workload.evicted)
+            rest = self.evictor.evict(left, workload.evicted, politely=politely, as_failure=alone)
             self.tasks.later(f"evict the rest of {workload.identity.key}", rest)
 
     def _evict_alone(self, owner: str, some: Sequence[pods.Pod], reason: effects.Eviction) -> None:

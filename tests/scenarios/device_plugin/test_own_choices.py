@@ -182,6 +182,27 @@ def test_defragmentation_leaves_a_job_its_last_retry(tmp_path, monkeypatch, retr
     scenarios.run(tmp_path, monkeypatch, play, fleet(2), defragment="execute", move_after_s=0)
 
 
+@pytest.mark.parametrize("action", ["Count", "Ignore"])
+def test_defragmentation_moves_independent_pods_only_if_that_costs_no_retries(tmp_path, monkeypatch, action):
+    async def play(cluster):
+        cluster.bind_foreign("theirs", nodes(cluster)[0], 4)
+        cluster.bind_foreign("brief", nodes(cluster)[0], 4)
+        await asyncio.sleep(5)
+        cluster.submit(gang("train", "job", 4, 1))
+        policy = {"rules": [{"action": action, "onPodConditions": [{"type": "DisruptionTarget"}]}]}
+        cluster.patch(
+            "jobs.batch", "train", {"spec": {"completions": 9, "backoffLimit": 2, "podFailurePolicy": policy}}
+        )
+        await asyncio.sleep(5)
+        cluster.delete("pods", "brief", 0)
+        await asyncio.sleep(5)
+        cluster.submit(gang("large", "job", 1))
+        await asyncio.sleep(100)
+        assert (count_running(cluster, "large"), cluster.made["train"]) == ((1, 8) if action == "Ignore" else (0, 4))
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2), defragment="execute", move_after_s=0)
+
+
 @pytest.mark.parametrize(
     ("resource", "size", "delay_s"),
     [(GPU, 2, 0), (GPU, 2, 30), (GPU, 1, 0), ("nvidia.com/gpu.shared", 2, 0), ("", 2, 0)],

@@ -115,10 +115,17 @@ def test_a_sweep_in_a_jobset_needs_one_pod_beside_the_other_roles():
     assert (seen.gang.minimum, seen.gang.size) == (3, 10)
 
 
-def test_the_job_fails_when_a_pod_reaches_the_time_limit(tmp_path, monkeypatch):
+def test_a_pod_at_the_time_limit_fails_alone_and_not_as_a_disruption(tmp_path, monkeypatch):
     async def play(cluster):
-        await submit(cluster, {"parallelism": 2})
-        await asyncio.sleep(90)
-        assert [each["reason"] for each in cluster.of("jobs.batch")[0]["status"]["conditions"]] == ["TimeLimitExceeded"]
+        await submit(cluster, {"parallelism": 3})
+        cluster.patch("pods", "sweep-0", {"metadata": {"finalizers": ["batch.kubernetes.io/job-tracking"]}})
+        await asyncio.sleep(30)
+        cluster.patch("pods", "sweep-1", {"status": {"phase": "Succeeded"}}, "status")
+        await asyncio.sleep(40)
+        assert not cluster.of("jobs.batch")[0].get("status", {}).get("conditions")
+        [deleted] = [pod for pod in cluster.pods() if "deletionTimestamp" in pod["metadata"]]
+        reasons = {each["type"]: each.get("reason") for each in deleted["status"]["conditions"]}
+        assert reasons[names.EVICTED] == "TimeLimitExceeded" and names.DISRUPTED not in reasons
+        assert "sweep-2" in running_names(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(2), time_limit="1m")

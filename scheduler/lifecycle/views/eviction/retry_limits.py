@@ -11,6 +11,9 @@ from scheduler.model.causes import Cause
 from scheduler.objects.pods import Pod
 from scheduler.workloads import identities, replacements
 
+ALL_RETRIES = 2**31
+"""More than any retry limit, which is an int32."""
+
 
 def against_replacement(ctx: Context, stuck: Iterable[Pod]) -> Cause | None:
     """Return why pods that can't start must not be deleted, or None. Replacing them is worth a job's last retry."""
@@ -27,7 +30,9 @@ def against_move(ctx: Context, gang: TrackedGang) -> Cause | None:
     """Return why a running gang must not be restarted on other nodes, or None."""
     if bare := next((pod for pod in gang.pods if pod.node and not (pod.owner.uid or pod.gone)), None):
         return Cause.of("NoController", pod=bare.name)
-    return replacements.retry_limit(_restarted(ctx, gang), ctx.objects, spare=1)
+    # One decision can move many independent pods, and their job's other pods can use up its retries at any time.
+    spare = ALL_RETRIES if identities.is_independent(gang.workload, ctx.objects) else 1
+    return replacements.retry_limit(_restarted(ctx, gang), ctx.objects, spare)
 
 
 def deleted(gang: TrackedGang, reason: effects.Eviction, members: Iterable[Pod]) -> list[Pod]:
