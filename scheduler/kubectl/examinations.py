@@ -8,11 +8,14 @@ from pathlib import Path
 from urllib import parse
 
 from scheduler.common import bad_input, scheduler_client
-from scheduler.common.apiserver import errors
+from scheduler.common.apiserver import client, errors
 from scheduler.installation import kueue_findings, observer_findings
 from scheduler.installation.findings import Finding
 from scheduler.kubectl import health_checks, installation_preview, support_bundles, tables
 from scheduler.kubectl.assess import runs
+from scheduler.messages import scale_up_messages
+from scheduler.service.replica import node_autoscalers
+from scheduler.workloads import well_known
 
 MARKS = {"ok": "ok", "warn": "warning", "fail": "BROKEN"}
 
@@ -42,11 +45,21 @@ async def examined(where: scheduler_client.Location, bundle: Path | None) -> sch
         if changes or not absent:
             findings += await kueue_findings.examine(api, whole.namespace)
         if all(finding.verdict != "fail" for finding in findings):  # in an outage, a quick answer matters more
+            findings += await _of_autoscaler(api)
             findings += await asyncio.to_thread(_of_jobs, where)
         missing = await support_bundles.write(bundle, whole, findings) if bundle else []
     answer: scheduler_client.Answer = {"findings": [asdict(finding) for finding in findings], "installed": not absent}
     answer |= {"changes": changes} if changes else {}
     return answer | ({"bundle": str(bundle), "missing": missing} if bundle else {})
+
+
+async def _of_autoscaler(api: client.Client) -> list[Finding]:
+    """Return a warning if cluster-autoscaler runs, as far as the user may see that."""
+    with contextlib.suppress(*errors.FAILED):
+        if await node_autoscalers.detect(api) == well_known.CLUSTER_AUTOSCALER:
+            remedy = f"in gangs with a required level or segments, {scale_up_messages.SELECT_A_DOMAIN}"
+            return [Finding("gangs", "warn", scale_up_messages.IGNORES_TOPOLOGY, remedy)]
+    return []
 
 
 def _of_jobs(where: scheduler_client.Location) -> list[Finding]:

@@ -6,8 +6,12 @@ from scheduler.common.apiserver import timestamps
 from scheduler.lifecycle.scale_ups import ScaleUp
 from scheduler.messages import refusal_messages
 from scheduler.model import gangs, names, reasons
+from scheduler.workloads import well_known
 
 REMEDY = "check the limits of the node pool, the cloud's quota and the autoscaler's Events"
+
+IGNORES_TOPOLOGY = "cluster-autoscaler does not see required topology, and may add nodes in the wrong domains or none"
+SELECT_A_DOMAIN = "select one domain or node group with a nodeSelector; for a spread, use pod anti-affinity"
 
 OF_TOPOLOGY = (reasons.Reason.DOMAIN, reasons.Reason.SEGMENT, reasons.Reason.SPREAD, reasons.Reason.NO_SUCH_LEVEL)
 
@@ -33,6 +37,21 @@ def unseen_pods(gang: gangs.Gang | None) -> str:
         "; autoscalers add no nodes for the pods that its owner creates later: keep enough nodes in one domain, or "
         f"use {names.PREFERRED_LEVEL} instead of a required level"
     )
+
+
+def requires_topology(gang: gangs.Gang | None) -> bool:
+    """Return whether a gang restricts where its pods run relative to each other, which their specs do not show."""
+    if gang is None or gang.size < 2:
+        return False
+    return bool(gang.constraint.required) or any(
+        role.constraint.required or role.segments or role.spread for role in gang.roles
+    )
+
+
+def unseen_topology(scale_up: ScaleUp, gang: gangs.Gang | None, autoscaler: str) -> str:
+    """Return a message suffix if the gang requests nodes from an autoscaler that ignores its hints, else ""."""
+    is_ignored = scale_up.expected and autoscaler == well_known.CLUSTER_AUTOSCALER and requires_topology(gang)
+    return f"; {IGNORES_TOPOLOGY}: if you have not yet, {SELECT_A_DOMAIN}" if is_ignored else ""
 
 
 def stalled(scale_up: ScaleUp, rejection: reasons.Rejection, epoch_s: float) -> str:

@@ -29,7 +29,8 @@ SANDBOX_POOL = "agents.x-k8s.io/warm-pool-sandbox"
 
 # Cluster Autoscaler and Karpenter; annotations of pods.
 KARPENTER = "karpenter"
-"""Karpenter's name in `--node-autoscaler`."""
+CLUSTER_AUTOSCALER = "cluster-autoscaler"
+"""The names in `--node-autoscaler`."""
 
 SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 DO_NOT_DISRUPT = "karpenter.sh/do-not-disrupt"

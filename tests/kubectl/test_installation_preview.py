@@ -73,6 +73,13 @@ async def test_a_running_job_that_muster_would_never_start_gets_a_warning(api, t
     assert said.code == 0 and "Pod default/train would never start" in said.out and "label the nodes" in said.out
 
 
+async def test_cluster_autoscaler_gets_a_warning(api, tmp_path):
+    await in_use(api)
+    await api.create(paths.of("v1", "configmaps", "kube-system"), {"metadata": {"name": "cluster-autoscaler-status"}})
+    said = await plugin.call("doctor", "--kubeconfig", tmp_path / "kubeconfig")
+    assert said.code == 0 and "does not see required topology" in said.out and "nodeSelector" in said.out
+
+
 async def test_conflicts_that_would_stop_the_installation_are_faults(api):
     assert "fail" not in (await verdicts(api)).values()
     await api.create(paths.of(paths.RESOURCE, "deviceclasses"), {"metadata": {"name": "gpu.muster.dev"}, "spec": {}})

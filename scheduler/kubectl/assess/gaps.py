@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from scheduler.kubectl.assess import dump_files, inputs
+from scheduler.messages import scale_up_messages
 from scheduler.model import levels, plugin_resources, reasons
 from scheduler.service.offline import clusters, jobs
 from scheduler.workloads import identities, operators
@@ -25,6 +26,7 @@ def notes(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
     """Yield a note for each kind of node, device or job that the assessment could not count."""
     yield from _of_nodes(cluster)
     yield from _of_levels(cluster)
+    yield from _of_scale_ups(cluster)
     yield from _of_podless_groups(cluster)
     yield from _of_unknown_kinds(cluster, read)
     if unreadable := cluster.cache.store.unreadable:
@@ -94,6 +96,16 @@ def _of_podless_groups(cluster: clusters.Cluster) -> Iterator[str]:
         yield (
             f"{reasons.counted(len(named), 'PodGroup has', 'PodGroups have')} no pods yet ({reasons.first(named, NAMED)}). "
             "A job without pods is listed as pending only if Kueue holds it."
+        )
+
+
+def _of_scale_ups(cluster: clusters.Cluster) -> Iterator[str]:
+    """Yield a note about jobs that could wait for ever under cluster-autoscaler, which the listed kinds do not reveal."""
+    if named := sorted(job.key for job in cluster.jobs if scale_up_messages.requires_topology(job.seen.gang)):
+        yield (
+            f"Scale-ups are not assessed. {scale_up_messages.IGNORES_TOPOLOGY}. If you use it, "
+            f"{reasons.counted(len(named), 'job')} could wait indefinitely ({reasons.first(named, NAMED)}): "
+            f"{scale_up_messages.SELECT_A_DOMAIN}."
         )
 
 

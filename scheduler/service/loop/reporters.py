@@ -94,7 +94,11 @@ class Reporter:
         causes = cause_finders.find(self._circumstances(gang, refusal), cause_finders.WAITING)
         unhealthy = faulty_pods.report(self.ctx, gang) if gang.plan else None
         fault = f"; {health_messages.unhealthy(self.ctx, unhealthy)}" if unhealthy else ""
-        return wording.suffix(causes) + scale_up_messages.stalled(gang.scale_up, refusal, self.epoch_s) + fault
+        stalled = scale_up_messages.stalled(gang.scale_up, refusal, self.epoch_s)
+        return wording.suffix(causes) + stalled + self._unseen_topology(gang) + fault
+
+    def _unseen_topology(self, gang: tracked_gangs.TrackedGang) -> str:
+        return scale_up_messages.unseen_topology(gang.scale_up, gang.workload.gang, self.ctx.cache.admission.autoscaler)
 
     def _circumstances(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> waits.Wait:
         is_short = gang.plan is not None and gang.count_ranked(gang.workload) < gang.workload.needed
@@ -146,7 +150,7 @@ class Reporter:
     def _publish_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, advice: str) -> None:
         stalled = scale_up_messages.stalled(gang.scale_up, rejection, self.epoch_s)
         autoscaler, about = self.ctx.cache.admission.autoscaler, tracked_gangs.MessageFacts(rejection)
-        unseen = scale_up_messages.unseen_pods(gang.workload.gang)
+        unseen = scale_up_messages.unseen_pods(gang.workload.gang) + self._unseen_topology(gang)
         if not gang.scale_up.expected:
             self.reports.report_rejected(gang, rejection, advice + stalled)
         elif stalled:

@@ -12,7 +12,7 @@ STATUS = "cluster-autoscaler-status"
 
 SIGNS = {
     well_known.KARPENTER: "/apis/karpenter.sh/v1",
-    "cluster-autoscaler": paths.of("v1", "configmaps", "kube-system", STATUS),
+    well_known.CLUSTER_AUTOSCALER: paths.of("v1", "configmaps", "kube-system", STATUS),
 }
 """The path that exists where each autoscaler is installed."""
 
@@ -24,7 +24,7 @@ log = structlog.get_logger()
 async def update(api: client.Client, cache: caches.ClusterCache, setting: str) -> None:
     """Record the autoscaler that `--node-autoscaler` names, or detect it. On errors, keep the old value."""
     with contextlib.suppress(*errors.FAILED):
-        name = await _detect(api) if setting == "auto" else "" if setting == "none" else setting
+        name = await detect(api) if setting == "auto" else "" if setting == "none" else setting
         if name != cache.admission.autoscaler:
             log.info("node autoscaler", name=name or "none")
             cache.admission.set_autoscaler(name)
@@ -39,7 +39,8 @@ async def follow(api: client.Client, cache: caches.ClusterCache, setting: str) -
         await update(api, cache, setting)
 
 
-async def _detect(api: client.Client) -> str:
+async def detect(api: client.Client) -> str:
+    """Return the name of the cluster's autoscaler, or ""."""
     for name, path in SIGNS.items():
         with contextlib.suppress(errors.NotFound):
             await api.get(path)

@@ -44,6 +44,14 @@ def test_half_started_and_urgent_jobs_are_named_but_not_those_that_nobody_could_
     assert worse(dump.assess(tmp_path)) == {"half": "StaysPartlyStarted", "urgent": "DoesNotPreempt"}
 
 
+def test_a_note_names_the_jobs_whose_topology_cluster_autoscaler_would_ignore(tmp_path):
+    dump = dumps.Dump().racks(a=4)
+    dump.job("strict", 2, 8, ["a1", "a2"])["metadata"]["annotations"] = {names.REQUIRED_LEVEL: "rack"}
+    dump.job("lenient", 2, 8, ["a3", "a4"])["metadata"]["annotations"] = {names.PREFERRED_LEVEL: "rack"}
+    [note] = dump.assess(tmp_path).notes
+    assert "cluster-autoscaler" in note and "strict" in note and "lenient" not in note
+
+
 def staged(dump, name, on, launcher_exists):
     """Add a JobSet whose launcher has GPUs, and is created once three workers are ready."""
     template = {"spec": dump.pod_spec(8)}

@@ -230,6 +230,22 @@ def test_a_gang_requests_no_nodes_that_its_quota_would_leave_idle(run):
     run(play, fleet(1), quotas=True)
 
 
+@pytest.mark.parametrize("autoscaler", ["cluster-autoscaler", "karpenter"])
+def test_the_status_warns_at_once_that_cluster_autoscaler_ignores_required_topology(run, autoscaler):
+    async def play(cluster):
+        add_nodes(cluster, "a1", "a2", "b1")
+        cluster.bind_foreign("other", "a1", 8)
+        await asyncio.sleep(5)
+        submit(cluster, "scattered", 2, required_level="zone")
+        submit(cluster, "large", 3, required_level="zone")
+        submit(cluster, "anywhere", 4)
+        await asyncio.sleep(10)
+        warned = ["does not see" in message(cluster, f"gang-{name}") for name in ("scattered", "large", "anywhere")]
+        assert warned == [autoscaler == "cluster-autoscaler"] * 2 + [False]
+
+    run(play, node_autoscaler=autoscaler)
+
+
 def test_a_gang_is_rejected_until_an_autoscaler_is_detected(run):
     async def play(cluster):
         cluster.submit(gang("train", "job", 2))
