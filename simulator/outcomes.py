@@ -9,6 +9,7 @@ from operator import itemgetter
 import numpy as np
 from numpy.typing import NDArray
 
+from scheduler.accounting import accounts
 from scheduler.model import reasons
 from scheduler.placement import placements
 from scheduler.snapshot import topologies
@@ -229,6 +230,8 @@ class Outcome:
         "" for a whole result; otherwise why it is not, and such a result must never be shown as a whole one.
     gpu_time : GpuTime, optional
         Missing where nothing can fail or stop: there the jobs say it.
+    account : Account, optional
+        The account of GPU-hours, if the replay kept one.
     """
 
     trace: Trace
@@ -243,3 +246,4 @@ class Outcome:
     evictions: dict[str, int] = field(default_factory=dict)
     partial: str = ""
     gpu_time: GpuTime | None = None
+    account: accounts.Account | None = None

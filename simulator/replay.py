@@ -4,6 +4,7 @@ The machine decides; this file only knows how long things take: when jobs arrive
 they got, what breaks and what a failure costs them.
 """
 
+import copy
 import json
 import math
 from collections import Counter
@@ -13,6 +14,7 @@ from typing import Any
 
 import numpy as np
 
+from scheduler.accounting import accounts, gpu_meters
 from scheduler.gang import decision_machine, effects, events, queue_config, queues
 from scheduler.messages import refusal_messages
 from scheduler.model import reasons
@@ -128,6 +130,8 @@ class Replay:
         When a job is deleted if it still waits. It counts as rejected then.
     calendar : CalendarChanged, optional
         The advance reservations.
+    accounted : bool
+        Whether to keep the account of GPU-hours, from the first arrival on.
 
     Notes
     -----
@@ -152,6 +156,7 @@ class Replay:
     incidents: Sequence[faults.Timed] = field(default=(), kw_only=True)
     withdrawn_s: Mapping[str, float] = field(default_factory=dict, kw_only=True)
     calendar: events.CalendarChanged | None = field(default=None, kw_only=True)
+    accounted: bool = field(default=False, kw_only=True)
     jobs: outcomes.Jobs = field(init=False)
     series: outcomes.Series = field(default_factory=outcomes.Series)
     machine: decision_machine.Machine = field(init=False)
@@ -178,6 +183,8 @@ class Replay:
     _signals: faults.Signals = field(default_factory=faults.Signals, init=False)
     _wakes_s: float = math.inf
     _meter: outcomes.GpuMeter = field(init=False)
+    _usage: gpu_meters.Meter | None = field(default=None, init=False)
+    _restarted_by: dict[int, accounts.State] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
         fleet = self.scored.topology
@@ -259,7 +266,22 @@ class Replay:
             evictions=dict(sorted(self._evictions.items())),
             partial=partial,
             gpu_time=self._meter.read(running, now),
+            account=self._account(now),
         )
+
+    def _account(self, now: float) -> accounts.Account | None:
+        """Return the account so far, as a copy if the replay may go on."""
+        if self._usage is None:
+            return None
+        account = self._usage.account if self._done == len(self.trace) else copy.deepcopy(self._usage.account)
+        account.advance(now)
+        return account
+
+    def _lose(self, row: int, placement: placements.Placement, first: float, last: float) -> None:
+        """Count a part of a run that brought nothing, for the cause of the job's latest eviction."""
+        self._meter.lose(placement, first, last)
+        if self._usage is not None and last > first:
+            self._usage.account.lose(placement.gang.tenant, placement.gang.name, self._restarted_by[row], first, last)
 
     def _step(self) -> bool:
         """Handle the next arrival or happening."""
@@ -316,6 +338,9 @@ class Replay:
         return not self._hopeless[key]
 
     def _submit(self, row: int) -> None:
+        if self.accounted and self._usage is None:
+            account = accounts.Account(self._clock.now, self._clock.now, hourly=False)
+            self._usage = gpu_meters.Meter(self.machine, account)
         self._arrived += 1
         gang = self.trace.gang(row)
         self._row[gang.name] = row
@@ -344,7 +369,7 @@ class Replay:
         self._meter.use(placement, started, self._clock.now)
         self.jobs.run_s[row] += self._clock.now - started
         self.jobs.lost_s[row] += self._again_s(row)
-        self._meter.lose(placement, started, started + self._again_s(row))
+        self._lose(row, placement, started, started + self._again_s(row))
         self.jobs.state[row] = outcomes.State.FINISHED
         self.jobs.end_s[row] = self._clock.now
         self._done += 1
@@ -374,7 +399,7 @@ class Replay:
 
     def _forget(self, row: int) -> None:
         """Drop what is only needed while a job is alive."""
-        for memory in (self._remaining_s, self._queued_s, self._stretch):
+        for memory in (self._remaining_s, self._queued_s, self._stretch, self._restarted_by):
             memory.pop(row, None)
         self._row.pop(str(self.trace.names[row]), None)
 
@@ -437,6 +462,8 @@ class Replay:
                 self.log(line(effect, now, self.scored.topology))
             if self.queue.reservation_s and isinstance(effect, effects.Start):
                 self.machine.handle(events.Bound(effect.gang.name), now)
+        if self._usage is not None:
+            self._usage.update(now)
         # Moves are looked for again only when something happens, as it was before there was anything else to wake for.
         due = self.machine.next_tick() if self.queue.least_bandwidth else self.machine.next_deadline()
         if due < self._wakes_s:
@@ -542,8 +569,9 @@ class Replay:
         self.jobs.run_s[row] += ran
         self.jobs.lost_s[row] += ran - kept
         restarted = min(now, started + self._again_s(row))
-        self._meter.lose(eviction.placement, started, restarted)
-        self._meter.lose(eviction.placement, restarted + kept, now)
+        self._lose(row, eviction.placement, started, restarted)
+        self._restarted_by[row] = gpu_meters.cause_of(eviction.reason)
+        self._lose(row, eviction.placement, restarted + kept, now)
         self._remaining_s[row] = max(0.0, self._remaining_s[row] - kept / self._stretch[row])
         self.jobs.state[row] = outcomes.State.PENDING
         self._queued_s[row] = now

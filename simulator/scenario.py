@@ -135,6 +135,7 @@ def run(
             )
 
     running = made.replay(log, note)
+    running.accounted = True
     busiest = Busiest(running.machine.snapshot.copy())
     booked = calendar_states.every(running.machine, 0.0)
 

@@ -18,6 +18,7 @@ TESTS = Path(__file__).parent
 TIERS = ("quick", "ci", "long")
 STAGES = ("computing", "waiting", "released", "testbed", "installation")
 COMPUTING = (
+    "accounting/",
     *("architecture/", "bench/", "claims/", "cluster/", "forecast/", "gang/", "kueue/", "lifecycle/", "messages/"),
     *("model/", "node_rules/", "objects/", "placement/", "record/", "scenarios/", "simulator/", "snapshot/"),
     *("workloads/", "writer/test_pins.py", "service/replica/test_starvation.py"),

@@ -18,6 +18,13 @@ metadata:
   name: muster-accepted-documents
   namespace: muster-system
 ---
+# The account of GPU-hours.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: muster-usage
+  namespace: muster-system
+---
 # Gangs are in all namespaces, so these rights are cluster-wide. None of them reads Secrets or makes pods.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -252,7 +259,7 @@ rules:
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [muster-run-times, muster-accepted-documents]
+    resourceNames: [muster-run-times, muster-accepted-documents, muster-usage]
     verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -252,6 +252,11 @@ class ForeignUsage:
             frozenset((uid,)) if kind in ("pod", LEAVING, foreign_pods.DETACHING) else self.users.get(uid, frozenset())
         )
 
+    def consumers(self, called: str) -> frozenset[str] | None:
+        """Return the UIDs of the pods behind a holder of the machine, or None if it is neither a pod nor a claim."""
+        holder = called.removeprefix("stuck/")
+        return self.users_of(holder) if _kind(holder) in ("pod", "claim") else None
+
     def not_ending(self, holders: Iterable[str]) -> Iterator[events.Event]:
         """Mark terminating pods, claims or volumes as stuck, and yield events so that gangs stop waiting for their resources."""
         for holder in sorted(holders):

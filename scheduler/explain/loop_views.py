@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator
 from typing import Protocol
 
+from scheduler.accounting import accounts
 from scheduler.cluster import caches, fleet
 from scheduler.forecast import start_times
 from scheduler.gang import decision_machine
@@ -19,6 +20,7 @@ class LoopView(Protocol):
     cache: caches.ClusterCache
     view: gang_views.GangView
     leads: bool
+    account_problem: str
     tracked: dict[str, tracked_gangs.TrackedGang]
     expected: dict[str, start_times.Expected]
 
@@ -36,6 +38,8 @@ class LoopView(Protocol):
 
     @property
     def clock(self) -> Callable[[], float]: ...
+
+    def current_account(self) -> accounts.Account: ...
 
     def declined(self) -> Iterator[tracked_gangs.TrackedGang]: ...
 

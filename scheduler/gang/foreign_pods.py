@@ -311,6 +311,10 @@ class ForeignPods:
         holders = (each for each in self._by_node.get(node, ()) if not (in_use and each in self._tainted))
         return functools.reduce(operator.or_, (grant.mask for grant in self._all_taken(holders)), 0)
 
+    def with_gpus(self, node: str) -> list[tuple[str, ForeignPod]]:
+        """Return the holders that use or block GPUs of a node, with their names."""
+        return [(name, pod) for name in self._by_node.get(node, ()) if (pod := self._by_holder[name]).wanted.mask]
+
     def _all_taken(self, holders: Iterable[str]) -> Iterator[snapshots.Grant]:
         return filter(None, map(self.taken, holders))
 

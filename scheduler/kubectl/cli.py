@@ -7,6 +7,7 @@ Exit codes: 0 done; 1 it failed; 2 it was called wrongly; 3 the scheduler can't 
 from __future__ import annotations
 
 import contextlib
+import functools
 import io
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -30,7 +31,7 @@ with lazy_imports.deferred():
 
     from scheduler.common import exit_errors
     from scheduler.common.apiserver import client, errors
-    from scheduler.kubectl import agent_tools, approvals, policy_views, records, tables, views
+    from scheduler.kubectl import agent_tools, approvals, policy_views, records, tables, usage_views, views
     from scheduler.policies import proposals
 
 FAILED, UNREACHABLE, MISSING, NO_CAPACITY = 1, 3, 4, 5
@@ -51,14 +52,14 @@ Command = Callable[..., Any]
 Fallback = Callable[["client.Client"], Awaitable[scheduler_client.Answer]]
 
 
-def common(command: Command) -> Command:
+def common(command: Command, formats: Sequence[str] = tuple(FORMATS)) -> Command:
     """Add the output format and connection options that all commands share."""
     file = click.Path(exists=True, dir_okay=False, path_type=Path)
     for add in (
         click.option(
             "-o",
             "--output",
-            type=click.Choice([*FORMATS]),
+            type=click.Choice(formats),
             help="Print the scheduler's complete response in this format instead of tables.",
         ),
         click.option(
@@ -316,6 +317,39 @@ def top(limit: int, **values: Any) -> None:
     call = Call(values)
     answer = call.ask("/explain/top", {"limit": str(limit)})
     call.write(answer, lambda paper: views.top(paper, answer))
+
+
+@group.command()
+@click.option(
+    "--since",
+    default="7d",
+    show_default=True,
+    help="How far to look back. The start is rounded down to a full hour, or beyond two days to midnight UTC.",
+)
+@click.option(
+    "--by", default="tenant,model", show_default=True, help="Group by tenant, workload or model, or several of them."
+)
+@click.option(
+    "--price",
+    multiple=True,
+    metavar="[MODEL=]PRICE",
+    help="Price of a GPU-hour, for one model or for all others. Adds the columns model and cost. Can be repeated.",
+)
+@functools.partial(common, formats=(*FORMATS, "csv"))
+def usage(since: str, by: str, price: tuple[str, ...], **values: Any) -> None:
+    """Show who used how many GPU-hours, and how many were lost."""
+    call, prices = Call(values), usage_views.read_prices(price)
+    names = list(dict.fromkeys(by.split(",") + (["model"] if prices else [])))
+    answer = call.ask("/explain/usage", {"since": since, "by": ",".join(names)})
+    if not answer["by"]["leads"]:
+        raise scheduler_client.Unreachable("a standby answered, and only the leader has the account; try again")
+    answer = usage_views.priced(answer, prices) if prices else answer
+    if call.output == "csv":
+        usage_views.as_csv(sys.stdout, answer, names)
+        for note in answer["notes"]:
+            click.echo(f"kubectl-muster: {tables.clean(note)}", err=True)
+    else:
+        call.write(answer, lambda paper: usage_views.table(paper, answer, names))
 
 
 @group.command()

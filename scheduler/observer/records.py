@@ -7,7 +7,6 @@ interrupted commit. All times are Unix seconds.
 
 import csv
 import io
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
@@ -15,7 +14,7 @@ from enum import StrEnum
 import msgspec
 import pydantic
 
-from scheduler.common import bad_input
+from scheduler.common import bad_input, csv_cells
 from scheduler.model import gangs, requests
 
 TRACE, FLEET, STATE = FILES = "trace.csv", "fleet.json", "state.json"
@@ -33,9 +32,6 @@ PENDING, GATED = -1, -2
 """Values in `Job.pods` for pods that are not bound."""
 
 ROLES = pydantic.TypeAdapter(tuple[gangs.Role, ...])
-
-_FORMULA = re.compile("(^|;)(['\" ]*[-=+@\uff0d\uff1d\uff0b\uff20])")
-"""Matches the start of a spreadsheet formula. Copied from `simulator.trace.spreadsheets`, which needs extra packages."""
 
 Interval = tuple[int, int]
 Files = Mapping[str, bytes]
@@ -235,10 +231,7 @@ def _row(job: Job, open_until_s: int) -> dict[str, object]:
 def _cell(value: object) -> object:
     """Sanitize a CSV cell: replace unprintable characters, escape spreadsheet formulas, and write booleans as 0 or 1."""
     if isinstance(value, str):
-        text = value
-        if not value.isprintable():
-            text = "".join(each if each.isprintable() else "?" for each in value)
-        return _FORMULA.sub(r"\1'\2", text)
+        return csv_cells.text(value)
     return int(value) if isinstance(value, bool) else value
 
 

@@ -19,6 +19,7 @@ from scheduler.explain import (
     explain_fleet,
     explain_gangs,
     explain_policies,
+    explain_usage,
     explain_whatif,
     history,
     manifest,
@@ -153,6 +154,17 @@ class Explainer:
                 self._calendar,
             ),
             explain_routes.Question(
+                "/explain/usage",
+                "showUsage",
+                "GPU-hours that were used, idle, lost, reserved, unavailable and free.",
+                explain_usage.Usage,
+                self._usage,
+                (
+                    explain_routes.Parameter("since", "How far to look back, such as 12h or 7d.", str, "7d"),
+                    explain_routes.Parameter("by", "Some of tenant, workload and model.", str, "tenant,model"),
+                ),
+            ),
+            explain_routes.Question(
                 "/explain/whatif",
                 "whatIf",
                 "What would become of a manifest now; nothing is changed.",
@@ -266,6 +278,9 @@ class Explainer:
 
     async def _calendar(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         return explain_calendar.calendar(self._explainer(asked))
+
+    async def _usage(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        return await explain_usage.usage(self._explainer(asked), asked.words["since"], asked.words["by"])
 
     async def _whatif(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         trial = await self._trial(asked)

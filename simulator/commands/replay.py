@@ -20,7 +20,7 @@ with lazy_imports.deferred():
     from scheduler.model import reasons
     from simulator import pieces, scenario, whole_files
     from simulator.commands import audit, slow_paths
-    from simulator.report import provenance, results, sheet, story, units
+    from simulator.report import provenance, results, sheet, story, units, usage
     from simulator.report.sheets import run_sheets
 
 AUTO_JOBS = 100_000
@@ -161,6 +161,7 @@ def summary(run: scenario.Run) -> list[sheet.Sheet]:
         run_sheets.waits_by_size(run.outcome),
         run_sheets.waits_by_tenant(run.outcome),
         run_sheets.waits_by_type(run.outcome),
+        usage.by_tenant(run.outcome),
         run_sheets.gang_sheet([run]),
         run_sheets.bandwidth_by_size(run.outcome),
         run_sheets.reasons_sheet(run),

@@ -10,7 +10,7 @@ from typing import Any
 from scheduler.common import bad_input
 from scheduler.messages import refusal_messages
 from simulator import compare, scenario, whole_files
-from simulator.report import figures, page, plots, provenance, series
+from simulator.report import figures, page, plots, provenance, series, usage
 
 MARK = "result.json"
 """The file that marks a folder as results of ours, which new ones may replace."""
@@ -54,10 +54,11 @@ def exchanging(folder: Path) -> Iterator[Path]:
 
 
 def write_run(folder: Path, run: scenario.Run, prefix: str = "") -> None:
-    """Write the jobs and the series of a run; a partial one says so in every name."""
+    """Write the jobs, the series and the GPU-hours of a run; a partial one says so in every name."""
     mark = ".partial" if run.outcome.partial else ""
     series.write(series.jobs(run), folder, f"{prefix}jobs{mark}")
     series.write(series.samples(run), folder, f"{prefix}series{mark}")
+    series.write(usage.frame(run.outcome), folder, f"{prefix}usage{mark}")
 
 
 def write_page(folder: Path, text: str, drawings: dict[str, page.Drawing]) -> None:
@@ -86,6 +87,7 @@ def of_run(run: scenario.Run, record: provenance.Provenance) -> dict[str, Any]:
         "gangs": {name: getattr(made, name) for name in made.__slots__},
         "waited_for": outcome.waited_for,
         "evictions": outcome.evictions,
+        "usage": usage.rows(outcome, ("tenant", "model")),
         "blocked": {
             str(outcome.trace.names[row]): refusal_messages.summary(why)
             for row, why in sorted(outcome.refusals.items())

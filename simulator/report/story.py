@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from simulator import compare, scenario
-from simulator.report import calls, figures, fleetmap, page, plots, provenance, sheet, units
+from simulator.report import calls, figures, fleetmap, page, plots, provenance, sheet, units, usage
 from simulator.report.sheets import comparison_sheets, run_sheets
 
 WAITS = "Waits"
@@ -73,6 +73,7 @@ def _page(runs: Sequence[scenario.Run], record: provenance.Provenance, lead: Lea
         page.Section("Who holds what", tuple(_map(run, several) for run in runs[:3])),
         page.Section("Over time", _curves(runs)),
         page.Section("Waiting", _waiting(runs)),
+        page.Section("GPU-hours", tuple(usage.by_tenant(run.outcome) for run in runs)),
         page.Section("Gangs and bandwidth", _gangs(runs)),
         page.Section("Provenance", (record.sheet(),)),
     ]

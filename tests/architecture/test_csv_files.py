@@ -5,8 +5,13 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 WRITERS = re.compile(r"(?<!spreadsheets)\.(write|sink|to)_csv\(|csv\.(writer|DictWriter)\(")
-ALLOWED = {"simulator/trace/spreadsheets.py", "simulator/trace/tables.py", "scheduler/observer/records.py"}
-"""The table reader turns a workbook into CSV in memory. The observer's image has no polars, so it escapes cells itself."""
+ALLOWED = {
+    "simulator/trace/spreadsheets.py",
+    "simulator/trace/tables.py",
+    "scheduler/observer/records.py",
+    "scheduler/kubectl/usage_views.py",
+}
+"""The table reader turns a workbook into CSV in memory. The observer and the plugin have no polars, and use `csv_cells`."""
 
 
 def test_csv_files_are_written_in_one_place():

@@ -38,6 +38,15 @@ async def test_one_click_leads_from_a_gang_that_waits_to_its_reason_and_to_what_
     await pictures.take(page, "gang")
 
 
+async def test_gpu_hours_are_plotted(home: live.Cluster, page: browser.Page) -> None:
+    await gang(home, "train", 3)
+    await page.shows("40 free", "#use")
+    await page.click("GPU-hours", "header")
+    await page.until("document.querySelector('#hours [data-hours=used]')?.getBoundingClientRect().height > 0")
+    await page.shows("Idle hours are missing", "#detail")
+    await pictures.take(page, "usage")
+
+
 async def test_the_map_names_nodes_and_gangs_and_frames_the_nearest_rack(
     home: live.Cluster, page: browser.Page
 ) -> None:

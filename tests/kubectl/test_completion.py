@@ -47,6 +47,7 @@ async def offered(*words: str) -> tuple[list[str], str]:
                 "report",
                 "top",
                 "topology",
+                "usage",
                 "whatif",
             ],
             ":4",

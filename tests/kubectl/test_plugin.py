@@ -96,6 +96,24 @@ async def test_a_gang_and_a_pod_are_explained(home: live.Cluster, server: str) -
     assert "1 of 4 nodes" in text and "InsufficientGPUs" in text
 
 
+async def test_gpu_hours_are_shown_as_a_table_json_and_csv(home: live.Cluster, server: str) -> None:
+    await two_gangs(home)
+
+    async def is_counted() -> bool:
+        return any(state == "used" for _, _, state in home.scheduler.loop.current_account().totals)
+
+    await home.until(is_counted)
+    _, head, row, *rest = plain(await plugin.call("usage", "--server", server))
+    assert head.split()[:5] == ["TENANT", "MODEL", "USED", "IDLE", "LOST-TO-FAILURES"]
+    assert row.startswith("default") and "n/a" in row and any("Idle hours are missing" in line for line in rest)
+    answer = (await plugin.call("usage", "--price", "100", "-o", "json", "--server", server)).json
+    assert answer["cost"] == pytest.approx(100 * answer["total"]["total"], abs=0.001) and answer["cost"] > 0
+    said = await plugin.call("usage", "--by", "workload", "-o", "csv", "--server", server)
+    assert said.out.startswith("since,until,workload,used,idle,") and "Z,default/gang-first," in said.out
+    said = await plugin.call("usage", "--since", "7", "--server", server)
+    assert said.code == 1 and "since" in said.err
+
+
 async def test_the_calendar_is_shown(home: live.Cluster, server: str) -> None:
     assert plain(await plugin.call("calendar", "--server", server))[0].startswith("No nodes are reserved")
     await calendars.reserve(home)

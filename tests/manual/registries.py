@@ -48,6 +48,11 @@ async def scheduler(folder: Path) -> list[metrics_core.Metric]:
             return registry.get_sample_value("muster_waiting_gangs", waiting) == 1
 
         await home.until(is_waiting)
+
+        async def is_accounted() -> bool:
+            return any(family.samples for family in registry.collect() if family.name == "muster_lost_gpu_seconds")
+
+        await home.until(is_accounted)
         await exporter.Tracing("manual", registry, in_memory_span_exporter.InMemorySpanExporter()).close()
         return list(registry.collect())
 

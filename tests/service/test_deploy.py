@@ -15,7 +15,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.documents import files, registry
 from scheduler.model import names
 from scheduler.service import config
-from scheduler.service.replica import run_time_records
+from scheduler.service.replica import run_time_records, usage_records
 from scheduler.web import server, webhook
 from tests.live import sites
 from tests.testbed import clusters
@@ -179,7 +179,10 @@ def test_the_roles_are_bound_to_the_account_of_the_pods() -> None:
 def test_the_lease_that_may_be_taken_is_the_one_that_is_taken() -> None:
     role = of_kind("Role")
     named = {rule["resources"][0]: rule["resourceNames"] for rule in role["rules"] if "resourceNames" in rule}
-    assert named == {"leases": [settings().lease], "configmaps": [run_time_records.NAME, files.RECORD]}
+    assert named == {
+        "leases": [settings().lease],
+        "configmaps": [run_time_records.NAME, files.RECORD, usage_records.NAME],
+    }
     made = [item["metadata"] for item in manifest("rbac.yaml") if item["kind"] == "ConfigMap"]
     assert made == [{"name": name, "namespace": SPACE} for name in named["configmaps"]]
 

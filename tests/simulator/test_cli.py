@@ -84,9 +84,13 @@ def test_replay_writes_report_jobs_series_and_log(files: Path) -> None:
         "result.json",
         "series.csv",
         "series.parquet",
+        "usage.csv",
+        "usage.parquet",
     }
     jobs = pl.read_parquet(out / "jobs.parquet")
     assert jobs.equals(pl.read_csv(out / "jobs.csv", schema=jobs.schema))
+    hours = pl.read_csv(out / "usage.csv")
+    assert hours["used"].sum() == pytest.approx((jobs["gpus"] * (jobs["end_s"] - jobs["start_s"])).sum() / 3600)
     assert jobs.height == 60
     assert jobs.filter(pl.col("wait_s") > 0)["waited_for"].null_count() == 0, "a job waited without a reason"
     starts = [

@@ -13,6 +13,22 @@
       query: max(muster_fragmented_gpus)
       legend: fragmented
       empty: No gang has asked for GPUs
+- title: GPU-hours
+  panels:
+    - title: GPU-hours of the last day, by state
+      query: sum by (state) (increase(muster_gpu_seconds_total[1d])) / 3600
+      legend: "{{state}}"
+      stacked: true
+    - title: GPU-hours of the last day, by tenant
+      query: sum by (tenant) (increase(muster_gpu_seconds_total{state=~"used|idle"}[1d])) / 3600
+      legend: "{{tenant}}"
+      stacked: true
+      empty: No pod has had GPUs
+    - title: GPU-hours lost in the last day
+      query: sum by (cause) (increase(muster_lost_gpu_seconds_total[1d])) / 3600
+      legend: "{{cause}}"
+      stacked: true
+      empty: No pod has had GPUs
 - title: Queue
   panels:
     - title: Gangs by state

@@ -7,8 +7,8 @@
       stacked: true
       empty: No gang has had GPUs
     - title: GPU-hours, running total of the last day
-      query: sum_over_time(max by (tenant) (muster_tenant_gpus{tenant=~"$tenant"})[1d:5m]) / 12
-      legend: "{{tenant}}"
+      query: sum by (tenant, state) (increase(muster_gpu_seconds_total{tenant=~"$tenant", tenant!=""}[1d])) / 3600
+      legend: "{{tenant}} {{state}}"
       empty: No gang has had GPUs
     - title: Part of the quota that is used
       query: >-

@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
+from scheduler.accounting import accounts
 from scheduler.cluster import caches, fleet, foreign_usage, mirror
 from scheduler.cluster.health import monitors
 from scheduler.common.apiserver import timestamps
@@ -126,6 +127,8 @@ class ControlLoop:
         The tenants' borrowing under previous leaders, which `begin` restores.
     past_faults : dict of node to Record
         The faults that previous leaders saw, which `begin` restores.
+    account : Account
+        The leader's account of GPU-hours, which is kept outside the loop. `account_problem` is why it is not saved.
     packed : PackedFleet or None
         A standby's recently serialized fleet, ready for the start of its decision log.
     documents : Documents
@@ -150,6 +153,8 @@ class ControlLoop:
     past_faults: dict[str, monitors.Record] = field(default_factory=dict, kw_only=True)
     health: health_updates.HealthUpdates = field(init=False)
     packed: journals.PackedFleet | None = field(default=None, init=False)
+    account: accounts.Account = field(default_factory=accounts.Account, init=False)
+    account_problem: str = field(default="", init=False)
     verifier: verifiers.Verifier = field(init=False)
     core: decisions.Decisions = field(init=False)
     _usage: usage_updates.UsageUpdates = field(init=False)
@@ -184,6 +189,11 @@ class ControlLoop:
     def machine(self) -> decision_machine.MachineView:
         """Return a read-only view of the decision machine, which queues and places gangs. Only this loop may send it events."""
         return self.core.machine
+
+    def current_account(self) -> accounts.Account:
+        """Return the account of GPU-hours, counted up to now."""
+        self.account.advance(self.core.epoch_s + self.clock())
+        return self.account
 
     def begin(self, runs: tuple[run_times.KnownRuns, ...] = ()) -> None:
         """Create the decision machine and load the current state: unavailable devices, running gangs and other pods.

@@ -8,11 +8,12 @@ import prometheus_client
 from prometheus_client import metrics_core, registry
 from prometheus_client.metrics_core import GaugeMetricFamily
 
+from scheduler.accounting import accounts
 from scheduler.explain import unavailable_gpus
 from scheduler.kueue import workload_gang
 from scheduler.objects import kueue
 from scheduler.service.loop import control_loop
-from scheduler.service.metrics import fleet, gauges, tenants, waste
+from scheduler.service.metrics import fleet, gauges, tenants, usage, waste
 
 
 @dataclass(slots=True, eq=False)
@@ -50,6 +51,7 @@ class Cluster(registry.Collector):
         )
         if loop is not None:
             yield from self._gauges(loop)
+            yield from usage.families(loop.current_account() if leads else accounts.Account())
         yield GaugeMetricFamily(
             "muster_scrape_duration_seconds",
             "Time taken to compute the cluster, queue and tenant gauges for this scrape. The control loop "

@@ -28,6 +28,7 @@ from scheduler.service.activity import monitor, pauses, trends
 from scheduler.service.config import Config
 from scheduler.service.loop import control_loop, executors
 from scheduler.service.replica import (
+    accountants,
     admission_plugins,
     claim_templates,
     fault_records,
@@ -218,6 +219,8 @@ class Term:
                 keeping = run_time_records.keep(hasty, self.config.namespace, loop)
                 tasks.append(group.create_task(keeping, name="run times and past use"))
                 tasks.append(group.create_task(fault_records.keep(hasty, self.config.namespace, loop), name="faults"))
+                accountant = accountants.Accountant(hasty, self.config.namespace, loop)
+                tasks.append(group.create_task(accountant.run(), name="GPU-hours"))
                 tasks.append(group.create_task(_after_intake(loop, _forecast), name="forecasts"))
                 tasks.append(group.create_task(claim_templates.supply(self.api, self.cache), name="claim templates"))
                 missed = missed_pods.MissedPods(self.cache, loop.request_eviction, record=recorder.record)

@@ -13,6 +13,8 @@ HISTORIES = {
     "StoppedJobs._stops",  # gang_histories.REMEMBERED
     "History._entries",  # history.GANGS
     "History._ended",
+    "Account.periods",  # accounts.MAX_ENTRIES
+    "Accountant._save.first_rates",  # what ran when the term began
     "_supply_named.pod",  # two loop variables, each with the last pod that it saw
     "MissedPods.run.pod",
 }

@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import os
 
+from scheduler.accounting import accounts
 from scheduler.explain import history
 from scheduler.service import app, config
 from scheduler.writer import kubernetes_events
@@ -51,6 +52,7 @@ def test_nothing_grows_with_the_gangs_and_nodes_that_have_gone(tmp_path, monkeyp
     """A leak grows from each count to the next. What grows once, like the labels of a metric, is none."""
     monkeypatch.setattr(history, "GANGS", 4)  # so that these are full at the first count
     monkeypatch.setattr(kubernetes_events, "REMEMBERED", 8)
+    monkeypatch.setattr(accounts, "MAX_ENTRIES", 4)
     counts = []
 
     async def play(cluster):

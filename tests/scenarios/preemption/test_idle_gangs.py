@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from scheduler.accounting import statements
 from scheduler.model import activities
 from scheduler.service.activity import readings
 from scheduler.service.metrics import tenants
@@ -68,5 +69,7 @@ def test_nobody_is_evicted_by_default_or_in_an_outage(tmp_path, monkeypatch):
         await asyncio.sleep(400)
         assert scenarios.running(cluster) == {"notebook"} and cluster.made["notebook"] == 2
         assert not scenarios.message(cluster, "job-notebook")
+        hours = statements.of(cluster.home.scheduler.loop.current_account(), ()).total
+        assert 120 < hours["idle"] * 3600 / 16 < 310, "only the time between the report and the outage is idle"
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(2), **SETTINGS)

@@ -57,13 +57,9 @@ def rules(folder: Path) -> Path:
 
 
 def panels() -> list[tuple[str, str]]:
-    """Return titles and queries of the dashboards, for all tenants; what is looked at every 5 minutes is so each second."""
+    """Return titles and queries of the dashboards, for all tenants."""
     rows = [row for name in DASHBOARDS for row in yaml.safe_load((CHART / name).read_text())]
-    return [
-        (panel["title"], panel["query"].replace("$tenant", ".+").replace(":5m]", ":1s]"))
-        for row in rows
-        for panel in row["panels"]
-    ]
+    return [(panel["title"], panel["query"].replace("$tenant", ".+")) for row in rows for panel in row["panels"]]
 
 
 async def until(ask: Callable[[], Any], wait_s: float = patient(30.0)) -> Any:

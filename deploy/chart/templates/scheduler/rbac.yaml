@@ -119,6 +119,13 @@ metadata:
   name: muster-accepted-documents
   namespace: {{ .Release.Namespace }}
 ---
+# The account of GPU-hours.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: muster-usage
+  namespace: {{ .Release.Namespace }}
+---
 # Who leads. A right to create can't be given for one name.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -135,7 +142,7 @@ rules:
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [muster-run-times, muster-accepted-documents]
+    resourceNames: [muster-run-times, muster-accepted-documents, muster-usage]
     verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -7,6 +7,7 @@ import { Fleet } from "./fleet.js";
 import { LISTS, tenant } from "./lists.js";
 import { ofBrowser } from "./memories.js";
 import { ask, hasToken, useToken } from "./questions.js";
+import { usage } from "./usage.js";
 
 const REST_MS = 1500;
 const MATCHES = 20;
@@ -115,6 +116,9 @@ const DETAILS = {
   },
   async *node(name) {
     yield details.node(await ask(`nodes/${encodeURIComponent(name)}`));
+  },
+  async *usage(since = "7d") {
+    yield usage(await ask("usage", { since, by: "tenant" }));
   },
   async *tenant(name) {
     if (news) yield tenant(name, news, fleet);

@@ -1,0 +1,1 @@
+"""The account of GPU-hours, which the live scheduler and the simulator keep in the same way."""

@@ -1,0 +1,97 @@
+"""The account of GPU-hours, as far as the caller may see it."""
+
+from scheduler.accounting import statements
+from scheduler.common import bad_input
+from scheduler.common.apiserver import timestamps
+from scheduler.explain import answer_types, explain_gangs
+from scheduler.model import time_limits
+
+
+class UsageRow(answer_types.Value, frozen=True):
+    """GPU-hours by state, and their `total`. A name is empty if it is summed over, or if the GPUs belong to nobody."""
+
+    tenant: str
+    workload: str
+    model: str
+    hours: statements.Hours
+
+
+class UsagePeriod(answer_types.Value, frozen=True):
+    """The GPU-hours of one hour or day, by state."""
+
+    start: str
+    end: str
+    hours: statements.Hours
+
+
+class Usage(answer_types.Value, frozen=True):
+    """Where the GPU-hours between `since` and `until` went. `idle` is null if it was not measured.
+
+    `notes` describes what is estimated or missing.
+    """
+
+    by: answer_types.Replica
+    since: str
+    until: str
+    estimated_seconds: int
+    idle_measured_seconds: int
+    total: statements.Hours
+    rows: list[UsageRow]
+    periods: list[UsagePeriod]
+    notes: list[str]
+
+
+async def usage(explainer: explain_gangs.Explain, since: str, by: str) -> Usage:
+    """Sum the account over the duration `since`, by the comma-separated dimensions in `by`."""
+    try:
+        since_s = time_limits.duration_s(since)
+    except ValueError as error:
+        raise bad_input.BadInput("is no duration", field="since", value=since, remedy=str(error)) from error
+    if not set(by.split(",")) <= set(statements.DIMENSIONS):
+        remedy = "write tenant, workload or model, or several with commas"
+        raise bad_input.BadInput("is no grouping", field="by", value=by, remedy=remedy)
+    loop, readable, account = explainer.loop, explainer.readable, explainer.loop.current_account()
+    if readable.limits is not None:
+        names = {key.workload for period in account.periods.values() for key in period.gpu_s}
+        await readable.learn({name.partition("/")[0] for name in names if "/" in name})
+    summed = statements.of(loop.current_account(), by.split(","), account.until - since_s, readable.shows)
+    notes = _notes(summed)
+    if readable.limits is not None:
+        notes.append("Only the workloads of namespaces that you may read are counted.")
+    if loop.account_problem:
+        notes.append(f"The account is not being saved: {loop.account_problem}.")
+    return Usage(
+        by=explainer.by(),
+        since=timestamps.timestamp(summed.since),
+        until=timestamps.timestamp(summed.until),
+        estimated_seconds=round(summed.estimated_s),
+        idle_measured_seconds=round(summed.idle_measured_s),
+        total=summed.total,
+        rows=[
+            UsageRow(tenant=tenant, workload=workload, model=model, hours=hours)
+            for (tenant, workload, model), hours in summed.rows.items()
+        ],
+        periods=[
+            UsagePeriod(start=timestamps.micro_timestamp(start), end=timestamps.micro_timestamp(end), hours=hours)
+            for (start, end), hours in summed.periods.items()
+        ],
+        notes=notes if loop.leads else ["Only the leader has the account."],
+    )
+
+
+def _notes(summed: statements.Statement) -> list[str]:
+    notes, span_s = [], summed.until - summed.since
+    if not summed.idle_measured_s:
+        notes.append("Idle hours are missing and count as used: they need GPU metrics from --prometheus.")
+    else:
+        share = summed.idle_measured_s / max(span_s, summed.idle_measured_s)
+        notes.append(
+            f"Idle hours are a lower bound: they cover gangs with GPU metrics, during {share:.0%} of this time."
+        )
+    if summed.total["lostToFailures"] or summed.total["lostToEvictions"]:
+        notes.append("Lost hours are estimates: the time since a gang's last reported checkpoint, or since its start.")
+    if summed.estimated_s >= 1:
+        notes.append(f"Estimated around changes of leader: {time_limits.duration(round(summed.estimated_s))}.")
+    if summed.total["missing"]:
+        notes.append("Hours are missing for the time in which no leader kept the account.")
+    return notes

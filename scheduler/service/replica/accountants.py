@@ -1,0 +1,139 @@
+"""Keeps the leader's account of GPU-hours, outside the turns of the control loop, and saves it for the next leader."""
+
+import asyncio
+import contextlib
+from collections.abc import Container, Sequence
+
+import structlog
+
+from scheduler.accounting import accounts, gpu_meters
+from scheduler.cluster import mirror
+from scheduler.common.apiserver import paths
+from scheduler.gang import effects, events, holdings
+from scheduler.objects import pods
+from scheduler.service.loop import control_loop
+from scheduler.service.replica import run_time_records, usage_records
+from scheduler.writer import fenced_client, observers
+
+READ_S = 0.5
+"""Changes are collected for this long. Starts and ends are delayed alike."""
+
+SAVE_S, QUIET_SAVE_S = 60.0, 600.0
+"""The shortest interval between writes, and the interval while no rate changes."""
+
+EVICTED_BY_KUBERNETES = frozenset({"EvictionByEvictionAPI", "PreemptionByScheduler"})
+"""The reasons of the condition `DisruptionTarget` that are no failures."""
+
+log = structlog.get_logger()
+
+
+class LivePods(gpu_meters.Pods):
+    """Answers the meter's questions from the cache."""
+
+    def __init__(self, loop: control_loop.ControlLoop) -> None:
+        self._loop = loop
+
+    def running(self, holding: holdings.Holding) -> Container[int]:
+        cache, gang = self._loop.cache, self._loop.tracked.get(holding.gang.name)
+        ranked = enumerate(gang.ranked if gang else ())
+        return {rank for rank, uid in ranked if uid in cache.plans.holders and _runs(cache.pod_of(uid))}
+
+    def owner(self, holder: str) -> tuple[str, str] | None:
+        cache, users = self._loop.cache, self._loop.foreign.consumers(holder)
+        if users is None:
+            return None
+        pod = next(filter(None, map(cache.pod_of, sorted(users))), None)
+        if pod is None:
+            return super().owner(holder)
+        gang = cache.gangs.gang_of((pod.namespace, pod.name))
+        name = f"{pod.owner.kind.lower()}-{pod.owner.name}" if pod.owner.kind else f"pod-{pod.name}"
+        return self._loop.view.tenant_of(pod), gang.key if gang else f"{pod.namespace}/{name}"
+
+
+class Accountant(observers.Listener):
+    """Fills `ControlLoop.account` for one term."""
+
+    def __init__(self, api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> None:
+        self._api, self._loop = api, loop
+        self._path = paths.of("v1", "configmaps", namespace, usage_records.NAME)
+        self._stale, self._unsaved = asyncio.Event(), asyncio.Event()
+        self._began = loop.clock()
+        loop.account = accounts.Account(loop.core.epoch_s + self._began, loop.core.epoch_s + self._began)
+        self.meter = gpu_meters.Meter(loop.machine, loop.account, LivePods(loop), loop.core.epoch_s)
+        loop.executor.observer.listeners += (self,)
+        loop.cache.listen(self._changed)
+
+    def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
+        self.meter.decided(event, follows, self._loop.machine.now)
+        self._stale.set()
+
+    async def run(self) -> None:
+        """Count and save until cancelled."""
+        await asyncio.sleep(READ_S)  # a new leader writes its first plans before every node is read
+        self.meter.update(self._began)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._save(dict(self.meter.account.rates)), name="usage record")
+            while True:
+                await self._stale.wait()
+                await asyncio.sleep(READ_S)
+                self._stale.clear()
+                if self.meter.update(self._loop.clock()):
+                    self._unsaved.set()
+
+    def _changed(self, change: mirror.Change) -> None:
+        before, after = change.before, change.after
+        pod = after or before
+        if not isinstance(pod, pods.Pod) or not (pod.node and pod.has_devices):
+            return
+        if _runs(before) != _runs(after):
+            self.meter.touch(pod.node)
+            self._stale.set()
+        if after is not None and _runs(before) and (cause := _loss(after)) and not _loss(before):
+            self.meter.lose_pod(self._loop.cache.plans.holders.get(pod.uid, ""), cause, self._loop.clock())
+
+    async def _save(self, first_rates: accounts.Rates) -> None:
+        """Write the record regularly, but never before the previous leader's has been read."""
+        account, inherited = self.meter.account, False
+        while True:
+            self._unsaved.clear()
+            account.advance(self.meter.epoch_s + self._loop.clock())
+            try:
+                if inherited:
+                    await self._api.patch(self._path, {"data": {usage_records.KEY: usage_records.encode(account)}})
+                else:
+                    await self._inherit(first_rates)
+                    inherited = True
+                    self._unsaved.set()
+                self._loop.account_problem = ""
+            except run_time_records.UNANSWERED as error:
+                if not self._loop.account_problem:
+                    log.warning("GPU-hours are not saved", configmap=usage_records.NAME, problem=str(error))
+                    self._unsaved.set()
+                verb = "written" if inherited else "read"
+                self._loop.account_problem = f"ConfigMap {usage_records.NAME} can't be {verb}; see the scheduler's log"
+                account.compact(accounts.MAX_ENTRIES)
+            await asyncio.sleep(SAVE_S)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(QUIET_SAVE_S - SAVE_S):
+                    await self._unsaved.wait()
+
+    async def _inherit(self, first_rates: accounts.Rates) -> None:
+        data = (await self._api.get(self._path)).get("data") or {}
+        try:
+            if text := data.get(usage_records.KEY):
+                self.meter.account.inherit(usage_records.decode(text), first_rates, SAVE_S)
+        except usage_records.UNREADABLE as error:
+            log.warning("GPU-hours are counted from scratch", configmap=usage_records.NAME, problem=str(error))
+
+
+def _runs(pod: pods.Pod | None) -> bool:
+    return pod is not None and bool(pod.node) and not pod.finished
+
+
+def _loss(pod: pods.Pod) -> accounts.State | None:
+    """Return why a pod's work is lost, unless Muster has evicted it. A pod that its user deletes may also end as Failed."""
+    if pod.evicted:
+        return None
+    if pod.disrupted in EVICTED_BY_KUBERNETES:
+        return accounts.State.LOST_TO_EVICTIONS
+    return accounts.State.LOST_TO_FAILURES if pod.disrupted or (pod.phase == "Failed" and not pod.deleting) else None

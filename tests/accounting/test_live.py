@@ -1,0 +1,98 @@
+"""The leader's account on a mock cluster, against a count from the times of its pods."""
+
+import asyncio
+import random
+import time
+from collections import Counter
+
+import pytest
+
+from scheduler.accounting import statements
+from scheduler.common.apiserver import paths, timestamps
+from scheduler.model import names
+from scheduler.service.replica import usage_records
+from tests.support import mock_clusters, scenarios
+
+pytestmark = pytest.mark.regression
+
+PLUGIN = "hgx-h100=4@device-plugin"
+
+
+async def install(cluster, text=""):
+    record = {"metadata": {"name": usage_records.NAME}, "data": {usage_records.KEY: text}}
+    await cluster.home.api.create(paths.of("v1", "configmaps", "muster-system"), record)
+
+
+def statement(cluster, *by):
+    return statements.of(cluster.home.scheduler.loop.current_account(), by)
+
+
+async def watch_pods(cluster, spans):
+    """Record when each pod was bound, and when it finished or was gone."""
+    news = cluster.store.listen()
+    while True:
+        news.clear()
+        bound = [pod for pod in cluster.pods() if pod["spec"].get("nodeName")]
+        there = {pod["metadata"]["name"] for pod in bound if pod["status"].get("phase") not in mock_clusters.DONE}
+        for name in there | spans.keys():
+            if len(spans.setdefault(name, [time.time()])) == 1 and name not in there:
+                spans[name].append(time.time())
+        await news.wait()
+
+
+@pytest.mark.parametrize(("fleet", "resource"), [(PLUGIN, mock_clusters.GPU), ("hgx-h100=4", "")])
+def test_the_account_agrees_with_pod_times_across_two_failovers(tmp_path, monkeypatch, fleet, resource):
+    async def play(cluster):
+        began, spans, draw, owners = time.time(), {}, random.Random(3), {"foreign": ("default", 3)}
+        await install(cluster, "damaged")
+        watching = asyncio.create_task(watch_pods(cluster, spans))
+        if resource:
+            cluster.bind_foreign("foreign", scenarios.nodes(cluster)[0], 3)
+        for step in range(14):
+            if step in (5, 10):
+                await cluster.home.stop()
+            cluster.end(f"j{step - 3}")
+            tenant, gpus = owners[f"j{step}"] = "ab"[step % 2], draw.choice((4, 8))
+            cluster.submit(mock_clusters.Gang(f"j{step}", "job", 2, gpus, step % 3, tenant, resource=resource))
+            if step in (5, 10):
+                await asyncio.sleep(15)
+                await cluster.home.start(**cluster.settings)
+            await asyncio.sleep(draw.uniform(200, 800))
+        watching.cancel()
+        counted, summed = Counter(), statement(cluster, "tenant")
+        for name, (start, *end) in spans.items():
+            tenant, gpus = owners[name.partition("-")[0]]
+            counted[tenant] += gpus * (min([*end, time.time()]) - start) / 3600
+        held = {
+            tenant: hours["used"] + hours["lostToEvictions"] for (tenant, _, _), hours in summed.rows.items() if tenant
+        }
+        assert held == pytest.approx(counted, rel=0.01)
+        assert summed.total["total"] == pytest.approx(32 * (time.time() - began) / 3600, rel=1e-4)
+        assert summed.total["lostToEvictions"] > 0 and summed.estimated_s >= 30 and summed.total["idle"] is None
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet, preempt="execute")
+
+
+DRAINED = {"conditions": [{"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"}]}
+
+
+@pytest.mark.parametrize(
+    ("status", "lost"), [({"phase": "Failed"}, (4, 0)), (DRAINED, (0, 4)), ({"phase": "Succeeded"}, (0, 0))]
+)
+def test_work_since_the_checkpoint_is_lost_once(tmp_path, monkeypatch, status, lost):
+    async def play(cluster):
+        cluster.advertise(scenarios.nodes(cluster)[0], 6)
+        cluster.submit(mock_clusters.Gang("train", "job", 2, 8, resource=mock_clusters.GPU))
+        await asyncio.sleep(900)
+        pods = [pod["metadata"]["name"] for pod in cluster.pods("train")]
+        cluster.patch("pods", pods[0], {"metadata": {"annotations": {names.CHECKPOINT: timestamps.timestamp()}}})
+        await asyncio.sleep(900)
+        for name in pods:
+            cluster.patch("pods", name, {"status": status}, "status")
+        await asyncio.sleep(5)
+        total = statement(cluster).total
+        assert (total["lostToFailures"], total["lostToEvictions"]) == pytest.approx(lost, rel=0.01)
+        assert (total["used"], total["unavailable"]) == pytest.approx((8 - sum(lost), 1), rel=0.01)
+        assert "can't be read" in cluster.home.scheduler.loop.account_problem
+
+    scenarios.run(tmp_path, monkeypatch, play, PLUGIN)
