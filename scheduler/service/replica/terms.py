@@ -24,7 +24,6 @@ from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import gang_views
 from scheduler.model import time_limits
 from scheduler.record import journals
-from scheduler.service.activity import monitor, pauses, trends
 from scheduler.service.config import Config
 from scheduler.service.loop import control_loop, executors
 from scheduler.service.replica import (
@@ -38,6 +37,7 @@ from scheduler.service.replica import (
     node_autoscalers,
     run_time_records,
 )
+from scheduler.service.replica.activity import monitor, pauses, trends
 from scheduler.writer import devices_free, event_recorder, evictors, fenced_client, observers, plan_writer, recovery
 
 LEFT_OUT_NAMED = 8

@@ -6,8 +6,8 @@ import pytest
 
 from scheduler.accounting import statements
 from scheduler.model import activities
-from scheduler.service.activity import readings
 from scheduler.service.metrics import tenants
+from scheduler.service.replica.activity import readings
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
 from tests.support import scenarios
 

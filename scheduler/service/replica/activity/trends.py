@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from scheduler.model.activities import Activity
-from scheduler.service.activity import readings
+from scheduler.service.replica.activity import readings
 
 IDLE_PERCENT, FULL_PERCENT = 0.1, 99.0
 

@@ -9,7 +9,7 @@ import pytest
 
 from dra_driver.metrics import dcgm
 from scheduler.model.activities import Activity
-from scheduler.service.activity import monitor, readings
+from scheduler.service.replica.activity import monitor, readings
 from tests.patience import patient
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
 from tests.support import episodes, mock_clusters, scenarios

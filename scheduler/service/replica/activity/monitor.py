@@ -11,9 +11,9 @@ from scheduler.common.apiserver import timestamps
 from scheduler.gang import events
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model.activities import Activity
-from scheduler.service.activity import readings, trends
 from scheduler.service.loop import control_loop
 from scheduler.service.replica import memory_uses
+from scheduler.service.replica.activity import readings, trends
 from scheduler.workloads import identities
 
 POLL_S = 60.0

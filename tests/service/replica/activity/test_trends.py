@@ -5,7 +5,7 @@ import math
 import pytest
 
 from scheduler.model.activities import Activity
-from scheduler.service.activity import readings, trends
+from scheduler.service.replica.activity import readings, trends
 
 
 def pod(uid="a", model="H100-SXM5-80GB", age_s=9000.0, **fields):
