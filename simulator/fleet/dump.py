@@ -9,6 +9,7 @@ from scheduler.model import fabrics, levels, nodes, plugin_resources, quantities
 from scheduler.model.resource_slices import fields
 from simulator.fleet import device_sources, fleet_documents
 from simulator.trace import caveats, content
+from simulator.trace.dumps import gpu_requests
 from simulator.trace.formats import kubernetes
 
 LEVEL_LABELS = levels.merge(())
@@ -66,6 +67,7 @@ def read(file: str, data: bytes, level_labels: tuple[str, ...] = LEVEL_LABELS) -
         *(f"left out, as it is cordoned or not ready: {name}" for name in names),
         *devices.notes(),
         *_slice_notes(nodes, by_name),
+        *_unknown_resources(nodes, by_name).notes(),
         *caveats.note(
             "node",
             UNOFFERED,
@@ -105,6 +107,17 @@ def _slice_notes(items: list[Item], by_name: Mapping[str, nodes.NodeTopology]) -
         others = f" and {len(names) - 1} more" if len(names) > 1 else ""
         counted = f"count as {reasons.counted(gpus, 'whole GPU')}" if gpus else "are left out: no label tells the GPUs"
         yield f"{names[0]}{others}: {words} are slices or parts of devices, and {counted}"
+
+
+def _unknown_resources(items: list[Item], by_name: Mapping[str, nodes.NodeTopology]) -> caveats.Caveats:
+    """Find the extended resources of nodes without GPUs, which may be GPUs under another name."""
+    found = caveats.Caveats("node")
+    for item, machine in zip(items, by_name.values(), strict=True):
+        allocatable = {} if machine.gpus else (item.get("status") or {}).get("allocatable") or {}
+        for resource in (str(name) for name, count in allocatable.items() if str(count) != "0"):
+            if "/" in resource and not (_is_gpu(resource) or gpu_requests.NETWORK.search(resource)):
+                found.add(machine.name, f"with {resource}, which is not counted")
+    return found
 
 
 def _is_gpu(resource: str) -> bool:

@@ -23,6 +23,9 @@ JITTER_S = 1800.0
 NOTICEABLE, THIN = 0.05, 0.5
 """A lead-in takes at least this share of a trace's time, and has at most this share of its mean rate of jobs."""
 
+LEFTOVERS = 0.1
+"""At most this share of the jobs is taken to have ended before the record began."""
+
 DATED_S = 1e8
 """Later times count from 1970."""
 
@@ -48,18 +51,27 @@ def standing(trace: jobs.Trace) -> Mask:
 
     A file does not say when its record began, but no job in it ended before. An export either gives the jobs that were
     running its own first moment, or lists them with their earlier submissions. So the standing load is an unusual number
-    of jobs at the first moment, and all up to the last long job that precedes every end. Early jobs that outlast the
-    record belong to it too, because a dump may also have an old pod that has finished.
+    of jobs at the first moment, and all up to the last long job that precedes every regular end. Early jobs that
+    outlast the record belong to it too.
     """
     submit, span = trace.submit_s, _span_s(trace)
     if span < LEAST_BLOCKS * DAY_S:
         return np.zeros(len(trace), dtype=np.bool_)
     end = _ends(trace)
     at_once = np.unique(submit, return_counts=True)[1]
-    before = submit[(submit < end.min()) & (end - submit >= DAY_S)]
+    first_end = _first_regular_end(end)
+    before = submit[(end < first_end) | ((submit < first_end) & (end - submit >= DAY_S))]
     began = before.max(initial=submit[0] if at_once[0] > np.median(at_once) else -np.inf)
     found: Mask = (submit <= began) | ((submit < submit[0] + min(WEEK_S, span / 4)) & (end >= submit[-1]))
     return ~found if found.all() else found
+
+
+def _first_regular_end(end: jobs.Floats) -> float:
+    """Return the first end but for leftovers: a dump may have a few pods that finished long before all others."""
+    ends = np.sort(end)
+    early, usual = np.split(np.diff(ends), [int(LEFTOVERS * len(ends)), len(ends) // 2])[:2]
+    breaks = np.flatnonzero(early > max(WEEK_S, 2 * usual.max(initial=0.0)))
+    return float(ends[breaks.max(initial=-1) + 1])
 
 
 def _ends(trace: jobs.Trace) -> jobs.Floats:
@@ -68,11 +80,11 @@ def _ends(trace: jobs.Trace) -> jobs.Floats:
 
 
 def lead_in(trace: jobs.Trace) -> tuple[int, float]:
-    """Return the jobs and the length of a thin beginning in which no job ends; zeros if the trace has none.
+    """Return the jobs and the length of a thin beginning before the first regular end; zeros if the trace has none.
 
     An export of a period also lists the older jobs that still ran then, but not the others of their time.
     """
-    first_end = float(_ends(trace).min())
+    first_end = _first_regular_end(_ends(trace))
     early = int(np.searchsorted(trace.submit_s, first_end))
     length, span = first_end - float(trace.submit_s[0]), _span_s(trace)
     is_thin = max(DAY_S, NOTICEABLE * span) < length < span and early / len(trace) < THIN * length / span

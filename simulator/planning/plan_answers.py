@@ -183,7 +183,7 @@ def _lead_in(trace: jobs.Trace) -> Iterator[str]:
     early, length = demands.lead_in(trace)
     if early:
         yield (
-            f"The first {units.duration(length)} count as demand, but have only {units.counted(early, 'job')} and no end of one."
+            f"The first {units.duration(length)} count as demand, but have only {units.counted(early, 'job')}."
             " If the export began later, utilisation is too low, and a used GPU-hour is too expensive."
         )
 

@@ -58,6 +58,7 @@ FAILED_GPU = {"capacity": {"nvidia.com/gpu": "8"}, "allocatable": {"nvidia.com/g
         ("name,count,machine\na,,hgx-h100\n", "empty cell for count"),
         ("NODELIST|GRES\na|npu:8\n", "npu:8 names none"),
         (json.dumps(record_files.item("Node", "a", {}, FAILED_GPU)), "neither allocatable"),
+        (json.dumps(record_files.item("Node", "a", {}, {"allocatable": {"nvidia.com/A100": "4"}})), "nvidia.com/A100"),
     ],
 )
 def test_of_fleets(tmp_path, text, noted):

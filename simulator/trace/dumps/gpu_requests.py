@@ -34,7 +34,7 @@ DEVICE_TYPES = {
 
 TYPE = re.compile(r"""\.type\s*==\s*["'](?:amd)?([\w-]+)""")
 PROFILE = re.compile(r"\d+g\.\d+gb(?:\+me)?")
-NETWORK = re.compile(r"rdma|efa|sriov|roce|infiniband|mlnx|mellanox|hostdev|network|eni$", re.I)
+NETWORK = re.compile(r"rdma|sriov|infiniband|mlnx|mellanox|hostdev|network|(?<![a-z])(efa|roce|eni$)", re.I)
 """Extended resources that are known to be no accelerators."""
 
 FRACTION_ANNOTATIONS = ("gpu-fraction", "gpu-memory")

@@ -1,7 +1,7 @@
 """The times in API objects, as Unix seconds. A time that an object lacks is 0."""
 
 import datetime
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from scheduler.objects import pods
@@ -32,6 +32,12 @@ def condition(item: Item, *kinds: str, state: str = "True", reason: str = "") ->
         if str(each.get("status")) == state and reason in ("", each.get("reason"))
     }
     return next((times[kind] for kind in kinds if times.get(kind)), 0.0)
+
+
+def last_heartbeat(items: Iterable[Item]) -> float:
+    """Return about when a dump with Nodes was written: kubelets report at least every five minutes by default."""
+    conditions = (each for item in items if item.get("kind") == "Node" for each in status(item).get("conditions") or ())
+    return max((seconds(each.get("lastHeartbeatTime")) for each in conditions), default=0.0)
 
 
 def span(item: Item) -> tuple[float, float]:

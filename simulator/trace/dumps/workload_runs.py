@@ -43,10 +43,10 @@ class Workload:
 class Reader:
     """Reads the workloads among some Pods, Jobs, JobSets and Kueue Workloads, and collects `caveats` about them."""
 
-    def __init__(self, items: Sequence[Item], requested: gpu_requests.GpuRequests) -> None:
+    def __init__(self, items: Sequence[Item], requested: gpu_requests.GpuRequests, dumped_s: float) -> None:
         self.caveats = caveats.Caveats("workload")
         self._items, self._requested = items, requested
-        self._now = max(moment for item in items for moment in (times.created(item), *times.span(item)))
+        self._now = max(max(dumped_s, times.created(item), *times.span(item)) for item in items)
         self._shared = _shared_claims([item for item in items if item["kind"] == "Pod"], self._now)
 
     def workloads(self) -> Iterator[Workload]:

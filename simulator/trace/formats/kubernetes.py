@@ -12,7 +12,7 @@ import numpy as np
 
 from scheduler.model import gangs, requests
 from simulator.trace import caveats, gpu_slices, jobs, pods
-from simulator.trace.dumps import gpu_requests, object_groups, workload_runs
+from simulator.trace.dumps import gpu_requests, object_groups, times, workload_runs
 from simulator.trace.dumps.times import Item
 from simulator.trace.dumps.workload_runs import Workload
 from simulator.trace.formats import job_lists
@@ -44,7 +44,8 @@ def read(file: str, items: list[Item], name: str, sha256: str, size: pods.PodSiz
     try:
         distinct = {(object_groups.key(item), item["metadata"].get("uid")): item for item in listed}
         slices = gpu_slices.of_dump(items, size.slices)
-        reader = workload_runs.Reader(list(distinct.values()), gpu_requests.GpuRequests(items, slices))
+        requested = gpu_requests.GpuRequests(items, slices)
+        reader = workload_runs.Reader(list(distinct.values()), requested, times.last_heartbeat(items))
         ran = list(reader.workloads())
         others = sorted({str(item["kind"]) for item in items if not _is_read(item)}.difference(SUPPORTING))
         notes = [*reader.caveats.notes(), *slices.notes()]

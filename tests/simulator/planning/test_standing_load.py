@@ -22,6 +22,7 @@ def trace_of(days):
         pytest.param([(0, 0.01), (0, 0.2), (0, 0.5)], id="cut at the first moment"),
         pytest.param([(-90, 95), (-30, 58), (-2, 2.25)], id="with their own submissions"),
         pytest.param([(0.625, 28)], id="after the first end"),
+        pytest.param([(-100, 0.125), (-80, 108), (-50, 0.5), (-30, 58), (-8, 36)], id="beside old finished pods"),
     ],
 )
 def test_equal_weeks_give_equal_draws(standing):
@@ -30,6 +31,10 @@ def test_equal_weeks_give_equal_draws(standing):
     for seed in range(1, 9):
         drawn = demands.resampled(trace, seed)
         assert (list(drawn.submit_s), list(drawn.duration_s)) == (list(trace.submit_s), list(trace.duration_s))
+
+
+def test_an_old_finished_pod_does_not_hide_a_thin_beginning():
+    assert demands.lead_in(trace_of([(-100, 0.125), *DAILY])) == (2, 100.5 * demands.DAY_S)
 
 
 def test_the_first_of_daily_batches_is_no_standing_load():

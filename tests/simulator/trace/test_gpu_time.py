@@ -30,6 +30,12 @@ def test_pending_time_is_a_wait(dump):
     assert hours(dump(*owners, *pods, *pods)) == 32
 
 
+def test_running_pods_count_until_the_last_heartbeat_of_a_node(dump):
+    pod = item("Pod", "p", pod_spec(8), {"phase": "Running", "startTime": "2026-11-02T10:00:00Z"})
+    node = item("Node", "n", {}, {"conditions": [{"type": "Ready", "lastHeartbeatTime": "2026-11-03T10:00:00Z"}]})
+    assert hours(dump(pod, node)) == 8 * 24
+
+
 def workload(conditions, metadata=None, **status):
     spec = {"podSets": [{"name": "main", "count": 1, "template": {"spec": pod_spec(8)}}]}
     return item("Workload", "long", spec, {"conditions": conditions, **status}, **(metadata or {}))
@@ -123,6 +129,7 @@ EIGHT = exactly("gpu.nvidia.com", 8)
 @pytest.mark.parametrize(
     ("items", "gpus", "noted"),
     [
+        (requesting("nvidia.com/gpu-default"), 0, "gpu-default, which is not counted"),
         (claiming(EIGHT), 8, ""),
         (claiming(EIGHT["exactly"]), 8, ""),
         (claiming(EIGHT)[:1], 0, "claims that are not counted"),
