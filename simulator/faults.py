@@ -61,6 +61,8 @@ class Faults:
         The size of the cluster in which the `recorded` outages happened; 0 for that of the fleet.
     node_health : bool
         Whether the scheduler learns of faults, and uses their nodes last.
+    save_s : float
+        The time from a notice of eviction until the job reports a checkpoint.
     """
 
     gpu_mtbf_s: float = 0.0
@@ -70,13 +72,14 @@ class Faults:
     repair_s: float = 3600.0
     checkpoint_s: float = 0.0
     restart_s: float = 0.0
+    save_s: float = field(default=60.0, kw_only=True)
     maintenance: tuple[Maintenance, ...] = field(default=())
     recorded: tuple[Outage, ...] = ()
     recorded_nodes: int = 0
     node_health: bool = True
 
     def __post_init__(self) -> None:
-        for name in ("gpu_mtbf_s", "node_mtbf_s", "domain_mtbf_s", "checkpoint_s", "restart_s"):
+        for name in ("gpu_mtbf_s", "node_mtbf_s", "domain_mtbf_s", "checkpoint_s", "restart_s", "save_s"):
             if not 0 <= getattr(self, name) < float("inf"):
                 raise ValueError(f"{name} must be a number of at least 0, got {getattr(self, name)}")
         if not 0 < self.repair_s < float("inf"):

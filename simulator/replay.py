@@ -16,7 +16,7 @@ import numpy as np
 
 from scheduler.accounting import accounts, gpu_meters
 from scheduler.gang import decision_machine, effects, events, queue_config, queues
-from scheduler.messages import refusal_messages
+from scheduler.messages import notice_messages, refusal_messages
 from scheduler.model import reasons
 from scheduler.placement import bandwidths, engine, placements, scoring_policies, scorings
 from scheduler.snapshot import snapshots, topologies
@@ -82,7 +82,16 @@ class Withdrawal:
     job: int
 
 
-Item = Finish | Withdrawal | Wake | Aging | faults.Incident
+@dataclass(frozen=True, slots=True)
+class Save:
+    """A job reports the checkpoint that it began at `began_s`, on a notice of eviction, unless that run has ended."""
+
+    job: int
+    start: int
+    began_s: float
+
+
+Item = Finish | Save | Withdrawal | Wake | Aging | faults.Incident
 Log = Callable[[str], None]
 """Takes one line of the decision log, without its end of line."""
 
@@ -167,6 +176,7 @@ class Replay:
     _row: dict[str, int] = field(default_factory=dict)
     _remaining_s: dict[int, float] = field(default_factory=dict)
     _started_s: dict[int, float] = field(default_factory=dict)
+    _saved_s: dict[int, float] = field(default_factory=dict, kw_only=True)
     _queued_s: dict[int, float] = field(default_factory=dict)
     _stretch: dict[int, float] = field(default_factory=dict)
     _refusals: dict[int, reasons.Rejection] = field(default_factory=dict)
@@ -307,6 +317,8 @@ class Replay:
         item = self._clock.take()
         if isinstance(item, Finish):
             self._finish(item)
+        elif isinstance(item, Save):
+            self._save(item)
         elif isinstance(item, Withdrawal):
             self._withdraw(item.job)
         elif isinstance(item, Wake):
@@ -360,6 +372,12 @@ class Replay:
             self._handle(events.GangCancelled(str(self.trace.names[row])))
             self._forget(row)
 
+    def _save(self, item: Save) -> None:
+        row = item.job
+        if self.jobs.starts[row] == item.start and self.jobs.state[row] == outcomes.State.RUNNING:
+            self._saved_s[row] = item.began_s - self._started_s[row] - self._again_s(row)
+            self._handle(events.CheckpointWritten(str(self.trace.names[row])))
+
     def _finish(self, item: Finish) -> None:
         row = item.job
         if self.jobs.starts[row] != item.start or self.jobs.state[row] != outcomes.State.RUNNING:
@@ -399,7 +417,7 @@ class Replay:
 
     def _forget(self, row: int) -> None:
         """Drop what is only needed while a job is alive."""
-        for memory in (self._remaining_s, self._queued_s, self._stretch, self._restarted_by):
+        for memory in (self._remaining_s, self._queued_s, self._stretch, self._restarted_by, self._saved_s):
             memory.pop(row, None)
         self._row.pop(str(self.trace.names[row]), None)
 
@@ -509,6 +527,8 @@ class Replay:
                 self._forget(row)
             case effects.Evict():
                 self._stop(row, effect, now)
+            case effects.Notice():
+                self._clock.add(now + self.broken.save_s, clock.Rank.FINISH, Save(row, int(self.jobs.starts[row]), now))
             case effects.Expire():
                 raise snapshots.InvariantError(
                     f"reservation of {effect.gang.name} expired, though it was confirmed at once"
@@ -563,7 +583,7 @@ class Replay:
         self._serve(eviction.placement.nodes)
         ran = now - started
         worked, ends = max(0.0, ran - self._again_s(row)), not eviction.reason.rule.requeues
-        kept = worked if ends else self.broken.kept_s(worked)
+        kept = worked if ends else max(self.broken.kept_s(worked), self._saved_s.pop(row, 0.0))
         reason = eviction.reason.value
         self._evictions[reason] = self._evictions.get(reason, 0) + 1
         self.jobs.run_s[row] += ran
@@ -683,6 +703,10 @@ def described(effect: effects.Effect, now: float, fleet: topologies.Topology) ->
         case effects.Wait(_, refused, _) | effects.Reject(_, refused, _):
             entry["reason"] = refused.reason.value
             entry["says"] = refusal_messages.summary(refused)
+        case effects.Notice():
+            entry["says"] = notice_messages.given(effect)
+        case effects.NoticeWithdrawn():
+            entry["says"] = notice_messages.WITHDRAWN
         case effects.Evict(_, _, why, _):
             entry["reason"] = why.value
         case _:

@@ -43,6 +43,7 @@ class FaultSpec(_Frozen):
     repair_s: Annotated[float, pydantic.Field(gt=0, le=1e12, allow_inf_nan=False)] = 3600.0
     checkpoint_s: Seconds = 0.0
     restart_s: Seconds = 0.0
+    save_s: Seconds = 60.0
     maintenance: list[Window] = []
     recorded: str = ""
     recorded_nodes: Annotated[int, pydantic.Field(ge=0, le=1_000_000)] = 0

@@ -231,6 +231,7 @@ def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.
     if not machine.config.preempt:
         return None
     after, holders = machine.copy(), machine.holders(machine.now)
+    after.skip_notices()
     losing = {
         effect.gang.name: len(effect.keeps) if isinstance(effect, effects.Refill) else 0
         for effect in after.handle(events.GangSubmitted(gang), machine.now)

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from scheduler.gang import effects, events
-from scheduler.messages import gang_messages, refusal_messages
+from scheduler.messages import gang_messages, notice_messages, refusal_messages
 from scheduler.model import reasons
 from scheduler.placement import placements
 from scheduler.workloads import observed_gangs
@@ -138,6 +138,10 @@ def text(effect: effects.Effect) -> str:
         case effects.EvictPods(_, pods, reason, _, detail):
             deleted = reasons.counted(len(pods), "pod is deleted", "pods are deleted")
             return f"{deleted}: {_with_detail(gang_messages.why_evicted(reason, 0), detail)}"
+        case effects.Notice():
+            return notice_messages.given(effect)
+        case effects.NoticeWithdrawn():
+            return notice_messages.WITHDRAWN
         case effects.Expire(_, placement):
             return f"the pods were not created in time; it held {_held(placement)}"
         case effects.Conflict(_, detail):

@@ -139,6 +139,7 @@ def _together(
     Returns the result and that scheduler state, or None if they do not all start or one more starts too.
     """
     trial, joined = machine.copy(), equal_gangs.joined(_copied(gang, 0), number)
+    trial.skip_notices()
     trial.handle(events.GangSubmitted(joined), machine.now)
     following = _copied(gang, number)
     answer = trial.handle(events.GangSubmitted(following), machine.now)
@@ -162,6 +163,7 @@ def _submitted(
 ) -> tuple[Capacity, decision_machine.Machine]:
     """Simulate submitting up to `most` copies of a gang until one waits; return the result and the simulated state."""
     trial = machine.copy()
+    trial.skip_notices()
     evicted: dict[str, None] = {}
     for number in range(most):
         copied = _copied(gang, number)
@@ -188,6 +190,7 @@ def start_together(machine: decision_machine.Machine, wanted: Sequence[gangs.Gan
     """Return whether `number` copies of every wanted gang would all start now, without changing the scheduling state."""
     leaders = [gang.name for gang in wanted if any(role.followers for role in gang.roles)]
     trial, copies = machine.copy(), [_copied(gang, copied, leaders) for gang in wanted for copied in range(number)]
+    trial.skip_notices()
     for copied in copies:
         trial.handle(events.GangSubmitted(copied), machine.now)
         if copied.name not in trial.held:

@@ -7,6 +7,7 @@ from typing import Literal
 
 from scheduler.gang import effects, holdings, protections, queue_config, quotas, run_limits, shared_budgets
 from scheduler.gang.constraints import blocking_gangs, pool_replicas, separate_roles, spread_placement
+from scheduler.gang.parts import eviction_notices
 from scheduler.gang.tenants import accounts, borrowers, tenant_trees
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
@@ -111,6 +112,7 @@ class Holders:
     paused: Collection[str] = ()
     claimed_share: Collection[str] = ()
     out_of_reach: Callable[[gangs.Gang], Collection[str]] = field(default=lambda _: ())
+    notices: Mapping[str, eviction_notices.Notice] = field(default_factory=dict)
     scope: accounts.Excess = field(init=False, default=accounts.NONE)
 
     def __post_init__(self) -> None:
@@ -123,7 +125,7 @@ class Holders:
         `as_if` is a copy of the gang with the priority that the search should use instead.
         """
         broken = 0 if self.held[gang.name].ending else self.broken.get(gang.name, 0)
-        cost = self.lost_gpu_s(gang.name) + broken * BUDGET_GPU_S
+        cost = self.cost_gpu_s(gang.name) + broken * BUDGET_GPU_S
         own = victim_search.Running(gang, self.held[gang.name].placement.grants, cost, broken, self._gives_back(gang))
         if self.held[gang.name].past_soft_limit:
             as_if = replace(as_if or gang, preemptible=True)
@@ -256,6 +258,19 @@ class Holders:
             if after is not None:
                 trial.charge(after, +1)
         return trial
+
+    def cost_gpu_s(self, name: str) -> int:
+        """Return the lost work by which victims are compared.
+
+        The checkpoints of a gang that requests notice do not count, or reporting them would make it the first victim.
+        Once it has notice it is the cheapest, so that the choice does not wander from gang to gang.
+        """
+        holding = self.held[name]
+        if name in self.notices:
+            return 1 if self.notices[name].is_over(holding.saved_at, self.now) else 2
+        if holding.gang.notice_s:
+            return max(1, replace(holding, saved_at=-math.inf).unsaved_gpu_s(self.now))
+        return self.lost_gpu_s(name)
 
     def lost_gpu_s(self, name: str) -> int:
         """Return the GPU-seconds of unsaved work that evicting the gang would lose, at least 1."""
@@ -603,11 +618,11 @@ def spared(victim: str, leaving: Collection[str], weaker: Sequence[victim_search
     Those gangs have a disruption budget (``budget``), cannot start elsewhere (``resident``), hold no suitable devices
     (``place``), or have a higher priority (``priority``).
     """
-    lost, own = holders.lost_gpu_s(victim), holders.held[victim].gang
+    lost, own = holders.cost_gpu_s(victim), holders.held[victim].gang
     cheaper = [
         (holders.held[other.gang.name].gang, other.broken)
         for other in weaker
-        if other.gang.name not in leaving and holders.lost_gpu_s(other.gang.name) < lost
+        if other.gang.name not in leaving and holders.cost_gpu_s(other.gang.name) < lost
     ]
     if any(broken > holders.broken.get(victim, 0) and other.priority <= own.priority for other, broken in cheaper):
         return "budget"

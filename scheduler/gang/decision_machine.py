@@ -19,7 +19,7 @@ from scheduler.gang import (
     scheduling_pass,
     state_views,
 )
-from scheduler.gang.handlers import cluster_events, gang_events, gang_repairs, gang_starts
+from scheduler.gang.handlers import cluster_events, gang_events, gang_repairs, gang_starts, notice_periods
 from scheduler.gang.parts import outboxes
 from scheduler.gang.queries import exclusions, gang_times, placing
 from scheduler.gang.reservations import calendars, nominal_quotas
@@ -78,9 +78,16 @@ class Machine(machine_state.MachineState):
             current_pass.run()
             self._served_version = self.snapshot.version
             self._search_at = min(self._search_at, current_pass.search_again_at)
+        notice_periods.after_event(self)
         for name in self.outbox.queued:
             self.report_why(name)
         return self.outbox.emitted
+
+    def skip_notices(self) -> None:
+        """Make a copy preempt at once, for questions about what can start rather than when."""
+        self.config = replace(self.config, max_notice_s=0.0)
+        if self.notices.postponed:
+            self.handle(events.QueueAged(), self.now)
 
     def next_tick(self) -> float:
         """Return the time of the next timer that needs a `Tick`, such as an expiry or the end of a back-off, or infinity."""
@@ -88,8 +95,8 @@ class Machine(machine_state.MachineState):
         return min(self.records.next_retry(), reserved, self.held.next_expiry(), self._search_at, self.next_deadline())
 
     def next_deadline(self) -> float:
-        """Return the next time at which a time limit or an advance reservation must be checked, or infinity."""
-        return min(self.held.next_check(), calendars.next_check(self))
+        """Return the next time at which a time limit, a notice or an advance reservation must be checked, or infinity."""
+        return min(self.held.next_check(), calendars.next_check(self), self.notices.check_at, self.notices.pass_at)
 
     def ages_at(self, after: float) -> float:
         """Return the first time after `after` at which waiting alone changes a gang's rights, or infinity.
@@ -114,7 +121,7 @@ class Machine(machine_state.MachineState):
 
         The methods in `config.offers` are tried in order. Returns None if none works.
         """
-        entry = self.queue.waiting.get(name)
+        entry = None if name in self.notices.postponed else self.queue.waiting.get(name)
         if entry is None or not entry.gang.preempts or exclusions.quota_against(self, entry) is not None:
             return None
         holders = self.holders(now, entry.gang)
@@ -216,6 +223,9 @@ class Machine(machine_state.MachineState):
             case events.CheckpointWritten(name, ago_s):
                 if name in self.held:
                     self.held.saved(name, now - ago_s)
+                return name in self.notices.victims()
+            case events.NoticeRestored():
+                notice_periods.restore(self, event, now)
                 return False
             case events.GangEnding(name, ending):
                 changes = name in self.held and self.held[name].ending != ending
@@ -245,6 +255,7 @@ class Machine(machine_state.MachineState):
                 return True
             case events.TenantsChanged(tenants):
                 self.config = replace(self.config, tenants=tenants)
+                self.notices.check_all()
                 self.count_tenants()
                 if self.scoring.assignment.tenants:
                     self.assign(self.scoring.assignment)
@@ -276,4 +287,4 @@ class Machine(machine_state.MachineState):
         search = self._search_at <= now
         if search:
             self._search_at = math.inf
-        return freed or search
+        return freed or search or self.notices.pass_at <= now

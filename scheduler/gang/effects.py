@@ -419,4 +419,23 @@ class Conflict:
     because: str
 
 
-Effect = Start | Wait | Reject | Evict | EvictPods | Expire | Refill | Conflict
+@dataclass(frozen=True, slots=True)
+class Notice:
+    """Notify a running gang's pods of an eviction in `left_s` seconds. It replaces any earlier notice."""
+
+    gang: gangs.Gang
+    reason: Eviction
+    left_s: float
+    because: str
+    by: Claimant | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class NoticeWithdrawn:
+    """Remove the notice of eviction from the pods of a gang that keeps running."""
+
+    gang: gangs.Gang
+    because: str
+
+
+Effect = Start | Wait | Reject | Evict | EvictPods | Expire | Refill | Conflict | Notice | NoticeWithdrawn

@@ -298,6 +298,15 @@ class BudgetAllows:
 
 
 @dataclass(frozen=True, slots=True)
+class NoticeRestored:
+    """An earlier leader gave a running gang notice of an eviction `ago_s` seconds ago."""
+
+    name: str
+    reason: effects.Eviction
+    ago_s: float
+
+
+@dataclass(frozen=True, slots=True)
 class CheckpointWritten:
     """A running gang wrote a checkpoint `ago_s` seconds ago, so an eviction loses only the work since then."""
 
@@ -480,6 +489,7 @@ Event = (
     | BudgetsChanged
     | BudgetAllows
     | CheckpointWritten
+    | NoticeRestored
     | GangEnding
     | GangHangs
     | GangLacksRetries
@@ -548,6 +558,8 @@ def describe(event: Event) -> str:
             return f"{name} can't use its reserved devices"
         case FollowersAwaited(name):
             return f"{name} awaits its followers"
+        case NoticeRestored(name):
+            return f"{name} has notice from an earlier leader"
         case CheckpointWritten(name):
             return f"{name} wrote a checkpoint"
         case DeviceFailed(node, gpu):

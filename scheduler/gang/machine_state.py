@@ -24,7 +24,14 @@ from scheduler.gang import (
     shared_budgets,
 )
 from scheduler.gang.constraints import pool_replicas, separate_roles
-from scheduler.gang.parts import cluster_capacity, disruption_limits, gang_memory, node_faults, outboxes
+from scheduler.gang.parts import (
+    cluster_capacity,
+    disruption_limits,
+    eviction_notices,
+    gang_memory,
+    node_faults,
+    outboxes,
+)
 from scheduler.gang.queries import exclusions, gang_times, wait_reasons
 from scheduler.gang.reservations import followed_gangs, reserved_capacity
 from scheduler.gang.reservations.reserved_capacity import Purpose
@@ -75,6 +82,7 @@ class MachineState:
     calendar: reserved_capacity.Calendar = field(default_factory=reserved_capacity.Calendar)
     disruptions: disruption_limits.DisruptionLimits = field(default_factory=disruption_limits.DisruptionLimits)
     faults: node_faults.NodeFaults = field(default_factory=node_faults.NodeFaults)
+    notices: eviction_notices.Notices = field(default_factory=eviction_notices.Notices)
     runs: run_times.RunTimes = field(default_factory=run_times.RunTimes)
     past_replicas: pool_replicas.PastReplicas = field(default_factory=pool_replicas.PastReplicas)
     outbox: outboxes.Outbox = field(default_factory=outboxes.Outbox)
@@ -174,6 +182,7 @@ class MachineState:
             overran=self.disruptions.overran,
             claimed_share=self.records.claimed_share,
             out_of_reach=partial(exclusions.out_of_reach, self),
+            notices=self.notices.given,
         )
 
     def why(self, name: str) -> reasons.Rejection | None:
@@ -297,6 +306,8 @@ class MachineState:
         if not confirmed and self.config.reservation_s:
             holding = replace(holding, expires=holding.since + self.config.reservation_s)
         self._book(holding)
+        if holding.gang.notice_s:
+            self.notices.check(holding.gang.name)
         self.held.add(run_limits.timed(holding, gang_times.limits(self, holding.gang), self.now))
 
     def _book(self, holding: holdings.Holding, held: cluster_models.Held | None = None) -> None:
@@ -316,6 +327,7 @@ class MachineState:
     def release(self, name: str) -> holdings.Holding:
         """Free a gang's devices and quota, and return its former allocation."""
         holding = self.forget_holding(name)
+        self.notices.forget(name)
         self.past_replicas.add(holding, self.scoring.topology, self.now)
         self.capacity.give_back(holding.placement.grants)
         return holding
@@ -389,6 +401,7 @@ class MachineState:
         self, holding: holdings.Holding, why: effects.Eviction, now: float, lost_gpu_s: int = 0, spared: str = ""
     ) -> None:
         """Requeue a gang whose devices are already freed at its former position, and emit `Evict`."""
+        self.notices.forget(holding.gang.name)
         self._queue_again(holding, now)
         self.outbox.emit(effects.Evict(holding.gang, holding.placement, why, self.outbox.because, lost_gpu_s, spared))
 

@@ -74,6 +74,8 @@ class QueueConfig:
         accepts any. Applies in modes ``skip`` and ``quick``, without preemption or defragmentation.
     limits : TimeLimits
         The default time limits for tenants that set none.
+    max_notice_s : float
+        The longest notice of eviction that a gang gets, and that a preemptor waits for. 0 turns notices off.
     """
 
     mode: Mode = "skip"
@@ -91,13 +93,14 @@ class QueueConfig:
     awaits_pods: bool = False
     tenants: tuple[specs.Tenant, ...] = ()
     limits: time_limits.TimeLimits = time_limits.NONE
+    max_notice_s: float = time_limits.MAX_NOTICE_S
 
     def __post_init__(self) -> None:
         if self.mode not in get_args(Mode):
             raise ValueError(f"queue mode {self.mode!r} is unknown; known are {', '.join(get_args(Mode))}")
         if self.reservation_s < 0 or self.easy_depth < 1:
             raise ValueError("reservation_s must not be negative, easy_depth must be at least 1")
-        for field in ("move_after_s", "patience_s"):
+        for field in ("move_after_s", "patience_s", "max_notice_s"):
             if not 0 <= getattr(self, field) < math.inf:
                 raise ValueError(f"{field} must be a number of seconds, got {getattr(self, field)}")
         if not 0 <= self.least_bandwidth <= 100:

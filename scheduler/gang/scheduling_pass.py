@@ -30,7 +30,7 @@ from scheduler.gang import (
     victims,
 )
 from scheduler.gang.constraints import separate_roles
-from scheduler.gang.handlers import gang_starts
+from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.queries import exclusions, lending, placing, queue_order
 from scheduler.gang.reservations import nominal_quotas, reserved_nodes, reserved_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
@@ -142,6 +142,7 @@ class SchedulingPass:
     def _serve(self) -> None:
         """Go through the queue once, with the algorithm that suits the queue mode and the preemption settings."""
         state, config = self.state, self.state.config
+        notice_periods.reopen(state)
         evicts = config.preempt or config.defragment or bool(state.held.past_soft_limit)
         if config.mode in ("skip", "quick") and not evicts:
             self._serve_shapes()
@@ -171,17 +172,22 @@ class SchedulingPass:
 
         def lacks_capacity(entry: queues.Waiting) -> bool:
             nonlocal evicted
+            if entry.gang.name in state.notices.postponed:  # It blocks nobody, as if it had started.
+                if not (may_evict or self._held_back(entry)):
+                    self._try(entry)
+                return False
             same = id(entry.shape), entry.gang.priority, entry.gang.tenant
             evicts = may_evict and not entry.absent
             if evicts and same not in searched and self._may_regain_quota(entry):
                 if self._preempt_or_move(entry):
-                    evicted = self.owners_changed = True
+                    evicted |= self._has_evicted(entry)
                     return False
                 searched.add(same)
             if entry.gone or self._held_back(entry) or self._try(entry):
                 return False
             if evicts and not entry.gone and same not in searched and self._preempt_or_move(entry):
-                evicted = self.owners_changed = True
+                evicted |= self._has_evicted(entry)
+                return False
             if not (entry.gone or entry.absent):
                 searched.add(same)
             return not entry.gone  # A placement attempt may also have rejected it permanently.
@@ -196,6 +202,17 @@ class SchedulingPass:
                 self._serve_behind(head.gang, in_turn)
             break
         return evicted
+
+    def _has_evicted(self, entry: queues.Waiting) -> bool:
+        """Follow up on a successful search for victims; return False if the gang still waits for the end of a notice."""
+        state, name = self.state, entry.gang.name
+        if name not in state.notices.postponed:
+            self.owners_changed = True
+            return True
+        state.capacity.assumed.end()
+        if name not in state.notices.earlier:
+            notice_periods.report_again(state, name)
+        return False
 
     def _serve_behind(self, head: gangs.Gang, in_turn: Iterator[queues.Waiting]) -> None:
         """Backfill: start later gangs that delay neither the blocked `head` nor, in mode ``backfill``, a gang in between.
@@ -369,11 +386,14 @@ class SchedulingPass:
         refusal = entry.shape.refusal
         if not entry.gang.preempts or (refusal is not None and refusal.reason is reasons.Reason.SLOW):
             return False
-        if state.ledger.tree.fair and not self._may_search(entry):
+        again = entry.gang.name in state.notices.earlier  # Skipping this search would withdraw a notice.
+        if state.ledger.tree.fair and not again and not self._may_search(entry):
             return False
+        if notice_periods.share_victims(state, entry):
+            return True
         search = victims.Preemptor(state, entry, self.now, self._try)
         if (started := search.preempt()) is not None:
-            self.preemptors += started
+            self.preemptors += started and not again
             return started
         if any(each.gang.protected_pods and each.since >= self.now for each in state.held):
             self.search_again_at = min(self.search_again_at, self.now + capacity_search.SETTLED_S)
@@ -418,7 +438,8 @@ class SchedulingPass:
         Nothing is moved while non-gang pods overcommit a node, because they would take the freed capacity.
         """
         state, now = self.state, self.now
-        if state.foreign.short or now < entry.search_after or self.moves_sought >= capacity_search.SEARCHES:
+        exhausted = self.moves_sought >= capacity_search.SEARCHES and entry.gang.name not in state.notices.earlier
+        if state.foreign.short or now < entry.search_after or exhausted:
             return False
         self.moves_sought += 1
         asked = placing.asked(state, entry.gang, entry.key)
@@ -436,6 +457,11 @@ class SchedulingPass:
             entry.search_after = now + capacity_search.SEARCH_REST_S
             self.search_again_at = min(self.search_again_at, entry.search_after)
             return False
+        needed = [*plan.placement.grants, *(grant for move in plan.moves for grant in move.placement.grants)]
+        if notice_periods.postpone(
+            state, entry.gang, effects.Eviction.MOVED, [move.running for move in plan.moves], needed
+        ):
+            return True
         for move in plan.moves:
             state.evict(
                 state.held[move.running.gang.name], effects.Eviction.MOVED, now, by=effects.Claimant.of(entry.gang)

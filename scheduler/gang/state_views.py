@@ -13,7 +13,7 @@ from scheduler.gang import (
     run_times,
 )
 from scheduler.gang.constraints import pool_replicas
-from scheduler.gang.parts import cluster_capacity, disruption_limits, gang_memory, node_faults
+from scheduler.gang.parts import cluster_capacity, disruption_limits, eviction_notices, gang_memory, node_faults
 from scheduler.gang.reservations import reserved_capacity
 from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, scorings, searches
@@ -70,6 +70,9 @@ class StateView(Protocol):
 
     @property
     def faults(self) -> node_faults.NodeFaults: ...
+
+    @property
+    def notices(self) -> eviction_notices.Notices: ...
 
     @property
     def runs(self) -> run_times.RunTimes: ...

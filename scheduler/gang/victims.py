@@ -9,7 +9,7 @@ from functools import partial
 
 from scheduler.gang import capacity_search, effects, machine_state, queues
 from scheduler.gang.constraints import separate_roles
-from scheduler.gang.handlers import gang_starts
+from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.queries import placing
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
@@ -58,11 +58,15 @@ class Preemptor:
         self.followed = whole.size > self.entry.gang.size
         self.gang = self.state.ledger.startable(whole, own=True)
         self.holders = self.state.holders(self.now, self.entry.gang)
+        if of_others := self.state.notices.victims():
+            booked = self.holders.out_of_reach
+            self.holders = replace(self.holders, out_of_reach=lambda gang: {*booked(gang), *of_others})
 
     def preempt(self, assuming: bool = False) -> bool | None:
         """Choose and evict victims, then start the gang; return whether it started, or None if no victims would help.
 
-        `assuming` is whether the non-gang pods that kube-scheduler would preempt already count as gone.
+        `assuming` is whether the non-gang pods that kube-scheduler would preempt already count as gone. A start that
+        only waits for the end of a notice counts as one.
         """
         state, gang, held_back = self.state, self.gang, self.holders.held_back
         if self._fits_soon():
@@ -78,6 +82,8 @@ class Preemptor:
             if plan is None:
                 continue
             if not assuming and self._spare_top_victims(weaker, plan):
+                return True
+            if notice_periods.postpone(state, self.entry.gang, reason, plan.victims, plan.placement.grants):
                 return True
             contested = self.followed or self._is_contested(plan)
             evicted = self._evict(plan, reason, weaker)

@@ -72,6 +72,7 @@ class Task(enum.Enum):
     DELETE_RECORD = "stop its writes, and delete its GangPlacement"
     DROP_ANSWER = "send Kueue no refusal that was found in this turn"
     SYNC_BUDGETS = "send the machine its PodDisruptionBudgets"
+    SYNC_NOTICE = "write its notice of eviction on its pods, or remove it"
 
 
 @dataclass(slots=True)
@@ -133,6 +134,14 @@ class EvictPods:
     detail: str = ""
     surplus: bool = False
     by: effects.Claimant | None = None
+
+
+@dataclass(slots=True)
+class Notify:
+    """Record the Event for a notice of eviction or its withdrawal, and update the gang's pods."""
+
+    gang: TrackedGang
+    effect: effects.Notice | effects.NoticeWithdrawn
 
 
 @dataclass(slots=True)
@@ -220,6 +229,7 @@ Action = (
     | EvictGang
     | EvictPods
     | EvictUntracked
+    | Notify
     | GiveUp
     | Ungate
     | Unplan

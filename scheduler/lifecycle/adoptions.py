@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from scheduler.cluster import double_allocation, foreign_usage
-from scheduler.gang import events
+from scheduler.gang import effects, events
 from scheduler.lifecycle import overdue_pods, patience, transitions
 from scheduler.lifecycle.actions import Decide, IndexPlan, Postpone, Step, UnindexPlan, WakeAt
 from scheduler.lifecycle.context import Context
@@ -73,11 +73,20 @@ def _take_over(
     if (holding := ctx.holding(gang)) is not None:
         gang.placement = holding.placement
         yield Report(gang, Topic.ADOPTED)
+        yield from _restore_notice(ctx, gang)
     _note_conflict(ctx, gang.key, holding is None, now)
     if gated or running is not workload:
         yield Postpone(gang, now)  # to ungate or place the remaining pods
     elif any(not pod.node for pod in gang.pods):
         yield WakeAt(gang, now)  # to start watching whether the pods get bound
+
+
+def _restore_notice(ctx: Context, gang: TrackedGang) -> Step[None]:
+    """Continue the oldest notice of eviction that is on record on the gang's pods."""
+    if notices := [pod.notice for pod in gang.pods if pod.notice and not pod.deleting]:
+        first = min(notices, key=lambda each: each.since)
+        reason = next((each for each in effects.Eviction if each.value == first.reason), effects.Eviction.PREEMPTED)
+        yield Decide(events.NoticeRestored(gang.key, reason, max(0.0, -ctx.seconds_until(first.since))))
 
 
 def is_in_conflict(ctx: Context, key: str, now: float) -> bool:

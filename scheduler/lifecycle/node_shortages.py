@@ -37,6 +37,7 @@ def note_refusal(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection, 
         helps = ahead.lacks_nodes_since is not None and _is_within_quota(ctx, gang)
     else:
         helps = node_demand.would_end(rejection, ctx.compiled.topology.tree, asked, ctx.cache.live.level_labels)
+    helps = helps and gang.key not in ctx.machine.notices.postponed
     gang.refused(helps, now)
     gang.scale_up.expected = helps and _expects_nodes(ctx, gang)
 

@@ -11,6 +11,7 @@ from scheduler.lifecycle.actions import (
     EvictPods,
     EvictUntracked,
     IndexPlan,
+    Notify,
     Requeue,
     Step,
     UnindexPlan,
@@ -122,6 +123,9 @@ def _apply(ctx: Context, gang: TrackedGang, effect: effects.Effect, now: float) 
             else:
                 ctx.replaced.update(effect.pods)
             yield EvictPods(gang, some, effect.reason, effect.detail, by=effect.by)
+        case effects.Notice() | effects.NoticeWithdrawn():
+            yield Notify(gang, effect)
+            yield Requeue(gang)  # it may have reported a checkpoint to an earlier leader
         case effects.Expire():
             gang.waits()
             yield Report(gang, Topic.RESERVATION_EXPIRED)

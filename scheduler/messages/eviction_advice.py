@@ -49,6 +49,9 @@ wording.define(
         "gangs are not preempted during their minimum runtime: "
         + reasons.some([f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED)
     ),
+    NoticeEnds=lambda ends: (
+        "the notice ends for " + reasons.some([f"{name} at {timestamps.timestamp(at)}" for name, at in ends], NAMED)
+    ),
     PodPriorityTooLow=(
         "kube-scheduler preempts other pods only by the priority of this gang's pods: set a priorityClassName on the "
         "pods too"
@@ -72,6 +75,13 @@ wording.define(
 @waits.when()
 def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
     """Return the causes why preemption does not start a gang: the victims are protected, or it would not help."""
+    notices = wait.machine.notices
+    if (postponed := notices.postponed.get(gang.name)) is not None:
+        victims = {each.gang.name for each in postponed.victims} or set(notices.victims())
+        ends = tuple(
+            (name, round(wait.epoch_s + notices.given[name].until)) for name in sorted(victims & set(notices.given))
+        )
+        return [Cause.of("NoticeEnds", ends=ends)] if ends else []
     staying = [*_lower_priority(wait, gang), *_by_pod_priority(wait, gang), *_protected(wait, gang)]
     return *(staying or _futile(wait, gang)), *([*_above_minimum(wait, gang)] or _overtaken(wait, gang))
 

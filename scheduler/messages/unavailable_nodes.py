@@ -17,6 +17,7 @@ wording.define(
         f"nodes are reserved for gang {gang}, which is past its starvation deadline: "
         f"{reasons.some(nodes, reserved_capacity.NAMED)}"
     ),
+    ReservedForPreemptor="capacity is reserved for {gang}, whose victims have notice of eviction",
     ReservedForFollowers=lambda gangs: (
         f"capacity is reserved for the remaining pods of {reasons.some(gangs, reserved_capacity.NAMED)}"
     ),
@@ -39,6 +40,10 @@ def reserved(wait: waits.Wait) -> Iterator[Cause]:
             yield Cause.of("ReservedForGang", gang=starving.owner.name, nodes=tuple(sorted(starving.nodes)))
     if entry is not None:
         against = exclusions.nodes_against(machine, entry.gang, entry.key)
+        for preemptor in (each for each in against if each.purpose is reserved_capacity.Purpose.NOTICE):
+            if preemptible_gangs.selects_any(machine, entry.gang, preemptor.nodes):
+                yield Cause.of("ReservedForPreemptor", gang=preemptor.owner.name)
+                break
         leaders = (each for each in against if each.purpose is reserved_capacity.Purpose.FOLLOWERS)
         if names := sorted(
             each.owner.name for each in leaders if preemptible_gangs.selects_any(machine, entry.gang, each.nodes)

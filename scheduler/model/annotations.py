@@ -48,6 +48,7 @@ READ = (
     names.DECISION,
     names.CHECKPOINT,
     names.REPLACE_UNHEALTHY,
+    names.NOTICE_PERIOD,
     names.ALIKE,
     names.SEPARATE_GPUS,
     names.SCORING_POLICY,
@@ -67,6 +68,7 @@ WRITTEN = (
     names.PLANNED_NODE,
     names.PLANNED_GROUP,
     names.ADDED_DO_NOT_DISRUPT,
+    names.EVICTION_TIME,
     names.DOMAIN,
     names.LATE_POD,
     names.TRACEPARENT,
@@ -129,6 +131,7 @@ class GangAnnotations:
     policy: str = ""
     time_limit_s: float = 0.0
     soft_limit_s: float = 0.0
+    notice_s: float = 0.0
 
 
 class Contradiction(ValueError):
@@ -168,6 +171,7 @@ def read(annotations: Mapping[str, str], where: str, whole: bool = True) -> Gang
         policy=reader.name(names.SCORING_POLICY, _SUBDOMAIN, LABEL_LENGTH, "the name of a ScoringPolicy"),
         time_limit_s=reader.duration_s(names.TIME_LIMIT),
         soft_limit_s=reader.duration_s(names.SOFT_TIME_LIMIT),
+        notice_s=reader.duration_s(names.NOTICE_PERIOD),
     )
     reader.faults += _contradictions(wishes, annotations, where)
     if whole:

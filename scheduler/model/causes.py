@@ -74,5 +74,6 @@ QUOTA_RESERVED = Cause("QuotaReserved")
 PODS_TERMINATING = Cause("PodsTerminating")
 DAEMONS_EXPECTED = Cause("DaemonsExpected")
 VOLUMES_DETACHING = Cause("VolumesDetaching")
-SOON = (PODS_TERMINATING, DAEMONS_EXPECTED, VOLUMES_DETACHING)
+NOTICE_GIVEN = Cause("NoticeGiven")
+SOON = (PODS_TERMINATING, DAEMONS_EXPECTED, VOLUMES_DETACHING, NOTICE_GIVEN)
 """The causes which mean that enough capacity is about to become free."""

@@ -302,6 +302,8 @@ class Gang:
         two: that stage and the first.
     time_limit_s, soft_limit_s : float
         Its own hard and soft time limits, or 0 for none. See `time_limits.TimeLimits`.
+    notice_s : float
+        The notice that it requests before a planned eviction, or 0 for none.
     policy : str
         The ScoringPolicy that its workload selects, or "" for the tenant's or the cluster's.
     keeps_order : bool
@@ -348,6 +350,7 @@ class Gang:
     soft_limit_s: float = 0.0
     policy: str = ""
     keeps_order: bool = field(default=False, compare=False)
+    notice_s: float = 0.0
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

@@ -261,7 +261,7 @@ Values: `"true"` (the default) or `"false"`
 
 CHECKPOINT = "muster.dev/last-checkpoint"
 """When the running gang last saved its work. Update it after each checkpoint: Muster prefers to preempt the gangs that
-would lose the least work.
+would lose the least work. With `muster.dev/notice-period`, it has no effect on that choice, and ends a notice instead.
 
 Kind: annotation
 Object: workload or Pod
@@ -277,6 +277,34 @@ Kind: annotation
 Object: workload or Pod
 Set by: user
 Values: `"true"`
+"""
+
+NOTICE_PERIOD = "muster.dev/notice-period"
+"""How long before a planned eviction the gang's pods get `muster.dev/eviction-time`. `--max-notice-s` limits it.
+
+Kind: annotation
+Object: workload, pod template or Pod
+Set by: user
+Values: a duration such as `90s` or `5m`
+"""
+
+EVICTION_TIME = "muster.dev/eviction-time"
+"""When the gang's notice of eviction ends. Mount it with a `downwardAPI` volume, and save a checkpoint when it appears.
+Muster removes it if the eviction is cancelled.
+
+Kind: annotation
+Object: Pod
+Set by: Muster
+Values: an RFC 3339 time such as `2026-12-01T08:30:00Z`
+"""
+
+NOTICED = "muster.dev/EvictionNotice"
+"""Records since when, and why, the pod's gang has notice of an eviction. A new leader continues the notice from it.
+
+Kind: condition
+Object: Pod
+Set by: Muster
+Values: an eviction reason such as `PreemptedByPriority`
 """
 
 TENANT = "muster.dev/tenant"

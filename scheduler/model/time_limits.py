@@ -10,6 +10,9 @@ _UNITS = {unit: size * durations.SECOND for unit, size in UNITS_S.items()}
 
 MAX_S = 10 * 365 * 86_400
 
+MAX_NOTICE_S = 300.0
+"""The default limit of a notice of eviction. It leaves half of the default `--max-grace-s` for terminating."""
+
 DURATION = re.compile("".join(rf"(?:([0-9]{{1,9}}(?:\.[0-9]{{1,3}})?){unit})?" for unit in UNITS_S), re.ASCII)
 
 REMEDY = "write a duration with units, such as 90m, 1h30m or 7d"

@@ -61,6 +61,14 @@ OF_JOB = (
 
 
 @dataclass(frozen=True, slots=True)
+class EvictionNotice:
+    """The reason and the time of a pod's condition `names.NOTICED`."""
+
+    reason: str
+    since: str
+
+
+@dataclass(frozen=True, slots=True)
 class Owner:
     """An owner reference. An empty `kind` means that there is no owner."""
 
@@ -238,6 +246,7 @@ class Pod:
     grace_s: int = 0
     start_error: str = ""
     unhealthy: tuple[str, ...] = ()
+    notice: EvictionNotice | None = None
     hints: node_selection.Terms = ()
 
     @property
@@ -354,6 +363,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         ends=metadata.get("deletionTimestamp") or "",
         ended=_ended(status) if status.get("phase") == "Succeeded" else "",
         evicted=_evicted(status),
+        notice=_notice(status),
         disrupted=_disrupted(status, "deletionTimestamp" in metadata),
         prepared=bool(spec.get("resourceClaims") and _true(status, SANDBOX)),
         preparing=bool(spec.get("resourceClaims")) and _is_false(status, SANDBOX),
@@ -490,6 +500,12 @@ def _nodes(metadata: JsonObject, spec: JsonObject, planned: bool) -> node_constr
     """Return a pod's node constraints, also requiring the topology key labels that its affinity and spread rules use."""
     nodes, compared = node_selection.read(spec, pinned=planned), pod_spreading.labels(metadata, spec)
     return replace(nodes, selector=tuple(sorted({*nodes.selector, *compared}))) if compared else nodes
+
+
+def _notice(status: JsonObject) -> EvictionNotice | None:
+    condition = _true(status, names.NOTICED)
+    since = condition.get("lastTransitionTime")
+    return EvictionNotice(condition.get("reason") or "", since) if since else None
 
 
 def _evicted(status: JsonObject) -> str:

@@ -155,6 +155,13 @@ class Config(pydantic.BaseModel):
             "or a reservation. 0 gives every pod its own."
         ),
     )
+    max_notice_s: Annotated[float, pydantic.Field(ge=0, le=86_400)] = pydantic.Field(
+        time_limits.MAX_NOTICE_S,
+        description=(
+            "Longest notice, in seconds, that a gang can request before a planned eviction. It counts towards "
+            "--max-grace-s, and cannot exceed it. 0 turns notices off."
+        ),
+    )
     patience_s: Annotated[float, pydantic.Field(ge=0, le=31_536_000)] | None = pydantic.Field(
         None,
         description=(

@@ -113,6 +113,7 @@ def _described(
         expected_s=next(filter(None, (each.expected_s for each in everyone)), 0.0),
         time_limit_s=next(filter(None, (each.time_limit_s for each in everyone)), 0.0),
         soft_limit_s=next(filter(None, (each.soft_limit_s for each in everyone)), 0.0),
+        notice_s=next(filter(None, (each.notice_s for each in everyone)), 0.0),
         decision_id=next(_decisions(everyone[0], members), ""),
         template=templates.of(outline.identity),
         serves=operators.of(outline.identity).serves or {pod.owner.kind for pod in members} == {"ReplicaSet"},
@@ -161,6 +162,7 @@ def with_standing(
         resident=_is_resident(living),
         time_limit_s=above.time_limit_s or gang.time_limit_s,
         soft_limit_s=above.soft_limit_s or gang.soft_limit_s,
+        notice_s=above.notice_s or gang.notice_s,
     )
 
 

@@ -39,6 +39,9 @@ FOR_OTHERS = tuple(reason.value for reason in effects.Eviction if reason.rule.pr
 
 CAPPED = frozenset(reason.value for reason in effects.Eviction if reason.rule.caps_grace)
 
+ON_TIME = (effects.Eviction.TIME_LIMIT.value, effects.Eviction.RESERVED.value)
+"""The evictions that a notice does not delay."""
+
 Condition = dict[str, str]
 Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
@@ -149,8 +152,14 @@ class Evictor:
                 self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.EVICTION_FORCED, note)
 
     def _grace_s(self, pod: pods.Pod, mark: Condition) -> int | None:
-        """Return the shortened grace period of a pod, or None if it gets its own."""
-        return self.max_grace_s if mark["reason"] in CAPPED and 0 < self.max_grace_s < pod.grace_s else None
+        """Return the shortened grace period of a pod, or None if it gets its own. A delay by a notice counts."""
+        if not self.max_grace_s or mark["reason"] not in CAPPED:
+            return None
+        left_s = self.max_grace_s
+        if pod.notice and mark["reason"] not in ON_TIME:
+            used_s = timestamps.seconds(mark["lastTransitionTime"]) - timestamps.seconds(pod.notice.since)
+            left_s = max(1, left_s - max(0, round(used_s)))  # 0 would delete the pod before its containers stop
+        return left_s if left_s < pod.grace_s else None
 
     async def _delete(self, pod: pods.Pod, grace_s: int | None) -> bool:
         """Delete a pod and return whether it existed. If that is denied, record one Event and raise the error."""

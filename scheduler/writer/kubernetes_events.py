@@ -142,6 +142,20 @@ class Reason(enum.Enum):
         applied again.
     """
 
+    EVICTION_NOTICE = ("EvictionNotice", "Warning", "Preempting")
+    """The gang has `muster.dev/notice-period`, and is about to be evicted. The message says when and why.
+
+    Object: workload and pods
+    Remedy: Save a checkpoint, and report it in `muster.dev/last-checkpoint`.
+    """
+
+    NOTICE_WITHDRAWN = ("EvictionNoticeWithdrawn", "Normal", "Preempting")
+    """The eviction of which the gang had notice was cancelled, or took only some pods of an elastic gang.
+
+    Object: workload and pods
+    Remedy: None is needed.
+    """
+
     EVICTION_FORCED = ("EvictionForced", "Warning", "Preempting")
     """The Eviction API refused to evict a pod, usually because of a PodDisruptionBudget, so Muster deleted the pod.
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from scheduler.cluster import mirror
 from scheduler.common import faultpoint
-from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from scheduler.objects import node_selection, pods
@@ -72,6 +72,17 @@ class PodWriter:
 
     async def annotate(self, pod: pods.Pod, annotations: Mapping[str, str]) -> None:
         await self._try_patch(pod, {"metadata": {"uid": pod.uid, "annotations": dict(annotations)}})
+
+    async def set_notice(self, pod: pods.Pod, notice: pods.EvictionNotice | None, time: str | None) -> None:
+        """Record a notice of eviction in the pod's status, and then show its end in an annotation. None removes it."""
+        condition = {
+            "type": names.NOTICED,
+            "status": "True" if notice else "False",
+            "reason": notice.reason if notice else "Withdrawn",
+            "lastTransitionTime": notice.since if notice else timestamps.timestamp(),
+        }
+        await self._try_patch(pod, {"metadata": {"uid": pod.uid}, "status": {"conditions": [condition]}})
+        await self._try_patch(pod, {"metadata": {"uid": pod.uid, "annotations": {names.EVICTION_TIME: time}}})
 
     async def set_hints(self, pod: pods.Pod, terms: node_selection.Terms) -> None:
         """Write the preferred node affinity for autoscalers, unless the pod has been ungated or deleted."""

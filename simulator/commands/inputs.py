@@ -73,6 +73,7 @@ class Arguments:
     time_limit: float | None = None
     reservations: Path | None = None
     trace_start: str = ""
+    max_notice_s: float = time_limits.MAX_NOTICE_S
 
 
 def options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -185,6 +186,12 @@ OPTIONS = [
         help="Run time after which a job is preempted if another job is waiting, such as 12h.",
     ),
     click.option("--time-limit", **DURATION, help="Run time after which a job is stopped, such as 7d."),
+    click.option(
+        "--max-notice-s",
+        type=SECONDS,
+        default=time_limits.MAX_NOTICE_S,
+        help="Longest notice of eviction, in seconds, for jobs with the column notice_s. 0 turns notices off.",
+    ),
     click.option("--reservations", type=click.Path(path_type=Path), help="File of Reservation objects."),
     click.option(
         "--trace-start",
@@ -297,6 +304,8 @@ class Inputs:
             "load": given.load,
         }
         options |= {name: getattr(given, name) for name in OPTIONAL if getattr(given, name)}
+        if given.max_notice_s != time_limits.MAX_NOTICE_S:
+            options["max_notice_s"] = given.max_notice_s
         return provenance.record(inputs, options, seeds)
 
 
@@ -350,6 +359,7 @@ def read(given: Arguments) -> Inputs:
             least_bandwidth=given.least_bandwidth,
             tenants=tenants,
             limits=time_limits.TimeLimits(given.min_runtime, given.soft_time_limit, given.time_limit),
+            max_notice_s=given.max_notice_s,
         ),
         broken=settings.broken(given.faults) if given.faults else faults.Faults(),
         runtime=runtimes.by_name(given.runtime, given.recorded_on),

@@ -3,6 +3,7 @@
 Kueue itself is played by the test: it writes quota, assignments and evictions into Workloads.
 """
 
+import asyncio
 import math
 from typing import Any
 
@@ -141,6 +142,23 @@ async def test_a_gang_keeps_the_priority_of_its_workload(home: live.Cluster) -> 
     await admit(home, "minor", 1)
     await state(home, "minor", "Retry")
     assert len(await home.pods()) == 4
+
+
+async def test_a_workload_stays_queued_while_its_victim_has_notice(home: live.Cluster) -> None:
+    await home.start(preempt="execute")
+    await home.create(live.pod("low", "low", 1, notice_period="1m"))
+    await home.bound("low")
+    await asyncio.sleep(5)
+    owner = await job(home, "important", 4, priority=1000)
+    await admit(home, "important", 4)
+    await state(home, "important", "Ready")
+    await asyncio.sleep(10)
+    await come(home, owner, 4)
+    await asyncio.sleep(40)
+    assert names.EVICTION_TIME in (await home.pods())["low"]["metadata"]["annotations"]
+    await asyncio.sleep(15)
+    assert "low" not in await home.pods()
+    await home.bound(*(f"important-{rank}" for rank in range(4)))
 
 
 async def test_pods_that_ask_for_more_than_was_reserved_wait_and_are_not_deleted(home: live.Cluster) -> None:

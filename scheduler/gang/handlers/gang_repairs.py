@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from scheduler.gang import capacity_search, effects, events, holdings, machine_state, replacements
 from scheduler.gang.constraints import growing_gangs
-from scheduler.gang.handlers import gang_starts
+from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.queries import exclusions, placing, refilling, wait_reasons
 from scheduler.gang.replacements import Kept
 from scheduler.gang.reservations import reserved_capacity, short_gangs
@@ -69,6 +69,11 @@ def change(state: machine_state.MachineState, event: events.GangChanged, now: fl
 def _clear_for(state: machine_state.MachineState, event: events.GangChanged, now: float) -> bool:
     """Preempt other gangs so that a running gang's new pods fit; return whether any were preempted."""
     leaving = growing_gangs.Growth(state, event.gang, event.stays).leaving(now)
+    # A gang below its minimum has suffered a failure, and its GPUs would be idle during a notice.
+    if leaving and sum(rank >= 0 for rank in event.stays) >= event.gang.minimum:
+        victims = [state.holders(now).running(state.held[other.name].gang) for other in leaving]
+        if notice_periods.postpone(state, event.gang, leaving[-1].reason, victims, ()):
+            return False
     for other in leaving:
         state.preempt(state.held[other.name], other.pods, other.reason, now, by=effects.Claimant.of(event.gang))
     return bool(leaving)

@@ -98,7 +98,8 @@ def starving_quota_against(state: state_views.StateView, entry: queues.Waiting) 
     """Return the reservation of a starving gang whose quota this waiting gang would use up by starting, or None."""
     if entry.gang.parents and completes_leaders(state, entry.gang):
         return None
-    return state.reservations.quota_against(entry, state.ledger, state.config.mode == "fifo", state.now)
+    served = state.notices.postponed
+    return state.reservations.quota_against(entry, state.ledger, state.config.mode == "fifo", state.now, served)
 
 
 def quota_allows(state: state_views.StateView, entry: queues.Waiting) -> bool:

@@ -12,6 +12,11 @@ def limits(state: state_views.StateView, gang: gangs.Gang) -> run_limits.Limits:
     return run_limits.of(gang, state.config.limits if own == time_limits.NONE else own.over(state.config.limits))
 
 
+def notice_s(state: state_views.StateView, gang: gangs.Gang) -> float:
+    """Return the notice of eviction that a gang requests, within the administrator's limit."""
+    return min(gang.notice_s, state.config.max_notice_s)
+
+
 def known_run_s(state: state_views.StateView, gang: gangs.Gang) -> float:
     """Return the gang's declared run time, else the longest recent run of similar gangs, or infinity if unreliable."""
     if gang.expected_s or gang.serves or not state.runs.can_estimate(gang):

@@ -50,7 +50,8 @@ def as_borrower(state: state_views.StateView, gang: gangs.Gang, guarantor: str =
     if not state.reservations.of(Purpose.NOMINAL):
         return NOTHING
     limits = gang_times.limits(state, gang)
-    loan = Loan(gang.tenant, guarantor, gang.preemptible and not limits.min_runtime_s, state.now + limits.limit_s)
+    at_once = gang.preemptible and not (limits.min_runtime_s or gang_times.notice_s(state, gang))
+    loan = Loan(gang.tenant, guarantor, at_once, state.now + limits.limit_s)
     return state.reservations.nominal_against(loan, state.ledger.tree)
 
 

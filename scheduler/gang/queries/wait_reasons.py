@@ -23,6 +23,8 @@ def detailed(state: state_views.StateView, entry: queues.Waiting, refused: reaso
     """Adapt a rejection that identical gangs share to one gang, adding its name and the reservations that affect it."""
     if refused.reason is reasons.Reason.QUOTA and entry.gang.name in state.reservations.of(Purpose.QUOTA):
         refused = refused.followed_by(causes.QUOTA_RESERVED)
+    if entry.gang.name in state.notices.postponed:
+        refused = refused.followed_by(causes.NOTICE_GIVEN)
     refused = confined(entry.gang, refused)
     if refused.reason not in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
         refused = refused.followed_by(*calendar_causes(state, entry.gang), *lending_causes(state, entry.gang))

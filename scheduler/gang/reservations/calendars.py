@@ -46,6 +46,7 @@ def review(state: machine_state.MachineState, restored: Collection[str] = ()) ->
     state.calendar = replace(calendar, entries=entries, check_at=state.now if entries else math.inf)
     made = (_reservation(state, entry, entry.booking) for entry in entries.values() if entry.booking)
     state.reservations.reset(Purpose.CALENDAR, {each.owner.name: each for each in made if each.until > state.now})
+    state.notices.check_all()
     state.queue.follow_calendar(bool(state.reservations.of(Purpose.CALENDAR)))
 
 

@@ -27,6 +27,7 @@ class Purpose(enum.StrEnum):
 
     STARVING = enum.auto()  # nodes for the first gang that is past its starvation deadline
     QUOTA = enum.auto()  # quota for gangs that are past their starvation deadline
+    NOTICE = enum.auto()  # nodes for a gang whose victims have notice of eviction
     MISSING_PODS = enum.auto()  # nodes for the missing pods of a running gang
     FOLLOWERS = enum.auto()  # nodes for the pods that are created once their leaders run
     CALENDAR = enum.auto()  # nodes of an advance reservation, from `needed_at` on; the owner has its name and tenant
@@ -48,6 +49,7 @@ class Policy(NamedTuple):
 POLICIES = {
     Purpose.STARVING: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
     Purpose.QUOTA: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
+    Purpose.NOTICE: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
     Purpose.MISSING_PODS: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=False),
     Purpose.FOLLOWERS: Policy(lambda owner, gang: gang.follows(owner.name), stops_growth=True),
     Purpose.CALENDAR: Policy(lambda owner, gang: gang.tenant == owner.tenant, stops_growth=False, by_position=False),
@@ -240,7 +242,7 @@ class Reservations:
     def has_opened(self, before: "Reservations") -> bool:
         """Return whether the reservations have changed since `before` in a way that may let a running gang add pods."""
         short = before.of(Purpose.MISSING_PODS)
-        if any(before.of(each) != self.of(each) for each in (Purpose.CALENDAR, Purpose.NOMINAL)):
+        if any(before.of(each) != self.of(each) for each in (Purpose.CALENDAR, Purpose.NOMINAL, Purpose.NOTICE)):
             return True
         if any(
             each.nodes and (name not in short or each.nodes != short[name].nodes)
@@ -306,14 +308,23 @@ class Reservations:
             self._withheld[loan] = Withheld(found, nodes, tuple(load.items()))
         return self._withheld[loan]
 
-    def quota_against(self, entry: queues.Waiting, ledger: quotas.Ledger, fifo: bool, now: float) -> Reservation | None:
-        """Return the first reservation whose quota a waiting gang would use up; with `fifo`, any of its own tenant."""
+    def quota_against(
+        self, entry: queues.Waiting, ledger: quotas.Ledger, fifo: bool, now: float, served: Collection[str] = ()
+    ) -> Reservation | None:
+        """Return the first reservation whose quota a waiting gang would use up; with `fifo`, any of its own tenant.
+
+        The `served` gangs only wait for notices to end. Their notices would add up if they blocked a gang that leaves
+        them enough quota, or has to free its own.
+        """
         gang = entry.gang
         for each in self._quota_rivals(gang, ledger):
             applies = each.concerns(gang) and each.excludes(gang, entry.key, entry.shape.lasts_s, now)
             if not applies or ledger.goes_before(gang, each.owner, now):
                 continue
-            competes = gang.tenant == each.owner.tenant if fifo else ledger.uses_up(gang, each.owner)
+            if each.owner.name in served:
+                competes = ledger.allows(gang) and ledger.uses_up(gang, each.owner)
+            else:
+                competes = gang.tenant == each.owner.tenant if fifo else ledger.uses_up(gang, each.owner)
             if competes:
                 return each
         return self._quota_of_followers(entry, ledger, now) if ledger.quotas else None

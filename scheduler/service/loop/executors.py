@@ -33,6 +33,7 @@ from scheduler.writer import (
     kubernetes_events,
     observers,
     plan_writer,
+    pod_notices,
 )
 from scheduler.writer.pod_reports import PodReports
 
@@ -113,6 +114,7 @@ class Executor:
     tasks: background_writes.BackgroundWrites = field(default_factory=background_writes.BackgroundWrites, init=False)
     reports: gang_reports.GangReports = field(init=False)
     pod_reports: PodReports = field(init=False)
+    notices: pod_notices.PodNotices = field(init=False)
     evictions: gang_evictions.GangEvictions = field(init=False)
     abandoned: set[str] = field(default_factory=set, init=False)
     kept_until: dict[str, float] = field(default_factory=dict, init=False)
@@ -124,6 +126,7 @@ class Executor:
             self.cache, self.writer, self.recorder, tasks=self.tasks, tracked=self.tracked
         )
         self.pod_reports = PodReports(self.cache, self.writer, self.recorder, self.tasks)
+        self.notices = pod_notices.PodNotices(self.cache, self.writer, self.tasks)
         self.evictions = gang_evictions.GangEvictions(self.cache, self.evictor, self.reports, self.tasks)
 
     async def close(self) -> None:

@@ -12,11 +12,12 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.planning import plan_members
-from scheduler.messages import overdue_messages, step_messages
+from scheduler.messages import notice_messages, overdue_messages, step_messages
 from scheduler.messages.eviction_messages import EvictionFacts
 from scheduler.service.loop import budget_updates, report_topics, reporters
 from scheduler.service.loop.executors import Executor
 from scheduler.workloads import plans
+from scheduler.writer.kubernetes_events import Reason
 from scheduler.writer.pod_reports import PodReports
 
 
@@ -71,6 +72,8 @@ class Interpreter:
                 executor.evictions.evict_pods(gang, some, reason, detail, action.by)
             case actions.EvictUntracked(some, reason):
                 executor.evictions.evict_untracked(some, reason)
+            case actions.Notify():
+                self._notify(action)
             case actions.GiveUp(cause, only):
                 detail = report_topics.describe(self.ctx, cause)
                 self.perform(actions.request_eviction(cause.gang, effects.Eviction.NOT_BOUND, detail, only), now)
@@ -95,6 +98,8 @@ class Interpreter:
                 executor.observer.completed(gang)
             case Task.SYNC_BUDGETS:
                 self.budgets.update_gang(gang, now)
+            case Task.SYNC_NOTICE:
+                self._sync_notice(gang)
             case Task.START_TRACKING:
                 executor.observer.met(gang)
             case Task.STOP_TRACKING:
@@ -127,6 +132,21 @@ class Interpreter:
             self.ctx.cache.pending.requeue_pod(pod)
         for claim in plan_members.claims_of(self.ctx.cache, namespace, entries):
             self.ctx.cache.pending.requeue_claim(claim)
+
+    def _notify(self, action: actions.Notify) -> None:
+        if isinstance(action.effect, effects.Notice):
+            self.executor.reports.record(action.gang, Reason.EVICTION_NOTICE, notice_messages.given(action.effect))
+        else:
+            self.executor.reports.record(action.gang, Reason.NOTICE_WITHDRAWN, notice_messages.WITHDRAWN)
+        self._sync_notice(action.gang)
+
+    def _sync_notice(self, gang: TrackedGang) -> None:
+        """Update the pods that an eviction would delete. Those that are being evicted keep their notice."""
+        ctx = self.ctx
+        if ctx.leads:
+            every = plan_members.evicted_with(ctx.cache, gang.workload)
+            running = (pod for pod in every if pod.node and not (pod.deleting or pod.uid in ctx.victims))
+            self.executor.notices.show(running, ctx.machine.notices.given.get(gang.key), self.reporter.epoch_s)
 
     def _evict_gang(self, gang: TrackedGang, effect: effects.Evict) -> None:
         """Delete the pods of a gang. Only a victim of another gang is spared when its nodes are no longer needed."""

@@ -125,6 +125,8 @@ class ReservationRequests:
         A gang beyond its tenant's quota is refused: it would hold Kueue's quota against other tenants.
         """
         machine, asked = self.core.machine, gang.workload.gang
+        if gang.key in machine.notices.postponed:  # A refusal would withdraw the notice of its victims.
+            return True
         if not isinstance(answer, reservation_answer.Wait) or asked is None or not machine.ledger.allows(asked):
             return False
         needs_nodes = not machine.knows(gang.key)

@@ -278,6 +278,7 @@ class Term:
                 least_bandwidth=self.config.least_bandwidth,
                 reservation_s=self.config.reservation_s,
                 limits=self.config.limits,
+                max_notice_s=min(self.config.max_notice_s, float(self.config.max_grace_s or self.config.max_notice_s)),
             ),
         )
 

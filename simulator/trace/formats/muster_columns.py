@@ -34,6 +34,7 @@ POD_COLUMNS = {
 GANG_COLUMNS = {
     "min_member": (0, 0, 100_000),
     "preemptible": (1, 0, 1),
+    "notice_s": (0, 0, 315_360_000),
     "communication_milli": (0, 0, 1000),
     "message_bytes": (0, 0, 1 << 50),
 }
@@ -157,6 +158,7 @@ def _row(shape: jobs.JobShape) -> dict[str, Any]:
         "pods": first.count if plain else 1,
         "min_member": own.min_member,
         "preemptible": int(own.preemptible),
+        "notice_s": round(own.notice_s),
         "communication_milli": shape.communication_milli,
         "message_bytes": shape.message_bytes,
         "shape": own.name,
@@ -201,6 +203,7 @@ def _shape(source: tables.Table, row: int, numbers: dict[str, int], texts: dict[
             constraint=gangs.TopologyConstraint(texts["required_level"], texts["preferred_level"]),
             min_member=numbers["min_member"],
             preemptible=bool(numbers["preemptible"]),
+            notice_s=float(numbers["notice_s"]),
         )
         recorded = (texts["recorded_on"], texts["recorded_gpus"])
         return jobs.JobShape(template, numbers["communication_milli"], numbers["message_bytes"], *recorded)

@@ -61,6 +61,8 @@ const HAPPENED = {
   Reject: "was rejected",
   Evict: "was evicted",
   Expire: "lost its reservation",
+  Notice: "got notice of eviction",
+  NoticeWithdrawn: "keeps running",
   Conflict: "has a device conflict",
   Released: "was ungated",
   RolledBack: "was rolled back",

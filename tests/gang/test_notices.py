@@ -1,0 +1,162 @@
+"""Notice before a planned eviction, in the decision machine."""
+
+import math
+import random
+
+import pytest
+
+from scheduler.gang import effects, events
+from scheduler.gang.queue_config import Quota
+from scheduler.model.advance_reservations import AdvanceReservation
+from scheduler.model.time_limits import TimeLimits
+from tests.gang.time_model import Days, Eviction
+from tests.support.small_core import core, gang, gpus
+
+MODES = ["fifo", "skip", "easy", "quick"]
+
+
+class Noted(Days):
+    """Also keeps, from the effects alone, who has had notice since when."""
+
+    def __init__(self, **config):
+        super().__init__(self)
+        self.core, self.since, self.given, self.warned_s = core(**{"preempt": True} | config), {}, [], {}
+
+    def __getattr__(self, name):
+        return getattr(self.core, name)
+
+    def handle(self, event, now):
+        follows = self.core.handle(event, now)
+        for effect in follows:
+            name = effect.gang.name
+            if isinstance(effect, effects.Notice):
+                self.since.setdefault(name, now)
+                self.given.append((name, now, now + effect.left_s))
+            elif isinstance(effect, effects.NoticeWithdrawn):
+                del self.since[name]
+            elif isinstance(effect, effects.Evict):
+                self.warned_s[name] = now - self.since.pop(name, now)
+        return follows
+
+
+def busy(*running, **config):
+    days = Noted(**config)
+    for each in running:
+        days.submit(each)
+    days.until(100)
+    return days
+
+
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize(("asked_s", "most_s", "gets_s"), [(0, 300, 0), (60, 300, 60), (9000, 300, 300), (60, 0, 0)])
+def test_a_preemption_waits_for_the_period_that_the_administrator_allows(mode, asked_s, most_s, gets_s):
+    days = busy(gang("low", 6, notice_s=asked_s), mode=mode, max_notice_s=most_s)
+    days.submit(gang("high", 6, priority=1))
+    days.until(math.inf)
+    assert days.history() == [("low", 0, 100 + gets_s, Eviction.PREEMPTED), ("high", 100 + gets_s, math.inf, None)]
+    assert days.given == [("low", 100, 100 + gets_s)] * bool(gets_s)
+
+
+def test_all_victims_go_together_after_their_next_checkpoints():
+    days = busy(gang("a", 2, notice_s=200), gang("b", 2, notice_s=200), gang("plain", 2))
+    days.submit(gang("high", 6, priority=1))
+    for now, name, ago_s in [(110, "a", 0), (120, "b", 50), (130, "b", 0)]:
+        days.until(now)
+        assert not days.warned_s
+        days.send(events.CheckpointWritten(name, ago_s))
+    assert days.warned_s == {"a": 30, "b": 30, "plain": 0}
+
+
+@pytest.mark.parametrize("event", [events.GangCancelled("high"), events.GangFinished("other")])
+def test_a_notice_is_withdrawn_when_nobody_needs_the_gpus(event):
+    days = busy(gang("low", 3, notice_s=200), gang("other", 3, priority=5))
+    days.submit(gang("high", 3, priority=1))
+    assert days.since == {"low": 100}
+    days.send(event)
+    assert not days.since
+    days.until(math.inf)
+    assert not days.warned_s
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_the_idle_gpus_that_a_preemptor_needs_are_reserved_until_it_is_cancelled(mode):
+    days = busy(gang("low", 3, notice_s=200), mode=mode)
+    days.submit(gang("high", 6, priority=1))
+    days.submit(gang("late", 1, preemptible=False))
+    assert days.waiting == {"high", "late"}
+    days.send(events.GangCancelled("high"))
+    assert set(days.running) == {"low", "late"}
+
+
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize(("size", "victims"), [(1, 4), (4, 1)])
+def test_several_owners_wait_side_by_side_and_share_a_large_victim(mode, size, victims):
+    borrowers = [gang(f"b{n}", 1, size, tenant="b", notice_s=9000) for n in range(24 // size)]
+    days = busy(*borrowers, mode=mode, quotas=(Quota("a", 24), Quota("b", 0, 24)))
+    for n in range(4):
+        days.submit(gang(f"a{n}", 1, 1, tenant="a"))
+    days.until(math.inf)
+    assert [days.running[f"a{n}"].start for n in range(4)] == [400] * 4
+    assert list(days.warned_s.values()) == [300] * victims and len(days.given) == victims
+
+
+def test_a_change_of_victims_does_not_prolong_the_wait():
+    days = busy(gang("a", 3, notice_s=300), gang("b", 3, notice_s=300))
+    days.submit(gang("high", 3, priority=1))
+    [first] = days.since
+    days.until(350)
+    days.send(events.BudgetsChanged(first, 1))
+    days.send(events.QueueAged())
+    days.until(math.inf)
+    assert days.running["high"].start == 400 and first in days.running and not days.since
+
+
+def test_reporting_checkpoints_does_not_make_a_gang_the_victim():
+    days = busy(gang("old", 3, notice_s=60))
+    days.submit(gang("young", 3))
+    days.until(200)
+    days.send(events.CheckpointWritten("old", 5))
+    days.submit(gang("high", 3, priority=1))
+    assert set(days.running) == {"old", "high"}
+
+
+@pytest.mark.parametrize("reason", [Eviction.TIME_LIMIT, Eviction.RESERVED])
+def test_a_known_eviction_is_on_time_with_or_without_a_checkpoint(reason):
+    days = busy(gang("job", 6, notice_s=200), limits=TimeLimits(limit_s=1000 * (reason is Eviction.TIME_LIMIT)))
+    if reason is Eviction.RESERVED:
+        days.book(AdvanceReservation("repair", 1000, 2000))
+    days.until(900)
+    days.send(events.CheckpointWritten("job"))
+    days.until(1500)
+    assert days.given == [("job", 800, 1000)] and days.history() == [("job", 0, 1000, reason)]
+
+
+def test_a_reservation_at_short_notice_gives_what_is_left_and_its_deletion_withdraws_that():
+    days = busy(gang("job", 6, notice_s=200))
+    days.book(AdvanceReservation("repair", 130, 2000))
+    days.book()
+    assert days.given == [("job", 100, 130)] and not days.since
+
+
+def test_a_move_has_notice_too():
+    machine = core(defragment=True)
+    for node in range(6):
+        machine.handle(events.Adopted(gang(f"g{node}", 1, 1, cpu=0, notice_s=60), (gpus(1).on(node),)), 0)
+    *_, notice = machine.handle(events.GangSubmitted(gang("whole", 1)), 100)
+    assert (notice.reason, machine.next_deadline()) == (Eviction.MOVED, 160)
+    evicted, *started = machine.handle(events.Tick(), 160)
+    assert evicted.gang == notice.gang and len(started) == 2 and not machine.notices.given
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_under_random_load_everything_ends_and_no_notice_remains(seed):
+    draw, quotas = random.Random(seed), (Quota("a", 12, 12), Quota("b", 12, 12))
+    days = Noted(mode=MODES[seed % 4], quotas=quotas if seed % 3 else (), defragment=seed > 7)
+    for n in range(25):
+        own = {"priority": draw.randrange(3), "tenant": draw.choice("ab"), "notice_s": draw.choice([0, 50, 9000])}
+        days.submit(gang(f"g{n}", draw.randint(1, 4), draw.choice([1, 2, 4]), **own), draw.randrange(100, 1500))
+        days.until(days.now + draw.randrange(1, 150))
+        assert all(days.now - each.since <= 300 for each in days.notices.postponed.values() if each.victims)
+        assert days.since.keys() & days.running.keys() == days.notices.given.keys()
+    days.until(math.inf)
+    assert days.given and not (days.waiting or days.running or days.notices.given or days.reservations)
