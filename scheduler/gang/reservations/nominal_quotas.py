@@ -105,7 +105,7 @@ def _owners(state: state_views.StateView) -> list[tuple[str, queues.Waiting]]:
 
 
 def _can_get_quota(state: state_views.StateView, entry: queues.Waiting) -> bool:
-    """Return whether a gang has quota once others stop borrowing, and does not have to leave it to a starving gang."""
+    """Return whether a gang has quota once others stop borrowing, and it is not reserved for a starving gang."""
     gang, ledger = entry.gang, state.ledger
     able = ledger.allows(gang) or (ledger.reaches(gang) and ledger.scope(gang).node != gang.tenant)
     return able and exclusions.starving_quota_against(state, entry) is None

@@ -9,8 +9,7 @@ from scheduler.gang.reservations import short_gangs
 from scheduler.lifecycle.phases import pending_followers
 from scheduler.model import names
 from scheduler.workloads import well_known
-from scheduler.workloads.operators import jobsets, kubeflow
-from scheduler.workloads.operators import leader_worker_sets as lws
+from scheduler.workloads.operators import jobsets, kubeflow, leader_worker_sets
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
 from tests.support import custom_resources, episodes, invariants, live, mock_clusters, owner_objects, scenarios
 from tests.support.cluster_nodes import ZONE
@@ -30,7 +29,11 @@ async def racks(tmp_path, monkeypatch):
         for number, name in enumerate(nodes(cluster)):
             labels = {names.RACK: f"r{number // 3}", ZONE: "z", "pool": "heads" if number == 5 else "workers"}
             cluster.patch("nodes", name, {"metadata": {"labels": labels}})
-        for kind in ((jobsets.API, "JobSet"), (lws.API, lws.KIND), ("kubeflow.org/v2beta1", "MPIJob")):
+        for kind in (
+            (jobsets.API, "JobSet"),
+            (leader_worker_sets.API, leader_worker_sets.KIND),
+            ("kubeflow.org/v2beta1", "MPIJob"),
+        ):
             await custom_resources.install(cluster.home, *kind)
         await cluster.home.start(**cluster.settings)
         yield cluster
@@ -103,7 +106,15 @@ def leader_ready(cluster, name, annotations, late):
     metadata = {"name": name, "annotations": annotations}
     cluster.create("leaderworkersets.leaderworkerset.x-k8s.io", {"metadata": metadata, "spec": spec})
     leader, *workers = (
-        pod(f"{name}-0-{index}", own, {lws.NAME: name, lws.GROUP_INDEX: "0", lws.WORKER_INDEX: str(index)})
+        pod(
+            f"{name}-0-{index}",
+            own,
+            {
+                leader_worker_sets.NAME: name,
+                leader_worker_sets.GROUP_INDEX: "0",
+                leader_worker_sets.WORKER_INDEX: str(index),
+            },
+        )
         for index, own in enumerate((late, worker, worker))
     )
     return [leader], workers
