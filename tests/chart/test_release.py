@@ -17,6 +17,7 @@ from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.certificates import secrets
 from scheduler.installation import chart_defaults, removal
 from scheduler.kubectl import approvals
+from scheduler.kueue import admission_check, quota_releases
 from scheduler.model import names
 from tests.chart import manifests
 from tests.chart.releases import SPACE, helm
@@ -28,6 +29,7 @@ from tests.testbed import clusters, fixtures
 from tests.testbed.machine import process
 
 NAME = "muster-scheduler"
+KUEUE_KINDS = {"admissionchecks": "AdmissionCheck", "clusterqueues": "ClusterQueue", "workloads": "Workload"}
 pytestmark = fixtures.NEWEST_ONLY
 
 
@@ -107,14 +109,43 @@ async def test_a_release_from_its_installation_to_its_end(home: clusters.Cluster
 def kueue(plural: str) -> dict[str, Any]:
     """Return the definition of a kind of Kueue's, without its fields."""
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    version = {"name": "v1beta2", "served": True, "storage": True, "schema": schema}
-    kinds = {"plural": plural, "kind": {"admissionchecks": "AdmissionCheck", "clusterqueues": "ClusterQueue"}[plural]}
+    version = {"name": "v1beta2", "served": True, "storage": True, "schema": schema, "subresources": {"status": {}}}
+    kinds = {"plural": plural, "kind": KUEUE_KINDS[plural]}
     return {
         "apiVersion": "apiextensions.k8s.io/v1",
         "kind": "CustomResourceDefinition",
         "metadata": {"name": f"{plural}.kueue.x-k8s.io"},
         "spec": {"group": "kueue.x-k8s.io", "scope": "Cluster", "names": kinds, "versions": [version]},
     }
+
+
+async def test_the_account_of_the_hook_may_free_queues_and_requeue_workloads(home: clusters.Cluster) -> None:
+    hooks = helm(home, "template", "muster", str(manifests.CHART), "--show-only=templates/scheduler/leave.yaml")
+    permissions = [item for item in yaml.safe_load_all(hooks) if item and item["kind"] != "Job"]
+    namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": SPACE}}
+    definitions = yaml.safe_dump_all(map(kueue, KUEUE_KINDS))
+    home.kubectl("apply", "-f", "-", stdin=f"{yaml.safe_dump_all([namespace, *permissions])}---\n{definitions}")
+    specs = {
+        "admissionchecks": {"controllerName": admission_check.CONTROLLER},
+        "clusterqueues": {"admissionChecksStrategy": {"admissionChecks": [{"name": removal.CHECK}]}},
+        "workloads": {},
+    }
+    status = paths.of(removal.KUEUE, "workloads", "", removal.CHECK, "status")
+    evicted = {"type": "Evicted", "status": "True", "message": quota_releases.RELEASED}
+    try:
+        home.kubectl("wait", "--for=condition=Established", "-f", "-", stdin=definitions)
+        async with await client.Client.connect(home.kubeconfig) as api:
+            for plural, spec in specs.items():
+                item = {"apiVersion": removal.KUEUE, "kind": KUEUE_KINDS[plural], "metadata": {"name": removal.CHECK}}
+                await api.create(paths.of(removal.KUEUE, plural), item | {"spec": spec})
+            await api.patch(status, {"status": {"conditions": [evicted]}}, client.MERGE)
+        async with await account(home, "muster-leave") as api:
+            await removal.leave(api, NAME, print, removal.Options(SPACE, keep_ownership=True))
+            # After a conflict, the hook reads the same two paths.
+            assert not (await api.get(paths.of(removal.KUEUE, "clusterqueues", "", removal.CHECK)))["spec"]
+            assert (await api.get(status))["status"]["conditions"][-1]["type"] == "Requeued"
+    finally:
+        home.kubectl("delete", "--wait", "-f", "-", stdin=definitions)
 
 
 @pytest.mark.regression
