@@ -156,6 +156,7 @@ class Reporter:
         elif stalled:
             # During a pause, advice would be about the nodes that the autoscaler has rightly removed.
             text = refusal_messages.message(rejection) + ("" if gang.scale_up.held else advice) + stalled
+            text += gang_messages.remedy(rejection, gang)
             self.reports.publish(gang, report_channels.SCALE_UP_STALLED, text + unseen, about)
         else:
             text = scale_up_messages.waiting(gang.scale_up, rejection, autoscaler) + ("" if autoscaler else advice)

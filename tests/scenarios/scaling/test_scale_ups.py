@@ -246,6 +246,15 @@ def test_the_status_warns_at_once_that_cluster_autoscaler_ignores_required_topol
     run(play, node_autoscaler=autoscaler)
 
 
+def test_a_job_that_is_too_large_for_a_fixed_pool_gets_its_remedy_beside_an_autoscaler(run):
+    async def play(cluster):
+        cluster.submit(gang("train", "job", 2))
+        await asyncio.sleep(700)
+        assert state(cluster, "job-train")[1] == "ScaleUpStalled" and names.MIN_MEMBER in message(cluster, "job-train")
+
+    run(play, fleet(1))
+
+
 def test_a_gang_is_rejected_until_an_autoscaler_is_detected(run):
     async def play(cluster):
         cluster.submit(gang("train", "job", 2))
