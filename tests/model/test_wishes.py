@@ -38,6 +38,8 @@ def test_everything_is_read() -> None:
         names.SCORING_POLICY: "fast-links",
         names.TIME_LIMIT: "1h30m",
         names.SOFT_TIME_LIMIT: "45m",
+        names.NOTICE_PERIOD: "5m",
+        names.REPLACE_UNHEALTHY: "true",
     }
     assert set(said) == set(annotations.READ)
     assert annotations.read(said, "pod ml/w") == annotations.GangAnnotations(
@@ -60,6 +62,7 @@ def test_everything_is_read() -> None:
         policy="fast-links",
         time_limit_s=5400,
         soft_limit_s=2700,
+        notice_s=300.0,
     )
 
 
