@@ -18,6 +18,7 @@ from scheduler.messages import (
     retry_advice,
     share_advice,
     silent_nodes,
+    small_domains,
     unavailable_nodes,
     waits,
 )
@@ -30,6 +31,7 @@ REMEDIES: tuple[waits.Finder, ...] = (
     plugin_messages.unserved,
     silent_nodes.without_devices,
     operator_advice.assignment,
+    small_domains.too_small,
 )
 """Finders for constraints that narrow a gang's nodes or enlarge its request, for waiting and rejected gangs."""
 

@@ -54,7 +54,7 @@ async def fifth_machine(team: teams.Team) -> AsyncIterator[None]:
 
 def lacking(message: str) -> str:
     """Return what a gang lacks without the names of closed nodes."""
-    return re.sub(r" \[[^]]*\]$", "", message)
+    return re.sub(r" \[[^]]*\](?=;|$)", "", message)
 
 
 async def writers(team: teams.Team) -> set[str]:

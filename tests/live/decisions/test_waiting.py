@@ -14,6 +14,7 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.messages import small_domains
 from scheduler.model import names
 from tests.live import allocations, sightings, sites, teams, work
 from tests.live.racks import RACK, cordon, cordoned, fifth_machine, lacking, writers
@@ -33,7 +34,8 @@ STOCK, GANGS = 24, 10
 async def test_gangs_without_capacity_read_why_within_a_second_and_start_when_there_is(team: teams.Team) -> None:
     def why(gang: str) -> str:
         nearest = f"the closest fit is {RACK}, which lacks capacity for 1 pod; unschedulable GPU nodes: 3 (is cordoned)"
-        return f"NoDomainLargeEnough: no rack can hold gang {team.name}/{gang} now; {nearest}"
+        warning = f"every rack has too few usable GPUs for all its pods: {small_domains.REMEDY}"
+        return f"NoDomainLargeEnough: no rack can hold gang {team.name}/{gang} now; {nearest}; {warning}"
 
     took = {}
     async with cordoned(team, "e2e-b00-r00", 1) as [node], cordoned(team, "e2e-b00-r01", 2):
