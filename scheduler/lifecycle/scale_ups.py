@@ -62,6 +62,11 @@ class ScaleUp:
         """Whether nodes have just joined, and more of the same request may follow."""
         return self._settled_at < math.inf
 
+    @property
+    def has_grown(self) -> bool:
+        """Whether a node that suits the gang has joined during the request."""
+        return self._grew_at > -math.inf
+
     def advance(self, supply: Supply, pods: int, autoscaled: bool, timeout_s: float, now: float) -> float:
         """Take note of the nodes for a gang's `pods` pending pods, and return when to do so again."""
         usable = min(supply.usable, 2 * pods)  # so that nodes in the wrong domains can't count as progress forever
@@ -77,7 +82,7 @@ class ScaleUp:
         resumes = self.held and (now >= self.due_at or 0 < pods - self.held.free <= self.held.busy - supply.busy)
         if progress or resumes:
             self.stalled, self.held, self._most_usable, self.due_at = False, None, usable, now + timeout_s
-        if not autoscaled and self._grew_at == -math.inf:
+        if not autoscaled and not self.has_grown:
             return math.inf
         if now >= self.due_at:
             self.stalled, self.due_at = True, now + timeout_s

@@ -177,6 +177,8 @@ class TrackedGang:
         Since when the gang has waited for capacity that more nodes would provide.
     scale_up : ScaleUp
         The progress of its request for those nodes.
+    starts_early : bool
+        Whether its request leaves out its followers, so that they are created and request nodes themselves.
     unwritten : bool
         Whether the devices chosen for new pods could not be written, and must be requested again.
     task : Task or None
@@ -224,6 +226,7 @@ class TrackedGang:
     complete_at: float | None = None
     lacks_nodes_since: float | None = None
     scale_up: scale_ups.ScaleUp = field(default_factory=scale_ups.ScaleUp, init=False)
+    starts_early: bool = field(default=False, init=False)
     task: WriteTask | None = None
     unwritten: bool = False
     given_up: frozenset[str] = frozenset()

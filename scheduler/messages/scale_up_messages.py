@@ -5,7 +5,7 @@ from dataclasses import replace
 from scheduler.common.apiserver import timestamps
 from scheduler.lifecycle.scale_ups import ScaleUp
 from scheduler.messages import refusal_messages
-from scheduler.model import gangs, names, reasons
+from scheduler.model import gangs, reasons
 from scheduler.workloads import well_known
 
 REMEDY = "check the limits of the node pool, the cloud's quota and the autoscaler's Events"
@@ -24,19 +24,6 @@ def waiting(scale_up: ScaleUp, rejection: reasons.Rejection, autoscaler: str) ->
     if rejection.reason is reasons.Reason.NO_SUCH_LEVEL:
         return f"waiting for {awaited}: no node has the label of the level {rejection.level} yet"
     return f"waiting for {awaited}: {refusal_messages.message(replace(rejection, permanent=False))}"
-
-
-def unseen_pods(gang: gangs.Gang | None) -> str:
-    """Return a message suffix if the gang can't start without nodes for pods that do not exist yet, else ""."""
-    if gang is None or not any(
-        role.followers and not role.followers.asks and (role.followers.level or gang.constraint.required)
-        for role in gang.roles
-    ):
-        return ""
-    return (
-        "; autoscalers add no nodes for the pods that its owner creates later: keep enough nodes in one domain, or "
-        f"use {names.PREFERRED_LEVEL} instead of a required level"
-    )
 
 
 def requires_topology(gang: gangs.Gang | None) -> bool:
@@ -58,7 +45,7 @@ def stalled(scale_up: ScaleUp, rejection: reasons.Rejection, epoch_s: float) -> 
     """Return a message suffix on a request that makes no progress, else "". `epoch_s` is the zero of the loop's clock."""
     if scale_up.held is None:
         return f"; the scale-up has stalled, and the pods still request nodes: {REMEDY}" * (
-            scale_up.stalled and scale_up.expected and rejection.permanent
+            scale_up.stalled and scale_up.expected and (rejection.permanent or rejection.confined)
         )
     layout = ", and select a node pool whose nodes meet the gang's topology" * (rejection.reason in OF_TOPOLOGY)
     return (

@@ -10,6 +10,7 @@ from scheduler.cluster import foreign_devices
 from scheduler.lifecycle.actions import Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import (
+    early_leaders,
     group_minimum,
     self_affinity,
     stale_gangs,
@@ -60,6 +61,7 @@ HOLDS: tuple[Hold, ...] = (
     group_minimum.hold_until_group_minimum,
     stale_gangs.hold_in_place_for_grace_period,
     stale_gangs.hold_in_place_if_restart_is_futile,
+    early_leaders.start_without_followers,
 )
 
 

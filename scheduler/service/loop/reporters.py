@@ -150,7 +150,7 @@ class Reporter:
     def _publish_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, advice: str) -> None:
         stalled = scale_up_messages.stalled(gang.scale_up, rejection, self.epoch_s)
         autoscaler, about = self.ctx.cache.admission.autoscaler, tracked_gangs.MessageFacts(rejection)
-        unseen = scale_up_messages.unseen_pods(gang.workload.gang) + self._unseen_topology(gang)
+        unseen = self._unseen_topology(gang)
         if not gang.scale_up.expected:
             self.reports.report_rejected(gang, rejection, advice + stalled)
         elif stalled:

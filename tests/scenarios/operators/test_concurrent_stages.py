@@ -6,8 +6,10 @@ import copy
 import pytest
 
 from scheduler.gang.reservations import short_gangs
+from scheduler.lifecycle import patience
 from scheduler.lifecycle.phases import pending_followers
 from scheduler.model import names
+from scheduler.objects.pods import read as read_pod
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import jobsets, kubeflow, leader_worker_sets
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
@@ -177,10 +179,7 @@ async def test_a_job_that_no_domain_could_hold_is_rejected_before_it_takes_devic
     await create(racks, deepspeed(racks, "a", IN_A_RACK, 3)[0])
     assert invariants.records(racks)["jobset-a"][0] == "Rejected" and not count_running(racks, "a")
     assert "later stages" in scenarios.message(racks, "jobset-a")
-    racks.settings["node_autoscaler"] = "karpenter"
-    await racks.restart()
-    await asyncio.sleep(40)
-    assert "autoscalers add no nodes for the pods that its owner creates later" in scenarios.message(racks, "jobset-a")
+    assert "; every rack has too few usable GPUs for all its pods: restore" in scenarios.message(racks, "jobset-a")
 
 
 async def test_a_replaced_launcher_stays_in_the_required_domain(racks):
@@ -190,6 +189,8 @@ async def test_a_replaced_launcher_stays_in_the_required_domain(racks):
     await delete(racks, launcher)
     await create(racks, launcher)
     assert count_running(racks, "a") == 2
+    assert len(racks.pods("a")) == 3, "a waiting replacement is no failed start"
+    assert "its rack has too few usable GPUs" in scenarios.message(racks, "jobset-a.launcher")
 
 
 async def test_a_restarted_job_moves_to_a_domain_that_holds_all_stages(racks):
@@ -215,3 +216,58 @@ async def test_the_reservation_lasts_while_the_workers_are_not_ready_but_not_for
     assert not count_running(racks, "other")
     await asyncio.sleep(60)
     assert count_running(racks, "other") == 4
+
+
+async def autoscale(cluster):
+    cluster.settings["node_autoscaler"] = "karpenter"
+    await cluster.restart()
+
+
+def like_workers(cluster, name, annotations, late):
+    """Return the pods of a LeaderWorkerSet whose leader has the template of its workers."""
+    pods = leader_ready(cluster, name, annotations, template(nodeSelector={"pool": "workers"}))
+    change = {"spec": {"leaderWorkerTemplate": {"leaderTemplate": None}}}
+    cluster.patch("leaderworkersets.leaderworkerset.x-k8s.io", name, change)
+    return pods
+
+
+@pytest.mark.parametrize("workload", [deepspeed, mpi_job, like_workers])
+async def test_in_too_small_a_pool_one_job_at_a_time_starts_early_and_its_later_pods_request_nodes(racks, workload):
+    spare, *others = nodes(racks)[2:]
+    for node in (spare, *others):
+        racks.remove(node)
+    await autoscale(racks)
+    (first, later), (rival, _) = (workload(racks, name, IN_A_RACK, late=template()) for name in "ab")
+    await create(racks, first)
+    await asyncio.sleep(70)
+    assert count_running(racks, "a") == len(first)
+    for node in others[:2]:
+        racks.bring_back(node)
+    await create(racks, later + rival)
+    await asyncio.sleep(patience.BIND_S)
+    await racks.restart()
+    await asyncio.sleep(100)
+    assert (count_running(racks, "a"), count_running(racks, "b")) == (len(first), 0)
+    pending = [each for each in map(read_pod, racks.pods("a")) if each.unbound]
+    assert len(pending) == len(later) and all(f"{names.RACK}=r0" in map(str, each.hints[0]) for each in pending)
+    racks.bring_back(spare)
+    await asyncio.sleep(100)
+    assert (count_running(racks, "a"), count_running(racks, "b")) == (3, len(rival))
+
+
+async def test_in_a_busy_pool_a_job_starts_early_only_in_a_domain_that_could_hold_it(racks):
+    busy, *large, small, _, _ = nodes(racks)
+    racks.remove(small)
+    racks.bind_foreign("holder", busy, 8)
+    await autoscale(racks)
+    workers, launcher = deepspeed(racks, "a", IN_A_RACK)
+    await create(racks, workers)
+    await asyncio.sleep(200)
+    assert not count_running(racks, "a")
+    await asyncio.sleep(150)
+    assert sorted(nodes_of(racks, "a")) == large
+    await create(racks, launcher)
+    await asyncio.sleep(700)
+    assert any(
+        "the scale-up has stalled" in each["status"].get("message", "") for each in racks.of(mock_clusters.RECORDS)
+    )
