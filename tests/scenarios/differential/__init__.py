@@ -1,0 +1,1 @@
+"""The same random workloads and faults in a managed and in an unmanaged namespace."""

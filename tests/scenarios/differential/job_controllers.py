@@ -1,0 +1,176 @@
+"""Models of the Job and JobSet controllers, and of the programs in their pods."""
+
+import copy
+from collections import Counter
+
+from scheduler.model import names
+from scheduler.workloads.operators import jobsets
+from tests.scenarios.differential.cases import Workload
+from tests.scenarios.differential.node_pools import name_of
+from tests.support import operator_manifests, owner_objects
+from tests.support.mock_clusters import DONE, Item, MockCluster
+
+INDEX = "batch.kubernetes.io/job-completion-index"
+TRACKING = "batch.kubernetes.io/job-tracking"
+DISRUPTED = {"type": "DisruptionTarget", "status": "True"}
+
+
+def _owned_by(owner: Item) -> Item:
+    reference = {key: owner[key] for key in ("apiVersion", "kind")} | {"name": name_of(owner)}
+    return {"ownerReferences": [reference | {"uid": owner["metadata"]["uid"], "controller": True}]}
+
+
+def _index(pod: Item) -> int:
+    return int(pod["metadata"]["labels"][INDEX])
+
+
+class Job:
+    """An Indexed Job. A pod that fails or is deleted uses a retry, also if it never ran, unless the policy ignores it."""
+
+    def __init__(self, cluster: MockCluster, metadata: Item, spec: Item, gated: bool) -> None:
+        self._cluster, self._spec, self._gated = cluster, spec, gated
+        self._item = cluster.create("jobs.batch", {"metadata": metadata, "spec": spec})
+        self._tracked: list[str] = []
+        self._succeeded: set[int] = set()
+        self._made, self._in_a_row, self._create_at = 0, 0, 0.0
+        self.failures: list[str] = []
+        self.end = ""
+
+    def pods(self) -> list[Item]:
+        return [self._cluster.store.get("pods", "default", name) for name in self._tracked]
+
+    def running(self) -> list[Item]:
+        alive = (pod for pod in self.pods() if "deletionTimestamp" not in pod["metadata"])
+        return [pod for pod in alive if pod["status"]["phase"] == "Running"]
+
+    def step(self, now: float) -> None:
+        if ended := list(filter(self._has_ended, self.pods())):
+            self._count(ended, now)
+        if not self.end and now >= self._create_at:
+            left = set(range(self._spec["completions"])) - self._succeeded - set(map(_index, self.pods()))
+            for index in sorted(left)[: self._spec["parallelism"] - len(self._tracked)]:
+                self._create(index)
+
+    def stop(self) -> None:
+        for name in self._tracked:
+            self._cluster.delete("pods", name)
+            self._cluster.patch("pods", name, {"metadata": {"finalizers": None}})
+        self._tracked = []
+
+    def _has_ended(self, pod: Item) -> bool:
+        grace_s = pod["metadata"].get("deletionGracePeriodSeconds")
+        deleted = grace_s == 0 if "podFailurePolicy" in self._spec else grace_s is not None
+        return deleted or pod["status"]["phase"] in DONE
+
+    def _count(self, ended: list[Item], now: float) -> None:
+        for pod in ended:
+            if pod["status"]["phase"] == "Succeeded":
+                self._succeeded.add(_index(pod))
+                self._in_a_row = 0
+                continue
+            self._create_at, self._in_a_row = now + min(600, 10 * 2**self._in_a_row), self._in_a_row + 1
+            disrupted = any(DISRUPTED.items() <= each.items() for each in pod["status"].get("conditions", ()))
+            if not (disrupted and "podFailurePolicy" in self._spec):
+                self.failures.append(name_of(pod))
+        if len(self.failures) > self._spec["backoffLimit"]:
+            self.end = "Failed"
+        elif len(self._succeeded) == self._spec["completions"]:
+            self.end = "Complete"
+        status = {
+            "failed": len(self.failures),
+            "succeeded": len(self._succeeded),
+            "completedIndexes": ",".join(map(str, sorted(self._succeeded))),
+            "conditions": [{"type": self.end, "status": "True"}] if self.end else [],
+        }
+        self._cluster.patch("jobs.batch", name_of(self._item), {"status": status}, "status")
+        for name in map(name_of, ended):
+            self._tracked.remove(name)
+            self._cluster.patch("pods", name, {"metadata": {"finalizers": None}})
+
+    def _create(self, index: int) -> None:
+        job, indexed = name_of(self._item), {INDEX: str(index)}
+        labels = self._item["metadata"]["labels"] | indexed | {"batch.kubernetes.io/job-name": job}
+        metadata = {"name": f"{job}-{index}-{self._made}", "labels": labels, "annotations": indexed}
+        spec = self._spec["template"]["spec"] | ({"schedulingGates": [{"name": names.GATE}]} if self._gated else {})
+        self._cluster.create(
+            "pods", {"metadata": metadata | _owned_by(self._item) | {"finalizers": [TRACKING]}, "spec": spec}
+        )
+        self._tracked.append(metadata["name"])
+        self._made += 1
+
+
+class Submission:
+    """One workload on a cluster. Pods that work together lose no progress when one of them is replaced."""
+
+    def __init__(self, cluster: MockCluster, workload: Workload, gated: bool) -> None:
+        self._cluster, self.workload, self._gated = cluster, workload, gated
+        self._jobset: Item | None = None
+        self._pod_s: Counter[str] = Counter()
+        self.jobs: list[Job] = []
+        self.worked_s = 0
+        self.end = ""
+
+    def running(self) -> list[Item]:
+        return [pod for job in self.jobs for pod in job.running()]
+
+    def step(self, now: int, passed_s: int) -> None:
+        if self.end or now < self.workload.submit_s:
+            return
+        stages = self.workload.stages
+        if len(self.jobs) < len(stages) and len(self.running()) == sum(stages[: len(self.jobs)]):
+            self.jobs.append(Job(self._cluster, self._next_metadata(), self._spec(len(self.jobs)), self._gated))
+        self._work(passed_s)
+        for job in self.jobs:
+            job.step(now)
+        ends = [job.end for job in self.jobs]
+        if "Failed" in ends or all(ends):
+            self.end = "Failed" if "Failed" in ends else "Completed"
+            if self._jobset:
+                ended = {"status": {"terminalState": self.end}}
+                self._cluster.store.put(owner_objects.JOBSETS, copy.deepcopy(self._jobset) | ended)
+            for job in self.jobs:
+                job.stop()
+
+    def delete(self) -> None:
+        self.end = "Deleted"
+        self._cluster.delete(owner_objects.JOBSETS if self._jobset else "jobs.batch", self.workload.name)
+        for job in self.jobs:
+            job.stop()
+
+    def _work(self, passed_s: int) -> None:
+        workload, running = self.workload, self.running()
+        if len(running) < (1 if workload.completions else sum(workload.stages)):
+            return
+        self.worked_s += passed_s
+        for name in map(name_of, running):
+            self._pod_s[name] += passed_s
+            if (self._pod_s[name] if workload.completions else self.worked_s) >= workload.run_s:
+                self._cluster.patch("pods", name, {"status": {"phase": "Succeeded"}}, "status")
+
+    def _spec(self, stage: int) -> Item:
+        workload = self.workload
+        policy = {"podFailurePolicy": {"rules": [{"action": "Ignore", "onPodConditions": [DISRUPTED]}]}}
+        return (policy if workload.ignores_disruptions else {}) | {
+            "completionMode": "Indexed",
+            "parallelism": workload.stages[stage],
+            "completions": workload.completions or workload.stages[stage],
+            "backoffLimit": workload.retries,
+            "template": operator_manifests.template(
+                workload.gpus, restartPolicy="Never", terminationGracePeriodSeconds=30
+            ),
+        }
+
+    def _next_metadata(self) -> Item:
+        """Return the metadata of the next Job, and create its JobSet if it needs one."""
+        name, topology = self.workload.name, self.workload.topology
+        annotations = {names.PREFIX + topology[0]: topology[1]} if topology else {}
+        metadata = {"name": name, "labels": {"gang": name}, "annotations": annotations}
+        if len(self.workload.stages) == 1:
+            return metadata
+        if self._jobset is None:
+            first, second = ({"name": f"s{n}", "replicas": 1, "template": {"spec": self._spec(n)}} for n in (0, 1))
+            spec = {"replicatedJobs": [first, second | {"dependsOn": [{"name": "s0", "status": "Ready"}]}]}
+            self._jobset = self._cluster.create(owner_objects.JOBSETS, {"metadata": metadata, "spec": spec})
+        role = f"s{len(self.jobs)}"
+        labels = {jobsets.NAME: name, jobsets.REPLICATED_JOB: role, jobsets.JOB_INDEX: "0", jobsets.ATTEMPT: "0"}
+        return {"name": f"{name}-{role}-0", "labels": labels | {"gang": name}} | _owned_by(self._jobset)

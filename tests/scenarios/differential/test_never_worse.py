@@ -1,0 +1,49 @@
+"""Every job that finishes without Muster finishes with it, or its status has a true warning with a remedy."""
+
+import os
+
+import pytest
+
+from scheduler.lifecycle.holds import early_leaders
+from scheduler.workloads import independent_pods, replacements
+from tests.scenarios.differential import cases, runs
+from tests.scenarios.differential.cases import IN_A_ZONE, Case, Fault, Workload
+
+IN_CI = (3, 9, 17, 29, 36)
+SEEDS = [int(seed) for seed in os.environ.get("MUSTER_SEEDS", "").split()] or range(40)
+
+pytestmark = pytest.mark.slow
+
+CURES = {
+    "moves respect retries": (
+        Case("aabb", (Workload("w0", (2,), retries=1, topology=IN_A_ZONE),), (Fault("drain", "w0"),)),
+        (replacements, "retry_limit"),
+    ),
+    "a sweep is no gang": (Case("a", (Workload("w0", (2,), completions=3),)), (independent_pods, "runs_in_waves")),
+    "later stages request nodes": (
+        Case("", (Workload("w0", (2, 1), topology=IN_A_ZONE),), limit=6),
+        (early_leaders, "_early_request"),
+    ),
+}
+"""A case for each of some cures, and the function without which Muster lacks that cure."""
+
+
+def worse(case: Case) -> dict[str, runs.Outcome]:
+    """Return the workloads that finish only in the unmanaged namespace, for no reason that their users can accept."""
+    without, managed = runs.outcomes(case, managed=False), runs.outcomes(case, managed=True)
+    finished = (name for name in without if without[name].end is runs.End.COMPLETED)
+    return {name: managed[name] for name in finished if managed[name].end in (runs.End.FAILED, runs.End.HANGS)}
+
+
+@pytest.mark.parametrize("seed", [pytest.param(seed, marks=[pytest.mark.proof] * (seed in IN_CI)) for seed in SEEDS])
+def test_no_job_of_a_random_case_fares_worse(seed):
+    case = cases.of(seed)
+    assert not worse(case), str(case)
+
+
+@pytest.mark.parametrize("cure", CURES)
+def test_the_comparison_notices_a_missing_cure(cure, monkeypatch):
+    case, function = CURES[cure]
+    assert not worse(case)
+    monkeypatch.setattr(*function, lambda *_, **__: None)
+    assert worse(case)
