@@ -27,6 +27,7 @@ from scheduler.lifecycle.phases import (
     running_gangs,
 )
 from scheduler.lifecycle.views import gang_views
+from scheduler.lifecycle.views.capacity import wanted_capacity
 from scheduler.lifecycle.views.eviction import last_checkpoints
 from scheduler.lifecycle.views.planning import occupied_devices, plan_members
 from scheduler.messages import gang_messages, missing_pod_messages, step_messages
@@ -350,3 +351,7 @@ def due_s(known: Any, new: Any) -> float:
 
 def annotations_of(known: Any, workload: Any) -> Any:
     return last_checkpoints.annotations_of(gang_views.GangView(known), workload)
+
+
+def is_needed(machine: Any, holder: Any, own: Any, idle: Any) -> bool:
+    return bool(wanted_capacity.needed_nodes(machine, holder, own, idle))

@@ -27,20 +27,6 @@ def is_any_selected(machine: decision_machine.MachineView, holder: str, nodes: f
     return any(preemptible_gangs.selects_any(machine, gang, nodes) for gang in rivals)
 
 
-def is_needed(
-    machine: decision_machine.MachineView,
-    holder: gangs.Gang,
-    own: Sequence[snapshots.Grant],
-    idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
-) -> bool:
-    """Return whether a waiting gang needs the unused allocations `own` of the gang `holder`.
-
-    That gang must be allowed to evict `holder`, fit only once the `idle` grants are freed, and then use a node of
-    `own`.
-    """
-    return bool(needed_nodes(machine, holder, own, idle))
-
-
 def needed_nodes(
     machine: decision_machine.MachineView,
     holder: gangs.Gang,
@@ -57,7 +43,10 @@ def needed_by(
     own: Sequence[snapshots.Grant],
     idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
 ) -> tuple[gangs.Gang | None, set[int]]:
-    """Return the smallest waiting gang that needs the unused allocations `own`, if any, and which of their nodes."""
+    """Return the smallest waiting gang that needs the unused allocations `own`, if any, and which of their nodes.
+
+    That gang must be allowed to evict `holder`, and fit only once the `idle` grants are freed.
+    """
 
     def nodes(gang: gangs.Gang, kept: replacements.Kept, freed: Sequence[snapshots.Grant]) -> set[int]:
         entry = machine.queue.waiting.get(gang.name)
