@@ -69,6 +69,8 @@ def _take_over(
     lasts_s = transitions.expected_s(ctx, running, now)
     place = ctx.places.take(workload, now), lasts_s
     times = _ran_s(ctx, running), ctx.places.waited_s(gang.key)
+    if gang.key not in ctx.machine.held:  # The log then has the indices that the machine gives a device plugin's GPUs.
+        grants = ctx.machine.capacity.on_free_gpus(grants)
     yield Decide(events.Adopted(running.gang, grants, True, holders, crippled, *times, *place, crowded))
     if (holding := ctx.holding(gang)) is not None:
         gang.placement = holding.placement

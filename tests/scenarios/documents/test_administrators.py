@@ -98,6 +98,23 @@ def test_the_next_leader_fails_a_job_that_was_only_evicted(tmp_path, monkeypatch
     scenarios.run(tmp_path, monkeypatch, play, time_limit="1m")
 
 
+def test_without_quotas_a_preempted_pod_gets_its_whole_grace_period(tmp_path, monkeypatch):
+    def slow(*args, make=live.pod, **fields):
+        pod = make(*args, **fields)
+        pod["spec"]["terminationGracePeriodSeconds"] = 3600
+        return pod
+
+    async def play(cluster):
+        cluster.submit(Gang("low", "job", 2, 8, tenant="guest"))
+        await asyncio.sleep(20)
+        cluster.submit(Gang("train", "job", 1, 8, tenant="owner", priority=1000))
+        await asyncio.sleep(1.5)
+        assert [pod["metadata"].get("deletionGracePeriodSeconds") for pod in cluster.pods("low")] == [3600, 3600]
+
+    monkeypatch.setattr(live, "pod", slow)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
 def test_the_log_of_a_leader_that_adopts_pods_on_one_plugin_node_passes_the_audit(tmp_path, monkeypatch):
     async def play(cluster):
         cluster.submit(Gang("pair", "job", 2, 2, resource=GPU))
@@ -112,6 +129,9 @@ def test_the_log_of_a_leader_that_adopts_pods_on_one_plugin_node_passes_the_audi
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1@device-plugin", audit_folder=str(folder))
     opened = [logs.open_log(folder, term) for term in journals.terms(folder)]
     assert not [each for log in opened for each in ledger.check(log)]
+    entries = list(opened[-1].entries())
+    given = (each for entry in entries for each in (entry.event, *entry.decisions))
+    assert sorted(gpu for each in given for grant in getattr(each, "grants", ()) for gpu in grant.gpus) == [*range(8)]
     monkeypatch.setattr(ledger, "_uses", lambda *given, uses=ledger._uses: 2 * uses(*given))
     assert "more than the 8 GPUs" in next(ledger.check(opened[-1])).detail
 
