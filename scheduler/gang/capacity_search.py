@@ -90,12 +90,14 @@ class Holders:
         The time up to which lost work is counted.
     held_back : Gang or None
         The preemptor, if it is blocked by quota. The victims must then free quota as well as capacity.
+    beyond_nominal : Excess
+        See `Ledger.beyond_nominal`. Only set for a waiting preemptor.
     scope : Excess
-        See `Ledger.scope`.
+        Where victims free quota: `Ledger.scope` for a preemptor that is blocked by quota, else `beyond_nominal`.
     overran, paused : collection of str
         See `DisruptionLimits`.
     claimed_share : collection of str
-        The gangs that have preempted for fair sharing, and may not do so again.
+        The gangs that have preempted borrowers from beyond their own nominal quota, and may not do so again.
     out_of_reach : callable
         Returns the running gangs that a gang may not preempt, because it could not use their booked nodes.
     """
@@ -108,6 +110,7 @@ class Holders:
     now: float = 0.0
     shared: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
     held_back: gangs.Gang | None = None
+    beyond_nominal: accounts.Excess = accounts.NONE
     overran: Collection[str] = ()
     paused: Collection[str] = ()
     claimed_share: Collection[str] = ()
@@ -116,8 +119,8 @@ class Holders:
     scope: accounts.Excess = field(init=False, default=accounts.NONE)
 
     def __post_init__(self) -> None:
-        if self.held_back is not None:
-            object.__setattr__(self, "scope", self.ledger.scope(self.held_back))
+        scope = self.beyond_nominal if self.held_back is None else self.ledger.scope(self.held_back)
+        object.__setattr__(self, "scope", scope)
 
     def running(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.Running:
         """Describe a running gang as a preemption candidate, with its grants, eviction cost and the quota that it frees.
@@ -182,11 +185,12 @@ class Holders:
         return ledger.borrowed(planned, by) + without.borrowed(started, by)
 
     def _gives_back(self, gang: gangs.Gang) -> int:
-        """Return how much quota the eviction of `gang` would free for the quota-blocked preemptor."""
-        if self.held_back is None:
+        """Return how much quota the eviction of `gang` would free for the preemptor."""
+        if self.scope is accounts.NONE:
             return 0
         # Among the tenants of a quota file, `scope` confines a borrower to its own gangs. Idle gangs are open to all.
-        node = (self.ledger.excess(self.held_back) if self.held[gang.name].past_idle_limit else self.scope).node
+        waits = self.held_back
+        node = (self.ledger.excess(waits) if waits and self.held[gang.name].past_idle_limit else self.scope).node
         if node and node not in self.ledger.tree[gang.tenant].path:
             return 0
         return self.ledger.on_model(self.held[gang.name].counted(), self.scope.model)
@@ -230,11 +234,14 @@ class Holders:
     def lacking(self, weaker: Sequence[victim_search.Running]) -> int:
         """Return how much quota the victims must free for the preemptor.
 
-        If any candidate belongs to another tenant and is not idle, the preemptor must fit in its own quota.
+        If any candidate belongs to another tenant and is not idle, the preemptor must fit in its own quota. If no
+        limit blocks it, that applies only when it preempts both borrowers and gangs of its own tenant.
         """
         waits = self.held_back
         if waits is None:
-            return 0
+            others = (self.held[each.gang.name] for each in weaker if each.gang.tenant != self.scope.node)
+            both = victim_search.quota(weaker) and not all(each.past_soft_limit for each in others)
+            return self.scope.milli if both else 0
         return self.ledger.lacking(waits, own=any(self.is_others_work(victim, waits) for victim in weaker))
 
     def is_others_work(self, victim: victim_search.Running, gang: gangs.Gang) -> bool:
@@ -285,9 +292,9 @@ def victim_sets(
     Gangs past their soft time limit come first. A gang within a nominal quota then takes from borrowers, and from
     lower-priority gangs only what those cannot give. Any other gang tries lower-priority gangs first. With quotas,
     priority only applies within a tenant, because across tenants it could undo every reclaim. Each reclaim set adds the
-    next higher priority, and protected gangs last. A gang blocked by its tenant's limit can reclaim only if
-    lower-priority gangs of that tenant are evicted too. A gang that must borrow may only preempt tenants above their
-    fair share; see `borrowers`.
+    next higher priority, and protected gangs last. A gang that must borrow may only preempt tenants above their fair
+    share; see `borrowers`. If lower-priority gangs of its tenant hold the nominal quota that it needs, it can reclaim
+    by evicting those too.
 
     Parameters
     ----------
@@ -323,6 +330,11 @@ def victim_sets(
             yield effects.Eviction.FAIR_SHARE, some
     if further and reclaims_first:
         yield effects.Eviction.PREEMPTED, overrun + further
+    # Only once: its own victims may borrow afterwards, so two such gangs could reclaim from each other for ever.
+    if lower and holders.beyond_nominal.milli and not by_own_limit and gang.name not in holders.claimed_share:
+        ledger = holders.ledger_without(lower)
+        for some in candidates.reclaim_sets(ledger, lower, lower, widely=False) if ledger.entitled(gang) else ():
+            yield effects.Eviction.RECLAIMED, some
 
 
 @dataclass(slots=True, eq=False)
@@ -582,7 +594,7 @@ def borrowing(
 
     They were chosen only to free the tenant's own quota, and would restart at once on the same devices.
     """
-    if holders.held_back is None or gang.has_pod_rules or holders.ledger.tree.by_model:
+    if holders.scope is accounts.NONE or gang.has_pod_rules or holders.ledger.tree.by_model:
         return plan
     ledger, victims = holders.ledger_without(plan.victims), list(plan.victims)
     held = {victim.gang.name: holders.held[victim.gang.name] for victim in victims}

@@ -178,6 +178,7 @@ class MachineState:
             now=now,
             shared=shared_budgets.SharedBudgets(self.disruptions.allowed, self.records.covers),
             held_back=held_back,
+            beyond_nominal=accounts.NONE if waits is None else self.ledger.beyond_nominal(waits),
             paused=self.disruptions.paused,
             overran=self.disruptions.overran,
             claimed_share=self.records.claimed_share,

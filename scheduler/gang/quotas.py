@@ -339,6 +339,19 @@ class Ledger:
         found = self.excess(gang)
         return found._replace(node=gang.tenant) if not found.milli or found.node == tenant_trees.FILE else found
 
+    def beyond_nominal(self, gang: gangs.Gang) -> accounts.Excess:
+        """Return what a gang's tenant must free for the gang to fit in its nominal quota; `NONE` if it does, or never can."""
+        if gang.tenant not in self.quotas or self.entitled(gang):
+            return accounts.NONE
+        node, need = self.tree[gang.tenant], self.least(gang)
+        models = node.stated.intersection((ANY, *self.usable(gang))) if self.tree.by_model else (ANY,)
+        found = (
+            accounts.Excess(self.use.of(gang.tenant, model) - spare, gang.tenant, model)
+            for model in models
+            if 0 <= (spare := node.limit(model).nominal - need) < self.use.of(gang.tenant, model)
+        )
+        return min(found, default=accounts.NONE)
+
     def lacking(self, gang: gangs.Gang, own: bool) -> int:
         """Return the milli-GPUs of quota that must be freed before a gang can start.
 

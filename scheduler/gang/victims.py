@@ -257,7 +257,7 @@ class Preemptor:
         left = {each.gang.name: self.holders.pods_left(each) for each in plan.victims}
         rivals = capacity_search.in_the_way(state.snapshot.topology, self.gang, weaker)
         why = {name: capacity_search.spared(name, left, rivals, self.holders) for name in left}
-        if reason is effects.Eviction.FAIR_SHARE:
+        if reason is not effects.Eviction.PREEMPTED and not state.ledger.entitled(self.gang):
             state.records.set_claimed_share(self.gang.name)
         for name, pods in left.items():
             holding = state.held[name]

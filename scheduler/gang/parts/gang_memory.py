@@ -50,7 +50,7 @@ class Record(NamedTuple):
     broken_budgets : int
         The number of disruption budgets that its eviction would violate.
     claimed_share : bool
-        Whether it has preempted for fair sharing. It may do so once, to prevent eviction loops.
+        Whether it has preempted borrowers from beyond its nominal quota. Repeating that could cause eviction loops.
     """
 
     submitted: float | None = None
@@ -191,7 +191,7 @@ class GangMemory:
 
     @property
     def claimed_share(self) -> Collection[str]:
-        """The gangs that have preempted for fair sharing."""
+        """The gangs that have preempted borrowers from beyond their own nominal quota."""
         return self._indexes["claimed_share"]
 
     def set_claimed_share(self, name: str) -> None:

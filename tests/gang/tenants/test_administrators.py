@@ -121,8 +121,6 @@ def test_no_borrower_outlasts_its_soft_limit_while_the_owner_waits(parents, user
 )
 def test_a_wait_names_all_that_blocks_it(users, capped, with_minimum, parent_of_b, maintenance):
     """The waiting gang needs the whole cluster, so every gang that stays is in its way."""
-    if len({owner for owner, _, _ in users}) > 1:
-        capped = capped | {"a"}  # only a gang at its tenant's limit preempts its own tenant and reclaims in one step
 
     def team(name, gpus, parent):
         times = TimeLimits(min_runtime_s=1000 if name in with_minimum else None)

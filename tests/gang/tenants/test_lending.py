@@ -156,6 +156,45 @@ def test_an_owner_loses_only_what_the_borrowers_cannot_give():
     assert set(evicted(teams)) == {guest, own[0]}
 
 
+@pytest.mark.parametrize(
+    ("owner", "top"),
+    [
+        (quota(20), quota(32)),
+        (quota(20, borrow=0), quota(32)),
+        (quota(20), quota(32, borrow=0)),
+        (quota(20, L40S), quota(32, L40S)),
+    ],
+)
+def test_a_gang_preempts_its_own_tenant_and_a_borrower_if_it_needs_both(owner, top):
+    below = tenant("owner", owner, parent="top"), tenant("guest", quota(12, L40S), parent="top")
+    teams = Teams.of(tenant("top", top), *below, nodes=(8, 0), preempt=True)
+    teams.submit("guest", pods=3)
+    both = {teams.submit("guest", pods=2), teams.submit("owner", pods=3)}
+    assert teams.submit("owner", pods=5, priority=1) in teams.holds
+    assert set(evicted(teams)) == both
+
+
+def test_a_gang_that_displaces_its_own_tenant_reclaims_no_more_than_the_nominal_quota():
+    teams = Teams.of(tenant("owner", quota(16)), tenant("guest", weight=100), nodes=(8, 0), preempt=True)
+    teams.submit("guest", 6)
+    teams.submit("owner", 2)
+    assert teams.submit("owner", pods=3, priority=1) in teams.holds
+    assert teams.used("owner") <= 16 and len(teams.evictions) == 3
+
+
+def test_two_gangs_that_displace_their_own_tenants_do_not_take_turns():
+    days = Days(core(tenants=(tenant("a", quota(12)), tenant("b", quota(12))), preempt=True))
+    for team in "ab":
+        days.submit(gang(f"low-{team}", 1, tenant=team, within="r1"))
+        days.send(events.BudgetsChanged(f"low-{team}", 1))
+    for team in "ab":
+        days.submit(gang(team, 3, tenant=team, priority=1, within="r0"))
+    for _ in range(10):
+        days.until(days.now + 100)
+        days.send(events.QueueAged())
+    assert sum(bool(run.eviction) for run in days.runs) <= 2
+
+
 def test_a_plan_makes_no_running_gang_a_borrower():
     teams = Teams.of(tenant("owner", quota(16)), tenant("b", quota(12)), nodes=(4, 0), preempt=True, reservation_s=60)
     for _ in range(2):
