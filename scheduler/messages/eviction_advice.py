@@ -120,6 +120,8 @@ def _overtaken(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if entry is None or config.mode != "quick" or (config.preempt and gang.preempts):
         return
     deadline, lower = entry.first_deadline, (each for each in machine.held if each.gang.priority < gang.priority)
+    if machine.ledger.quotas:  # Borrowers do not overtake a gang that waits within its nominal quota.
+        lower = (each for each in lower if not machine.ledger.lends_to(gang, each.gang))
     if wait.refusal.reason in LACKS_CAPACITY and machine.now < deadline and _on_its_nodes(machine, gang, lower):
         yield Cause.of("Overtaken", wait_s=deadline - machine.records.submitted(gang.name, entry.since))
 

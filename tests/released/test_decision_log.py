@@ -47,6 +47,7 @@ CHANGED = {
     # The optional pod of g50 no longer borrows the node for which g20 waits within its quota.
     "events-fifo5": (51, "Start g50 on n10[2]; Start g20 on n01[0,1,2,3]", 3),
     # g35 is within its quota, so it preempts the borrower g21 instead of shrinking g0 of its own tenant.
+    # Event 44 would differ even without that: optional pods of g4 may not take n11, which is reserved for g7's follower.
     "events-quotas7": (36, "Evict g21 (QuotaReclaimed); Start g35 on n20[4]; Start g34 on n20[5]", 19),
     # g11 is within its quota, so it goes before the borrower g3, which has a higher priority.
     "events-calendar": (40, "Start g11 on n00[2,3] n21[0,1]", 12),

@@ -73,16 +73,18 @@ def test_the_later_of_two_equal_borrowers_preempts_for_its_half(tmp_path, monkey
 
 
 @pytest.mark.regression
-def test_gpus_that_come_back_are_kept_for_their_owner_across_a_restart(tmp_path, monkeypatch):
+@pytest.mark.parametrize("priority", [0, 1000])
+def test_gpus_that_come_back_are_kept_for_their_owner_across_a_restart(tmp_path, monkeypatch, priority):
     async def play(cluster):
         await create(cluster, owner={"quotas": [{"nominal": 16}]}, guest={})
         for name in ("first", "second", "third"):
             cluster.submit(mock_clusters.Gang(name, "job", 1, 8, tenant="guest"))
             await asyncio.sleep(2)
-        cluster.submit(mock_clusters.Gang("train", "job", 2, 8, tenant="owner"))
+        cluster.submit(mock_clusters.Gang("train", "job", 2, 8, tenant="owner", priority=priority))
         await asyncio.sleep(5)
         cluster.end("first")
         await asyncio.sleep(60)
+        assert "may start before it" not in scenarios.message(cluster, "job-train")
         assert "not lent while gang default/job-train waits" in scenarios.message(cluster, "job-third")
         await cluster.restart()
         await asyncio.sleep(60)
