@@ -378,7 +378,10 @@ class _Candidates:
         """
         gang, ordered = self.gang, self._in_reclaim_order()
         others = [other for other in self.holders.borrowed(ledger, ordered, gang) if self._is_eligible(other)]
+        smaller = [] if leaving else self._smaller_than_loan(ledger, ordered, others)
         for rank in sorted(set(map(self._rank, others))):
+            if first := [self._as_candidate(other) for other in smaller if self._rank(other) <= rank]:
+                yield first
             yield leaving + [self._as_candidate(other) for other in others if self._rank(other) <= rank]
         if widely and others:
             whose = gang.tenant, ledger.claims(gang)
@@ -388,6 +391,19 @@ class _Candidates:
             yield from (leaving + some for some in wider)
             if len(lower) > len(leaving):
                 yield from (lower + some for some in (list(map(self._as_candidate, others)), *wider))
+
+    def _smaller_than_loan(
+        self, ledger: quotas.Ledger, ordered: list[gangs.Gang], newest: list[gangs.Gang]
+    ) -> list[gangs.Gang]:
+        """Return other borrowers to try first, if one of `newest` is larger than all that its tenant borrows."""
+        loans = {tenant: ledger.use.borrowed(tenant) for tenant in {each.tenant for each in newest}}
+        held, broken = self.holders.held, self.holders.broken
+        is_cheap = any(held[each.name].gang.minimum < each.size or held[each.name].ending for each in newest)
+        if is_cheap or all(ledger.need(each) <= loans[each.tenant] for each in newest):
+            return []
+        smaller = (each for each in ordered if 0 < ledger.need(each) <= loans.get(each.tenant, 0))
+        unprotected = (each for each in smaller if not (held[each.name].user_protected or broken.get(each.name)))
+        return self.holders.borrowed(ledger, list(filter(self._is_eligible, unprotected)), self.gang)
 
     def fair_share_sets(self, ledger: quotas.Ledger, shrink: bool) -> Iterator[list[victim_search.Running]]:
         """Yield growing sets of gangs whose tenants borrow more than their fair share."""

@@ -52,7 +52,8 @@ CHANGED = {
     # g11 is within its quota, so it goes before the borrower g3, which has a higher priority.
     "events-calendar": (40, "Start g11 on n00[2,3] n21[0,1]", 12),
     # A higher priority no longer protects the borrower g13.
-    "events-tenants": (39, "Evict g13 (QuotaReclaimed); Start g38 on n10[0,1,2,3]; Start g37 on n11[0,1] n11[2,3]", 17),
+    # At event 89, g72 preempts both the borrower g42 and g83 of its own tenant.
+    "events-tenants": (39, "Evict g13 (QuotaReclaimed); Start g38 on n10[0,1,2,3]; Start g37 on n11[0,1] n11[2,3]", 16),
 }
 """The logs that today's rules decide otherwise: the first such event, the end of today's decision, and the number of
 decisions that differ from there on. All of them have quotas.

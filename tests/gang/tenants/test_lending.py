@@ -138,10 +138,10 @@ def test_a_running_gang_does_not_grow_into_what_an_owner_needs(min_member, nomin
     assert teams.used("guest") == used
 
 
-def test_an_owner_takes_from_a_borrower_before_its_own_gang():
+@pytest.mark.parametrize("sizes", [(3, 2), (2, 3)])
+def test_an_owner_takes_from_a_borrower_before_its_own_gang(sizes):
     teams = Teams.of(tenant("owner", quota(20)), tenant("guest", quota(12)), nodes=(8, 0), preempt=True)
-    teams.submit("guest", pods=3, priority=100)
-    extra = teams.submit("guest", pods=2, priority=100)
+    extra = {pods: teams.submit("guest", pods=pods, priority=100) for pods in sizes}[2]
     background = teams.machine.held[teams.submit("owner", pods=3, priority=10)].gang
     teams.submit("owner", pods=2, priority=100)
     assert evicted(teams) == [extra]
