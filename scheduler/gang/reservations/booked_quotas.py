@@ -33,7 +33,8 @@ def problems(state: state_views.StateView, entry: Entry) -> Iterator[Cause]:
     own = [each.booking for each in entries.values() if each.booking and each.booking.tenant == tenant]
     starts = (each.start for each in own if booking.start <= each.start < booking.end)
     together = ([node for each in own if each.start <= time < each.end for node in each.nodes] for time in starts)
-    by_model = _gpus(state, max(together, key=len, default=[]))
+    most: list[str] = max(together, key=len, default=[])
+    by_model = _gpus(state, most)
     booked, usable = by_model.total(), _usable(tree, tenant, by_model)
     if usable < booked:
         yield Cause.of("BookingExceedsQuota", booked=booked, usable=usable)

@@ -137,7 +137,7 @@ class NearestNodes:
         ways = [self.state.scoring.demand(pod) for pod in (role.request, *role.request.alternatives)]
         before, parts = np.zeros(len(self._taken), dtype=np.int64), []
         for stage, snapshot in free.items():
-            pods = np.maximum.reduce([before, *(node_capacity.pods_that_fit(snapshot, way) for way in ways)])
+            pods = np.maximum(before, np.max([node_capacity.pods_that_fit(snapshot, way) for way in ways], axis=0))
             rows = np.flatnonzero(pods > before)
             parts.append((rows, (pods - before)[rows], STAGE_COST[stage] + self._work[stage][rows]))
             before = pods
