@@ -78,16 +78,17 @@ class Machine(machine_state.MachineState):
             current_pass.run()
             self._served_version = self.snapshot.version
             self._search_at = min(self._search_at, current_pass.search_again_at)
+            if notice_periods.may_block_preemptors(self):
+                notice_periods.postpone_next(self, self.copy().skip_notices())
         notice_periods.after_event(self)
         for name in self.outbox.queued:
             self.report_why(name)
         return self.outbox.emitted
 
-    def skip_notices(self) -> None:
-        """Make a copy preempt at once, for questions about what can start rather than when."""
+    def skip_notices(self) -> list[effects.Effect]:
+        """Make a copy preempt at once, for questions about what can start rather than when; return the effects."""
         self.config = replace(self.config, max_notice_s=0.0)
-        if self.notices.postponed:
-            self.handle(events.QueueAged(), self.now)
+        return self.handle(events.QueueAged(), self.now) if self.notices.postponed else []
 
     def next_tick(self) -> float:
         """Return the time of the next timer that needs a `Tick`, such as an expiry or the end of a back-off, or infinity."""

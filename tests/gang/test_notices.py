@@ -7,6 +7,7 @@ import pytest
 
 from scheduler.gang import effects, events
 from scheduler.gang.queue_config import Quota
+from scheduler.model.activities import Activity
 from scheduler.model.advance_reservations import AdvanceReservation
 from scheduler.model.time_limits import TimeLimits
 from tests.gang.time_model import Days, Eviction
@@ -98,6 +99,46 @@ def test_several_owners_wait_side_by_side_and_share_a_large_victim(mode, size, v
     days.until(math.inf)
     assert [days.running[f"a{n}"].start for n in range(4)] == [400] * 4
     assert list(days.warned_s.values()) == [300] * victims and len(days.given) == victims
+
+
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("reclaims", [False, True])
+@pytest.mark.parametrize("saved", "xz")
+def test_periods_do_not_add_up_for_preemptors_that_need_each_other_s_victims(mode, reclaims, saved):
+    quotas = (Quota("a", 24), Quota("b", 0, 24)) * reclaims
+    days = busy(*(gang(name, 2, tenant="b", notice_s=9000) for name in "xyz"), mode=mode, quotas=quotas)
+    for name in ("first", "second"):
+        days.submit(gang(name, 3, tenant="a", priority=int(not reclaims)))
+    days.until(200)
+    days.send(events.CheckpointWritten(saved))
+    days.until(math.inf)
+    assert [days.running[name].start for name in ("first", "second")] == [400, 400]
+    assert sorted(days.given) == [(name, 100, 400) for name in "xyz"]
+
+
+@pytest.mark.parametrize("cancelled", ["first", "second"])
+def test_a_notice_for_the_next_preemptor_is_withdrawn_too(cancelled):
+    days = busy(*(gang(name, 2, notice_s=300) for name in "xyz"))
+    for name in ("first", "second"):
+        days.submit(gang(name, 3, priority=1))
+    assert len(days.since) == 3
+    days.send(events.GangCancelled(cancelled))
+    days.until(math.inf)
+    assert list(days.warned_s.values()) == [300, 300] and not days.since
+
+
+@pytest.mark.parametrize("preempt", [False, True])
+@pytest.mark.parametrize("then", Activity)
+def test_an_idle_gang_gets_notice_and_is_evicted_only_if_it_stays_idle(preempt, then):
+    days = busy(gang("idle", 6, priority=9, notice_s=60), preempt=preempt, limits=TimeLimits(idle_limit_s=100))
+    days.send(events.ActivityChanged("idle", Activity.IDLE))
+    days.submit(gang("train", 6), 500)
+    days.until(230)
+    days.send(events.ActivityChanged("idle", then))
+    assert days.given == [("idle", 200, 260)] and bool(days.since) == (then is Activity.IDLE)
+    days.until(5000)
+    evicted = [("idle", 0, 260, Eviction.IDLE), ("train", 260, 760, None), ("idle", 760, math.inf, None)]
+    assert days.history() == (evicted if then is Activity.IDLE else [("idle", 0, math.inf, None)])
 
 
 def test_a_change_of_victims_does_not_prolong_the_wait():

@@ -124,10 +124,11 @@ def end_back_offs(state: machine_state.MachineState, now: float) -> bool:
 
 
 def set_activity(state: machine_state.MachineState, event: events.ActivityChanged, now: float) -> bool:
-    """Record what a running gang's GPUs do. That frees nothing at once, so no scheduling pass is needed."""
+    """Record what a running gang's GPUs do. Return whether a scheduling pass is needed, to review its notice."""
     if event.name in state.held and (holding := state.held[event.name]).activity is not event.activity:
         holding = replace(holding, activity=event.activity, activity_since=now)
         state.held.retime(run_limits.timed(holding, gang_times.limits(state, holding.gang), now))
+        return holding.past_idle_limit and event.name in state.notices.given
     return False
 
 

@@ -5,7 +5,7 @@ move is postponed instead. Nothing of it is final: each scheduling pass decides 
 """
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -84,6 +84,47 @@ def share_victims(state: machine_state.MachineState, entry: queues.Waiting) -> b
     if isinstance(answer, placements.Placement):
         notices.postponed[entry.gang.name] = Postponed(_waits_since(state, entry.gang), state.now, (), answer.grants)
     return isinstance(answer, placements.Placement)
+
+
+def may_block_preemptors(state: machine_state.MachineState) -> bool:
+    """Return whether a queued gang could need another notice once the postponed preemptions have happened."""
+    notices = state.notices
+    if not notices.postponed:
+        return False
+    further = {each.gang.name for each in state.held if _period_s(state, each)} - notices.victims().keys()
+    waiting = (each for name, each in state.queue.waiting.items() if name not in notices.postponed)
+    distinct = {(id(each.shape), each.gang.priority, each.gang.tenant): each for each in waiting if each.gang.preempts}
+    return bool(further) and any(
+        candidate.gang.name in further
+        for gang in (each.gang for each in distinct.values())
+        for _, able in capacity_search.victim_sets(gang, state.holders(state.now, gang), True, state.config.shrink)
+        for candidate in able
+    )
+
+
+def postpone_next(state: machine_state.MachineState, without_notice: Sequence[effects.Effect]) -> None:
+    """Give notice for the preemptions that can only follow the postponed ones, so that the periods do not add up.
+
+    `without_notice` is what the machine would decide now if there were no notice periods.
+    """
+    notices, holders = state.notices, state.holders(state.now)
+    chosen = defaultdict[str, dict[str, effects.Eviction]](dict)
+    taken = set(notices.victims())
+    for effect in without_notice:
+        match effect:
+            case effects.Evict(gang, by=by, reason=reason) | effects.Refill(gang, by=by, shrunk=reason):
+                if by and reason and gang.name in state.held and gang.name not in taken:
+                    taken.add(gang.name)
+                    chosen[by.gang][gang.name] = reason
+    for name, reasons in chosen.items():
+        if name in state.queue.waiting and name not in notices.postponed:
+            gang, victims = state.queue.waiting[name].gang, [holders.running(state.held[each].gang) for each in reasons]
+            for victim in victims:
+                postpone(state, gang, reasons[victim.gang.name], [victim], ())
+            # It waits for the other preemptors even if its own victims are ready.
+            notices.postponed[name] = Postponed(_waits_since(state, gang), state.now, tuple(victims), ())
+            if name not in notices.earlier:
+                report_again(state, name)
 
 
 def _waits_since(state: machine_state.MachineState, gang: gangs.Gang) -> float:
