@@ -13,6 +13,7 @@ import pytest
 from scheduler.model import annotations, names
 from tests.patience import patient
 from tests.support import live
+from tests.testbed.machine import networks
 
 ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "deploy/scheduler/notice"
@@ -25,6 +26,17 @@ def test_the_guide_shows_parts_of_the_example():
     assert len(blocks) == 2 and all(text in (ROOT / path).read_text() for path, text in blocks)
     used = set(re.findall(r"muster\.dev/[a-z-]+", "".join((ROOT / path).read_text() for path, _ in blocks)))
     assert {names.NOTICE_PERIOD, names.EVICTION_TIME} <= used <= {*annotations.READ, *annotations.WRITTEN}
+
+
+@pytest.fixture
+def loopback_only():
+    """A network without other interfaces, because torchrun's store listens on all of them, whatever its options."""
+    with contextlib.ExitStack() as stack:
+        try:
+            stack.enter_context(networks.private(networks.LOOPBACK))
+        except OSError as error:
+            pytest.skip(f"torchrun needs a network of its own, which takes root and iproute2: {error}")
+        yield
 
 
 @contextlib.asynccontextmanager
@@ -56,7 +68,7 @@ async def training(folder, url, ranks):
 
 @pytest.mark.external
 @pytest.mark.skipif(not TORCHRUN, reason="torchrun is neither on PATH nor in MUSTER_TORCHRUN: install PyTorch")
-async def test_the_script_saves_on_notice_and_resumes_after_the_eviction(tmp_path):
+async def test_the_script_saves_on_notice_and_resumes_after_the_eviction(tmp_path, loopback_only):
     (tmp_path / "token").write_text("test")
     (tmp_path / "notice").write_text("")
     async with live.cluster(tmp_path, "hgx-h100=1") as home:

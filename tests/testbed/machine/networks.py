@@ -18,8 +18,10 @@ SERVICE = "10.96.0.1"  # of `kubernetes`, the first address of the range of Serv
 NODE = "198.51.100.10"
 _libc = ctypes.CDLL(None, use_errno=True)
 
+LOOPBACK = ("link set lo up",)
+
 COMMANDS = (
-    "link set lo up",
+    *LOOPBACK,
     f"address add {SERVICE}/32 dev lo",
     # The API server takes its address from the default route, which leads nowhere.
     "link add eth0 type veth peer name eth0p",
@@ -31,7 +33,7 @@ COMMANDS = (
 
 
 @contextlib.contextmanager
-def private() -> Iterator[None]:
+def private(commands: tuple[str, ...] = COMMANDS) -> Iterator[None]:
     """Put this thread, and what it starts from now on, into a new network; the thread returns at the end."""
     if threading.current_thread() is not threading.main_thread():
         raise RuntimeError("parts of a cluster are started by the main thread, so only that one can change its network")
@@ -39,7 +41,7 @@ def private() -> Iterator[None]:
     try:
         _check(_libc.unshare(CLONE_NEWNET), "a network namespace can't be made")
         try:
-            for command in COMMANDS:
+            for command in commands:
                 subprocess.run(["ip", *command.split()], check=True)
             yield
         finally:
