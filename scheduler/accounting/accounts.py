@@ -59,17 +59,22 @@ Rates = Mapping[Key, int]
 
 @dataclass(slots=True)
 class Period:
-    """An hour or a day, with the seconds of it that are estimated, and those in which some gang had GPU metrics."""
+    """An hour or a day, with the seconds of it that are estimated, and those in which some gang had GPU metrics.
+
+    `omitted` names the kinds of accelerator that the cluster had then, and that `gpu_s` lacks.
+    """
 
     gpu_s: defaultdict[Key, float] = field(default_factory=lambda: defaultdict(float))
     estimated_s: float = 0.0
     idle_measured_s: float = 0.0
+    omitted: frozenset[str] = frozenset()
 
     def add(self, other: "Period") -> None:
         for key, gpu_s in other.gpu_s.items():
             self.gpu_s[key] += gpu_s
         self.estimated_s += other.estimated_s
         self.idle_measured_s += other.idle_measured_s
+        self.omitted |= other.omitted
 
 
 @dataclass(slots=True, eq=False)
@@ -94,6 +99,7 @@ class Account:
     rates: dict[Key, int] = field(default_factory=dict)
     totals: defaultdict[tuple[str, str, State], float] = field(default_factory=lambda: defaultdict(float))
     _measures_idle: bool = False
+    _omitted: frozenset[str] = frozenset()
     _since: dict[Key, float] = field(default_factory=dict)
     _models: dict[str, None] = field(default_factory=dict)
     _tenants: set[str] = field(default_factory=lambda: {""})
@@ -112,8 +118,9 @@ class Account:
         """Count everything up to `now`."""
         for key in self.rates:
             self._settle(key, now)
-        for period, seconds in self._spans(self.until, now) if self._measures_idle else ():
-            period.idle_measured_s += seconds
+        for period, seconds in self._spans(self.until, now) if self._measures_idle or self._omitted else ():
+            period.idle_measured_s += seconds * self._measures_idle
+            period.omitted |= self._omitted
         self.until = max(self.until, now)
 
     def measure_idle(self, measures: bool, now: float) -> None:
@@ -121,6 +128,12 @@ class Account:
         if measures != self._measures_idle:
             self.advance(now)
             self._measures_idle = measures
+
+    def omit(self, kinds: frozenset[str], now: float) -> None:
+        """Record the kinds of accelerator that the rates lack from `now` on."""
+        if kinds != self._omitted:
+            self.advance(now)
+            self._omitted = kinds
 
     def lose(self, tenant: str, workload: str, cause: State, first: float, last: float) -> None:
         """Move the time that a workload used between two past moments to `cause`. Call this before its rates fall."""

@@ -4,7 +4,7 @@ Only nodes that have changed are read. A node's rates always add up to its GPUs,
 """
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Container, Iterator, Sequence, Set
 from dataclasses import dataclass, field
 
@@ -65,6 +65,8 @@ class Meter:
     _withheld: list[tuple[Set[str], Use]] = field(default_factory=list)
     _spare: dict[str, Use] = field(default_factory=dict)
     _measured: set[str] = field(default_factory=set)
+    _kinds: dict[str, set[str]] = field(default_factory=dict)
+    _nodes_of_kind: Counter[str] = field(default_factory=Counter)
 
     def __post_init__(self) -> None:
         self._snapshot = self.machine.snapshot
@@ -110,6 +112,7 @@ class Meter:
                 if name not in self.machine.held:
                     self._unsaved_since.pop(name, None)
                     self._measured.discard(name)
+            self._read_kinds(node)
             if node not in rows or not self._snapshot.topology.gpus[rows[node]]:
                 continue
             names = self._gangs[node] = [holding.gang.name for holding in self.machine.held.on_node(rows[node])]
@@ -119,6 +122,7 @@ class Meter:
                 change[key] += milli
         self._stale.clear()
         self.account.measure_idle(bool(self._measured), self.epoch_s + now)
+        self.account.omit(frozenset(+self._nodes_of_kind), self.epoch_s + now)
         self.account.change(change, self.epoch_s + now)
         return any(change.values())
 
@@ -153,6 +157,15 @@ class Meter:
             spare = {node: use for nodes, use in withheld for node in nodes}
             self._stale.update(node for node, _ in spare.items() ^ self._spare.items())
             self._withheld, self._spare = withheld, spare
+
+    def _read_kinds(self, node: str) -> None:
+        """Note a node's other accelerators, such as time slices. The machine does not know how much of a GPU they are."""
+        fleet = self._snapshot.topology
+        if node in self._kinds:
+            self._nodes_of_kind.subtract(self._kinds.pop(node))
+        if node in fleet.row and (others := fleet.nodes[fleet.row[node]].accelerators):
+            self._kinds[node] = {each.kind for each in others}
+            self._nodes_of_kind.update(self._kinds[node])
 
     def _read_gang(self, holding: holdings.Holding) -> dict[int, list[Share]]:
         """Return a gang's shares by node, and note its last checkpoint, which the machine forgets at an eviction."""

@@ -22,6 +22,7 @@ class Statement:
     until: float
     estimated_s: float
     idle_measured_s: float
+    omitted: list[str]
     total: Hours
     rows: dict[tuple[str, ...], Hours]
     periods: dict[tuple[float, float], Hours]
@@ -53,6 +54,7 @@ def of(
         until=account.until,
         estimated_s=whole.estimated_s,
         idle_measured_s=whole.idle_measured_s,
+        omitted=sorted(whole.omitted),
         total=_hours(total, whole),
         rows={names: _hours(rows[names], whole) for names in sorted(rows, key=lambda names: (not names[0], names))},
         periods=periods,

@@ -58,6 +58,8 @@ async def usage(explainer: explain_gangs.Explain, since: str, by: str) -> Usage:
     notes = _notes(summed)
     if readable.limits is not None:
         notes.append("Only the workloads of namespaces that you may read are counted.")
+    elif ignored := len(loop.compiled.rejected):
+        notes.append(f"Hours are missing for the nodes that Muster ignores, at present {ignored}.")
     if loop.account_problem:
         notes.append(f"The account is not being saved: {loop.account_problem}.")
     return Usage(
@@ -92,6 +94,9 @@ def _notes(summed: statements.Statement) -> list[str]:
         notes.append("Lost hours are estimates: the time since a gang's last reported checkpoint, or since its start.")
     if summed.estimated_s >= 1:
         notes.append(f"Estimated around changes of leader: {time_limits.duration(round(summed.estimated_s))}.")
+    if summed.omitted:
+        kinds = ", ".join(summed.omitted)
+        notes.append(f"Hours are missing, also from the total, for time slices, partitions or other devices: {kinds}.")
     if summed.total["missing"]:
         notes.append("Hours are missing for the time in which no leader kept the account.")
     return notes

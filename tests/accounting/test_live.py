@@ -9,6 +9,7 @@ import pytest
 
 from scheduler.accounting import statements
 from scheduler.common.apiserver import paths, timestamps
+from scheduler.explain import explain_usage
 from scheduler.model import names
 from scheduler.service.replica import usage_records
 from tests.support import mock_clusters, scenarios
@@ -71,6 +72,21 @@ def test_the_account_agrees_with_pod_times_across_two_failovers(tmp_path, monkey
         assert summed.total["lostToEvictions"] > 0 and summed.estimated_s >= 30 and summed.total["idle"] is None
 
     scenarios.run(tmp_path, monkeypatch, play, fleet, preempt="execute")
+
+
+@pytest.mark.parametrize("resource", ["nvidia.com/mig-1g.10gb", "nvidia.com/gpu.shared"])
+def test_slices_are_reported_as_missing_for_the_time_in_which_they_existed(tmp_path, monkeypatch, resource):
+    async def play(cluster):
+        await install(cluster)
+        for slices in (7, 0):
+            cluster.advertise(scenarios.nodes(cluster)[0], slices, slices, resource)
+            await asyncio.sleep(700)
+        await cluster.restart()
+        await asyncio.sleep(3600)
+        assert any("missing" in note and resource in note for note in explain_usage._notes(statement(cluster)))
+        assert not statements.of(cluster.home.scheduler.loop.current_account(), (), time.time() - 1).omitted
+
+    scenarios.run(tmp_path, monkeypatch, play, PLUGIN)
 
 
 DRAINED = {"conditions": [{"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"}]}

@@ -23,7 +23,7 @@ class Record(msgspec.Struct):
     began: float
     until: float
     rates: list[tuple[accounts.Key, int]]
-    periods: list[tuple[float, float, list[tuple[accounts.Key, float]], float, float]]
+    periods: list[tuple[float, float, list[tuple[accounts.Key, float]], float, float, frozenset[str]]]
 
 
 def encode(account: accounts.Account) -> str:
@@ -35,7 +35,7 @@ def encode(account: accounts.Account) -> str:
         for key, milli in account.rates.items():
             rates[key if len(account.rates) <= most // 4 else key.merged()] += milli
         periods = [
-            (*span, list(each.gpu_s.items()), each.estimated_s, each.idle_measured_s)
+            (*span, list(each.gpu_s.items()), each.estimated_s, each.idle_measured_s, each.omitted)
             for span, each in account.periods.items()
         ]
         record = Record(account.began, account.until, rates.most_common(most), periods)
@@ -49,6 +49,8 @@ def decode(text: str) -> accounts.Account:
     """Read what `encode` has returned, or raise one of `UNREADABLE`."""
     record = msgspec.json.decode(zlib.decompress(base64.b64decode(text)), type=Record)
     account = accounts.Account(record.began, record.until, rates=dict(record.rates))
-    for start, end, entries, estimated_s, idle_measured_s in record.periods:
-        account.periods[start, end] = accounts.Period(defaultdict(float, entries), estimated_s, idle_measured_s)
+    for start, end, entries, estimated_s, idle_measured_s, omitted in record.periods:
+        account.periods[start, end] = accounts.Period(
+            defaultdict(float, entries), estimated_s, idle_measured_s, omitted
+        )
     return account
