@@ -1,5 +1,6 @@
 """Warn of a required level that waiting for other gangs cannot satisfy. kube-scheduler would have ignored it."""
 
+import itertools
 from collections.abc import Iterator, Sequence
 
 import numpy as np
@@ -21,23 +22,40 @@ wording.define(
 @waits.when(frozenset(reasons.Reason) - node_demand.OTHERS)
 def too_small(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the schedulable nodes have the GPUs for a workload, but no domain that it may use has."""
-    machine, required = wait.machine, gang.constraint.required
-    tree = machine.snapshot.topology.tree
-    if wait.for_kueue or not (level := tree.level_index(required)):
+    if wait.for_kueue:
         return
+    if gang.constraint.required:
+        yield from _of_workload(wait, gang)
+    else:
+        confined = (role for role in gangs.first(gang, gang.minimum).roles if role.constraint.required)
+        causes = (cause for role in confined for cause in _of_roles(wait, [role], role.constraint.required))
+        yield from itertools.islice(causes, 1)
+
+
+def _of_workload(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    machine = wait.machine
     shares_domain = gang.later_roles or any(each.node for each in wait.workload.within)
     others = machine.held if shares_domain else ()
     stages = [each for each in others if each.gang.follows(gang.name) or gang.follows(each.gang.name)]
     beside = [role for each in stages for role in each.gang.roles] or gang.later_roles
     roles = [*gangs.first(gang, gang.minimum).roles, *beside]
+    placed = stages or ([machine.held[gang.name]] if gang.name in machine.held else [])
+    return _of_roles(wait, roles, gang.constraint.required, placed[0].placement.grants[0].node if placed else None)
+
+
+def _of_roles(wait: waits.Wait, roles: Sequence[gangs.Role], required: str, node: int | None = None) -> Iterator[Cause]:
+    """Check roles that need one domain of the level `required`: that of the node with the index `node`, or any."""
+    tree = wait.machine.snapshot.topology.tree
+    if not (level := tree.level_index(required)):
+        return
     roles = [
         role for role in roles if role.request.kind is requests.RequestKind.WHOLE and not role.request.alternatives
     ]
     needed, usable = sum(role.count * role.request.gpus for role in roles), tree.sums(_usable_gpus(wait, roles))
     if usable[0] < needed:
         return
-    if placed := stages or ([machine.held[gang.name]] if gang.name in machine.held else []):
-        if usable[tree.ancestor[level][placed[0].placement.grants[0].node]] < needed:
+    if node is not None:
+        if usable[tree.ancestor[level][node]] < needed:
             yield Cause.of("OwnDomainTooSmall", level=required)
     elif not wait.cache.admission.autoscaler and usable[tree.domains_at(level)].max(initial=0) < needed:
         yield Cause.of("DomainsTooSmall", level=required)
