@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.messages import cause_finders, refusal_messages, report_messages, wording
+from scheduler.messages import cause_finders, health_messages, refusal_messages, report_messages, wording
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -191,7 +191,7 @@ def causes() -> Iterator[tuple[str, set[str] | None]]:
 
 
 def test_every_cause_has_a_wording_that_takes_its_facts_and_no_wording_is_unused() -> None:
-    assert cause_finders.WAITING and refusal_messages.NAMED and report_messages.NO_WORKERS  # imports define the wording
+    assert cause_finders and health_messages and refusal_messages and report_messages  # imports define the wording
     made = list(causes())
     assert {reason for reason, _ in made} == wording.TEMPLATES.keys()
     for reason, facts in made:

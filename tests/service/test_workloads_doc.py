@@ -61,7 +61,7 @@ def test_a_guide_begins_with_an_example_and_applies_it(name: str) -> None:
 
 def test_every_word_of_ours_is_one() -> None:
     known = {*READ, *WRITTEN, *LABELS, names.GATE, names.MANAGED, names.OWNED, "muster.dev/gpu"}
-    known |= {names.MACHINE_MODEL, names.DEVICE_PLUGIN}
+    known |= {names.MACHINE_MODEL, names.DEVICE_PLUGIN, names.WITHOUT_CAPACITY, names.BYPASSED_CHECKS}
     known |= {"muster.dev/rack", "muster.dev/block", names.DOMAIN, "muster.dev/v"}  # the last is of an apiVersion
     assert set(re.findall(r"(?<![a-z.])muster\.dev/[a-z-]*[a-z]", TEXT)) <= known
     keys = {names.GANG_NAME, names.GANG_SIZE, names.RANK, names.ROLE, names.MIN_MEMBER, names.EXPECTED_S}
