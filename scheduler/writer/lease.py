@@ -115,6 +115,7 @@ class Lease:
                 async with asyncio.timeout(max(0.1, self.renew_s - (self.clock() - renewed))):
                     before = self.clock()
                     if not (await self._write(self.term) or await self._try()):
+                        self.until = 0.0
                         raise Lost(f"{self.holder} holds the lease")
                     renewed, self.until = before, before + self.renew_s
             except errors.FAILED as error:

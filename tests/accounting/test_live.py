@@ -11,7 +11,7 @@ from scheduler.accounting import statements
 from scheduler.common.apiserver import paths, timestamps
 from scheduler.explain import explain_usage
 from scheduler.model import names
-from scheduler.service.replica import usage_records
+from scheduler.service.replica import accountants, usage_records
 from tests.support import mock_clusters, scenarios
 
 pytestmark = pytest.mark.regression
@@ -43,6 +43,8 @@ async def watch_pods(cluster, spans):
 
 @pytest.mark.parametrize(("fleet", "resource"), [(PLUGIN, mock_clusters.GPU), ("hgx-h100=4", "")])
 def test_the_account_agrees_with_pod_times_across_two_failovers(tmp_path, monkeypatch, fleet, resource):
+    monkeypatch.setattr(accountants.Accountant, "_save_last", lambda _: asyncio.sleep(0))  # the leaders crash
+
     async def play(cluster):
         began, spans, draw, owners = time.time(), {}, random.Random(3), {"foreign": ("default", 3)}
         await install(cluster, "damaged")
@@ -72,6 +74,34 @@ def test_the_account_agrees_with_pod_times_across_two_failovers(tmp_path, monkey
         assert summed.total["lostToEvictions"] > 0 and summed.estimated_s >= 30 and summed.total["idle"] is None
 
     scenarios.run(tmp_path, monkeypatch, play, fleet, preempt="execute")
+
+
+@pytest.mark.parametrize("trouble", ["", "unanswered", "unread", "deposed"])
+def test_a_leader_saves_at_shutdown_if_it_safely_can(tmp_path, monkeypatch, trouble):
+    async def play(cluster):
+        await cluster.home.stop()
+        await install(cluster)
+        if trouble in ("unanswered", "unread"):
+            method = "_write" if trouble == "unanswered" else "_inherit"
+            monkeypatch.setattr(accountants.Accountant, method, lambda *_: asyncio.sleep(600))
+        await cluster.home.start(**cluster.settings | {"leader_elect": True})
+        cluster.submit(mock_clusters.Gang("train", "job", 2, 8, resource=mock_clusters.GPU))
+        await asyncio.sleep(40)
+        if trouble == "deposed":
+            path = paths.of("coordination.k8s.io/v1", "leases", "muster-system", cluster.home.scheduler.config.lease)
+            await cluster.home.api.patch(path, {"spec": {"holderIdentity": "other"}})
+            await asyncio.sleep(5)
+            assert not cluster.home.scheduler.leading
+        stopped = time.time()  # virtual time
+        await cluster.home.stop()
+        assert time.time() - stopped < accountants.LAST_SAVE_S + 1
+        text = cluster.store.get("configmaps", "muster-system", usage_records.NAME)["data"][usage_records.KEY]
+        assert bool(text) == (not trouble)
+        if text:
+            used = statements.of(usage_records.decode(text), ()).total["used"]
+            assert used == pytest.approx(16 * 40 / 3600, rel=0.05)
+
+    scenarios.run(tmp_path, monkeypatch, play, PLUGIN)
 
 
 @pytest.mark.parametrize("resource", ["nvidia.com/mig-1g.10gb", "nvidia.com/gpu.shared"])

@@ -21,6 +21,9 @@ READ_S = 0.5
 SAVE_S, QUIET_SAVE_S = 60.0, 600.0
 """The shortest interval between writes, and the interval while no rate changes."""
 
+LAST_SAVE_S = 2.0
+"""How long the write at the end of a term may delay the release of the Lease."""
+
 EVICTED_BY_KUBERNETES = frozenset({"EvictionByEvictionAPI", "PreemptionByScheduler"})
 """The reasons of the condition `DisruptionTarget` that are no failures."""
 
@@ -57,7 +60,7 @@ class Accountant(observers.Listener):
         self._api, self._loop = api, loop
         self._path = paths.of("v1", "configmaps", namespace, usage_records.NAME)
         self._stale, self._unsaved = asyncio.Event(), asyncio.Event()
-        self._began = loop.clock()
+        self._began, self._inherited = loop.clock(), False
         loop.account = accounts.Account(loop.core.epoch_s + self._began, loop.core.epoch_s + self._began)
         self.meter = gpu_meters.Meter(loop.machine, loop.account, LivePods(loop), loop.core.epoch_s)
         loop.executor.observer.listeners += (self,)
@@ -68,7 +71,14 @@ class Accountant(observers.Listener):
         self._stale.set()
 
     async def run(self) -> None:
-        """Count and save until cancelled."""
+        """Count and save until cancelled, and then save once more."""
+        try:
+            await self._count()
+        except asyncio.CancelledError:
+            await self._save_last()
+            raise
+
+    async def _count(self) -> None:
         await asyncio.sleep(READ_S)  # a new leader writes its first plans before every node is read
         self.meter.update(self._began)
         async with asyncio.TaskGroup() as group:
@@ -93,29 +103,42 @@ class Accountant(observers.Listener):
 
     async def _save(self, first_rates: accounts.Rates) -> None:
         """Write the record regularly, but never before the previous leader's has been read."""
-        account, inherited = self.meter.account, False
+        account = self.meter.account
         while True:
             self._unsaved.clear()
             account.advance(self.meter.epoch_s + self._loop.clock())
             try:
-                if inherited:
-                    await self._api.patch(self._path, {"data": {usage_records.KEY: usage_records.encode(account)}})
+                if self._inherited:
+                    await self._write()
                 else:
                     await self._inherit(first_rates)
-                    inherited = True
+                    self._inherited = True
                     self._unsaved.set()
                 self._loop.account_problem = ""
             except run_time_records.UNANSWERED as error:
                 if not self._loop.account_problem:
                     log.warning("GPU-hours are not saved", configmap=usage_records.NAME, problem=str(error))
                     self._unsaved.set()
-                verb = "written" if inherited else "read"
+                verb = "written" if self._inherited else "read"
                 self._loop.account_problem = f"ConfigMap {usage_records.NAME} can't be {verb}; see the scheduler's log"
                 account.compact(accounts.MAX_ENTRIES)
             await asyncio.sleep(SAVE_S)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(QUIET_SAVE_S - SAVE_S):
                     await self._unsaved.wait()
+
+    async def _save_last(self) -> None:
+        if not (self._inherited and self._api.leads()):
+            return
+        self.meter.account.advance(self.meter.epoch_s + self._loop.clock())
+        try:
+            async with asyncio.timeout(LAST_SAVE_S):
+                await self._write()
+        except run_time_records.UNANSWERED as error:
+            log.warning("GPU-hours are not saved", configmap=usage_records.NAME, problem=fenced_client.in_words(error))
+
+    async def _write(self) -> None:
+        await self._api.patch(self._path, {"data": {usage_records.KEY: usage_records.encode(self.meter.account)}})
 
     async def _inherit(self, first_rates: accounts.Rates) -> None:
         data = (await self._api.get(self._path)).get("data") or {}
