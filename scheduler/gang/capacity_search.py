@@ -73,7 +73,7 @@ Eviction = Literal[effects.Eviction.PREEMPTED, effects.Eviction.RECLAIMED, effec
 
 
 BUDGET_GPU_S = 1 << 32
-"""The cost of violating a disruption budget, in GPU-seconds. It exceeds any real lost work, so budgets take precedence."""
+"""The cost of violating a disruption budget, in GPU-seconds. It exceeds any real cost, so budgets take precedence."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -267,17 +267,15 @@ class Holders:
         return trial
 
     def cost_gpu_s(self, name: str) -> int:
-        """Return the lost work by which victims are compared.
+        """Return the cost by which victims and moves are compared: the GPU-seconds since the gang's start.
 
-        The checkpoints of a gang that requests notice do not count, or reporting them would make it the first victim.
+        Checkpoints do not count, or reporting them would make a gang the first victim.
         Once it has notice it is the cheapest, so that the choice does not wander from gang to gang.
         """
         holding = self.held[name]
         if name in self.notices:
             return 1 if self.notices[name].is_over(holding.saved_at, self.now) else 2
-        if holding.gang.notice_s:
-            return max(1, replace(holding, saved_at=-math.inf).unsaved_gpu_s(self.now))
-        return self.lost_gpu_s(name)
+        return max(1, holding.gpu_s(holding.ran_s(self.now)))
 
     def lost_gpu_s(self, name: str) -> int:
         """Return the GPU-seconds of unsaved work that evicting the gang would lose, at least 1."""
@@ -488,7 +486,7 @@ def preempt(
     holders: Holders,
     trials: int = victim_search.NO_LIMIT,
 ) -> preemption.Preemption | reasons.Rejection:
-    """Choose victims among `weaker` so that `gang` fits, minimizing first their highest priority, then the lost work.
+    """Choose victims among `weaker` so that `gang` fits, minimizing first their highest priority, then their cost.
 
     As in kube-scheduler, disruption budgets come before priority: protected gangs are spared if the others suffice.
     """
@@ -537,9 +535,7 @@ def _least_important(
         for name, victim in known.items():
             if priority[name] <= steps[low]:
                 price = victim.price + (BUDGET_GPU_S if name in protected else 0)
-                if (
-                    loses_own and victim.gang.tenant != gang.tenant
-                ):  # A borrower's lost work never outweighs the owner's.
+                if loses_own and victim.gang.tenant != gang.tenant:  # A borrower's cost never outweighs the owner's.
                     price = 1 + price // BUDGET_GPU_S * BUDGET_GPU_S
                 able.append(replace(victim, cost=price * (IMPORTANT if priority[name] == steps[low] else 1)))
         plan = preemption.preempt(search.snapshot, gang, search.score, able, search.tiers, trials)
@@ -641,7 +637,7 @@ def in_the_way(
 
 
 def spared(victim: str, leaving: Collection[str], weaker: Sequence[victim_search.Running], holders: Holders) -> str:
-    """Return a keyword for why `victim` was preempted instead of gangs with less work to lose; "" if there were none.
+    """Return a keyword for why `victim` was preempted instead of cheaper gangs; "" if there were none.
 
     Those gangs have a disruption budget (``budget``), cannot start elsewhere (``resident``), hold no suitable devices
     (``place``), or have a higher priority (``priority``).

@@ -272,7 +272,7 @@ class Eviction(Enum):
 
 
 CHOSEN = tuple(reason for reason in Eviction if reason.rule.chosen)
-"""The eviction reasons for which the victim is selected among several candidates, by least lost work."""
+"""The eviction reasons for which the victim is selected among several candidates, by least cost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -325,7 +325,7 @@ class Evict:
     Attributes
     ----------
     lost_gpu_s : int
-        GPU-seconds since the last checkpoint, if the victim was chosen by lost work. Otherwise 0.
+        GPU-seconds since the last checkpoint, if the victim was chosen by cost. Otherwise 0.
     spared : str
         Why gangs with less to lose were not chosen, or "" if there were none. They have a higher priority
         (``priority``), have a disruption budget (``budget``), cannot start elsewhere (``resident``), or hold no

@@ -35,7 +35,7 @@ class EvictionRule:
     caps_grace : bool
         Whether the eviction enforces an administrator's setting, so that the pods get at most `--max-grace-s`.
     chosen : bool
-        Whether the victim is selected among several candidates, by least lost work.
+        Whether the victim is selected among several candidates, by least cost.
     preempts : bool
         Whether this is a preemption, which is cancelled if no pod can be deleted and nobody needs the nodes any more.
     for_capacity : bool

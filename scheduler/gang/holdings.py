@@ -107,12 +107,16 @@ class Holding:
         return self.earlier_s + now - self.since
 
     def unsaved_gpu_s(self, now: float) -> int:
-        """Return the GPU-seconds that an eviction would lose, counted from the last checkpoint or else from the start.
+        """Return the GPU-seconds that an eviction would lose, counted from the last checkpoint or else from the start."""
+        return self.gpu_s(min(self.ran_s(now), max(0.0, now - self.saved_at)))
+
+    def gpu_s(self, seconds: float) -> int:
+        """Return the GPU-seconds that the gang uses in `seconds`.
 
         One second is added, so that the smaller of two newly started gangs has less to lose.
         """
         milli = sum(grant.gpu_milli for grant in self.placement.grants)
-        return math.ceil(milli * (min(self.ran_s(now), max(0.0, now - self.saved_at)) + 1) / devices.WHOLE_GPU_MILLI)
+        return math.ceil(milli * (seconds + 1) / devices.WHOLE_GPU_MILLI)
 
     def counted(self) -> gangs.Gang:
         """Return the gang reduced to its allocated pods, which is the part that counts against quota."""

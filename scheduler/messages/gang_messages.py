@@ -18,7 +18,7 @@ from scheduler.snapshot import node_masks
 from scheduler.workloads import operators, outlines
 
 SPARED = {
-    "": "it loses the least work",
+    "": "it is the cheapest victim",
     "budget": "cheaper victims are protected by a PodDisruptionBudget or an annotation",
     "priority": "cheaper victims have a higher priority",
     "resident": "cheaper victims are DaemonSet pods, which are preempted last, or would not help",

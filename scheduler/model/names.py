@@ -260,8 +260,8 @@ Values: `"true"` (the default) or `"false"`
 """
 
 CHECKPOINT = "muster.dev/last-checkpoint"
-"""When the running gang last saved its work. Update it after each checkpoint: Muster prefers to preempt the gangs that
-would lose the least work. With `muster.dev/notice-period`, it has no effect on that choice, and ends a notice instead.
+"""When the running gang last saved its work. Update it after each checkpoint: it ends a notice of eviction, and Muster
+reports lost work from this time. It does not make the gang more likely to be preempted or moved.
 
 Kind: annotation
 Object: workload or Pod

@@ -152,8 +152,9 @@ def test_a_change_of_victims_does_not_prolong_the_wait():
     assert days.running["high"].start == 400 and first in days.running and not days.since
 
 
-def test_reporting_checkpoints_does_not_make_a_gang_the_victim():
-    days = busy(gang("old", 3, notice_s=60))
+@pytest.mark.parametrize("notice_s", [0, 60])
+def test_reporting_checkpoints_does_not_make_a_gang_the_victim(notice_s):
+    days = busy(gang("old", 3, notice_s=notice_s))
     days.submit(gang("young", 3))
     days.until(200)
     days.send(events.CheckpointWritten("old", 5))

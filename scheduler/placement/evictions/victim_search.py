@@ -62,7 +62,7 @@ class Running:
     grants : tuple of Grant
         All its allocations.
     cost : int
-        The cost of evicting it, such as the GPU-seconds since its last checkpoint. -1 selects the default of `price`.
+        The cost of evicting it, such as the GPU-seconds since its start. -1 selects the default of `price`.
     broken : int
         The number of PodDisruptionBudgets that its eviction would violate. This breaks ties between equal costs.
     quota : int

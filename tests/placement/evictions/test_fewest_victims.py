@@ -64,13 +64,16 @@ class Case:
         self.machine, self.nodes, self.gpus = fleet(kind, nodes, gpus, **fields), nodes, gpus
         count = nodes * (5 if kind in ("cpu", "memory") else 3 * gpus)
         lower = set(draw.sample(range(count), min(weak, count)))
+        filled, ran_s = fleet(kind, nodes, gpus, **fields), {}
         for number in range(count):
             role = gangs.Role("worker", draw.choice((1, 1, 1, 1, 2)), request(kind, draw))
             gang = gangs.Gang(f"g{number}", (role,), priority=0 if number in lower else 9)
-            self.machine.handle(events.GangSubmitted(gang), 0)
-            self.machine.handle(events.CheckpointWritten(gang.name, -draw.randrange(NOW)), 0)
-        for name in list(self.machine.queue.waiting):
-            self.machine.handle(events.GangCancelled(name), 0)
+            filled.handle(events.GangSubmitted(gang), 0)
+            ran_s[gang.name] = NOW - draw.randrange(NOW)
+        for name in list(filled.queue.waiting):
+            filled.handle(events.GangCancelled(name), 0)
+        for each in filled.held:
+            self.machine.handle(events.Adopted(each.gang, each.placement.grants, ran_s=ran_s[each.gang.name]), NOW)
         self.held = {holding.gang.name: holding.placement.grants for holding in self.machine.held}
         self.lost = {each.gang.name: each.unsaved_gpu_s(NOW) for each in self.machine.held if not each.gang.priority}
         self.role = gangs.Role("worker", draw.choice((1, 2, 2, 3)), request(kind, draw, 2))

@@ -1,4 +1,4 @@
-"""Of equally important gangs those leave, or move, that lose least: against all sets of gangs, by counts of GPUs alone."""
+"""Of equally important gangs those leave, or move, that cost least: against all sets of gangs, by counts of GPUs alone."""
 
 import numpy as np
 from hypothesis import given, settings, strategies
@@ -14,14 +14,15 @@ def evicted(answer: list[effects.Effect]) -> dict[str, int]:
     return {effect.gang.name: effect.lost_gpu_s for effect in answer if isinstance(effect, effects.Evict)}
 
 
-def test_the_gang_leaves_that_wrote_a_checkpoint_last() -> None:
+def test_a_checkpoint_changes_the_lost_work_but_not_the_victim() -> None:
     machine = core(preempt=True)
     for number in range(6):
         machine.handle(events.GangSubmitted(gang(f"g{number}", 1)), 100 * number)
     assert evicted(machine.handle(events.GangSubmitted(gang("first", 1, priority=5)), 1000)) == {"g5": 4 * 501}
     machine.handle(events.CheckpointWritten("g2", 50), 1100)
+    machine.handle(events.CheckpointWritten("g4", 200), 1100)
     machine.handle(events.CheckpointWritten("nobody"), 1100)
-    assert evicted(machine.handle(events.GangSubmitted(gang("second", 1, priority=5)), 1200)) == {"g2": 4 * 151}
+    assert evicted(machine.handle(events.GangSubmitted(gang("second", 1, priority=5)), 1200)) == {"g4": 4 * 301}
 
 
 def test_the_less_important_gang_leaves_whatever_it_loses() -> None:
@@ -63,16 +64,17 @@ def test_victims_lose_hardly_more_than_the_best_set_of_gangs(data: strategies.Da
     for name in [holding.gang.name for holding in machine.held]:
         if data.draw(strategies.booleans()):
             machine.handle(events.CheckpointWritten(name, data.draw(strategies.integers(0, int(now)))), now)
-    held, lost = {}, {}
+    held, lost, cost = {}, {}, {}
     for holding in machine.held:
         nodes = [grant.node for grant in holding.placement.grants for _ in grant.gpus]
         held[holding.gang.name] = np.bincount(nodes, minlength=len(RACKS))
         lost[holding.gang.name] = len(nodes) * int(now + 1 - max(holding.since, holding.saved_at))
+        cost[holding.gang.name] = len(nodes) * int(now + 1 - holding.since)
     pods, gpus = data.draw(strategies.sampled_from(((1, 4), (2, 4), (3, 4), (2, 2), (5, 2), (6, 3))))
     together = data.draw(strategies.booleans())
-    best = least(held, lost, pods, gpus, together)
+    best = least(held, cost, pods, gpus, together)
     high = gang("high", pods, gpus, "rack" if together else "", priority=5)
     gone = evicted(machine.handle(events.GangSubmitted(high), now))
     assert ("high" in machine.held) == (best is not None)
     assert {name: lost[name] for name in gone} == gone
-    assert best is None or sum(gone.values()) <= 1.05 * best
+    assert best is None or sum(cost[name] for name in gone) <= 1.05 * best

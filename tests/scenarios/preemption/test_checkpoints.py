@@ -1,4 +1,4 @@
-"""A gang that names its last checkpoint leaves before one that would lose more, and its Event says how much that is."""
+"""A reported checkpoint does not change the victim, whose Event says how much work it loses."""
 
 import time
 from pathlib import Path
@@ -22,17 +22,20 @@ async def says(home: live.Cluster, reason: str, text: str) -> None:
 
 
 @pytest.mark.parametrize("saved", ["a", "b"])
-async def test_the_gang_leaves_that_has_saved_its_work(tmp_path: Path, saved: str) -> None:
+async def test_the_younger_gang_leaves_whichever_has_saved(tmp_path: Path, saved: str) -> None:
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         await home.start(preempt="execute")
-        await home.create(live.pod("a", "a", 1), live.pod("b", "b", 1))
-        await home.bound("a", "b")
+        await home.create(live.pod("a", "a", 1))
+        await home.bound("a")
         held = home.scheduler.loop.machine.held  # type: ignore[union-attr]
 
         async def has_work() -> bool:
-            """Return whether both gangs have run so long that what they lose is counted differently."""
-            return all(time.monotonic() - held[f"default/gang-{name}"].since > 0.5 for name in "ab")
+            """Return whether all gangs have run long enough to cost more than a new one."""
+            return all(time.monotonic() - holding.since > 0.5 for holding in held)
 
+        await home.until(has_work)
+        await home.create(live.pod("b", "b", 1))
+        await home.bound("b")
         await home.until(has_work)
         path = f"/api/v1/namespaces/default/pods/{saved}"
         await home.api.patch(path, {"metadata": {"annotations": {KEY: "yesterday"}}})
@@ -47,5 +50,5 @@ async def test_the_gang_leaves_that_has_saved_its_work(tmp_path: Path, saved: st
         high["spec"]["priority"] = 1000
         await home.create(high)
         await home.bound("high")
-        assert saved not in await home.pods()
+        assert set(await home.pods()) == {"a", "high"}
         await says(home, "GangEvicted", "since its last checkpoint")

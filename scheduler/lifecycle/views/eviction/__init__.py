@@ -1,1 +1,1 @@
-"""Inputs for choosing preemption victims: disruption budgets, checkpoints and exclusive volumes."""
+"""Inputs for evictions: disruption budgets, checkpoints and exclusive volumes."""
