@@ -338,6 +338,8 @@ class WorkloadOperator(GangOperator):
     has_templates = True
     spec_types: Mapping[str, str] = {}
     """The schema with which what-if finds misspelt fields (see `manifest_fields`). The root type is `kind` plus "Spec"."""
+    counts_deleted_pods = False
+    """Whether each deleted pod costs the owner a retry, even if it has never started."""
     retry_advice = ""
     """What lets the owner survive an eviction, if `fails_by_eviction` can be true."""
     reviewed_kinds: tuple[str, ...] = ()

@@ -105,7 +105,7 @@ class Job(interfaces.WorkloadOperator):
         ),
     )
     kueue_kinds, reviewed_kinds = (KIND,), (KIND, "CronJob")
-    is_job = uniform = True
+    is_job = uniform = counts_deleted_pods = True
     retry_advice = f"raise its backoffLimit, or recreate it with {POLICY}"
     spec_types = {
         "Job": "metadata:Metadata spec:JobSpec",

@@ -9,7 +9,7 @@ from scheduler.lifecycle.views.planning import plan_members
 from scheduler.model import names
 from scheduler.model.causes import Cause
 from scheduler.objects.pods import Pod
-from scheduler.workloads import identities, replacements
+from scheduler.workloads import identities, operators, replacements
 
 ALL_RETRIES = 2**31
 """More than any retry limit, which is an int32."""
@@ -54,9 +54,11 @@ def _with_siblings(ctx: Context, some: Iterable[Pod]) -> Iterable[Pod]:
 
 
 def _outlasts_restart(gang: TrackedGang, pod: Pod) -> bool:
-    """Return whether a Job's pod can wait for the gang's next plan, so that deleting it would waste a retry.
+    """Return whether a pod can wait for the gang's next plan, so that deleting it would waste a retry.
 
     A follower can't, because it may have a node selector for the domain of its old leader.
     """
     is_unplaced = names.GATE in pod.gates and pod.uid not in gang.ranked
-    return is_unplaced and pod.owner.kind == "Job" and not identities.parents(gang.workload.identity)
+    operator = operators.registry().workloads.get(pod.owner.kind)
+    costs_retry = operator is not None and operator.counts_deleted_pods
+    return is_unplaced and costs_retry and not identities.parents(gang.workload.identity)
