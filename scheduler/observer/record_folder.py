@@ -92,11 +92,11 @@ class RecordFolder:
         files.replace(self._folder / records.STATE, msgspec.json.encode(self.state))
 
     def _history_bytes(self) -> int:
-        """Estimate the bytes that count against the limit: jobs, removed nodes, time intervals and level labels."""
+        """Estimate the bytes of the recorded data that grows over time: the CSV of jobs, removed nodes and time intervals."""
         histories = self.state.nodes
         gone = sum(len(item) for name, items in self.nodes.items() if histories[name].gone_s for item in items)
         intervals = len(self.state.observed) + sum(len(history.in_service) for history in histories.values())
-        return self._trace.stat().st_size + gone + INTERVAL_BYTES * intervals + sum(map(len, self.state.level_labels))
+        return self._trace.stat().st_size + gone + INTERVAL_BYTES * intervals
 
     def _trim(self) -> None:
         """Drop the oldest quarter of the recorded period.

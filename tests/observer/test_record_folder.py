@@ -88,7 +88,8 @@ def test_the_size_is_bounded(tmp_path):
     for number in range(60):
         cluster.put("nodes", clusters.node(f"spot{number}"))
         short_jobs(cluster, [f"j{number}"]).delete("nodes", f"spot{number}").delete("pods", f"j{number}-0").files()
-    assert sum(path.stat().st_size for path in tmp_path.iterdir()) < 6000
+    labels = records.read_state((tmp_path / records.STATE).read_bytes(), records.STATE).level_labels  # they never grow
+    assert sum(path.stat().st_size for path in tmp_path.iterdir()) - sum(map(len, labels)) < 5000
     assert cluster.jobs()[-1][0] == "ml/job-j59#60"
     assert "The oldest jobs were dropped" in cluster.report()["assumptions"][-1]
 
