@@ -9,7 +9,7 @@ from scheduler.gang.reservations import short_gangs
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.phases import pending_followers
 from scheduler.model import names
-from scheduler.objects.pods import read as read_pod
+from scheduler.objects.pods import read
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import jobsets, kubeflow, leader_worker_sets
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
@@ -248,7 +248,7 @@ async def test_in_too_small_a_pool_one_job_at_a_time_starts_early_and_its_later_
     await racks.restart()
     await asyncio.sleep(100)
     assert (count_running(racks, "a"), count_running(racks, "b")) == (len(first), 0)
-    pending = [each for each in map(read_pod, racks.pods("a")) if each.unbound]
+    pending = [each for each in map(read, racks.pods("a")) if each.unbound]
     assert len(pending) == len(later) and all(f"{names.RACK}=r0" in map(str, each.hints[0]) for each in pending)
     racks.bring_back(spare)
     await asyncio.sleep(100)
