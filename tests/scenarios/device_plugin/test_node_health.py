@@ -57,13 +57,13 @@ async def next_node(cluster):
 
 
 @pytest.mark.parametrize(
-    ("status", "allocatable", "gpus", "pause_s", "failures"),
+    "case",
     [(REJECTED, 7, 1, 0, 0), (REJECTED, 8, 1, 2, 1), (NOT_STARTED, 8, 1, 2, 1), (REJECTED, 8, 8, 0, 2)],
     ids=["after an XID", "rejected", "not started", "full cluster"],
 )
-def test_ten_jobs_beside_a_node_that_fails_every_pod(  # noqa: PLR0913
-    tmp_path, monkeypatch, status, allocatable, gpus, pause_s, failures
-):
+def test_ten_jobs_beside_a_node_that_fails_every_pod(tmp_path, monkeypatch, case):
+    status, allocatable, gpus, pause_s, failures = case
+
     async def play(cluster):
         bad = await next_node(cluster)
         failed = fail_pods(cluster, [bad], status)
