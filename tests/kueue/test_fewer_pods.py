@@ -25,8 +25,10 @@ async def test_all_pods_that_are_admitted_in_part_need_capacity(
     await home.create(live.pod("a"), live.pod("b"))
     await home.bound("a", "b")
     await job(home, "ring", 4)
+    least = 3 if notes else 2
+    notes = notes | {well_known.KUEUE_MIN_PARALLELISM: str(least)}
     await home.api.patch(JOB, {"metadata": {"annotations": notes}}, client.MERGE)
-    podset = {"name": "main", "count": 4, "minCount": 3 if notes else 2, "template": template()}
+    podset = {"name": "main", "count": 4, "minCount": least, "template": template()}
     await home.api.patch(workload_path("ring"), {"spec": {"podSets": [podset]}}, client.MERGE)
     await admit(home, "ring", 3)
     await state(home, "ring", answer)
