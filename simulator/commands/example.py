@@ -58,6 +58,7 @@ spec:
   repairS: 3600         # mean time to repair
   checkpointS: 600      # run time between checkpoints; 0 if a job starts from its beginning
   restartS: 60
+  saveS: 60             # from a notice of eviction until the job reports its checkpoint
   maintenance:
     - {domain: west, startS: 50000, noticeS: 3600, durationS: 7200}
 """
