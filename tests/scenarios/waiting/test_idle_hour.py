@@ -7,14 +7,15 @@ from collections import Counter
 
 import pytest
 
-from scheduler.common.apiserver import client
+from scheduler.common.apiserver import client, paths
 from scheduler.forecast import start_times
 from scheduler.gang import events
 from scheduler.kueue import check_controller
 from scheduler.lifecycle.holds import unknown_schedulers
 from scheduler.model import names
+from scheduler.service import config
 from scheduler.service.loop import control_loop
-from scheduler.service.replica import forecast_workers, forecasts, lost_records
+from scheduler.service.replica import accountants, forecast_workers, forecasts, lost_records, usage_records
 from scheduler.snapshot import snapshots
 from tests.support import clocks, episodes, invariants, live, mock_clusters
 
@@ -59,6 +60,8 @@ def work(monkeypatch):
 @contextlib.asynccontextmanager
 async def full_cluster(folder, work, fleet="hgx-h100=2", **notes):
     async with episodes.running_cluster(folder, fleet, {"queue": "skip", "patience_s": 0}) as cluster:
+        account = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": usage_records.NAME}}
+        await cluster.home.api.create(paths.of("v1", "configmaps", config.Config().namespace), account)
         for gang in ("runs", "first", "second", "third"):
             await cluster.home.create(*(labelled(f"{gang}-{rank}", gang, 2, **notes) for rank in range(2)))
             await asyncio.sleep(10)
@@ -67,11 +70,13 @@ async def full_cluster(folder, work, fleet="hgx-h100=2", **notes):
         yield cluster
 
 
-def test_an_idle_hour_has_no_turn_no_forecast_no_list_and_no_write(tmp_path, monkeypatch, work):
+def test_an_idle_hour_has_no_turn_no_forecast_no_list_and_writes_only_the_account(tmp_path, monkeypatch, work):
     async def live_through():
         async with full_cluster(tmp_path, work, expected_seconds="36000") as cluster:
             await asyncio.sleep(HOUR_S)
             assert len(cluster.home.scheduler.loop.expected) == 3
+            # These writes let the next leader tell a quiet cluster from an outage.
+            assert work.pop("PATCH") == HOUR_S / accountants.QUIET_SAVE_S
             assert work.keys() == {"GET"} and work["GET"] <= HOUR_S / lost_records.LOOK_S
 
             cluster.delete(mock_clusters.RECORDS, "gang-second")
