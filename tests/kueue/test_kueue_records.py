@@ -199,6 +199,8 @@ async def test_a_refusal_of_a_part_of_a_job_stands_when_the_quota_goes(home: liv
     await home.create(live.pod("other"))
     await home.bound("other")
     await job(home, "ring", 6)
+    partial = {"metadata": {"annotations": {well_known.KUEUE_MIN_PARALLELISM: "4"}}}
+    await home.api.patch(paths.of("batch/v1", "jobs", "default", "ring"), partial, client.MERGE)
     await admit(home, "ring", 4)
     await state(home, "ring", "Retry")
     await evict(home, "ring")
