@@ -2,7 +2,7 @@
 
     python -m tests.gateway.envoy_gateway.translations      # make envoy-gateway
 
-The translator takes six minutes of processor time to compile. So its output is kept in `xds.json`, with the digest of the
+The translator takes up to 15 minutes of processor time to compile. So its output is kept in `xds.json`, with the digest of the
 manifests, and tests run a real Envoy with that.
 """
 
