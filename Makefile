@@ -147,7 +147,7 @@ nightly: $(STAMP) ## `make test-all` with 2,000 new random examples for every pr
 	$(MAKE) test-live
 
 test-live: $(STAMP) ## the end-to-end tests alone, on the newest Kubernetes and the oldest, under larger loads
-	MUSTER_TESTBED_REQUIRED=1 MUSTER_FLOOR=1 MUSTER_ROUNDS=200 $(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/live tests/driver/publish/test_first_fit_live.py tests/driver/on_nodes/test_limits.py tests/driver/on_nodes/test_limits_alpha.py
+	MUSTER_TESTBED_REQUIRED=1 MUSTER_FLOOR=1 MUSTER_LARGE_LOADS=1 $(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/live tests/driver/publish/test_first_fit_live.py tests/driver/on_nodes/test_limits.py tests/driver/on_nodes/test_limits_alpha.py
 
 test-install: $(STAMP) ## images, chart and first gang on real kubelets, then upgrade, rollback and uninstall; needs buildah and mmdebstrap
 	$(BIN)/python -m pytest -q -rs -s -m installation tests/installation tests/installation_on_nodes

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
@@ -16,13 +15,14 @@ from scheduler.model.machine_models import catalog, gpu_models
 from scheduler.model.resource_slices import fields, node_slices
 from tests.driver.on_nodes.proxied_servers import Server, taken
 from tests.model import api_limits
+from tests.support import loads
 from tests.testbed import clusters
 
 __all__ = ["taken"]  # fixtures
 
 pytestmark = [pytest.mark.slow, pytest.mark.testbed]
 
-NODES, AT_ONCE = 64 if int(os.environ.get("MUSTER_ROUNDS", "0")) >= 200 else 2, 4
+NODES, AT_ONCE = loads.size(2, large=64), 4
 """The API server's limits apply to each slice, so a few nodes show them. `make test-live` publishes many."""
 
 PARTITIONS = 16 * 25  # placements of an A100; its whole GPU is one of them

@@ -4,7 +4,6 @@ All nodes of a control plane are filled and drained side by side: each has its o
 """
 
 import asyncio
-import os
 import random
 from typing import Any
 
@@ -15,13 +14,14 @@ from scheduler.model import claims
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
 from tests.driver.publish import first_fit
+from tests.support import loads
 from tests.testbed import bodies, clusters
 from tests.testbed.assumptions import world
 
 CLASS = "first-fit"
 KINDS = ("dgx-1v", "hgx-h100-4", "a100-pcie-pairs", "a100-pcie-pairs-crossed")
 ORDERS = ("ours", "index")
-CLAIMS = int(os.environ.get("MUSTER_ROUNDS", "12"))
+CLAIMS = loads.size(12, large=200)
 """Of each node; `make test-live` takes many more."""
 INFORMED_S = 0.3
 """After a claim is gone kube-scheduler must hear of it, or it counts the devices as taken."""

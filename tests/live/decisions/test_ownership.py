@@ -8,16 +8,16 @@ from __future__ import annotations
 import asyncio
 import collections
 import json
-import os
 
 import pytest
 
 from scheduler.common.apiserver import paths
 from tests.live import racks, sites, teams, work
+from tests.support import loads
 
 pytestmark = pytest.mark.floor
 
-ROUNDS = 5 if "MUSTER_ROUNDS" in os.environ else 1
+ROUNDS = loads.size(1, large=5)
 """`make test-live` repeats the race, to count its conflicts."""
 STOCK, GANGS = 16, 12
 """Stock pods of two GPUs, gangs of two such pods: together all 80 GPUs."""

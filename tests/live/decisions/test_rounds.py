@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import os
 import random
 from collections.abc import AsyncIterator
 
@@ -12,10 +11,11 @@ import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from tests.live import racks, teams, witness, work
+from tests.support import loads
 
 MACHINES = 4
 SIZES = [sizes for sizes in itertools.product(range(1, MACHINES + 1), repeat=2) if sum(sizes) > MACHINES]
-ROUNDS = int(os.environ.get("MUSTER_ROUNDS", len(SIZES)))
+ROUNDS = loads.size(len(SIZES), large=200)
 """One for each pair of sizes; `make test-live` takes 200."""
 ROUND_S = 30.0
 

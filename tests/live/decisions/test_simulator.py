@@ -7,7 +7,6 @@ gangs started, who waited or was refused and why: that has to come out, word for
 
 from __future__ import annotations
 
-import os
 import random
 import subprocess
 import sys
@@ -26,8 +25,9 @@ from scheduler.snapshot import topologies
 from simulator.fleet import fleets
 from tests.live import teams, work
 from tests.record import arrivals
+from tests.support import loads
 
-GANGS, ALIVE = 300 if int(os.environ.get("MUSTER_ROUNDS", "0")) >= 200 else 60, 16
+GANGS, ALIVE = loads.size(60, large=300), 16
 """Sixty gangs include every kind that `drawn` knows. `make test-live` takes 300."""
 
 PRIORITIES = {"urgent": 1000, "usual": 0}
