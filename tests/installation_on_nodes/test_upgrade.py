@@ -26,7 +26,7 @@ from tests.installation_on_nodes import former_release, gangs, images, installat
 from tests.installation_on_nodes.bystanders import listed
 from tests.installation_on_nodes.conftest import PROGRAMS, TAGS, Site, say
 from tests.live import allocations
-from tests.support import live
+from tests.support import live, transcripts
 from tests.testbed import clusters
 from tests.testbed.fleet import presets
 
@@ -149,7 +149,9 @@ async def follow(site: Site, title: str, tag: str, folder: Path = manuals.ROOT) 
     """Run the commands of a section of the guide, except the build, until only the images of a tag run."""
     commands = [line for line in manuals.commands(GUIDES[title], title) if not line.startswith("deploy/images.sh")]
     script = manuals.filled("\n".join(commands), {"REGISTRY": site.registry, "TAG": tag})
-    await asyncio.to_thread(manuals.run, script.replace("deploy/chart", installations.CHART), site.home, folder)
+    said = await asyncio.to_thread(manuals.run, script.replace("deploy/chart", installations.CHART), site.home, folder)
+    for shown in manuals.blocks(GUIDES[title], title, "text"):
+        assert transcripts.missing(shown.splitlines(), said) == [], said
     await asyncio.to_thread(gangs.until, f"only {tag} runs", lambda: gangs.tags(site.home) == {tag})
 
 
