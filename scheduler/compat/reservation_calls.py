@@ -121,7 +121,13 @@ def keeps_out(self: State, key: queues.Key, lasts_s: int | None) -> bool:
 
 def keeping_for_followers(self: State, gang: gangs.Gang, key: queues.Key) -> list[ShortGang]:
     """Return the node reservations for future worker pods of running gangs that this gang may not use."""
-    return [_short(each) for each in exclusions.nodes_against(self, gang, key) if each.purpose is Purpose.FOLLOWERS]
+    return [_short(each) for each in exclusions.against(self, gang, key).of(Purpose.FOLLOWERS)]
+
+
+def nodes_kept_from(self: State, entry: queues.Waiting) -> frozenset[str]:
+    """Return the nodes that a waiting gang may not use because they are reserved for a starving one."""
+    reserved = exclusions.against(self, entry.gang, entry.key).of(Purpose.STARVING)
+    return reserved[0].nodes if reserved else frozenset()
 
 
 def quota_kept_from(self: State, entry: queues.Waiting) -> Kept | None:

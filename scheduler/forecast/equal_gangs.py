@@ -59,14 +59,14 @@ def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> "Copies | N
     if any(machine.queue.past_priority_deadline(machine.now, gang.priority)):
         return None  # Submitting the gang could trigger a reservation.
     deadline, lasts_s = machine.now, 0
-    if config.mode == "quick":
+    if config.rules.by_deadline:
         own_s = machine.runs.own_s(gang)
         deadline = deadlines.deadline(machine.now, gang, own_s, config, machine.scoring.topology.total_gpus)
         lasts_s = deadlines.step_s(own_s or expected_s)
-    key = -gang.priority, deadline if config.mode == "quick" else 0.0, sys.maxsize
+    key = -gang.priority, deadline if config.rules.by_deadline else 0.0, sys.maxsize
     starving = machine.reservations.starving
     ahead = starving is not None and queue_order.standing(machine, gang, key) < starving.key
-    if ahead or (config.mode == "quick" and deadline <= machine.now):
+    if ahead or (config.rules.by_deadline and deadline <= machine.now):
         return None
     asked, refused = placing.asked(machine, gang, key, lasts_s), machine.queue.alike(gang, lasts_s)
     return _copies(machine, asked, none=refused is not None and refused.closed(machine.snapshot.free_gpus))
@@ -138,7 +138,7 @@ def capacity(free: snapshots.Snapshot, asked: gangs.Gang, scoring: scorings.Scor
 def _rests(machine: decision_machine.MachineView) -> bool:
     """Return whether the scheduler is settled: another scheduling pass would start, evict and reserve nothing."""
     config, queue, now = machine.config, machine.queue, machine.now
-    if config.mode not in ("skip", "quick") or config.preempt or config.defragment:
+    if config.rules.head_blocks or config.preempt or config.defragment:
         return False
     if machine.held.past_soft_limit or any(map(machine.reservations.of, (Purpose.CALENDAR, Purpose.NOMINAL))):
         return False

@@ -98,7 +98,7 @@ def starts(future: futures.Future, overtaking: float) -> Iterator[tuple[str, flo
         if line := lines.get(_line_of(machine, gang)):
             line.arrivals.append((time, queued(gang, (-gang.priority, machine.deadline(gang, time)[0], 0), "")))
     for line in lines.values():
-        yield from line.starts(period_s, 0.0 if machine.config.mode == "fifo" else overtaking)
+        yield from line.starts(period_s, 0.0 if machine.config.rules.is_strict else overtaking)
 
 
 def _line_of(machine: decision_machine.MachineView, gang: gangs.Gang) -> Hashable:

@@ -75,7 +75,7 @@ def find(machine: decision_machine.MachineView, copies: equal_gangs.Copies) -> O
 def is_contested(machine: decision_machine.MachineView, opening: Opening) -> bool:
     """Return whether a waiting gang could take the forecast capacity first, by fitting or by getting nodes reserved."""
     config, waiting = machine.config, machine.queue.waiting.values()
-    if config.mode == "quick":
+    if config.rules.by_deadline:
         starving = any(entry.first_deadline <= opening.time for entry in waiting)
     else:
         starving = bool(config.patience_s) and any(opening.time - entry.since >= config.patience_s for entry in waiting)

@@ -46,7 +46,7 @@ def wait_for(
 ) -> Better | None:
     """Return the faster placement that a gang should wait for, or None if it should start on `placement` now."""
     config, gang = state.config, entry.gang
-    if not config.least_bandwidth or config.mode not in ("skip", "quick") or config.preempt or config.defragment:
+    if not config.least_bandwidth or config.rules.head_blocks or config.preempt or config.defragment:
         return None
     if gang.gpus < 2 or bandwidths.unknown_links(state.scoring.topology)[list(placement.nodes)].any():
         return None

@@ -112,7 +112,7 @@ def bounds_of(config: queue_config.QueueConfig) -> Bounds:
 
     These are the defaults, except that in ``quick`` mode (short gangs first) a configured `patience_s` sets the cap.
     """
-    return replace(BOUNDS, longest_s=config.patience_s) if config.mode == "quick" and config.patience_s else BOUNDS
+    return replace(BOUNDS, longest_s=config.patience_s) if config.rules.by_deadline and config.patience_s else BOUNDS
 
 
 def earlier(gang: gangs.Gang, config: queue_config.QueueConfig, cluster_gpus: float = math.inf) -> float:

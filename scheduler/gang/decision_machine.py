@@ -8,7 +8,7 @@ so races, lost acknowledgements and restarts are just sequences of events.
 import math
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace
-from typing import Protocol
+from typing import Protocol, assert_never
 
 from scheduler.gang import (
     capacity_search,
@@ -107,7 +107,7 @@ class Machine(machine_state.MachineState):
         """
         heads = filter(None, (shape.head() for shape in self.queue.shapes.values()))
         times = [each.needed_at for each in self.reservations]
-        if self.config.mode == "quick":
+        if self.config.rules.by_deadline:
             times += (time for entry in heads for time in (entry.key[1], self.queue.deadline_of(entry)))
         elif self.config.patience_s:
             times += (entry.since + self.config.patience_s for entry in heads)
@@ -136,15 +136,12 @@ class Machine(machine_state.MachineState):
         search = placing.search_for(self, gang)
         shrink = self.config.shrink
         offers = (capacity_search.find_offer(search, gang, holders, way, asked, shrink) for way in self.config.offers)
-        return next((each for each in offers if each and exclusions.allow_moves(self, entry.gang, each.moves)), None)
+        return next((each for each in offers if each and exclusions.allow_moves(self, entry, each.moves)), None)
 
     # Each event goes to its handler, which returns whether capacity may have been freed.
 
     def _note(self, event: events.Event, now: float) -> bool:
-        """Apply an event to the state, and return whether a scheduling pass is needed.
-
-        This method handles the life cycle of gangs. Other events fall through to one method for each subject.
-        """
+        """Apply an event to the state, and return whether a scheduling pass is needed."""
         match event:
             case events.GangSubmitted():
                 return gang_events.submit(self, event, now)
@@ -174,12 +171,6 @@ class Machine(machine_state.MachineState):
             case events.FollowersAwaited(name, starting):
                 gang_starts.await_followers(self, name, now, starting)
                 return False
-            case _:
-                return self._note_capacity(event, now)
-
-    def _note_capacity(self, event: events.Event, now: float) -> bool:
-        """Apply an event about nodes, devices or pods outside Muster's gangs, and pass on any other event."""
-        match event:
             case events.Occupied():
                 return self.capacity.occupy(event)
             case events.Ending(holder):
@@ -208,12 +199,6 @@ class Machine(machine_state.MachineState):
                 return cluster_events.device_repaired(self, node, gpu)
             case events.TopologyChanged(compiled):
                 return cluster_events.topology_changed(self, compiled, now)
-            case _:
-                return self._note_preemptibility(event, now)
-
-    def _note_preemptibility(self, event: events.Event, now: float) -> bool:
-        """Apply an event that changes whether, or at what cost, a gang can be preempted, and pass on any other event."""
-        match event:
             case events.BudgetAllows(budget, pods):
                 self.disruptions.allow(budget, pods)
                 return False
@@ -244,12 +229,6 @@ class Machine(machine_state.MachineState):
                 if changes:
                     self.held.hang(name, hangs, cooldown)
                 return changes and (cooldown or not hangs)
-            case _:
-                return self._note_settings_or_time(event, now)
-
-    def _note_settings_or_time(self, event: events.Event, now: float) -> bool:
-        """Apply a change of configuration, restored history, or a timer event."""
-        match event:
             case events.QuotasChanged(quotas):
                 self.config = replace(self.config, quotas=quotas)
                 self.count_tenants()
@@ -283,8 +262,10 @@ class Machine(machine_state.MachineState):
                 return False
             case events.QueueAged():
                 return True
-            case _:
+            case events.Tick():
                 return self._tick(now)
+            case _:
+                assert_never(event)
 
     def _tick(self, now: float) -> bool:
         """Fire the timers that are due, and return whether a scheduling pass is needed."""

@@ -258,7 +258,7 @@ class MachineState:
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Add a gang to the queue. If it does not start, its wait reason is emitted at the end of the current event."""
         entry = self.queue.add(gang, number, now, *self.deadline(gang, now))
-        if self.config.mode == "quick":
+        if self.config.rules.by_deadline:
             submitted = self.records.submitted(gang.name, now)
             against_lower = deadlines.priority_deadline(submitted, gang, self.config, self._estimate_s(gang))
             self.queue.set_priority_deadline(entry, against_lower)
@@ -271,7 +271,7 @@ class MachineState:
 
         Both are 0 unless the queue mode is ``quick``, in which short gangs go first.
         """
-        if self.config.mode != "quick":
+        if not self.config.rules.by_deadline:
             return 0.0, 0
         own_s, submitted = self._estimate_s(gang), self.records.submitted(gang.name, now)
         self.records.set_submitted(gang.name, submitted)

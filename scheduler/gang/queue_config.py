@@ -1,8 +1,9 @@
 """The immutable configuration of the queue, quotas and preemption."""
 
+import enum
 import math
 from dataclasses import KW_ONLY, dataclass
-from typing import Literal, get_args
+from typing import Literal, NamedTuple
 
 from scheduler.gang.tenants import specs
 from scheduler.model import time_limits
@@ -16,6 +17,45 @@ Mode = Literal["fifo", "skip", "easy", "quick", "backfill"]
 - `quick`: any gang that fits, short ones first. Nodes are reserved for the first gang past its starvation deadline.
 - `backfill`: gangs that delay no gang ahead of them. Only the simulator offers it, to replay Slurm clusters.
 """
+
+
+class Overtaking(enum.Enum):
+    """Which of the gangs that fit may start before one that does not."""
+
+    NONE = enum.auto()
+    ANY = enum.auto()
+    UNLESS_HEAD_DELAYED = enum.auto()
+    UNLESS_ANY_DELAYED = enum.auto()
+
+
+class Rules(NamedTuple):
+    """What a queue mode means.
+
+    With `by_deadline`, run times give each gang its own starvation deadline, which orders the queue, and decide who may
+    backfill on reserved capacity. Otherwise gangs go by submission, and starve after `QueueConfig.patience_s`.
+    """
+
+    overtaking: Overtaking
+    by_deadline: bool = False
+
+    @property
+    def is_strict(self) -> bool:
+        """Whether no gang overtakes another, so that quota is reserved without a deadline."""
+        return self.overtaking is Overtaking.NONE
+
+    @property
+    def head_blocks(self) -> bool:
+        """Whether the first gang that does not fit restricts those behind it."""
+        return self.overtaking is not Overtaking.ANY
+
+
+MODES: dict[Mode, Rules] = {
+    "fifo": Rules(Overtaking.NONE),
+    "skip": Rules(Overtaking.ANY),
+    "easy": Rules(Overtaking.UNLESS_HEAD_DELAYED),
+    "quick": Rules(Overtaking.ANY, by_deadline=True),
+    "backfill": Rules(Overtaking.UNLESS_ANY_DELAYED),
+}
 
 Way = Literal["preempt", "defragment"]
 """How capacity is freed for a gang: by evicting other gangs, or by moving them."""
@@ -96,8 +136,8 @@ class QueueConfig:
     max_notice_s: float = time_limits.MAX_NOTICE_S
 
     def __post_init__(self) -> None:
-        if self.mode not in get_args(Mode):
-            raise ValueError(f"queue mode {self.mode!r} is unknown; known are {', '.join(get_args(Mode))}")
+        if self.mode not in MODES:
+            raise ValueError(f"queue mode {self.mode!r} is unknown; known are {', '.join(MODES)}")
         if self.reservation_s < 0 or self.easy_depth < 1:
             raise ValueError("reservation_s must not be negative, easy_depth must be at least 1")
         for field in ("move_after_s", "patience_s", "max_notice_s"):
@@ -109,3 +149,7 @@ class QueueConfig:
             raise ValueError(f"offers must be of preempt and defragment, got {', '.join(self.offers)}")
         if len({quota.tenant for quota in self.quotas}) != len(self.quotas):
             raise ValueError("a tenant has two quotas")
+
+    @property
+    def rules(self) -> Rules:
+        return MODES[self.mode]

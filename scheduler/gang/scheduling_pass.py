@@ -24,6 +24,7 @@ from scheduler.gang import (
     capacity_search,
     effects,
     machine_state,
+    queue_config,
     queue_walks,
     queues,
     state_views,
@@ -146,9 +147,9 @@ class SchedulingPass:
         state, config = self.state, self.state.config
         notice_periods.reopen(state)
         evicts = config.preempt or config.defragment or bool(state.held.past_soft_limit)
-        if config.mode in ("skip", "quick") and not evicts:
+        if not config.rules.head_blocks and not evicts:
             self._serve_shapes()
-        elif config.mode == "fifo" and not evicts and not state.ledger.quotas:
+        elif config.rules.is_strict and not evicts and not state.ledger.quotas:
             self._serve_heads()
         elif self._serve_in_order(may_evict=evicts):
             state.queue.unblock(state.snapshot.free_gpus)  # Victims may free more than was needed.
@@ -193,7 +194,7 @@ class SchedulingPass:
                 searched.add(same)
             return not entry.gone  # A placement attempt may also have rejected it permanently.
 
-        if state.config.mode in ("skip", "quick"):
+        if not state.config.rules.head_blocks:
             walk = queue_walks.Walk(
                 state, self._is_current, self._unnoticed, self._may_any_evict if may_evict else None
             )
@@ -208,8 +209,8 @@ class SchedulingPass:
             # A borrower at the head does not block the owners, for which it may be waiting itself.
             for each in lending.owners_behind(state, head.gang):
                 lacks_capacity(each)
-            if state.config.mode != "fifo":
-                self._serve_behind(head.gang, in_turn)
+            if not state.config.rules.is_strict:
+                self._serve_behind(head, in_turn)
             break
         return evicted
 
@@ -237,7 +238,7 @@ class SchedulingPass:
             notice_periods.report_again(state, name)
         return False
 
-    def _serve_behind(self, head: gangs.Gang, in_turn: Iterator[queues.Waiting]) -> None:
+    def _serve_behind(self, head: queues.Waiting, in_turn: Iterator[queues.Waiting]) -> None:
         """Backfill: start later gangs that delay neither the blocked `head` nor, in mode ``backfill``, a gang in between.
 
         Start times are only computed once some gang fits, because usually none does.
@@ -246,12 +247,12 @@ class SchedulingPass:
         ahead: backfill.Shadow | None = None
         known: dict[tuple[int, int], backfill.Candidate] = {}
         queued = (entry for entry in in_turn if not (entry.gone or self._held_back(entry)))
-        reserves = state.config.mode == "backfill"
+        reserves = state.config.rules.overtaking is queue_config.Overtaking.UNLESS_ANY_DELAYED
         between = timetables.Conservative(state.snapshot, state.held, self.now) if reserves else timetables.Easy()
         for entry in itertools.islice(queued, state.config.easy_depth):
             started = False
             if (candidate := self._candidate(entry, known)) is not None:
-                ahead = ahead or self._shadow(head)
+                ahead = ahead or placing.shadow(state, head)
                 started = between.allows(entry.gang, ahead) and self._overtake(entry, candidate, ahead)
             between.add(entry.gang, started)
 
@@ -343,7 +344,7 @@ class SchedulingPass:
             self.owners_changed = True
         else:
             answer = with_ending_pods(state, entry, answer)
-            entry.shape.block(answer, state.snapshot.version, exclusions.waiters_nodes_against(state, entry))
+            entry.shape.block(answer, state.snapshot.version, exclusions.against(state, entry.gang, entry.key).nodes)
             state.report_refusal(entry, answer)
         return None
 
@@ -360,13 +361,10 @@ class SchedulingPass:
         state, shape = self.state, entry.shape
         if not shape.lasts_s or gone:
             return placing.place(state, entry, gone)
-        reserved = tuple(each.nodes for each in exclusions.nodes_against(state, entry.gang, entry.key))
-        withheld = lending.withheld(state, entry.gang).nodes
         trimmed = state.ledger.tree.by_model or entry.gang.min_member  # Its quota then shapes the request.
         alike = (
             state.snapshot.version,
-            reserved,
-            withheld,
+            exclusions.against(state, entry.gang, entry.key).nodes,
             entry.gang.priority,
             shape.key[:-1] if trimmed else shape.request,
         )
@@ -397,10 +395,6 @@ class SchedulingPass:
                 return None
             candidate = known[alike] = backfill.Candidate(self.state.snapshot.version, answer)
         return candidate
-
-    def _shadow(self, head: gangs.Gang) -> backfill.Shadow:
-        ends = ((holding.expected_end, holding.placement.grants) for holding in self.state.held)
-        return backfill.shadow(self.state.snapshot, head, ends, self.state.scoring, self.state.tiers)
 
     def _preempt_or_move(self, entry: queues.Waiting) -> bool:
         """Try to start a gang by preempting, reclaiming from or moving other gangs; return whether it started."""
@@ -491,7 +485,7 @@ class SchedulingPass:
             free = state.capacity.open_to(asked, [grant for move in plan.moves for grant in move.running.grants])
             taken = [*plan.placement.grants, *(grant for move in plan.moves for grant in move.placement.grants)]
             plan = plan if capacity_search.is_free(free, taken) else None
-        if plan is not None and not exclusions.allow_moves(state, entry.gang, plan.moves):
+        if plan is not None and not exclusions.allow_moves(state, entry, plan.moves):
             plan = None
         if plan is None or separate_roles.is_broken(fleet, entry.gang, plan.placement, state.held):
             entry.search_after = now + capacity_search.SEARCH_REST_S

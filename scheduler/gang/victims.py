@@ -67,9 +67,10 @@ class Preemptor:
         state, gang = self.state, self.gang
         by_workload = gang.name if state.held.past_soft_limit or self.holders.paused else ""
         rights = gang.tenant, gang.priority, gang.kube_priority, gang.name in self.holders.claimed_share, by_workload
-        booked = tuple(each.owner.name for each in exclusions.calendar_against(state, gang))
+        against = exclusions.against(state, self.entry.gang, self.entry.key)
+        reserved = tuple((each.purpose, each.owner.name) for each in against.reservations)
         version = state.decisions, state.held.removed, tuple(state.notices.victims())
-        return self.entry.shape.key[:-1], gang.roles, gang.policy, rights, booked, version
+        return self.entry.shape.key[:-1], gang.roles, gang.policy, rights, reserved, version
 
     def preempt(self, assuming: bool = False) -> bool | None:
         """Choose and evict victims, then start the gang; return whether it started, or None if no victims would help.

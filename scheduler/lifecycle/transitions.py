@@ -42,7 +42,7 @@ def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "
     queued_us = ctx.places.take(workload, now)
     created = pods.newest_created(member.pod for member in workload.members)
     predates_leader = bool(created) and created < ctx.places.began
-    if ctx.machine.config.mode == "quick":
+    if ctx.machine.config.rules.by_deadline:
         waited_s = ctx.waited_s(key, now) if resumes or predates_leader else 0.0
     else:
         waited_s = max(0.0, -ctx.seconds_until(created)) if predates_leader else 0.0
@@ -53,7 +53,7 @@ def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "
 
 def expected_s(ctx: Context, workload: ObservedGang, now: float) -> float | None:
     """Return the expected run time that determines a gang's queue deadline, or None unless the queue mode is `quick`."""
-    if ctx.machine.config.mode != "quick" or workload.gang is None:
+    if not ctx.machine.config.rules.by_deadline or workload.gang is None:
         return None
     ctx.places.meet(workload, now)
     recorded_s = ctx.places.lasts_s(workload.identity.key)
@@ -66,7 +66,7 @@ def _lacks_its_nodes(ctx: Context, key: str) -> bool:
     Nodes are reserved only in the scheduling pass after a refusal.
     """
     machine, entry = ctx.machine, ctx.machine.queue.waiting.get(key)
-    if entry is None or machine.config.mode == "fifo" or not reserved_quotas.is_past_deadline(machine, entry):
+    if entry is None or machine.config.rules.is_strict or not reserved_quotas.is_past_deadline(machine, entry):
         return False
     return machine.reservations.starving is None and reserved_nodes.lacks_capacity(machine, entry)
 

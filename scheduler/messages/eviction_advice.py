@@ -121,7 +121,7 @@ def _overtaken(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """
     machine = wait.machine
     entry, config = machine.queue.waiting.get(gang.name), machine.config
-    if entry is None or config.mode != "quick" or (config.preempt and gang.preempts):
+    if entry is None or not config.rules.by_deadline or (config.preempt and gang.preempts):
         return
     deadline, lower = entry.first_deadline, (each for each in machine.held if each.gang.priority < gang.priority)
     if machine.ledger.quotas:  # Borrowers do not overtake a gang that waits within its nominal quota.

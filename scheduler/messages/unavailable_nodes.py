@@ -13,12 +13,15 @@ NOT_FOR_CAPACITY = frozenset({reasons.Reason.QUOTA, reasons.Reason.QUEUED})
 """Rejection reasons that do not depend on nodes."""
 
 wording.define(
-    ReservedForGang=lambda gang, nodes: (
+    ReservedForGang=lambda gang, nodes, **_: (
         f"nodes are reserved for gang {gang}, which is past its starvation deadline: "
         f"{reasons.some(nodes, reserved_capacity.NAMED)}"
     ),
     ReservedForPreemptor="capacity is reserved for {gang}, whose victims have notice of eviction",
-    ReservedForFollowers=lambda gangs: (
+    ReservedForMissingPods=lambda gangs, **_: (
+        f"capacity is reserved for the missing pods of {reasons.some(gangs, reserved_capacity.NAMED)}"
+    ),
+    ReservedForFollowers=lambda gangs, **_: (
         f"capacity is reserved for the remaining pods of {reasons.some(gangs, reserved_capacity.NAMED)}"
     ),
 )
@@ -30,25 +33,16 @@ def reserved(wait: waits.Wait) -> Iterator[Cause]:
     if refusal.reason in NOT_FOR_CAPACITY:
         return
     starving, entry = machine.reservations.starving, machine.queue.waiting.get(refusal.gang)
-    if starving is not None and starving.nodes:
-        excluded = refusal.reason is reasons.Reason.CLOSED
-        if entry is not None:
-            excluded = preemptible_gangs.selects_any(
-                machine, entry.gang, exclusions.starving_nodes_against(machine, entry)
-            )
-        if excluded:
-            yield Cause.of("ReservedForGang", gang=starving.owner.name, nodes=tuple(sorted(starving.nodes)))
-    if entry is not None:
-        against = exclusions.nodes_against(machine, entry.gang, entry.key)
-        for preemptor in (each for each in against if each.purpose is reserved_capacity.Purpose.NOTICE):
-            if preemptible_gangs.selects_any(machine, entry.gang, preemptor.nodes):
-                yield Cause.of("ReservedForPreemptor", gang=preemptor.owner.name)
-                break
-        leaders = (each for each in against if each.purpose is reserved_capacity.Purpose.FOLLOWERS)
-        if names := sorted(
-            each.owner.name for each in leaders if preemptible_gangs.selects_any(machine, entry.gang, each.nodes)
-        ):
-            yield Cause.of("ReservedForFollowers", gangs=tuple(names))
+    if entry is None:
+        found = [starving] if starving and refusal.reason is reasons.Reason.CLOSED else []
+    else:
+        against = exclusions.against(machine, entry.gang, entry.key).reservations
+        found = [each for each in against if preemptible_gangs.selects_any(machine, entry.gang, each.nodes)]
+    for purpose, policy in reserved_capacity.POLICIES.items():
+        # The rejection itself names the calendar and the waiting owners.
+        if policy.by_position and (own := [each for each in found if each.purpose is purpose]):
+            names = tuple(sorted(each.owner.name for each in own))
+            yield Cause.of(policy.cause, gang=own[0].owner.name, gangs=names, nodes=tuple(sorted(own[0].nodes)))
 
 
 def booked(wait: waits.Wait) -> Iterator[Cause]:

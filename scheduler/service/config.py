@@ -4,6 +4,7 @@ from typing import Annotated, Literal
 
 import pydantic
 
+from scheduler.gang import queue_config
 from scheduler.model import health_signals, time_limits
 
 Port = Annotated[int, pydantic.Field(ge=0, le=65535)]
@@ -285,7 +286,7 @@ class Config(pydantic.BaseModel):
     def patience(self) -> float:
         """Return how many seconds a gang may wait before nodes are reserved for it, with the queue mode's default applied."""
         if self.patience_s is None:
-            return 0.0 if self.queue == "quick" else PATIENCE_S
+            return 0.0 if queue_config.MODES[self.queue].by_deadline else PATIENCE_S
         return self.patience_s
 
     @property

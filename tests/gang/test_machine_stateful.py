@@ -396,7 +396,7 @@ class Fleet(RuleBasedStateMachine):
 
     def kept_from(self, entry: queues.Waiting) -> frozenset[str]:
         """Return the nodes that are kept for a gang that has waited too long, or waits within its quota."""
-        return exclusions.waiters_nodes_against(self.core, entry)
+        return exclusions.against(self.core, entry.gang, entry.key).nodes
 
     def open_to(self, request: requests.PodRequest, kept: Collection[str]) -> snapshots.Snapshot:
         """Return the snapshot without the nodes that the solver, which reads no labels and taints, must not use."""

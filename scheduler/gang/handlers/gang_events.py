@@ -198,7 +198,7 @@ def adopt(state: machine_state.MachineState, event: events.Adopted, now: float) 
     )
     state.keep(holding, event.confirmed)
     record = state.records.of(gang.name)
-    if event.waited_s and state.config.mode == "quick" and record.submitted is None:
+    if event.waited_s and state.config.rules.by_deadline and record.submitted is None:
         state.records.set_submitted(gang.name, now - event.waited_s)
     if event.lasts_s is not None and record.lasts_s is None:
         state.records.set_estimate(gang.name, event.lasts_s)

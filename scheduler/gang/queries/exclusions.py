@@ -3,28 +3,67 @@
 import math
 from collections.abc import Iterable
 from dataclasses import replace
+from typing import NamedTuple
 
 from scheduler.gang import queues, state_views
 from scheduler.gang.queries import gang_times, lending, queue_order
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation, Withheld
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
-from scheduler.placement import placements
 from scheduler.placement.evictions import defragmentation
 
 
-def nodes_against(
-    state: state_views.StateView, gang: gangs.Gang, key: queues.Key, lasts_s: int | None = None
-) -> list[Reservation]:
-    """Return the reservations whose nodes a waiting gang at queue position `key` may not use."""
+class Against(NamedTuple):
+    """The reservations that exclude a gang, and all their nodes. `withheld` is the part that it may not borrow."""
+
+    reservations: tuple[Reservation, ...] = ()
+    nodes: frozenset[str] = frozenset()
+    withheld: Withheld = lending.NOTHING
+
+    def of(self, purpose: Purpose) -> list[Reservation]:
+        return [each for each in self.reservations if each.purpose is purpose]
+
+
+NOTHING = Against()
+
+
+def against(
+    state: state_views.StateView,
+    gang: gangs.Gang,
+    key: queues.Key | None = None,
+    lasts_s: int | None = None,
+    at: float | None = None,
+) -> Against:
+    """Return what is reserved against a gang. Whatever gives nodes to a gang, predicts that or explains it asks here.
+
+    Parameters
+    ----------
+    key : tuple, optional
+        The queue position of a waiting gang. Without one, a running gang adds pods, and any other gang is taken to be
+        ahead of all that wait.
+    lasts_s : int, optional
+        `Shape.lasts_s`, or 0 to rule out backfill. By default it is looked up in the queue.
+    at : float, optional
+        When the gang would start; by default now.
+    """
     if not state.reservations:
-        return []
+        return NOTHING
+    time = state.now if at is None else at
+    withheld = lending.withheld(state, gang) if key is not None or gang.name in state.held else lending.NOTHING
+    found = _against_growth(state, gang) if key is None else _ahead_of(state, gang, key, lasts_s, time)
+    found = [each for each in (*found, *_booked(state, gang, time)) if at is None or each.until > at]
+    nodes = withheld.nodes.union(*(each.nodes for each in found)) if found else withheld.nodes
+    return Against((*found, *withheld.reservations), nodes, withheld)
+
+
+def _ahead_of(
+    state: state_views.StateView, gang: gangs.Gang, key: queues.Key, lasts_s: int | None, at: float
+) -> list[Reservation]:
+    """Return the reservations of nodes that exclude a waiting gang because of its queue position."""
     entry = state.queue.waiting.get(gang.name)
     lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
-    by_place = state.reservations.nodes_against(gang, queue_order.beside_starving(state, gang, key), lasts_s, state.now)
-    if completes_leaders(state, gang):
-        by_place = [each for each in by_place if each.purpose not in (Purpose.STARVING, Purpose.NOMINAL)]
-    return by_place + calendar_against(state, gang)
+    found = state.reservations.nodes_against(gang, queue_order.beside_starving(state, gang, key), lasts_s, at)
+    return [each for each in found if each.purpose is not Purpose.STARVING] if completes_leaders(state, gang) else found
 
 
 def completes_leaders(state: state_views.StateView, gang: gangs.Gang) -> bool:
@@ -35,24 +74,8 @@ def completes_leaders(state: state_views.StateView, gang: gangs.Gang) -> bool:
     return any(role.followers for name in gang.parents if name in state.held for role in state.held[name].gang.roles)
 
 
-def starving_nodes_against(state: state_views.StateView, entry: queues.Waiting) -> frozenset[str]:
-    """Return the nodes that a waiting gang may not use because they are reserved for a starving one."""
-    gang, reserved = entry.gang, state.reservations.starving
-    if reserved is None or not reserved.excludes(
-        gang, queue_order.beside_starving(state, gang, entry.key), entry.shape.lasts_s, state.now
-    ):
-        return frozenset()
-    return reserved.nodes
-
-
-def waiters_nodes_against(state: state_views.StateView, entry: queues.Waiting) -> frozenset[str]:
-    """Return the nodes that a waiting gang may not use because of other waiting gangs: a starving one, and owners."""
-    starving, withheld = starving_nodes_against(state, entry), lending.withheld(state, entry.gang).nodes
-    return starving | withheld if starving else withheld
-
-
-def calendar_against(state: state_views.StateView, gang: gangs.Gang) -> list[Reservation]:
-    """Return the advance reservations whose nodes the gang may not be allocated now.
+def _booked(state: state_views.StateView, gang: gangs.Gang, at: float) -> list[Reservation]:
+    """Return the advance reservations whose nodes the gang may not be allocated at the time `at`.
 
     A gang that already runs on those nodes may replace its pods there until the reservation starts.
     """
@@ -63,13 +86,13 @@ def calendar_against(state: state_views.StateView, gang: gangs.Gang) -> list[Res
     run_s, limits = gang_times.known_run_s(state, gang), gang_times.limits(state, gang)
     # A gang that overruns its estimate could not be evicted during its minimum runtime.
     run_s = max(run_s, limits.min_runtime_s) - ran_s if run_s > ran_s else math.inf
-    found = state.reservations.calendar_against(state.lineage(gang.tenant), run_s, limits.limit_s - ran_s, state.now)
-    return [each for each in found if each.needed_at <= state.now or each.nodes.isdisjoint(own)]
+    found = state.reservations.calendar_against(state.lineage(gang.tenant), run_s, limits.limit_s - ran_s, at)
+    return [each for each in found if each.needed_at <= at or each.nodes.isdisjoint(own)]
 
 
 def out_of_reach(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
     """Return the gangs that run entirely on nodes from which advance reservations exclude `gang`."""
-    return _entirely_on(state, calendar_against(state, gang))
+    return _entirely_on(state, _booked(state, gang, state.now))
 
 
 def out_of_others_reach(state: state_views.StateView) -> set[str]:
@@ -86,17 +109,15 @@ def _entirely_on(state: state_views.StateView, reserved: Iterable[Reservation]) 
     return {each.gang.name for each in there if booked.issuperset(each.placement.nodes)}
 
 
-def is_reserved_against(state: state_views.StateView, placement: placements.Placement) -> bool:
-    """Return whether restarting a gang at `placement` would use nodes of an advance reservation that excludes it."""
-    against = calendar_against(state, replace(placement.gang, name=""))
-    return any(not each.nodes.isdisjoint(state.capacity.nodes_of(placement.grants)) for each in against)
+def allow_moves(state: state_views.StateView, entry: queues.Waiting, moves: Iterable[defragmentation.Move]) -> bool:
+    """Return whether the gangs that would move for a waiting gang avoid all reserved nodes.
 
-
-def allow_moves(state: state_views.StateView, gang: gangs.Gang, moves: Iterable[defragmentation.Move]) -> bool:
-    """Return whether the gangs that would move for `gang` avoid booked nodes, and those that are withheld from it."""
-    withheld = lending.withheld(state, gang).nodes
+    They take nodes in that gang's turn, and do not end with it. The calendar treats each as a gang that starts anew.
+    """
+    in_turn = against(state, entry.gang, entry.key, lasts_s=0).reservations
+    closed = {node for each in in_turn if each.purpose is not Purpose.CALENDAR for node in each.nodes}
     return all(
-        withheld.isdisjoint(state.capacity.nodes_of(each.grants)) and not is_reserved_against(state, each)
+        (closed | against(state, replace(each.gang, name="")).nodes).isdisjoint(state.capacity.nodes_of(each.grants))
         for each in (move.placement for move in moves)
     )
 
@@ -111,7 +132,7 @@ def starving_quota_against(state: state_views.StateView, entry: queues.Waiting) 
     if entry.gang.parents and completes_leaders(state, entry.gang):
         return None
     served = state.notices.postponed
-    return state.reservations.quota_against(entry, state.ledger, state.config.mode == "fifo", state.now, served)
+    return state.reservations.quota_against(entry, state.ledger, state.config.rules.is_strict, state.now, served)
 
 
 def quota_allows(state: state_views.StateView, entry: queues.Waiting) -> bool:
@@ -119,7 +140,7 @@ def quota_allows(state: state_views.StateView, entry: queues.Waiting) -> bool:
     return state.ledger.allows(entry.gang) and quota_against(state, entry) is None
 
 
-def against_growth(state: state_views.StateView, gang: gangs.Gang) -> list[Reservation]:
+def _against_growth(state: state_views.StateView, gang: gangs.Gang) -> list[Reservation]:
     """Return the reservations that restrict a running elastic gang which grows beyond its minimum; otherwise []."""
     if gang.name in state.held and 0 < gang.min_member <= len(state.held[gang.name].placement.grants) < gang.size:
         return state.reservations.against_growth(gang, gang_times.expected_end(state, state.held[gang.name]))
@@ -128,7 +149,7 @@ def against_growth(state: state_views.StateView, gang: gangs.Gang) -> list[Reser
 
 def quota_against_growth(state: state_views.StateView, gang: gangs.Gang) -> list[Reservation]:
     """Return the quota reservations of the tenant's waiting gangs that take precedence over this gang's growth."""
-    own = (each for each in against_growth(state, gang) if each.quota is not None and each.owner.tenant == gang.tenant)
+    own = (each for each in _against_growth(state, gang) if each.quota is not None and each.owner.tenant == gang.tenant)
     return [each for each in own if each.owner.name in state.queue.waiting]
 
 

@@ -1,9 +1,10 @@
 """Prepares a gang for the engine, and computes the placement of a waiting gang. Nothing is allocated."""
 
+import math
 from collections.abc import Collection
 from dataclasses import replace
 
-from scheduler.gang import queues, state_views
+from scheduler.gang import backfill, queues, state_views
 from scheduler.gang.constraints import (
     blocking_gangs,
     excluded_domains,
@@ -48,21 +49,16 @@ def asked(
         *excluded_domains.of_others(gang, staying, fleet.tree),
         *excluded_domains.overfull(gang, staying, fleet),
     }
-    withheld = lending.withheld(state, gang) if key is not None or gang.name in held else lending.NOTHING
-    closed |= withheld.nodes
+    reserved = exclusions.against(state, gang, key, lasts_s)
     gang = blocking_gangs.opened(gang, gone) if gone else gang
     if key is None:  # For a waiting gang, the search enforces these rules itself.
         gang = excluded_domains.exclude_by_role(gang, staying, fleet)
-        reserved = [*exclusions.against_growth(state, gang), *exclusions.calendar_against(state, gang)]
         if state.ledger.tree.by_model and gang.name in held:
             gang = state.ledger.restricted_running(gang, held[gang.name].counted())
     else:
-        reserved = exclusions.nodes_against(state, gang, key, lasts_s)
-        ledger = lending.ledger_beside(state, gang, withheld)
+        ledger = lending.ledger_beside(state, gang, reserved.withheld)
         gang = ledger.startable(gang, own=bool(gone) or queue_order.owners_wait(state, gang))
-    for each in reserved:
-        closed |= each.nodes
-    return gangs.closed_to(gang, closed)
+    return gangs.closed_to(gang, closed | reserved.nodes)
 
 
 def asked_whole(state: state_views.StateView, entry: queues.Waiting, gone: Collection[str] = ()) -> gangs.Gang:
@@ -73,6 +69,21 @@ def asked_whole(state: state_views.StateView, entry: queues.Waiting, gone: Colle
     gang = asked(state, entry.gang, entry.key, gone=gone)
     elastic = entry.gang.minimum < entry.gang.size
     return gang if elastic else followed_gangs.with_followers(gang, state.scoring.topology)
+
+
+def shadow(state: state_views.StateView, head: queues.Waiting) -> backfill.Shadow:
+    """Estimate from declared run times when the head of the queue starts, on nodes that are not reserved against it then."""
+    ends = [(holding.expected_end, holding.placement.grants) for holding in state.held]
+    at = state.now
+    while True:
+        reserved = exclusions.against(state, head.gang, head.key, at=at)
+        gang = gangs.closed_to(head.gang, reserved.nodes)
+        ahead = backfill.shadow(state.snapshot, gang, ends, state.scoring, state.tiers)
+        later = min([ahead.time, *(each.until for each in reserved.reservations)])
+        if not at < later < math.inf or exclusions.against(state, head.gang, head.key, at=later) == reserved:
+            return ahead
+        at, ended = later, tuple(grant for end, grants in ends if end <= later for grant in grants)
+        ends = [(at, ended), *(each for each in ends if each[0] > at)]
 
 
 def search_for(state: state_views.StateView, gang: gangs.Gang) -> searches.Search:

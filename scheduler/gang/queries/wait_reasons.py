@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from scheduler.gang import queues, state_views
-from scheduler.gang.queries import exclusions, lending, placing
+from scheduler.gang.queries import exclusions, placing
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import causes, gangs, reasons
 from scheduler.model.causes import Cause
@@ -27,15 +27,15 @@ def detailed(state: state_views.StateView, entry: queues.Waiting, refused: reaso
         refused = refused.followed_by(causes.NOTICE_GIVEN)
     refused = confined(entry.gang, refused)
     if refused.reason not in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
-        refused = refused.followed_by(*calendar_causes(state, entry.gang), *lending_causes(state, entry.gang))
-    own = state.reservations.of(Purpose.STARVING).get(entry.gang.name) if state.config.mode == "quick" else None
+        refused = refused.followed_by(*calendar_causes(state, entry.gang), *lending_causes(state, entry))
+    own = state.reservations.of(Purpose.STARVING).get(entry.gang.name) if state.config.rules.by_deadline else None
     return replace(refused.followed_by(own.cause) if own and own.nodes else refused, gang=entry.gang.name)
 
 
 def calendar_causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield the advance reservations that keep a gang off nodes which it could use otherwise."""
     fleet = state.scoring.topology
-    for each in exclusions.calendar_against(state, gang):
+    for each in exclusions.against(state, gang).of(Purpose.CALENDAR):
         name, usable = each.owner.name, node_masks.of_any_pod(fleet, gang).lasting
         booking, nodes = (
             state.calendar.entries[name].booking,
@@ -53,12 +53,12 @@ def calendar_causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[
             )
 
 
-def lending_causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[Cause]:
+def lending_causes(state: state_views.StateView, entry: queues.Waiting) -> Iterator[Cause]:
     """Yield the first waiting owner for which idle GPUs are withheld, on nodes that a borrower could use otherwise."""
-    against, fleet = lending.withheld(state, gang), state.scoring.topology
+    against, fleet = exclusions.against(state, entry.gang, entry.key).withheld, state.scoring.topology
     if not against.nodes:
         return
-    idle = node_masks.of_any_pod(fleet, gang).lasting & state.snapshot.gpu_free.any(axis=1)
+    idle = node_masks.of_any_pod(fleet, entry.gang).lasting & state.snapshot.gpu_free.any(axis=1)
     for each in against.reservations:
         if nodes := sorted(node for node in each.nodes if node in fleet.row and idle[fleet.row[node]]):
             yield Cause.of("OwnerWaits", gang=each.owner.name, tenant=each.guarantor, nodes=tuple(nodes))
@@ -82,10 +82,11 @@ def _refusal(state: state_views.StateView, entry: queues.Waiting, asks: bool) ->
         return shape.last_answer[1]
     # Excluded nodes may have been reserved for a gang that has since started.
     reusable = shape.asked == version and shape.refusal.reason is not reasons.Reason.CLOSED
-    if reusable and shape.kept_nodes == exclusions.waiters_nodes_against(state, entry):
+    reserved = exclusions.against(state, entry.gang, entry.key).nodes
+    if reusable and shape.kept_nodes == reserved:
         return shape.refusal
     # Reservations change without a new snapshot version.
-    known = version, state.reservations.starving, exclusions.waiters_nodes_against(state, entry)
+    known = version, state.reservations.starving, reserved
     if shape.last_question[0] != known:
         shape.last_question = known, _refusal_now(state, entry, shape.refusal)
     return shape.last_question[1]

@@ -31,7 +31,7 @@ def update(state: machine_state.MachineState) -> bool:
             and shape.kept_nodes
             and (entry := shape.head()) is not None
         ):
-            shape.blocked = shape.kept_nodes <= exclusions.waiters_nodes_against(state, entry)
+            shape.blocked = shape.kept_nodes <= exclusions.against(state, entry.gang, entry.key).nodes
             opened |= not shape.blocked
     return opened
 

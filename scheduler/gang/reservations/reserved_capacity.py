@@ -38,22 +38,32 @@ class Policy(NamedTuple):
     """The rules for one kind of reservation.
 
     `is_for(owner, gang)` returns whether `gang` may use it. `stops_growth` is whether it also excludes the additional
-    pods of running elastic gangs. `by_position` is whether a gang's queue position decides if it is excluded.
+    pods of running elastic gangs. `by_position` is whether a gang's queue position decides if it is excluded. `cause` is
+    the code of the cause that names the reservation to a gang that it excludes.
     """
 
     is_for: Callable[[gangs.Gang, gangs.Gang], bool]
+    cause: str
     stops_growth: bool
     by_position: bool = True
 
 
+def _is_owner(owner: gangs.Gang, gang: gangs.Gang) -> bool:
+    return gang.name == owner.name
+
+
+def _shares_tenant(owner: gangs.Gang, gang: gangs.Gang) -> bool:
+    return gang.tenant == owner.tenant
+
+
 POLICIES = {
-    Purpose.STARVING: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
-    Purpose.QUOTA: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
-    Purpose.NOTICE: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
-    Purpose.MISSING_PODS: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=False),
-    Purpose.FOLLOWERS: Policy(lambda owner, gang: gang.follows(owner.name), stops_growth=True),
-    Purpose.CALENDAR: Policy(lambda owner, gang: gang.tenant == owner.tenant, stops_growth=False, by_position=False),
-    Purpose.NOMINAL: Policy(lambda owner, gang: gang.tenant == owner.tenant, stops_growth=False, by_position=False),
+    Purpose.STARVING: Policy(_is_owner, "ReservedForGang", stops_growth=True),
+    Purpose.QUOTA: Policy(_is_owner, "BehindQuota", stops_growth=True),
+    Purpose.NOTICE: Policy(_is_owner, "ReservedForPreemptor", stops_growth=True),
+    Purpose.MISSING_PODS: Policy(_is_owner, "ReservedForMissingPods", stops_growth=False),
+    Purpose.FOLLOWERS: Policy(lambda owner, gang: gang.follows(owner.name), "ReservedForFollowers", stops_growth=True),
+    Purpose.CALENDAR: Policy(_shares_tenant, "AdvanceReservation", stops_growth=False, by_position=False),
+    Purpose.NOMINAL: Policy(_shares_tenant, "OwnerWaits", stops_growth=False, by_position=False),
 }
 
 

@@ -40,7 +40,7 @@ def update(state: machine_state.MachineState, now: float) -> None:
     release(state)
     for entry in _starving(state, now):
         nodes, needed_at = _choose(state, _whole(state, entry), now)
-        if nodes or state.config.mode == "quick":
+        if nodes or state.config.rules.by_deadline:
             key = (
                 entry.behind_equals
                 if entry.is_between_deadlines(now)
@@ -62,7 +62,7 @@ def is_current(state: state_views.StateView, now: float) -> bool:
     reserved = state.reservations.starving
     if reserved is None:
         return next(_starving(state, now), None) is None
-    if state.config.mode != "quick":
+    if not state.config.rules.by_deadline:
         return reserved.owner.name in state.queue.waiting and not in_vain(state)
     first = next(_starving(state, now), None)
     if first is None or first.gang.name != reserved.owner.name:
@@ -73,7 +73,7 @@ def is_current(state: state_views.StateView, now: float) -> bool:
 
 def _starving(state: state_views.StateView, now: float) -> Iterator[queues.Waiting]:
     """Yield the gangs that are past their starvation deadline and lack capacity, in scheduling order."""
-    quick, patience_s = state.config.mode == "quick", state.config.patience_s
+    quick, patience_s = state.config.rules.by_deadline, state.config.patience_s
     booked_out: dict[queues.Shape, bool] = {}
     for entry in _in_turn(state, now) if quick or patience_s else ():
         if (quick or now - entry.since >= patience_s) and lacks_capacity(state, entry):
@@ -89,7 +89,7 @@ def _in_turn(state: state_views.StateView, now: float) -> Iterator[queues.Waitin
     Within a priority, the gangs that are protected only against lower priorities come last.
     """
     queue, lowest = state.queue, state.queue.lowest_priority()
-    if state.config.mode != "quick":
+    if not state.config.rules.by_deadline:
         return queue_order.in_turn(state, queue.in_order())
     if not state.ledger.tree.fair:
         both = queue.past_deadline(now), queue.past_priority_deadline(now, lowest)
@@ -111,7 +111,7 @@ def _waits_for_calendar(state: state_views.StateView, gang: gangs.Gang) -> bool:
 
     Such a gang gets no nodes reserved, so that others do not starve behind it.
     """
-    nodes = {node for each in exclusions.calendar_against(state, gang) for node in each.nodes}
+    nodes = exclusions.against(state, gang).nodes
     own = state.reservations.starving
     if not nodes or (own is not None and own.owner is gang and own.nodes and own.nodes.isdisjoint(nodes)):
         return False
@@ -136,7 +136,7 @@ def in_vain(state: state_views.StateView) -> bool:
     rows = [fleet.row.get(name, -1) for name in reserved.nodes]
     if any(row < 0 or not state.snapshot.up[row] for row in rows):
         return True
-    if any(not each.nodes.isdisjoint(reserved.nodes) for each in exclusions.calendar_against(state, reserved.owner)):
+    if not reserved.nodes.isdisjoint(exclusions.against(state, reserved.owner).nodes):
         return True
     entry = state.queue.waiting.get(reserved.owner.name)
     if entry is None or not entry.shape.blocked or any(map(state.held.on_node, rows)):
@@ -165,7 +165,7 @@ def _whole(state: state_views.StateView, entry: queues.Waiting) -> gangs.Gang:
 
 def _choose(state: state_views.StateView, gang: gangs.Gang, now: float) -> tuple[frozenset[str], float]:
     """Choose the nodes to reserve for a starving gang; return them with its expected start, or -inf outside ``quick``."""
-    if state.config.mode == "quick":
+    if state.config.rules.by_deadline:
         ends = list(zip(gang_times.expected_ends(state), (each.placement.grants for each in state.held), strict=True))
         of_gangs = list(ends)
         for other, grants in hidden_grants(state):

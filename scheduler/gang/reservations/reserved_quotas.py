@@ -27,7 +27,7 @@ def needed(state: state_views.StateView) -> dict[str, Reservation]:
 
     Each tenant gets at most two: for its first quota-blocked gang, and for the first earlier one that lacks capacity.
     """
-    tree, fifo = state.ledger.tree, state.config.mode == "fifo"
+    tree, fifo = state.ledger.tree, state.config.rules.is_strict
     if not state.ledger.quotas or not (tree.limited or fifo):
         return {}
     late: dict[str, list[queues.Waiting]] = {}
@@ -43,9 +43,9 @@ def needed(state: state_views.StateView) -> dict[str, Reservation]:
 def is_past_deadline(state: state_views.StateView, entry: queues.Waiting) -> bool:
     """Return whether a gang may no longer be overtaken, at least not by a waiting gang of lower priority."""
     config = state.config
-    if config.mode == "quick":
+    if config.rules.by_deadline:
         return state.queue.deadline_of(entry) <= state.now
-    return config.mode == "fifo" or (config.patience_s > 0 and state.now - entry.since >= config.patience_s)
+    return config.rules.is_strict or (config.patience_s > 0 and state.now - entry.since >= config.patience_s)
 
 
 def _first(state: state_views.StateView, entries: Iterable[queues.Waiting]) -> Iterator[queues.Waiting]:
@@ -57,7 +57,7 @@ def _first(state: state_views.StateView, entries: Iterable[queues.Waiting]) -> I
     ledger, lacks_capacity = state.ledger, False
     for entry in entries:
         gang, shape = entry.gang, entry.shape
-        if state.config.mode == "fifo":
+        if state.config.rules.is_strict:
             refused = ledger.refusal(gang)
             if refused is None or not refused.permanent:
                 yield entry
@@ -90,7 +90,7 @@ def _own_nodes(state: state_views.StateView, entry: queues.Waiting) -> Reservati
 
 def _reservation(state: state_views.StateView, entry: queues.Waiting, ends: Ends) -> Reservation:
     gang, before = entry.gang, state.reservations.of(Purpose.QUOTA).get(entry.gang.name)
-    if state.config.mode != "quick":
+    if not state.config.rules.by_deadline:
         needed_at = -math.inf
     elif state.ledger.allows(gang):
         needed_at = own.needed_at if (own := _own_nodes(state, entry)) else -math.inf

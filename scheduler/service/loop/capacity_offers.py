@@ -141,7 +141,7 @@ class ImmediateSearch:
 
 def _first(core: decision_machine.MachineView) -> str:
     """Return the name of the gang that blocks the head of the queue, or "" in queue modes that allow overtaking."""
-    head = core.queue.head() if core.config.mode in ("fifo", "easy") else None
+    head = core.queue.head() if core.config.rules.head_blocks else None
     return head.gang.name if head else ""
 
 

@@ -90,7 +90,7 @@ class Decisions(context.Context):
         if queued_s == math.inf:
             queued_s = queue_places.by_age_s(created)
         wall_s = self.epoch_s + now
-        if config.mode == "quick":
+        if config.rules.by_deadline:
             lasts_s = transitions.expected_s(self, workload, now) if workload else self.places.lasts_s(key)
             cluster_gpus = self.machine.scoring.topology.total_gpus
             return deadlines.deadline(queued_s, asked, lasts_s, config, cluster_gpus) - wall_s

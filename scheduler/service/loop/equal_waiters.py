@@ -52,7 +52,7 @@ class EqualWaiters:
     def _kind(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> Hashable:
         """Return a key that equivalent waiting gangs share, or None if the gang may hold devices or has no GangPlacement."""
         places, key = self.ctx.places, identity.key
-        if not places.is_inherited(key) or (places.lasts_s(key) is None and self.ctx.machine.config.mode == "quick"):
+        if not places.is_inherited(key) or (places.lasts_s(key) is None and self.ctx.machine.config.rules.by_deadline):
             return None
         created = pods.newest_created(members)
         if created and timestamps.seconds(created) > places.since_s(key):  # maybe a new workload of the same name
