@@ -147,7 +147,7 @@ class Meter:
         withheld: list[tuple[Set[str], Use]] = [
             (each.nodes, (each.owner.tenant, each.owner.name, State.RESERVED))
             for each in self.machine.reservations
-            if each.nodes and each.purpose is not Purpose.CALENDAR
+            if each.nodes and each.purpose is not Purpose.CALENDAR and not each.services_only
         ]
         for each in self.machine.reservations.of(Purpose.CALENDAR).values():
             if each.needed_at <= now:

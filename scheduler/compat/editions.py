@@ -28,6 +28,11 @@ def encode(value: object) -> bytes:
     return msgspec.json.encode(value)
 
 
+def earlier(gang: gangs.Gang, config: object) -> float:
+    """Return the divisor of how long a gang may be overtaken, which no longer depends on its size."""
+    return 1.0
+
+
 def _fixed(value: object) -> property:
     """Return a property that always reads as `value`, ignores writes, and emits a deprecation warning."""
 

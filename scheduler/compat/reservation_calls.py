@@ -7,7 +7,7 @@ from typing import Any
 
 from scheduler.gang import holdings, machine_state, queues
 from scheduler.gang.queries import exclusions, queue_order
-from scheduler.gang.reservations import reserved_capacity, reserved_nodes, reserved_quotas
+from scheduler.gang.reservations import node_choice, reserved_capacity, reserved_nodes, reserved_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import searches
@@ -144,10 +144,11 @@ def needed_quotas(state: State) -> dict[str, Kept]:
 
 
 def keep(
-    search: searches.Search, entry: queues.Waiting, asked: gangs.Gang, ends: Iterable[reserved_nodes.End], now: float
+    search: searches.Search, entry: queues.Waiting, asked: gangs.Gang, ends: Iterable[node_choice.End], now: float
 ) -> Drain:
     """Return a reservation of the nodes on which a waiting gang can start earliest."""
-    return Drain(entry.gang.name, entry.key, *reserved_nodes.earliest(search, asked, list(ends), now))
+    nodes, start = node_choice.earliest(search, asked, list(ends), now)
+    return Drain(entry.gang.name, entry.key, nodes, start if nodes else now + reserved_nodes.REST_S)
 
 
 def drain(
@@ -159,7 +160,7 @@ def drain(
 ) -> Drain | None:
     """Return a reservation of the least used nodes that fit a waiting gang. Without `parted`, roles may share a domain."""
     gang = entry.gang if parted else replace(entry.gang, roles_apart=())
-    nodes = reserved_nodes.least_used(search, gang, [*((each.gang, each.placement.grants) for each in held), *hidden])
+    nodes = node_choice.least_used(search, gang, [*((each.gang, each.placement.grants) for each in held), *hidden])
     return Drain(gang.name, entry.key, nodes) if nodes else None
 
 
@@ -172,4 +173,4 @@ def first_due(state: State, now: float) -> queues.Waiting | None:
 def stands(state: State, first: queues.Waiting | None, now: float) -> bool:
     """Return whether the waiting gang `first` has a node reservation that is still valid and useful."""
     own = state.reservations.of(Purpose.STARVING).get(first.gang.name) if first else None
-    return own is not None and now < own.needed_at and not reserved_nodes.in_vain(state)
+    return own is not None and now < own.review_at and not reserved_nodes.in_vain(state)

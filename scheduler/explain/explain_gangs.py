@@ -5,6 +5,7 @@ queries return a callable that works on copies, to be run outside the event loop
 """
 
 import datetime
+import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
@@ -428,7 +429,8 @@ def reserved_nodes(key: str, loop: loop_views.LoopView, offset_s: float) -> list
     nodes = []
     for node in sorted(reserved.nodes & rows.keys()):
         users = machine.held.on_node(rows[node])
-        free_at = max((gang_times.expected_end(machine, holding, now) for holding in users), default=now)
+        ends = (gang_times.expected_end(machine, holding, now) for holding in users)
+        free_at = max(filter(math.isfinite, ends), default=now)  # The gang does not wait for those without an end.
         names = [holding.gang.name for holding in users]
         nodes.append(answer_types.KeptNode(node=node, free_at=timestamp(free_at + offset_s), used_by=names))
     return nodes

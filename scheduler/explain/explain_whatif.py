@@ -250,7 +250,7 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
     If `starts` is true and the gang fits, its devices stay allocated in `machine`.
     """
     entry = machine.queue.add(gang, sys.maxsize, machine.now, *machine.deadline(gang, machine.now))
-    if any(machine.queue.past_priority_deadline(machine.now, gang.priority)):
+    if machine.queue.starves_above(machine.now, gang.priority):
         reserved_nodes.update(machine, machine.now)  # as its submission would
     machine.capacity.assumed.end()
     decision = machine.never(gang) or placing.place(machine, entry)

@@ -212,7 +212,9 @@ def _behind(trial: decision_machine.Machine, name: str) -> Start | None:
     """Run `trial` forward until the named waiting gang starts; return the time and its nodes, or None if it does not."""
 
     def lasts(gang: gangs.Gang, ran_s: float) -> float | None:
-        return math.inf if COPY in gang.name else trial.runs.expected_s(gang, ran_s)  # The copies never finish.
+        return (
+            math.inf if COPY in gang.name or gang.serves else trial.runs.expected_s(gang, ran_s)
+        )  # The copies never finish.
 
     held = list(trial.held)
     ends = expected_ends.in_order(expected_ends.of(trial, held), held)

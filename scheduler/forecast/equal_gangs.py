@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import deadlines, decision_machine
+from scheduler.gang import decision_machine
 from scheduler.gang.queries import exclusions, placing, queue_order
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
@@ -56,14 +56,10 @@ def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> "Copies | N
         return None
     if any(each.concerns(gang) for each in machine.reservations.of(Purpose.QUOTA).values()):
         return None
-    if any(machine.queue.past_priority_deadline(machine.now, gang.priority)):
+    if machine.queue.starves_above(machine.now, gang.priority):
         return None  # Submitting the gang could trigger a reservation.
-    deadline, lasts_s = machine.now, 0
-    if config.rules.by_deadline:
-        own_s = machine.runs.own_s(gang)
-        deadline = deadlines.deadline(machine.now, gang, own_s, config, machine.scoring.topology.total_gpus)
-        lasts_s = deadlines.step_s(own_s or expected_s)
-    key = -gang.priority, deadline if config.rules.by_deadline else 0.0, sys.maxsize
+    deadline, lasts_s = machine.deadline(gang, machine.now)
+    key = -gang.priority, deadline, sys.maxsize
     starving = machine.reservations.starving
     ahead = starving is not None and queue_order.standing(machine, gang, key) < starving.key
     if ahead or (config.rules.by_deadline and deadline <= machine.now):

@@ -30,6 +30,6 @@ def first(ends: Floats, most: int) -> list[int]:
 
 
 def in_order(ends: Floats, held: Sequence[holdings.Holding]) -> Iterator[tuple[float, int, str]]:
-    """Lazily yield (end time, start sequence number, name) for each running gang, earliest end first."""
-    for end, same in itertools.groupby(np.argsort(ends), ends.__getitem__):
+    """Lazily yield (end time, start sequence number, name) for each running gang that has an end, earliest first."""
+    for end, same in itertools.groupby(np.argsort(ends)[: np.isfinite(ends).sum()], ends.__getitem__):
         yield from sorted((float(end), held[row].decision, held[row].gang.name) for row in same)

@@ -7,6 +7,7 @@ fragmentation, so no rule of the decision machine is repeated here. A line witho
 
 import heapq
 import itertools
+import math
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -50,7 +51,7 @@ class Line:
         arrivals = self._repeated(period_s)
         coming = next(arrivals, None)
         for _ in range(EVENTS * (missing + len(self.ends))):
-            if not (missing and self.ends):
+            if not (missing and self.ends) or self.ends[0][0] == math.inf:
                 return
             if coming and coming[0] <= self.ends[0][0]:
                 self.add(coming[1])

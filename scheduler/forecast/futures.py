@@ -72,7 +72,11 @@ class Future:
         while self._ends or self.machine.next_deadline() < math.inf:
             tick, arrives = self.machine.next_tick(), math.inf if coming is None else coming[0]
             ends = self._ends[0][0] if self._ends else math.inf
-            if tick < min(arrives, ends):
+            # The debt counts from the moment at which a reservation begins.
+            ages = math.inf if self.machine.reservations.starving else self.machine.ages_at(self.now)
+            if ages < min(tick, arrives, ends):
+                yield self._handle(events.QueueAged(), ages)
+            elif tick < min(arrives, ends):
                 yield self._handle(events.Tick(), tick)
             elif coming is not None and arrives < ends:
                 yield self._handle(events.GangSubmitted(coming[1]), arrives)

@@ -54,6 +54,8 @@ def find(machine: decision_machine.MachineView, copies: equal_gangs.Copies) -> O
     leaving = (held[row].placement.grants for row in order)
     least = leavers.least(copies.free, scoring.demand(role.request), copies.held, role.count, leaving)
     soon = order[:least]  # At least this many gangs must finish.
+    if ends[soon[-1]] == math.inf:
+        return None
     later = copies.free.copy()
     bulk.release_all(later, [grant for row in soon for grant in held[row].placement.grants])
     pods = copies.left(later)
@@ -74,11 +76,8 @@ def find(machine: decision_machine.MachineView, copies: equal_gangs.Copies) -> O
 
 def is_contested(machine: decision_machine.MachineView, opening: Opening) -> bool:
     """Return whether a waiting gang could take the forecast capacity first, by fitting or by getting nodes reserved."""
-    config, waiting = machine.config, machine.queue.waiting.values()
-    if config.rules.by_deadline:
-        starving = any(entry.first_deadline <= opening.time for entry in waiting)
-    else:
-        starving = bool(config.patience_s) and any(opening.time - entry.since >= config.patience_s for entry in waiting)
+    waiting = machine.queue.waiting.values()
+    starving = any(entry.first_deadline <= opening.time for entry in waiting)
     able = {id(entry.shape): entry.gang for entry in waiting if entry.shape.whole_gpus <= opening.free.free_gpus}
     if starving or not able:
         return starving

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from scheduler.forecast import extrapolation, futures, past_gangs
 from scheduler.gang import deadlines, decision_machine, run_times
+from scheduler.gang.queries import gang_times
 from scheduler.model import gangs
 
 FUTURES = 16
@@ -101,6 +102,8 @@ def look_ahead(
     def lasts(gang: gangs.Gang, ran_s: float) -> float:
         if ran_s and gang.name in past.ending:
             return ran_s + past.ending[gang.name]
+        if ran_s >= gang_times.endless_after_s(gang):
+            return math.inf
         drawn = share(f"{number}/{past.batch(gang.name)}")
         runs = past.runs(gang, ran_s)
         if runs:

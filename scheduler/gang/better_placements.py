@@ -56,7 +56,7 @@ def wait_for(
     expected_s = state.runs.expected_s(gang)
     if expected_s is None:
         return None
-    deadline = deadlines.deadline(entry.since, gang, state.runs.own_s(gang), config, state.scoring.topology.total_gpus)
+    deadline = deadlines.deadline(entry.since, gang, state.runs.own_s(gang), config)
     until = min(deadline, entry.since + _longer_s(expected_s, best, placement.bandwidth_mb_s))
     if until <= state.now:
         return None

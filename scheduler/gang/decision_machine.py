@@ -22,7 +22,7 @@ from scheduler.gang import (
 from scheduler.gang.handlers import cluster_events, gang_events, gang_repairs, gang_starts, notice_periods
 from scheduler.gang.parts import outboxes
 from scheduler.gang.queries import exclusions, gang_times, placing
-from scheduler.gang.reservations import calendars, nominal_quotas
+from scheduler.gang.reservations import calendars, nominal_quotas, reserved_nodes
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs, reasons
 
@@ -66,6 +66,7 @@ class Machine(machine_state.MachineState):
         self.outbox = outboxes.Outbox(events.describe(event))
         self.now = now
         self.capacity.assumed.end()
+        reserved_nodes.charge(self, now)
         free_gpus = calendars.before_event(self)
         freed = gang_events.expire(self, now)
         freed |= self._note(event, now)
@@ -102,15 +103,15 @@ class Machine(machine_state.MachineState):
     def ages_at(self, after: float) -> float:
         """Return the first time after `after` at which waiting alone changes a gang's rights, or infinity.
 
-        This is when a gang may no longer be overtaken, or is expected to need the nodes reserved for it. At that time a
-        scheduling pass may start other gangs, or reserve other nodes and quota.
+        This is when a gang may no longer be overtaken, a debt is paid, or a reservation is to be reviewed. At that time
+        a scheduling pass may start other gangs, or reserve other nodes and quota.
         """
         heads = filter(None, (shape.head() for shape in self.queue.shapes.values()))
-        times = [each.needed_at for each in self.reservations]
-        if self.config.rules.by_deadline:
-            times += (time for entry in heads for time in (entry.key[1], self.queue.deadline_of(entry)))
-        elif self.config.patience_s:
-            times += (entry.since + self.config.patience_s for entry in heads)
+        times = [time for each in self.reservations for time in (each.needed_at, each.review_at)]
+        for entry in heads:
+            times += entry.deadline, self.queue.deadline_of(entry)
+            if entry.deadline <= self.now:
+                times.append(reserved_nodes.postponed_until(self, entry))
         return min((time for time in times if time > after), default=math.inf)
 
     def lacks_pods(self, name: str) -> bool:
@@ -151,7 +152,7 @@ class Machine(machine_state.MachineState):
             case events.GangCancelled(name):
                 return gang_events.forget(self, name)
             case events.Bound(name):
-                self.held.confirm(name)
+                self.confirm(name)
                 return False
             case events.BindFailed(name):
                 return gang_events.back_off(self, name, now)
@@ -256,9 +257,12 @@ class Machine(machine_state.MachineState):
                 calendars.update(self, wanted, epoch_s)
                 return True
             case events.PreemptionPaused(workload, preemptor):
-                return self.disruptions.set_paused(workload, preemptor)
+                return self.disruptions.set_paused(workload, preemptor) or bool(self.reservations)
             case events.RunTimesRestored(known):
                 self.runs.restore(known)
+                return False
+            case events.DrainsRestored(drains):
+                self.drains.restore(drains)
                 return False
             case events.QueueAged():
                 return True

@@ -246,7 +246,7 @@ class Eviction(Enum):
         EvictionRule("its GPUs are idle, and another gang waits", for_capacity=True, caps_grace=True),
     )
     """The gang's GPUs stayed idle after a warning, and a waiting gang could start on them. It is queued again, and
-    preempts nobody until that gang ends, for at most a day.
+    reserves nothing and preempts nobody until that gang ends, for at most a day.
 
     Remedy: Stop workloads that do not use their GPUs, or raise the tenant's `idleTimeLimit` or `--idle-time-limit`.
     """

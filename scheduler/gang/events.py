@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from scheduler.gang import effects, queue_config, run_times
+from scheduler.gang.parts import drain_debts
 from scheduler.gang.tenants import fair_shares, specs
 from scheduler.model import activities, advance_reservations, gangs, node_constraints
 from scheduler.placement import scoring_policies, scorings
@@ -465,6 +466,13 @@ class RunTimesRestored:
 
 
 @dataclass(frozen=True, slots=True)
+class DrainsRestored:
+    """Restores the reservations that have begun and their debts, as saved by earlier leaders. It precedes all gangs."""
+
+    known: tuple[drain_debts.Drain, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Tick:
     """A timer event, on which reservations start or expire, back-offs end and time limits are checked."""
 
@@ -515,6 +523,7 @@ Event = (
     | TenantsChanged
     | PastUseRestored
     | RunTimesRestored
+    | DrainsRestored
     | Tick
     | QueueAged
 )
@@ -601,5 +610,7 @@ def describe(event: Event) -> str:
             return "past use restored"
         case RunTimesRestored():
             return "run times restored"
-        case _:
+        case DrainsRestored():
+            return "debts of reservations restored"
+        case Tick() | QueueAged():
             return "time"

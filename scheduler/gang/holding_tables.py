@@ -20,7 +20,7 @@ GONE = 8
 """A table is compacted once it has more than one stale row for every `GONE` live rows."""
 
 Asks = tuple[str, str, float, int, bool]
-"""Tenant, template, declared run time, GPU count and `Gang.serves`, which determine the run time estimate."""
+"""Tenant, template, declared run time, GPU count and whether it has no end, which determine the estimate."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -90,4 +90,4 @@ class Memory:
 
 
 def _asks(gang: gangs.Gang) -> Asks:
-    return gang.tenant, gang.template, gang.expected_s, gang.gpus, gang.serves
+    return gang.tenant, gang.template, gang.expected_s, gang.gpus, gang.serves or gang.resident

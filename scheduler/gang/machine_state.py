@@ -3,9 +3,12 @@
 Every transition keeps capacity, holdings, quota ledger and queue consistent, and emits the matching effects.
 """
 
+import math
 from dataclasses import KW_ONLY, dataclass, field, fields, replace
 from functools import partial
 from typing import Self
+
+import numpy as np
 
 from scheduler.gang import (
     capacity_search,
@@ -27,6 +30,7 @@ from scheduler.gang.constraints import pool_replicas, separate_roles
 from scheduler.gang.parts import (
     cluster_capacity,
     disruption_limits,
+    drain_debts,
     eviction_notices,
     gang_memory,
     node_faults,
@@ -46,11 +50,11 @@ from scheduler.placement import (
     scorings,
     searches,
 )
-from scheduler.placement.feasibility import role_pools
+from scheduler.placement.feasibility import node_capacity, role_pools
 from scheduler.snapshot import snapshots
 
 KNOWN = 1000
-"""The maximum number of entries in the cache of `best_bandwidth`."""
+"""The maximum number of entries in the caches of `best_bandwidth` and `usable`."""
 
 
 @dataclass(slots=True, eq=False)
@@ -89,6 +93,7 @@ class MachineState:
     reservations: reserved_capacity.Reservations = field(default_factory=reserved_capacity.Reservations)
     calendar: reserved_capacity.Calendar = field(default_factory=reserved_capacity.Calendar)
     disruptions: disruption_limits.DisruptionLimits = field(default_factory=disruption_limits.DisruptionLimits)
+    drains: drain_debts.DrainDebts = field(default_factory=drain_debts.DrainDebts)
     faults: node_faults.NodeFaults = field(default_factory=node_faults.NodeFaults)
     notices: eviction_notices.Notices = field(default_factory=eviction_notices.Notices)
     runs: run_times.RunTimes = field(default_factory=run_times.RunTimes)
@@ -98,6 +103,7 @@ class MachineState:
     decisions: int = 0
     now: float = 0.0
     _best: dict[object, int] = field(default_factory=dict)
+    _usable: dict[object, drain_debts.Usable] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.capacity = cluster_capacity.ClusterCapacity(snapshots.empty(self.scoring.topology))
@@ -172,6 +178,22 @@ class MachineState:
             self._best[asks] = awaited_bandwidths.of_gang(gang, self.scoring, self.tiers)
         return self._best[asks]
 
+    def usable(self, gang: gangs.Gang) -> drain_debts.Usable:
+        """Return what "the cluster" means for a gang."""
+        pods = tuple(role.request for role in list(filter(quotas.role_milli, gang.roles)) or gang.roles)
+        if pods not in self._usable:
+            if len(self._usable) >= KNOWN:
+                self._usable.clear()
+            fleet, idle = self.scoring.topology, node_capacity.empty_fleet(self.scoring.topology)
+            fits = np.any([node_capacity.pods_at_most(idle, pod, self.scoring.demand) for pod in pods], axis=0)
+            self._usable[pods] = drain_debts.Usable(fits, int(fleet.gpus[fits].sum()))
+        return self._usable[pods]
+
+    def _is_large(self, gang: gangs.Gang) -> bool:
+        if not self.config.rules.by_deadline or gang.keeps_order:
+            return False
+        return 2 * quotas.least_milli(gang) >= self.usable(gang).gpus * quotas.WHOLE > 0
+
     def holders(self, now: float, waits: gangs.Gang | None = None) -> capacity_search.Holders:
         """Build the input for a preemption or defragmentation search on behalf of the waiting gang `waits`."""
         before = now - self.config.move_after_s
@@ -213,6 +235,9 @@ class MachineState:
             compiled = compiled.with_mix(self.scoring.target)
         self.scoring = compiled.assigned(self.scoring.assignment, self.scoring.ancestors)
         self._forget_placements()
+        self._usable.clear()
+        for entry in self.queue.waiting.values():
+            self.queue.move(entry, entry.at_front, self._is_large(entry.gang))
         if self.config.tenants:
             self._follow_cluster()
 
@@ -257,11 +282,13 @@ class MachineState:
 
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Add a gang to the queue. If it does not start, its wait reason is emitted at the end of the current event."""
-        entry = self.queue.add(gang, number, now, *self.deadline(gang, now))
+        entry = self.queue.add(gang, number, now, *self.deadline(gang, now), self._is_large(gang))
+        submitted, own_s = self.records.submitted(gang.name, now), self._estimate_s(gang)
+        entry.deadline = deadlines.starves_at(submitted, gang, own_s, self.config)
         if self.config.rules.by_deadline:
-            submitted = self.records.submitted(gang.name, now)
-            against_lower = deadlines.priority_deadline(submitted, gang, self.config, self._estimate_s(gang))
-            self.queue.set_priority_deadline(entry, against_lower)
+            self.records.set_submitted(gang.name, submitted)
+            self.queue.set_priority_deadline(entry, deadlines.priority_deadline(submitted, gang, self.config, own_s))
+            self.queue.move(entry, self.drains.has_begun(number), entry.is_large)
         if self.foreign.waiting or self.reservations.may_favour(entry.key):
             entry.shape.blocked = False  # Identical gangs may have been rejected only because of their queue position.
         self.outbox.add_queued(gang.name)
@@ -274,9 +301,8 @@ class MachineState:
         if not self.config.rules.by_deadline:
             return 0.0, 0
         own_s, submitted = self._estimate_s(gang), self.records.submitted(gang.name, now)
-        self.records.set_submitted(gang.name, submitted)
-        lasts_s = deadlines.step_s(own_s or self.runs.expected_s(gang))
-        return deadlines.deadline(submitted, gang, own_s, self.config, self.scoring.topology.total_gpus), lasts_s
+        lasts_s = deadlines.NO_END_S if gang.serves else deadlines.step_s(own_s or self.runs.expected_s(gang))
+        return deadlines.deadline(submitted, gang, own_s, self.config), lasts_s
 
     def _estimate_s(self, gang: gangs.Gang) -> float:
         """Return the gang's own run time estimate, which determines its starvation deadline, or 0 if it has none."""
@@ -315,10 +341,18 @@ class MachineState:
         """
         if not confirmed and self.config.reservation_s:
             holding = replace(holding, expires=holding.since + self.config.reservation_s)
+        if holding.expires == math.inf:
+            self.drains.end(holding.number)
         self._book(holding)
         if holding.gang.notice_s:
             self.notices.check(holding.gang.name)
         self.held.add(run_limits.timed(holding, gang_times.limits(self, holding.gang), self.now))
+
+    def confirm(self, name: str) -> None:
+        """Make a gang's start final. Until then, a start that fails continues the gang's reservation."""
+        self.held.confirm(name)
+        if name in self.held:
+            self.drains.end(self.held[name].number)
 
     def _book(self, holding: holdings.Holding, held: cluster_models.Held | None = None) -> None:
         if self.ledger.tree.fair:

@@ -57,6 +57,9 @@ MODES: dict[Mode, Rules] = {
     "backfill": Rules(Overtaking.UNLESS_ANY_DELAYED),
 }
 
+IDLE_PERCENT = 5.0
+"""The default share of GPU time that reservations for starving gangs may leave idle."""
+
 Way = Literal["preempt", "defragment"]
 """How capacity is freed for a gang: by evicting other gangs, or by moving them."""
 
@@ -116,6 +119,8 @@ class QueueConfig:
         The default time limits for tenants that set none.
     max_notice_s : float
         The longest notice of eviction that a gang gets, and that a preemptor waits for. 0 turns notices off.
+    reservation_idle_percent : float
+        The share of GPU time that node reservations may leave idle in mode ``quick``; see `drain_debts`.
     """
 
     mode: Mode = "skip"
@@ -134,6 +139,7 @@ class QueueConfig:
     tenants: tuple[specs.Tenant, ...] = ()
     limits: time_limits.TimeLimits = time_limits.NONE
     max_notice_s: float = time_limits.MAX_NOTICE_S
+    reservation_idle_percent: float = IDLE_PERCENT
 
     def __post_init__(self) -> None:
         if self.mode not in MODES:
@@ -145,6 +151,10 @@ class QueueConfig:
                 raise ValueError(f"{field} must be a number of seconds, got {getattr(self, field)}")
         if not 0 <= self.least_bandwidth <= 100:
             raise ValueError(f"least_bandwidth must be 0..100, got {self.least_bandwidth}")
+        if not 0 < self.reservation_idle_percent <= 100:
+            raise ValueError(
+                f"reservation_idle_percent must be above 0 and at most 100, got {self.reservation_idle_percent}"
+            )
         if not set(self.offers) <= {"preempt", "defragment"}:
             raise ValueError(f"offers must be of preempt and defragment, got {', '.join(self.offers)}")
         if len({quota.tenant for quota in self.quotas}) != len(self.quotas):

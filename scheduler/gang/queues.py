@@ -11,6 +11,7 @@ from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from scheduler.gang import quotas
 from scheduler.model import gangs, node_constraints, reasons, requests
@@ -34,7 +35,24 @@ ShapeKey = tuple[
 """The fields that must be equal for two gangs to share a `Shape`; see `Queue._key`."""
 
 Key = tuple[int, float, int]
-"""A queue position: negated priority, starvation deadline (0 outside mode ``quick``), and submission number."""
+"""A queue position: negated priority, starvation deadline (0 outside mode ``quick``), and submission number.
+
+It decides which reservations exclude a gang.
+"""
+
+FRONT = -1e11
+"""Stands for the deadline in the key of a gang whose reservation has begun. It is finite so that offsets apply."""
+
+Rank = tuple[int, bool, float, int]
+"""The order in which gangs are tried: a `Key`, with False after the priority for those that are tried first."""
+
+
+class Outlook(NamedTuple):
+    """The `blockers` of waiting gangs among the `staying` ones, and until when that answer is reused."""
+
+    staying: frozenset[str]
+    blockers: tuple[str, ...]
+    until: float
 
 
 @dataclass(slots=True, eq=False)
@@ -54,7 +72,13 @@ class Waiting:
     absent : bool
         The gang was evicted and has no new pods yet, so it may not preempt; see `QueueConfig.awaits_pods`.
     priority_deadline : float
-        When lower-priority gangs must stop overtaking it. Infinite unless that is before the deadline in `key`.
+        When lower-priority gangs must stop overtaking it. Infinite unless that is before `deadline`.
+    deadline : float
+        From when it starves; see `deadlines.starves_at`.
+    is_large : bool
+        Whether it needs half of the GPUs that it can use, or more, and is therefore tried first.
+    backfill_until, quota_backfill_until : float
+        The earliest times ever predicted for its nodes, while they add no debt, and for its quota.
     """
 
     gang: gangs.Gang
@@ -68,6 +92,20 @@ class Waiting:
     gone: bool = False
     absent: bool = False
     priority_deadline: float = math.inf
+    deadline: float = math.inf
+    is_large: bool = False
+    backfill_until: float = math.inf
+    quota_backfill_until: float = math.inf
+
+    @property
+    def at_front(self) -> bool:
+        """Whether its reservation has begun, so that it goes before all other gangs of its priority."""
+        return self.key[1] == FRONT
+
+    @property
+    def rank(self) -> Rank:
+        priority, deadline, number = self.key
+        return priority, not (self.is_large or deadline == FRONT), deadline, number
 
     @property
     def first_deadline(self) -> float:
@@ -75,11 +113,11 @@ class Waiting:
 
         It is the earlier of its deadlines for being overtaken by gangs of equal priority and of lower priority.
         """
-        return min(self.key[1], self.priority_deadline)
+        return min(self.deadline, self.priority_deadline)
 
     def is_between_deadlines(self, now: float) -> bool:
         """Return whether lower-priority gangs may no longer overtake this gang, while gangs of equal priority still may."""
-        return self.priority_deadline <= now < self.key[1]
+        return self.priority_deadline <= now < self.deadline
 
     @property
     def behind_equals(self) -> Key:
@@ -87,9 +125,9 @@ class Waiting:
         return self.key[0], math.inf, sys.maxsize
 
     @property
-    def priority_key(self) -> Key:
+    def priority_key(self) -> Rank:
         """The queue sort key that uses the time after which lower-priority gangs may no longer overtake this gang."""
-        return self.key[0], self.priority_deadline, self.number
+        return self.key[0], False, self.priority_deadline, self.number
 
     @property
     def number(self) -> int:
@@ -103,7 +141,7 @@ class Shape:
 
     Attributes
     ----------
-    heap : list of (Key, int, Waiting)
+    heap : list of (Rank, int, Waiting)
         The entries. Those marked `gone` are removed lazily.
     refusal : Rejection or None
         The engine's last rejection, or None before the first.
@@ -123,12 +161,16 @@ class Shape:
         The minimum quota that one gang needs, in milli-GPUs.
     kept_nodes : frozenset of str
         The reserved nodes that were excluded for `refusal`. They can change without a new snapshot version.
+    outlook : Outlook or None
+        The cached answer of `EndlessGangs.blockers`.
+    reserve_after : float
+        The earliest time for the next search for nodes to reserve, after one has failed.
     """
 
     key: ShapeKey
     whole_gpus: int
     lasts_s: int = 0
-    heap: list[tuple[Key, int, Waiting]] = field(default_factory=list)
+    heap: list[tuple[Rank, int, Waiting]] = field(default_factory=list)
     count: int = 0
     refusal: reasons.Rejection | None = None
     asked: int = 0
@@ -137,6 +179,8 @@ class Shape:
     blocked: bool = False
     least_milli: int = -1
     kept_nodes: frozenset[str] = frozenset()
+    outlook: Outlook | None = None
+    reserve_after: float = -math.inf
 
     @property
     def tenant(self) -> str:
@@ -172,7 +216,7 @@ class Line:
 
     Attributes
     ----------
-    order : list of (Key, int, Waiting)
+    order : list of (Rank, int, Waiting)
         The entries in queue order.
     shapes : dict of Shape to int
         The number of its gangs in each shape.
@@ -184,29 +228,32 @@ class Line:
 
     tenant: str
     priority: int
-    order: list[tuple[Key, int, Waiting]] = field(default_factory=list)
+    order: list[tuple[Rank, int, Waiting]] = field(default_factory=list)
     shapes: dict[Shape, int] = field(default_factory=dict)
     least_milli: int = sys.maxsize
     kube_priority: int = -sys.maxsize
     guaranteed: bool = False
 
     def add(self, entry: Waiting) -> None:
-        insort(self.order, (entry.key, entry.turn, entry))
+        insort(self.order, (entry.rank, entry.turn, entry))
         self.shapes[entry.shape] = self.shapes.get(entry.shape, 0) + 1
         self.least_milli = min(self.least_milli, entry.shape.least_milli)
         self.kube_priority = max(self.kube_priority, entry.gang.kube_priority)
         self.guaranteed |= entry.gang.guaranteed
 
+    def past_deadline(self, now: float) -> Iterator[Waiting]:
+        return _past(self.order, now, math.inf)
+
     def remove(self, entry: Waiting) -> None:
-        del self.order[bisect_left(self.order, (entry.key, entry.turn))]
+        del self.order[bisect_left(self.order, (entry.rank, entry.turn))]
         self.shapes[entry.shape] -= 1
         if not self.shapes[entry.shape]:
             del self.shapes[entry.shape]
             self.least_milli = min((shape.least_milli for shape in self.shapes), default=sys.maxsize)
 
 
-Head = tuple[Key, int, Shape]
-"""The queue key and entry number of a shape's first gang, and the shape."""
+Head = tuple[Rank, int, Shape]
+"""The rank and entry number of a shape's first gang, and the shape."""
 
 
 @dataclass(slots=True, eq=False)
@@ -231,10 +278,10 @@ class Queue:
     waiting: dict[str, Waiting] = field(default_factory=dict)
     shapes: dict[ShapeKey, Shape] = field(default_factory=dict)
     added: int = 0
-    _order: list[tuple[Key, int, Waiting]] = field(default_factory=list)
+    _order: list[tuple[Rank, int, Waiting]] = field(default_factory=list)
     by_run_time: bool = False
     of_tenant: Counter[str] = field(default_factory=Counter)
-    _priority_order: list[tuple[Key, int, Waiting]] = field(default_factory=list)
+    _priority_order: list[tuple[Rank, int, Waiting]] = field(default_factory=list)
     lines: dict[int, dict[str, Line]] = field(default_factory=dict)
 
     def copy(self) -> "Queue":
@@ -249,19 +296,37 @@ class Queue:
         other._priority_order = [(key, turn, other.waiting[each.gang.name]) for key, turn, each in self._priority_order]
         return other
 
-    def add(self, gang: gangs.Gang, number: int, now: float, due: float = 0.0, lasts_s: int = 0) -> Waiting:
+    def add(
+        self, gang: gangs.Gang, number: int, now: float, due: float = 0.0, lasts_s: int = 0, is_large: bool = False
+    ) -> Waiting:
         """Insert a gang, ordered by priority, then starvation deadline (`due`), then submission `number`."""
         shape = self._shape(gang, lasts_s)
         self.added += 1
-        entry = Waiting(gang, (-gang.priority, due, number), self.added, now, shape)
+        entry = Waiting(gang, (-gang.priority, due, number), self.added, now, shape, is_large=is_large)
         self.waiting[gang.name] = entry
-        insort(self._order, (entry.key, entry.turn, entry))
+        insort(self._order, (entry.rank, entry.turn, entry))
         self._join(entry)
         return entry
 
+    def move(self, entry: Waiting, at_front: bool, is_large: bool) -> None:
+        """Change a gang's position within its priority, in a queue that is ordered by deadline."""
+        if (at_front, is_large) == (entry.at_front, entry.is_large):
+            return
+        before = entry.rank, entry.turn
+        entry.key, entry.is_large = (entry.key[0], FRONT if at_front else entry.deadline, entry.number), is_large
+        entry.shape.heap.sort()  # A sorted list is a heap.
+        lines = [self.lines[entry.gang.priority][entry.gang.tenant].order] if self.by_tenant else []
+        for order in (self._order, entry.shape.heap, *lines):
+            del order[bisect_left(order, before)]
+            insort(order, (entry.rank, entry.turn, entry))
+
+    def at_front(self) -> list[Waiting]:
+        """Return the gangs whose reservations have begun, in queue order."""
+        return list(_past(self._order, FRONT, math.inf))
+
     def set_priority_deadline(self, entry: Waiting, deadline: float) -> None:
         """Set an earlier time after which lower-priority gangs may no longer overtake a gang that was just queued."""
-        if deadline < entry.key[1]:
+        if deadline < entry.deadline:
             entry.priority_deadline = deadline
             insort(self._priority_order, (entry.priority_key, entry.turn, entry))
 
@@ -270,7 +335,7 @@ class Queue:
         entry = self.waiting.pop(name, None)
         if entry is not None:
             entry.gone = True
-            del self._order[bisect_left(self._order, (entry.key, entry.turn))]
+            del self._order[bisect_left(self._order, (entry.rank, entry.turn))]
             if entry.priority_deadline < math.inf:
                 del self._priority_order[bisect_left(self._priority_order, (entry.priority_key, entry.turn))]
             entry.shape.count -= 1
@@ -290,6 +355,7 @@ class Queue:
         """Drop all cached rejections, so that every waiting gang is tried again."""
         for shape in self.shapes.values():
             shape.blocked, shape.refusal = False, None
+            shape.outlook, shape.reserve_after = None, -math.inf
             shape.last_answer = shape.last_question = -1, None
 
     def regroup(self, by_tenant: bool) -> None:
@@ -322,7 +388,7 @@ class Queue:
     def heads(self, free_gpus: int) -> list[Head]:
         """Return a heap of the groups of identical gangs that may fit now, ordered by their first gang's queue position."""
         heap = [
-            (first.key, first.turn, shape)
+            (first.rank, first.turn, shape)
             for shape in self.shapes.values()
             if not shape.closed(free_gpus) and (first := shape.head()) is not None
         ]
@@ -349,12 +415,20 @@ class Queue:
         return [entry.gang.name for _, _, entry in self._order]
 
     def past_deadline(self, now: float) -> Iterator[Waiting]:
-        """Yield the gangs past their starvation deadline, in queue order. The queue must not change during iteration."""
+        """Yield the gangs past their starvation deadline, by their keys. The queue must not change during iteration."""
         return _past(self._order, now, math.inf)
 
     def past_priority_deadline(self, now: float, above: float) -> Iterator[Waiting]:
         """Yield the gangs with a priority over `above` that may still be overtaken by equal, but not by lower, priorities."""
         return (entry for entry in _past(self._priority_order, now, -above) if entry.is_between_deadlines(now))
+
+    def starves_above(self, now: float, priority: int) -> bool:
+        """Return whether a gang of that priority may no longer overtake some gang of a higher one."""
+        return any(
+            entry.first_deadline <= now
+            for order in (self._order, self._priority_order)
+            for entry in _past(order, now, -priority)
+        )
 
     def lowest_priority(self) -> float:
         """Return the lowest priority of a waiting gang; infinite if none waits."""
@@ -365,7 +439,7 @@ class Queue:
 
         Its earlier deadline against lower-priority gangs counts only while such gangs wait.
         """
-        return entry.first_deadline if entry.gang.priority > self.lowest_priority() else entry.key[1]
+        return entry.first_deadline if entry.gang.priority > self.lowest_priority() else entry.deadline
 
     def alike(self, gang: gangs.Gang, lasts_s: int = 0) -> Shape | None:
         """Return the existing group of waiting gangs with the same requests as `gang`, or None."""
@@ -398,7 +472,7 @@ class Queue:
 
     def _join(self, entry: Waiting) -> None:
         """Add a queue entry to its group of gangs with identical requests, and update the counts by group and by tenant."""
-        heapq.heappush(entry.shape.heap, (entry.key, entry.turn, entry))
+        heapq.heappush(entry.shape.heap, (entry.rank, entry.turn, entry))
         entry.shape.count += 1
         if self.by_tenant:
             tenant, lines = entry.gang.tenant, self.lines.setdefault(entry.gang.priority, {})
@@ -419,21 +493,24 @@ class Queue:
             del self.lines[entry.gang.priority]
 
 
-def _past(order: list[tuple[Key, int, Waiting]], now: float, before: float) -> Iterator[Waiting]:
-    """Yield the gangs of a sorted list whose keys have a deadline that has passed, and a negated priority below `before`."""
+def _past(order: list[tuple[Rank, int, Waiting]], now: float, before: float) -> Iterator[Waiting]:
+    """Yield the gangs of a sorted list whose ranks have a deadline that has passed, and a negated priority below `before`.
+
+    They come by priority and then by that deadline, whether or not they are tried first.
+    """
     place = 0
-    while place < len(order) and order[place][0][0] < before:
-        (priority, due, _), _, entry = order[place]
-        if due <= now:
-            yield entry
-            place += 1
-        else:
-            place = bisect_left(order, ((priority, math.inf, 0),))
+    while place < len(order) and (priority := order[place][0][0]) < before:
+        others = bisect_left(order, ((priority, True),), place)
+        first = range(place, bisect_left(order, ((priority, False, now, math.inf),), place, others))
+        later = range(others, bisect_left(order, ((priority, True, now, math.inf),), others))
+        both = heapq.merge(first, later, key=lambda at: order[at][0][2:]) if first and later else first or later
+        yield from (order[at][2] for at in both)
+        place = bisect_left(order, ((priority + 1,),), others)
 
 
 def _borrowing_terms(gang: gangs.Gang) -> tuple[object, ...]:
     """Return the fields, other than roles and tenant, that determine what a gang may borrow and reclaim."""
-    as_victim = gang.preemptible, gang.notice_s > 0, gang.time_limit_s
+    as_victim = gang.preemptible, gang.notice_s > 0, gang.time_limit_s, gang.serves
     return quotas.least_milli(gang), gang.guaranteed, gang.preempts, gang.parents, as_victim
 
 

@@ -34,7 +34,7 @@ from scheduler.gang import (
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.queries import exclusions, lending, placing, queue_order
-from scheduler.gang.reservations import nominal_quotas, reserved_nodes, reserved_quotas
+from scheduler.gang.reservations import endless_gangs, nominal_quotas, reserved_nodes, reserved_quotas
 from scheduler.gang.reservations.reserved_capacity import AHEAD_OF_ALL, Purpose
 from scheduler.gang.tenants import prospects
 from scheduler.model import causes, gangs, reasons
@@ -116,7 +116,10 @@ class SchedulingPass:
             self.owners_changed = True
         self._reserve_for_owners()
         lends_more, self._lends_more = self._lends_more, False
-        if starving is not None and starving.owner.name not in state.queue.waiting:
+        if starving is not None and (
+            starving.owner.name not in state.queue.waiting
+            or reserved_nodes.is_taken_for_good(state, endless_gangs.EndlessGangs(state))
+        ):
             reserved_nodes.release(state)
             return True
         return lends_more or bool(served) or (refused and starving is None)

@@ -13,7 +13,14 @@ from scheduler.gang import (
     run_times,
 )
 from scheduler.gang.constraints import pool_replicas
-from scheduler.gang.parts import cluster_capacity, disruption_limits, eviction_notices, gang_memory, node_faults
+from scheduler.gang.parts import (
+    cluster_capacity,
+    disruption_limits,
+    drain_debts,
+    eviction_notices,
+    gang_memory,
+    node_faults,
+)
 from scheduler.gang.reservations import reserved_capacity
 from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, scorings, searches
@@ -69,6 +76,9 @@ class StateView(Protocol):
     def disruptions(self) -> disruption_limits.DisruptionLimits: ...
 
     @property
+    def drains(self) -> drain_debts.DrainDebts: ...
+
+    @property
     def faults(self) -> node_faults.NodeFaults: ...
 
     @property
@@ -91,5 +101,9 @@ class StateView(Protocol):
     def lineage(self, tenant: str) -> tuple[str, ...]: ...
 
     def never(self, gang: gangs.Gang) -> reasons.Rejection | None: ...
+
+    def usable(self, gang: gangs.Gang) -> drain_debts.Usable: ...
+
+    def deadline(self, gang: gangs.Gang, now: float) -> tuple[float, int]: ...
 
     def holders(self, now: float, waits: gangs.Gang | None = None) -> capacity_search.Holders: ...

@@ -11,8 +11,8 @@ from scheduler.model import activities, gangs, time_limits
 from scheduler.model.causes import Cause
 
 wording.define(
-    EvictedAsIdle="its workload was evicted as idle, so it preempts nobody until gang {preemptor} ends, for at most "
-    + time_limits.duration(activities.PAUSE_S)
+    EvictedAsIdle="its workload was evicted as idle, so it reserves nothing and preempts nobody until gang "
+    "{preemptor} ends, for at most " + time_limits.duration(activities.PAUSE_S)
 )
 
 

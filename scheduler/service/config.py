@@ -171,6 +171,13 @@ class Config(pydantic.BaseModel):
             "week if unset or 0. In the other queues it is the deadline itself: one hour if unset, and none if 0."
         ),
     )
+    reservation_idle_percent: Annotated[float, pydantic.Field(ge=0.1, le=100)] = pydantic.Field(
+        queue_config.IDLE_PERCENT,
+        description=(
+            "Percentage of GPU time that reservations for starving gangs may leave idle in the long run, in the queue "
+            "quick. With more, large gangs start sooner and the others later. 100 removes the limit."
+        ),
+    )
     least_bandwidth: Annotated[int, pydantic.Field(ge=0, le=100)] = pydantic.Field(
         60,
         description=(

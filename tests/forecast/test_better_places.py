@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.gang import deadlines, decision_machine, effects, events, queue_config, run_times
+from scheduler.gang import decision_machine, effects, events, queue_config, run_times
 from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, scorings
@@ -40,7 +40,7 @@ def test_it_waits_for_a_better_place_and_reports_it(mode: str) -> None:
     machine = scattered(mode=mode)
     [wait] = machine.handle(events.GangSubmitted(PAIR), 1)
     assert isinstance(wait, effects.Wait) and wait.rejection.reason is reasons.Reason.SLOW
-    assert "waits up to 79 min for 12 GB/s; 1 GB/s is free now" in refusal_messages.detail(wait.rejection)
+    assert "waits up to 91 min for 12 GB/s; 1 GB/s is free now" in refusal_messages.detail(wait.rejection)
     [start] = machine.handle(events.GangFinished(neighbour(machine)), 2)
     assert isinstance(start, effects.Start) and start.placement.level == "rack"
 
@@ -52,9 +52,9 @@ def test_it_does_not_wait_for_a_place_that_its_own_rules_forbid() -> None:
 
 
 def test_it_starts_anywhere_once_it_is_due() -> None:
-    machine = scattered()
+    machine = scattered(mode="quick", patience_s=4000.0)
     machine.handle(events.GangSubmitted(PAIR), 1)
-    due = deadlines.deadline(1, PAIR, LASTS_S)
+    due = 4001
     assert machine.next_tick() == due and not machine.handle(events.Tick(), due - 1)
     [start] = machine.handle(events.Tick(), due)
     assert isinstance(start, effects.Start) and start.placement.level != "rack"

@@ -51,7 +51,7 @@ def test_nobody_who_comes_after_a_gang_was_due_goes_before_it():
     submit(machine, 0, gang("all", 6, expected_s=20 * HOUR))
     submit(machine, 0, gang("long", 6, expected_s=2 * HOUR))
     submit(machine, HOUR, gang("soon", 6, expected_s=60.0))
-    submit(machine, 8 * HOUR, gang("late", 6, expected_s=60.0))
+    submit(machine, 48 * HOUR, gang("late", 6, expected_s=60.0))
     assert [entry.gang.name for entry in machine.queue.in_order()] == ["soon", "long", "late"]
 
 
@@ -126,7 +126,7 @@ def test_who_asks_hears_of_no_nodes_that_are_kept_no_more():
 
 def test_a_waiting_gang_reports_what_is_kept_for_it():
     machine = core(mode="quick")
-    submit(machine, 0, gang("all", 6, expected_s=10 * HOUR), gang("large", 6, expected_s=90 * 60.0))
+    submit(machine, 0, gang("all", 6, expected_s=10 * HOUR), gang("large", 6, expected_s=15 * 60.0))
     submit(machine, 6 * HOUR, gang("next", 1))
     large, late = machine.why("large"), machine.why("next")
     kept = "reserved for it as they become free: r0n0, r0n1, r0n2, r1n0 and 2 more"
@@ -138,32 +138,18 @@ def test_a_waiting_gang_reports_what_is_kept_for_it():
 
 def test_a_gang_is_due_later_the_longer_it_runs_and_within_a_week():
     week = 7 * 24 * HOUR
-    assert deadlines.deadline(100, gang("g", 1, 1), 50) == 500
-    assert deadlines.deadline(100, gang("g", 4, 4), 50) == 300
+    assert deadlines.deadline(100, gang("g", 1, 1), 50) == 1300
+    assert deadlines.deadline(100, gang("g", 4, 4), 50) == 1300
     assert deadlines.deadline(7, gang("g", 1, 1), 1e9) == deadlines.deadline(7, gang("g", 64, 4), 1e9) == 7 + week
-
-
-@pytest.mark.parametrize(
-    ("gpus", "cluster_gpus", "hours"), [(16, 16, 4), (256, 1280, 2), (256, 640, 128), (256, 0, 128), (512, 640, 168)]
-)
-def test_a_gang_that_needs_much_of_a_large_cluster_has_a_later_deadline(gpus: int, cluster_gpus: int, hours: int):
-    assert deadlines.deadline(0, gang("g", gpus // 4, 4), HOUR, cluster_gpus=cluster_gpus) == hours * HOUR
 
 
 def test_without_a_run_time_of_its_own_the_deadline_grows_with_the_size():
     hours = [
-        deadlines.deadline(0, gang("g", *size), None) / HOUR for size in ((1, 0), (1, 1), (4, 4), (63, 1), (64, 4))
+        deadlines.deadline(0, gang("g", *size), None) / HOUR for size in ((1, 0), (1, 1), (1, 4), (64, 1), (64, 4))
     ]
-    assert hours == [8, 8, 128, 7 * 24, 7 * 24]
-    assert deadlines.deadline(0, gang("replica", 4, 4, serves=True), None) == 4 * HOUR
-
-
-@pytest.mark.parametrize("size", [(64, 1), (8, 8), (255, 1)])
-def test_a_large_gang_without_a_run_time_goes_between_small_and_medium_ones(size: tuple[int, int]):
-    large = gang("large", *size)
-    hours = [deadlines.deadline(0, each, None) / HOUR for each in (gang("small", 1, 4), large, gang("medium", 1, 8))]
-    assert hours == [32, 48, 64]
-    assert deadlines.deadline(0, large, None, queue_config.QueueConfig("quick", patience_s=HOUR)) == HOUR
+    assert hours == [24, 24, 96, 7 * 24, 7 * 24]
+    assert deadlines.deadline(0, gang("replica", 4, 4, serves=True), None) == 24 * HOUR
+    assert deadlines.deadline(0, gang("g", 8), None, queue_config.QueueConfig("quick", patience_s=HOUR)) == HOUR
 
 
 def test_without_declarations_small_gangs_go_first_and_equal_ones_keep_their_order():
@@ -171,11 +157,11 @@ def test_without_declarations_small_gangs_go_first_and_equal_ones_keep_their_ord
     machine = core(mode="quick")
     submit(machine, 0, *(gang(f"runs-{number}", 1) for number in range(6)))
     machine.handle(events.GangFinished("runs-0"), 5 * HOUR)
-    submit(machine, 5 * HOUR, gang("brief", 1), gang("large", 3), gang("first", 2))
+    submit(machine, 5 * HOUR, gang("brief", 1), gang("large", 2), gang("first", 1))
     for name, following in (("brief", "next"), ("next", "last")):
+        submit(machine, machine.now, gang(following, 1, priority=1))
         machine.handle(events.GangFinished(name), machine.now + 1)
-        submit(machine, machine.now, gang(following, 1))
-    submit(machine, machine.now, gang("second", 2), gang("small", 1, 1))
+    submit(machine, machine.now, gang("second", 1), gang("small", 1, 1))
     assert [entry.gang.name for entry in machine.queue.in_order()] == ["small", "first", "second", "large"]
 
 
@@ -186,19 +172,19 @@ def test_a_gang_keeps_the_place_that_its_size_gave_it_when_its_template_becomes_
     machine.handle(events.GangFinished("earlier"), 10)
     submit(machine, 10, gang("all", 6))
     machine.handle(events.GangSubmitted(gang("waits", 1, 2, template="Job/a"), lasts_s=0.0), 10)
-    assert machine.queue.waiting["waits"].key[1] == 10 + 16 * HOUR
+    assert machine.queue.waiting["waits"].key[1] == 10 + 48 * HOUR
 
 
 @pytest.mark.parametrize("quotas", [(), (queue_config.Quota("a", 16),)], ids=["nodes", "quota"])
 @pytest.mark.parametrize(
-    ("hours", "priority", "overtakes"), [(3.9, 0, True), (4.1, 0, False), (4.1, 1, True), (129, 1, False)]
+    ("hours", "priority", "overtakes"), [(3.9, 0, True), (4.1, 0, False), (4.1, 1, True), (169, 1, False)]
 )
 def test_lower_priorities_overtake_an_undeclared_gang_for_hours_and_only_its_equals_for_days(
     quotas: tuple[queue_config.Quota, ...], hours: float, priority: int, overtakes: bool
 ):
-    """The deadlines of 16 GPUs are 4 and 128 hours. Three of the six nodes, or a quarter of the quota, are in use."""
+    """The deadlines of 16 GPUs are 4 and 168 hours. Three of the six nodes, or a quarter of the quota, are in use."""
     machine = core(mode="quick", quotas=quotas)
-    submit(machine, 0, gang("runs", 1 if quotas else 3, tenant="a", priority=1))
+    submit(machine, 0, gang("runs", 1 if quotas else 3, tenant="a", priority=1, expected_s=(hours + 1) * HOUR))
     submit(machine, 0, gang("large", 4, tenant="a", priority=1))
     assert not machine.reservations
     small = gang("small", 1, 1, tenant="a", priority=priority, expected_s=2 * HOUR)
@@ -208,15 +194,15 @@ def test_lower_priorities_overtake_an_undeclared_gang_for_hours_and_only_its_equ
 def test_nodes_that_are_reserved_against_lower_priorities_close_to_equals_at_the_later_deadline():
     machine = core(mode="quick")
     submit(machine, 0, gang("runs", 3, expected_s=500 * HOUR), gang("large", 4, priority=1))
-    assert machine.ages_at(0) == 128 * HOUR
+    assert machine.ages_at(0) == 168 * HOUR
     submit(machine, 1, gang("low", 6, expected_s=900 * HOUR))
     assert machine.ages_at(1) == 4 * HOUR
     machine.handle(events.QueueAged(), 4 * HOUR)
     assert machine.reservations.starving.owner.name == "large"
     equal = gang("equal", 3, priority=1, expected_s=900 * HOUR)
     assert submit(machine.copy(), 5 * HOUR, equal) == ["equal"]
-    assert submit(machine, 129 * HOUR, equal) == []
-    assert starts(machine.handle(events.GangFinished("runs"), 130 * HOUR)) == ["large"]
+    assert submit(machine, 169 * HOUR, equal) == []
+    assert starts(machine.handle(events.GangFinished("runs"), 170 * HOUR)) == ["large"]
 
 
 QUOTAS = queue_config.Quota("a", 12, 12), queue_config.Quota("b", 12, 12)
@@ -236,7 +222,7 @@ def test_nobody_borrows_what_its_owner_waits_for(mode: str):
 def test_an_elastic_gang_borrows_nothing_while_owners_wait():
     machine = core(mode="quick", quotas=QUOTAS)
     submit(machine, 0, gang("all", 6, tenant="a"))
-    submit(machine, 1, gang("elastic", 6, tenant="a", min_member=1, expected_s=60.0), gang("b", 3, tenant="b"))
+    submit(machine, 1, gang("elastic", 6, tenant="a", min_member=1, expected_s=60.0), gang("b", 2, tenant="b"))
     assert starts(machine.handle(events.GangFinished("all"), 2)) == ["elastic", "b"]
     assert len(machine.held["elastic"].placement.grants) == 3
 

@@ -140,7 +140,7 @@ def test_nodes_are_kept_where_the_roles_are_apart(queue: dict[str, Any]) -> None
     for name in NAMES:
         machine.handle(events.GangSubmitted(of(name, {"all": (1, 4)})), 0)
     machine.handle(events.GangSubmitted(of("apart", {"a": (1, 2), "b": (1, 2)}, ("rack", "a", "b"))), 1)
-    machine.handle(events.GangSubmitted(of("later", {"all": (1, 4)})), 200_000)
+    machine.handle(events.GangSubmitted(of("later", {"all": (1, 4)})), 400_000)
     assert machine.reservations.starving is not None and machine.reservations.starving.owner.name == "apart"
     assert sorted(node[:2] for node in machine.reservations.starving.nodes) == ["r0", "r1"]
 

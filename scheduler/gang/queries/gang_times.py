@@ -12,6 +12,14 @@ from scheduler.model import gangs, time_limits
 MANY = 64
 """From this number of running gangs on, arrays estimate their ends faster than a loop."""
 
+ENDLESS_S = 7 * 86_400.0
+"""A gang that has run this long, with no declared end ahead, is not expected to finish. Notebooks are such gangs."""
+
+
+def endless_after_s(gang: gangs.Gang) -> float:
+    """Return the run time from which only a time limit or an eviction is expected to end a gang."""
+    return 0.0 if gang.serves or gang.resident else max(ENDLESS_S, gang.expected_s)
+
 
 def limits(state: state_views.StateView, gang: gangs.Gang) -> run_limits.Limits:
     """Return a gang's effective time limits, combining its own, its tenant's and the cluster's defaults."""
@@ -59,10 +67,11 @@ def ends_without_limits(state: state_views.StateView, held: Sequence[holdings.Ho
     median = known[alike, (shorter + runs_known) // 2]
     left_s = np.maximum(deadlines.left_s(0.0, 0.0), np.where(shorter < runs_known, median, 2 * ran_s) - ran_s)
     left_s[np.array([runs is None for runs in nearest], dtype=np.bool_)[alike]] = deadlines.left_s(None, 0.0)
+    left_s[ran_s >= np.array([endless_after_s(gang) for gang in table.asks.values()])[alike]] = np.inf
     return state.now + left_s
 
 
 def left_s(state: state_views.StateView, gang: gangs.Gang, ran_s: float) -> float:
-    """Estimate the remaining run time of a gang that has run for `ran_s`, capped by its time limit."""
-    left_s = deadlines.left_s(state.runs.expected_s(gang, ran_s), ran_s)
+    """Estimate the remaining run time of a gang that has run for `ran_s`, capped by its time limit; may be infinite."""
+    left_s = deadlines.left_s(state.runs.expected_s(gang, ran_s), ran_s) if ran_s < endless_after_s(gang) else math.inf
     return min(left_s, deadlines.left_s(limits(state, gang).limit_s, ran_s))

@@ -51,7 +51,7 @@ def as_borrower(state: state_views.StateView, gang: gangs.Gang, guarantor: str =
         return NOTHING
     limits = gang_times.limits(state, gang)
     at_once = gang.preemptible and not (limits.min_runtime_s or gang_times.notice_s(state, gang))
-    loan = Loan(gang.tenant, guarantor, at_once, state.now + limits.limit_s)
+    loan = Loan(gang.tenant, guarantor, at_once, state.now + limits.limit_s, gang.serves)
     return state.reservations.nominal_against(loan, state.ledger.tree)
 
 

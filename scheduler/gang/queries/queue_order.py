@@ -38,7 +38,7 @@ def in_turn(state: state_views.StateView, entries: Iterable[queues.Waiting]) -> 
 def lines_in_turn(
     state: state_views.StateView,
     entries: Callable[[queues.Line], Iterator[queues.Waiting]],
-    position: Callable[[queues.Waiting], tuple[float, ...]] = lambda entry: (*entry.key, entry.turn),
+    position: Callable[[queues.Waiting], tuple[float, ...]] = lambda entry: (*entry.rank, entry.turn),
     select: Callable[[queues.Line, Iterator[queues.Waiting]], Iterator[queues.Waiting]] = lambda _, borrowers: (
         borrowers
     ),
@@ -97,18 +97,18 @@ def heads_in_turn(state: state_views.StateView) -> Iterator[queues.Waiting]:
             if entry is not None and not shape.closed(state.snapshot.free_gpus):
                 yield entry
                 if entry.gone and (following := shape.head()) is not None:
-                    place = following.key, following.turn, shape
+                    place = following.rank, following.turn, shape
                     heapq.heappush(own if following.key[0] == priority else heads, place)
 
     while heads:
         priority, borrowers = heads[0][0][0], dict[str, list[queues.Head]]()
         for entry in line(heads, priority):
             if standing(state, entry.gang, entry.key) > entry.key:
-                borrowers.setdefault(_sharer(state, entry), []).append((entry.key, entry.turn, entry.shape))
+                borrowers.setdefault(_sharer(state, entry), []).append((entry.rank, entry.turn, entry.shape))
             else:
                 yield entry
         if borrowers:
-            lines = {tenant: (own[0][0], line(own, priority)) for tenant, own in borrowers.items()}
+            lines = {tenant: (own[0][0][2:], line(own, priority)) for tenant, own in borrowers.items()}
             yield from state.ledger.shares.in_turn(state.ledger.use, lines, state.now)
 
 

@@ -27,7 +27,9 @@ def detailed(state: state_views.StateView, entry: queues.Waiting, refused: reaso
         refused = refused.followed_by(causes.NOTICE_GIVEN)
     refused = confined(entry.gang, refused)
     if refused.reason not in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
-        refused = refused.followed_by(*calendar_causes(state, entry.gang), *lending_causes(state, entry))
+        refused = refused.followed_by(
+            *calendar_causes(state, entry.gang), *lending_causes(state, entry.gang, entry.key)
+        )
     own = state.reservations.of(Purpose.STARVING).get(entry.gang.name) if state.config.rules.by_deadline else None
     return replace(refused.followed_by(own.cause) if own and own.nodes else refused, gang=entry.gang.name)
 
@@ -53,12 +55,12 @@ def calendar_causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[
             )
 
 
-def lending_causes(state: state_views.StateView, entry: queues.Waiting) -> Iterator[Cause]:
+def lending_causes(state: state_views.StateView, gang: gangs.Gang, key: queues.Key | None = None) -> Iterator[Cause]:
     """Yield the first waiting owner for which idle GPUs are withheld, on nodes that a borrower could use otherwise."""
-    against, fleet = exclusions.against(state, entry.gang, entry.key).withheld, state.scoring.topology
+    against, fleet = exclusions.against(state, gang, key).withheld, state.scoring.topology
     if not against.nodes:
         return
-    idle = node_masks.of_any_pod(fleet, entry.gang).lasting & state.snapshot.gpu_free.any(axis=1)
+    idle = node_masks.of_any_pod(fleet, gang).lasting & state.snapshot.gpu_free.any(axis=1)
     for each in against.reservations:
         if nodes := sorted(node for node in each.nodes if node in fleet.row and idle[fleet.row[node]]):
             yield Cause.of("OwnerWaits", gang=each.owner.name, tenant=each.guarantor, nodes=tuple(nodes))

@@ -93,13 +93,13 @@ class NearestNodes:
     def __post_init__(self) -> None:
         self._taken = np.zeros(len(self.state.scoring.topology.nodes), dtype=np.bool_)
 
-    def rank(self, gang: gangs.Gang) -> Ranking | None:
-        """Rank the nodes for a gang, or return None if it would not fit even after all other gangs have ended."""
-        access = self.state.capacity.access(gang)
+    def rank(self, gang: gangs.Gang, staying: frozenset[str]) -> Ranking | None:
+        """Rank the nodes for a gang, or return None if it would not fit after all but the `staying` gangs have ended."""
+        access = self.state.capacity.access(gang), staying
         alike = access, gang.roles, gang.constraint, gang.within, gang.alike, gang.label_rules, gang.roles_apart
         if alike not in self._rankings:
             if access not in self._free:
-                self._free[access] = self._free_by_stage(gang)
+                self._free[access] = self._free_by_stage(gang, staying)
             self._rankings[alike] = self._rank(gang, self._free[access])
         return self._rankings[alike]
 
@@ -179,10 +179,10 @@ class NearestNodes:
             stages[RECLAIMABLE if at_hand else BORROWED if borrows else WITHIN_QUOTA].append(holding)
         return stages
 
-    def _free_by_stage(self, gang: gangs.Gang) -> dict[int, snapshots.Snapshot]:
+    def _free_by_stage(self, gang: gangs.Gang, staying: frozenset[str]) -> dict[int, snapshots.Snapshot]:
         free, grants = {}, list[snapshots.Grant]()
         for stage, running in enumerate(self._running):
-            grants += (grant for holding in running for grant in holding.placement.grants)
+            grants += (grant for each in running if each.gang.name not in staying for grant in each.placement.grants)
             if running or stage == FREE:
                 free[stage] = self.state.capacity.open_soon(gang, grants)
         return free

@@ -3,6 +3,8 @@
 Such a gang is called an owner here. The reservations are computed from the state alone, so a new leader has the same.
 `Reservations.nominal_against` says which borrowers they exclude. A reservation only excludes gangs whose guarantor is
 higher in the tree of tenants than its owner's, so no two gangs can wait for each other.
+
+An owner that depends on gangs without an end withholds only from services, and after the owners that have a prospect.
 """
 
 import math
@@ -10,7 +12,7 @@ from collections.abc import Iterator
 
 from scheduler.gang import machine_state, queues, quotas, state_views
 from scheduler.gang.queries import exclusions, gang_times, placing
-from scheduler.gang.reservations import followed_gangs, nearest_nodes
+from scheduler.gang.reservations import endless_gangs, followed_gangs, nearest_nodes
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.gang.tenants.specs import ANY
 from scheduler.gang.tenants.tenant_trees import FILE, ROOT
@@ -49,7 +51,7 @@ def _may_be_owner(state: state_views.StateView, entry: queues.Waiting) -> bool:
     """Return whether a gang is within a nominal quota that the owners ahead of it in its tenant do not fill."""
     gang, ledger = entry.gang, state.ledger.trial()
     for each in state.reservations.of(Purpose.NOMINAL).values():
-        if each.guarantor == gang.tenant and each.key < entry.key and not ledger.tree.by_model:
+        if each.guarantor == gang.tenant and each.key < entry.key and not (ledger.tree.by_model or each.services_only):
             ledger.use.add(gang.tenant, ANY, each.quota or 0)
     return ledger.guarantor(gang) != ROOT
 
@@ -66,12 +68,14 @@ def _needed(state: state_views.StateView) -> Iterator[Reservation]:
     if not (owners := _owners(state)):
         return
     ledger, nearest = state.ledger.copy(), nearest_nodes.NearestNodes(state)
-    for guarantor, entry in owners:
+    endless = endless_gangs.EndlessGangs(state, remembers=True)
+    blocked = {entry for _, entry in owners if endless.blockers(entry)}
+    for guarantor, entry in sorted(owners, key=lambda each: each[1] in blocked):
         if ledger.guarantor(entry.gang) != guarantor or not _can_get_quota(state, entry):
             continue
         least = ledger.restricted(quotas.minimum(entry.gang), own=True)
         whole = followed_gangs.with_followers(placing.asked(state, least), state.scoring.topology)
-        if (ranking := nearest.rank(whole)) is None:
+        if (ranking := nearest.rank(whole, frozenset() if entry in blocked else endless.staying(entry.gang))) is None:
             continue
         shared = [key for key in ledger.tree.bounds(least.tenant) if key[0] not in (least.tenant, FILE)]
         before, copies = {key: ledger.use.load_of(key) for key in shared}, 0
@@ -89,6 +93,8 @@ def _needed(state: state_views.StateView) -> Iterator[Reservation]:
             needed_at=ranking.start,
             guarantor=guarantor,
             reclaims=reclaims,
+            review_at=endless.next_at,
+            services_only=entry in blocked,
             load=tuple((key, more) for key in shared if (more := ledger.use.load_of(key) - before[key])),
         )
 
@@ -98,7 +104,16 @@ def _owners(state: state_views.StateView) -> list[tuple[str, queues.Waiting]]:
     ledger, found = state.ledger, []
     spare = {tenant for tenant in state.queue.of_tenant if ledger.use.has_unused_nominal(tenant)}
     for entry in (
-        filter(None, (shape.head() for shape in state.queue.shapes.values() if shape.tenant in spare)) if spare else ()
+        filter(
+            None,
+            (
+                endless_gangs.first_active(state, shape)
+                for shape in state.queue.shapes.values()
+                if shape.tenant in spare
+            ),
+        )
+        if spare
+        else ()
     ):
         gang = entry.gang
         if (guarantor := ledger.guarantor(gang)) != ROOT and ledger.least(gang):

@@ -84,7 +84,7 @@ class Reservation:
     borrows : bool
         Whether `quota` exceeds the tenant's nominal quota, so that other tenants' usage matters too.
     needed_at : float
-        When the owner is expected to start. Gangs that finish earlier may backfill.
+        The earliest start that was predicted for the owner. Gangs that finish earlier may backfill.
     until : float
         When the reservation expires.
     stays : tuple of int
@@ -99,6 +99,12 @@ class Reservation:
         For `NOMINAL`, whether the owner will preempt borrowers once that lets it start.
     load : tuple of ((tenant, model), int)
         For `NOMINAL`, the milli-GPUs that the owner needs under each limit that it shares with other tenants.
+    review_at : float
+        When time alone can make it wrong: the predicted start has passed, or a running gang has lost its end.
+    beside : frozenset of str
+        For `STARVING`, the gangs without an end that ran on the nodes when these were chosen, and leave enough of them.
+    services_only : bool
+        For `NOMINAL`, whether the owner has no prospect. Jobs may then borrow, but services would be further blockers.
     """
 
     purpose: Purpose
@@ -115,6 +121,9 @@ class Reservation:
     guarantor: str = ""
     reclaims: bool = False
     load: tuple[tuple[tuple[str, str], int], ...] = ()
+    review_at: float = math.inf
+    beside: frozenset[str] = frozenset()
+    services_only: bool = False
 
     @property
     def cause(self) -> Cause:
@@ -143,6 +152,7 @@ class Loan(NamedTuple):
     guarantor: str
     reclaimable: bool
     ends_at: float
+    serves: bool = False
 
 
 class Withheld(NamedTuple):
@@ -323,6 +333,7 @@ class Reservations:
                 each
                 for each in every
                 if each.guarantor not in path
+                and (loan.serves or not each.services_only)
                 and (loan.guarantor == tenant_trees.ROOT or loan.guarantor in tree[each.guarantor].path)
                 and not ((loan.reclaimable and each.reclaims) or loan.ends_at <= each.needed_at)
             )

@@ -1,53 +1,123 @@
-"""Reserves nodes for the first gang that is past its starvation deadline and lacks capacity.
+"""Reserves nodes for the first gang that is past its starvation deadline, lacks capacity and has a prospect.
 
-Mode ``quick`` reserves the nodes on which the gang can start soonest, and gangs that finish before then may backfill.
-The other modes have no run times, and choose the nodes with the fewest GPUs in use. A gang that is only past its
-`priority_deadline` gets nodes while a lower-priority gang waits, and gangs of equal priority may still use them.
+Mode ``quick`` reserves the nodes on which the gang can start soonest, and moves it to the front of its priority until it
+starts. Gangs may backfill if they finish before the earliest start that was ever predicted: a limit that followed the
+predictions would admit gangs that overrun in turn. `drain_debts` bounds the cost. The other modes have no run times,
+and choose the nodes with the fewest GPUs in use.
+
+A gang that is only past its `priority_deadline`, or waits for a debt to be paid, gets nodes while a lower-priority gang
+waits. Gangs of equal priority may still use those, and they add no debt.
 """
 
-import bisect
 import heapq
-import itertools
 import math
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Iterator
 
-from scheduler.gang import backfill, machine_state, queues, state_views
-from scheduler.gang.constraints import label_values, separate_roles
+import numpy as np
+
+from scheduler.gang import machine_state, queues, state_views
+from scheduler.gang.parts import drain_debts
 from scheduler.gang.queries import exclusions, gang_times, placing, queue_order
-from scheduler.gang.reservations import followed_gangs
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
-from scheduler.model import gangs, reasons
-from scheduler.placement import engine, placements, searches
-from scheduler.placement.evictions import preemption, victim_search
+from scheduler.gang.reservations import endless_gangs, followed_gangs, node_choice
+from scheduler.gang.reservations.reserved_capacity import AHEAD_OF_ALL, Purpose, Reservation
+from scheduler.model import gangs
+from scheduler.placement import engine
 from scheduler.placement.feasibility import node_capacity
-from scheduler.snapshot import bulk, snapshots
-
-End = tuple[float, Sequence[snapshots.Grant]]
-"""A running gang's expected end time and its grants."""
 
 REST_S = 60.0
 """Pause before the next search for a gang that would not fit even after all others have ended."""
 
-TRIALS = 200
-"""The maximum number of fit checks in one search for nodes."""
-
 
 def update(state: machine_state.MachineState, now: float) -> None:
     """Reserve nodes for the first starving gang, unless the existing reservation is still valid."""
-    if is_current(state, now):
+    endless = endless_gangs.EndlessGangs(state, remembers=True)
+    for entry in state.queue.at_front():
+        if endless.blockers(entry):
+            state.drains.end(entry.number)
+            state.queue.move(entry, at_front=False, is_large=entry.is_large)
+    if _is_current(state, now, endless):
         return
-    release(state)
-    for entry in _starving(state, now):
-        nodes, needed_at = _choose(state, _whole(state, entry), now)
-        if nodes or state.config.rules.by_deadline:
-            key = (
-                entry.behind_equals
-                if entry.is_between_deadlines(now)
-                else queue_order.standing(state, entry.gang, entry.key)
-            )
-            state.reservations.add(Reservation(Purpose.STARVING, entry.gang, key, nodes, needed_at=needed_at))
+    for entry in _starving(state, now, endless):
+        nodes, start = _choose(state, _whole(state, entry), endless.staying(entry.gang), now)
+        if nodes:
+            release(state)
+            _reserve(state, entry, nodes, start, endless)
             return
+        entry.shape.reserve_after = now + REST_S
+    release(state)
+
+
+def _reserve(
+    state: machine_state.MachineState,
+    entry: queues.Waiting,
+    nodes: frozenset[str],
+    start: float,
+    endless: endless_gangs.EndlessGangs,
+) -> None:
+    """Reserve nodes on which a gang is expected to start at the time `start`."""
+    gang, now, percent = entry.gang, state.now, state.config.reservation_idle_percent
+    against_equals = _excludes_equals(state, entry, now)
+    if against_equals and _is_budgeted(state, gang):
+        state.queue.move(entry, at_front=True, is_large=entry.is_large)
+        state.drains.forget_paid({each.number for each in state.queue.at_front()}, percent, now)
+        drain = drain_debts.Drain(entry.number, tuple(nodes), state.usable(gang).gpus, start, 0.0, now)
+        limit = state.drains.reserve(drain, percent)
+    else:
+        limit = entry.backfill_until = min(entry.backfill_until, start)
+    key = queue_order.standing(state, gang, entry.key) if against_equals else entry.behind_equals
+    review_at = min(start if start >= now else math.inf, endless.next_at)
+    beside = _staying_on(state, nodes, endless.staying(gang))
+    state.reservations.add(
+        Reservation(Purpose.STARVING, gang, key, nodes, needed_at=limit, review_at=review_at, beside=beside)
+    )
+    if entry.shape.count > 1:
+        entry.shape.blocked = False  # The rejection may have been that of an identical gang, with fewer rights.
+
+
+def charge(state: machine_state.MachineState, now: float) -> None:
+    """Add to the debt what has been idle since the last event. Call it before an event changes anything."""
+    for number, idle_gpus in _idle_gpus(state).items():
+        state.drains.charge(number, idle_gpus, state.config.reservation_idle_percent, now)
+
+
+def drains_at(state: state_views.StateView, now: float) -> tuple[drain_debts.Drain, ...]:
+    """Return the records of reservations, with what has been idle since the last event."""
+    idle, percent = _idle_gpus(state), state.config.reservation_idle_percent
+    return tuple(
+        each.settled(idle[each.number], percent, now) if each.number in idle else each for each in state.drains
+    )
+
+
+def debt_gpu_s(state: state_views.StateView, now: float) -> float:
+    """Return the idle GPU time of reservations that is not paid for yet."""
+    return sum(each.settled(0, state.config.reservation_idle_percent, now).debt_gpu_s for each in drains_at(state, now))
+
+
+def _idle_gpus(state: state_views.StateView) -> dict[int, int]:
+    """Return the free GPUs of the reservation that adds debt, if there is one, by its gang's submission number."""
+    reserved, free = state.reservations.starving, state.snapshot
+    if reserved is None or not state.drains.has_begun(number := reserved.key[-1]):
+        return {}
+    rows = [free.topology.row[node] for node in reserved.nodes if node in free.topology.row]
+    return {number: int((np.bitwise_count(free.free_mask[rows]) * free.up[rows]).sum())}
+
+
+def postponed_until(state: state_views.StateView, entry: queues.Waiting) -> float:
+    """Return until when debt keeps a reservation for a waiting gang from beginning, or -inf."""
+    if entry.at_front or not (any(state.drains) and _is_budgeted(state, entry.gang)):
+        return -math.inf
+    return state.drains.paid_at(
+        state.usable(entry.gang), state.scoring.topology.row, state.config.reservation_idle_percent
+    )
+
+
+def _is_budgeted(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether a gang's reservation adds debt and waits for it. Kueue's order holds at any cost."""
+    return state.config.rules.by_deadline and not gang.keeps_order
+
+
+def _excludes_equals(state: state_views.StateView, entry: queues.Waiting, now: float) -> bool:
+    return entry.at_front or max(entry.deadline, postponed_until(state, entry)) <= now
 
 
 def release(state: machine_state.MachineState) -> None:
@@ -59,38 +129,73 @@ def release(state: machine_state.MachineState) -> None:
 
 def is_current(state: state_views.StateView, now: float) -> bool:
     """Return whether the starving gang's node reservation, or the absence of one, is still correct."""
+    return _is_current(state, now, endless_gangs.EndlessGangs(state))
+
+
+def _is_current(state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs) -> bool:
     reserved = state.reservations.starving
     if reserved is None:
-        return next(_starving(state, now), None) is None
-    if not state.config.rules.by_deadline:
-        return reserved.owner.name in state.queue.waiting and not in_vain(state)
-    first = next(_starving(state, now), None)
-    if first is None or first.gang.name != reserved.owner.name:
+        return next(_starving(state, now, endless), None) is None
+    entry = state.queue.waiting.get(reserved.owner.name)
+    if entry is None or now >= reserved.review_at or in_vain(state) or is_taken_for_good(state, endless):
         return False
-    same = (reserved.key == first.behind_equals) == first.is_between_deadlines(now)
-    return same and now < reserved.needed_at and not in_vain(state)
+    if not state.config.rules.by_deadline:
+        return True
+    against_equals = _excludes_equals(state, entry, now)
+    key = queue_order.standing(state, entry.gang, entry.key) if against_equals else entry.behind_equals
+    return reserved.key == key and next(_starving(state, now, endless), None) is entry
 
 
-def _starving(state: state_views.StateView, now: float) -> Iterator[queues.Waiting]:
-    """Yield the gangs that are past their starvation deadline and lack capacity, in scheduling order."""
-    quick, patience_s = state.config.rules.by_deadline, state.config.patience_s
-    booked_out: dict[queues.Shape, bool] = {}
-    for entry in _in_turn(state, now) if quick or patience_s else ():
-        if (quick or now - entry.since >= patience_s) and lacks_capacity(state, entry):
-            if entry.shape not in booked_out:
-                booked_out[entry.shape] = _waits_for_calendar(state, entry.gang)
-            if not booked_out[entry.shape]:
-                yield entry
+def is_taken_for_good(state: state_views.StateView, endless: endless_gangs.EndlessGangs) -> bool:
+    """Return whether something without an end has come onto the reserved nodes since they were chosen."""
+    reserved = state.reservations.starving
+    if reserved is None:
+        return False
+    staying = _staying_on(state, reserved.nodes, endless.staying(reserved.owner))
+    return not (staying <= reserved.beside and reserved.nodes.isdisjoint(_never_lent(state, reserved.owner)))
+
+
+def _staying_on(state: state_views.StateView, nodes: frozenset[str], staying: frozenset[str]) -> frozenset[str]:
+    row = state.scoring.topology.row
+    rows = [row[node] for node in nodes if node in row] if staying else []
+    return staying.intersection(each.gang.name for node in rows for each in state.held.on_node(node))
+
+
+def _never_lent(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
+    """Return the nodes that are withheld from a service for owners that may wait forever."""
+    against = exclusions.against(state, gang, AHEAD_OF_ALL) if gang.serves else exclusions.NOTHING
+    return {node for each in against.reservations if each.services_only for node in each.nodes}
+
+
+def _starving(
+    state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs
+) -> Iterator[queues.Waiting]:
+    """Yield the gangs for which nodes may be reserved, in scheduling order, and only the first of identical ones.
+
+    A reservation that has begun yields to higher priorities and to owners, but not to a change of fair shares.
+    """
+    lowest, seen = state.queue.lowest_priority(), set[tuple[queues.Shape, int]]()
+    both = queue_order.in_turn(state, state.queue.at_front()), _in_turn(state, now)
+    for entry in heapq.merge(*both, key=lambda each: queue_order.standing(state, each.gang, (each.key[0], 0, 0))):
+        gang, same = entry.gang, (entry.shape, entry.key[0])
+        if same in seen or endless_gangs.was_idle(state, gang):
+            continue
+        seen.add(same)
+        if not lacks_capacity(state, entry) or endless.blockers(entry) or now < entry.shape.reserve_after:
+            continue
+        if (gang.priority > lowest or _excludes_equals(state, entry, now)) and not _waits_for_calendar(state, gang):
+            yield entry
 
 
 def _in_turn(state: state_views.StateView, now: float) -> Iterator[queues.Waiting]:
-    """Return the waiting gangs in scheduling order; in mode ``quick`` only those that may no longer be overtaken.
+    """Return the waiting gangs that may no longer be overtaken, in the order in which they get reservations.
 
     Within a priority, the gangs that are protected only against lower priorities come last.
     """
     queue, lowest = state.queue, state.queue.lowest_priority()
     if not state.config.rules.by_deadline:
-        return queue_order.in_turn(state, queue.in_order())
+        every = queue.in_order() if state.config.patience_s else ()
+        return queue_order.in_turn(state, (entry for entry in every if entry.deadline <= now))
     if not state.ledger.tree.fair:
         both = queue.past_deadline(now), queue.past_priority_deadline(now, lowest)
         return queue_order.in_turn(state, heapq.merge(*both, key=lambda entry: entry.key[0]))
@@ -99,7 +204,7 @@ def _in_turn(state: state_views.StateView, now: float) -> Iterator[queues.Waitin
         return (1, *entry.priority_key, entry.turn) if entry.is_between_deadlines(now) else (0, *entry.key, entry.turn)
 
     def late(line: queues.Line) -> Iterator[queues.Waiting]:
-        yield from itertools.takewhile(lambda entry: entry.key[1] <= now, (entry for _, _, entry in line.order))
+        yield from line.past_deadline(now)
         if line.priority > lowest:
             yield from sorted((entry for _, _, entry in line.order if entry.is_between_deadlines(now)), key=position)
 
@@ -121,7 +226,9 @@ def _waits_for_calendar(state: state_views.StateView, gang: gangs.Gang) -> bool:
 
 def lacks_capacity(state: state_views.StateView, entry: queues.Waiting) -> bool:
     """Return whether a waiting gang is within quota but failed its last placement attempt."""
-    return entry.shape.refusal is not None and exclusions.quota_allows(state, entry)
+    # A change of the cluster clears all rejections, but must not end a reservation.
+    is_reserved = entry.at_front or entry.gang.name in state.reservations.of(Purpose.STARVING)
+    return (is_reserved or entry.shape.refusal is not None) and exclusions.quota_allows(state, entry)
 
 
 def in_vain(state: state_views.StateView) -> bool:
@@ -143,92 +250,39 @@ def in_vain(state: state_views.StateView) -> bool:
         return False
     if any(grant.node in rows for grant in state.foreign.awaited_by(reserved.owner)):
         return False
-    return not any(grant.node in rows for _, grants in hidden_grants(state) for grant in grants)
-
-
-def hidden_grants(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
-    """Yield each running gang whose devices cannot be tracked yet, with the resources that its end will free, if any."""
-    counted: set[str] = set()
-    for gang, holders, _ in state.records.hidden.values():
-        taken = [state.foreign.taken(holder) for holder in holders if holder not in counted]
-        counted.update(holders)
-        if grants := tuple(grant for grant in taken if grant is not None):
-            yield gang, grants
+    return not any(grant.node in rows for _, grants in node_choice.hidden_grants(state) for grant in grants)
 
 
 def _whole(state: state_views.StateView, entry: queues.Waiting) -> gangs.Gang:
     """Return the gang to reserve nodes for: trimmed to its quota, plus the pods that its controller will create later."""
-    asked = placing.asked(state, state.ledger.startable(entry.gang))
+    asked = gangs.closed_to(placing.asked(state, state.ledger.startable(entry.gang)), _never_lent(state, entry.gang))
     whole = entry.gang.minimum == entry.gang.size
     return followed_gangs.with_followers(asked, state.scoring.topology) if whole else asked
 
 
-def _choose(state: state_views.StateView, gang: gangs.Gang, now: float) -> tuple[frozenset[str], float]:
-    """Choose the nodes to reserve for a starving gang; return them with its expected start, or -inf outside ``quick``."""
-    if state.config.rules.by_deadline:
-        ends = list(zip(gang_times.expected_ends(state), (each.placement.grants for each in state.held), strict=True))
-        of_gangs = list(ends)
-        for other, grants in hidden_grants(state):
-            ends.append(
-                (now + gang_times.left_s(state, other, now - state.records.hidden[other.name].started_at), grants)
-            )
-        nodes, needed_at = earliest(state.search, gang, ends, now)
-        if not nodes and (awaited := state.foreign.awaited_by(gang)):
-            last = max([now, *(end for end, _ in of_gangs if end < math.inf)]) + REST_S
-            nodes, _ = earliest(state.search, gang, [*of_gangs, (last, awaited)], now)
-        return nodes, needed_at
-    # Nodes with terminating pods become free first, and would go to later gangs. Holders that represent a hidden gang
-    # only go when that gang does.
-    hidden = {holder for each in state.records.hidden.values() for holder in each.holders}
-    search = state.search.on(state.capacity.open_soon(gang, but=hidden)) if state.foreign.ending else state.search
-    running = [(holding.gang, holding.placement.grants) for holding in state.held]
-    return least_used(search, gang, [*running, *hidden_grants(state)]), -math.inf
-
-
-def earliest(
-    search: searches.Search, gang: gangs.Gang, ends: Sequence[End], now: float
+def _choose(
+    state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], now: float
 ) -> tuple[frozenset[str], float]:
-    """Return the nodes on which a gang can start soonest, and that time; or no nodes and the time to search again."""
-
-    def place(time: float) -> label_values.Answer:
-        free = search.snapshot.copy()
-        bulk.release_all(free, [grant for end, grants in ends if end <= time for grant in grants])
-        return separate_roles.place_later(search.on(free), gang)
-
-    if gang.label_rules or gang.roles_apart:  # The engine ignores the rules among a gang's pods.
-        times = [*sorted({end for end, _ in ends if end < math.inf}), math.inf]
-        first = bisect.bisect(times[:-1], False, key=lambda time: isinstance(place(time), placements.Placement))
-        time = times[first]
-        answer = place(time) if time < math.inf else None
-    else:
-        ahead = backfill.shadow(search.snapshot, gang, ends, search.score, search.tiers)
-        time = ahead.time
-        answer = engine.place(ahead.at_start, gang, search.score, search.tiers) if time < math.inf else None
-    return (_names(search, answer), time) if isinstance(answer, placements.Placement) else (frozenset(), now + REST_S)
-
-
-def least_used(
-    search: searches.Search, gang: gangs.Gang, running: Iterable[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]
-) -> frozenset[str]:
-    """Return the nodes on which a gang would fit after the fewest running GPUs are freed.
-
-    The result is empty if the gang would not fit even without any running gang.
-    """
-    lower = gang.priority - 1  # This makes every running gang a possible victim.
-    victims = [
-        victim_search.Running(replace(other, priority=lower, preemptible=True), grants, max(1, other.gpus))
-        for other, grants in running
+    """Choose nodes that do not depend on the `staying` gangs; return them with the expected start, or -inf if unknown."""
+    if not state.config.rules.by_deadline:
+        # Nodes with terminating pods become free first, and would go to later gangs. Holders that represent a hidden
+        # gang only go when that gang does.
+        hidden = {holder for each in state.records.hidden.values() for holder in each.holders}
+        search = state.search.on(state.capacity.open_soon(gang, but=hidden)) if state.foreign.ending else state.search
+        ending = (each for each in node_choice.running(state) if each[0].name not in staying)
+        return node_choice.least_used(search, gang, ending), -math.inf
+    # A gang that neither has an end nor stays is terminating, or can be preempted.
+    of_gangs = [
+        (next(time for time in (end, each.check_at, now + REST_S) if time < math.inf), each.placement.grants)
+        for end, each in zip(gang_times.expected_ends(state), state.held, strict=True)
+        if each.gang.name not in staying
     ]
-    plan = preemption.preempt(search.snapshot, gang, search.score, victims, search.tiers, TRIALS)
-    if isinstance(plan, reasons.Rejection):
-        return frozenset()
-    answer: label_values.Answer = plan.placement
-    if label_values.is_broken(search.snapshot.topology, gang, plan.placement):
-        answer = label_values.place(search.on(victim_search.without(search.snapshot, victims)), gang)
-    if gang.roles_apart and isinstance(answer, placements.Placement):
-        answer = separate_roles.parted(search.on(victim_search.without(search.snapshot, victims)), gang, answer)
-    return _names(search, answer) if isinstance(answer, placements.Placement) else frozenset()
-
-
-def _names(search: searches.Search, placement: placements.Placement) -> frozenset[str]:
-    return frozenset(search.snapshot.topology.nodes[node].name for node in placement.nodes)
+    of_hidden = [
+        (now + gang_times.left_s(state, other, now - state.records.hidden[other.name].started_at), grants)
+        for other, grants in node_choice.hidden_grants(state)
+    ]
+    nodes, start = node_choice.earliest(state.search, gang, [*of_gangs, *of_hidden], now)
+    if not nodes and (awaited := state.foreign.awaited_by(gang)):
+        last = max([now, *(end for end, _ in of_gangs)]) + REST_S
+        return node_choice.earliest(state.search, gang, [*of_gangs, (last, awaited)], now)[0], now + REST_S
+    return nodes, start

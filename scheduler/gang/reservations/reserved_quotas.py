@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from scheduler.gang import machine_state, queues, state_views
 from scheduler.gang.queries import gang_times
+from scheduler.gang.reservations import endless_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.gang.tenants import tenant_trees
 from scheduler.model import gangs
@@ -19,10 +20,14 @@ Ends = Callable[[str], list[tuple[float, gangs.Gang]]]
 
 def update(state: machine_state.MachineState) -> None:
     """Replace the reservations of quota with those that are needed now."""
-    state.reservations.reset(Purpose.QUOTA, needed(state))
+    state.reservations.reset(Purpose.QUOTA, needed(state, remembers=True))
+    for name, each in state.reservations.of(Purpose.QUOTA).items():
+        if each.needed_at > -math.inf:
+            entry = state.queue.waiting[name]
+            entry.quota_backfill_until = min(entry.quota_backfill_until, each.needed_at)
 
 
-def needed(state: state_views.StateView) -> dict[str, Reservation]:
+def needed(state: state_views.StateView, remembers: bool = False) -> dict[str, Reservation]:
     """Compute the quota reservations for gangs past their starvation deadline, by gang name.
 
     Each tenant gets at most two: for its first quota-blocked gang, and for the first earlier one that lacks capacity.
@@ -33,19 +38,25 @@ def needed(state: state_views.StateView) -> dict[str, Reservation]:
     late: dict[str, list[queues.Waiting]] = {}
     limited = {tenant for tenant in state.queue.of_tenant if fifo or tree.is_limited(tenant)}
     for shape in state.queue.shapes.values():
-        if shape.tenant in limited and (entry := shape.head()) is not None and is_past_deadline(state, entry):
+        if (
+            shape.tenant in limited
+            and (entry := endless_gangs.first_active(state, shape))
+            and is_past_deadline(state, entry)
+        ):
             late.setdefault(shape.tenant, []).append(entry)
-    chosen = (entry for entries in late.values() for entry in _first(state, sorted(entries, key=lambda each: each.key)))
+    endless = endless_gangs.EndlessGangs(state, remembers)
+
+    def with_prospect(entries: list[queues.Waiting]) -> Iterator[queues.Waiting]:
+        return (each for each in sorted(entries, key=lambda each: each.key) if fifo or not endless.blockers(each))
+
+    chosen = (entry for entries in late.values() for entry in _first(state, with_prospect(entries)))
     ends = functools.cache(functools.partial(_ends, state))
-    return {entry.gang.name: _reservation(state, entry, ends) for entry in chosen}
+    return {entry.gang.name: _reservation(state, entry, ends, endless.next_at) for entry in chosen}
 
 
 def is_past_deadline(state: state_views.StateView, entry: queues.Waiting) -> bool:
     """Return whether a gang may no longer be overtaken, at least not by a waiting gang of lower priority."""
-    config = state.config
-    if config.rules.by_deadline:
-        return state.queue.deadline_of(entry) <= state.now
-    return config.rules.is_strict or (config.patience_s > 0 and state.now - entry.since >= config.patience_s)
+    return state.config.rules.is_strict or state.queue.deadline_of(entry) <= state.now
 
 
 def _first(state: state_views.StateView, entries: Iterable[queues.Waiting]) -> Iterator[queues.Waiting]:
@@ -88,17 +99,17 @@ def _own_nodes(state: state_views.StateView, entry: queues.Waiting) -> Reservati
     return own if own is not None and own.nodes else None
 
 
-def _reservation(state: state_views.StateView, entry: queues.Waiting, ends: Ends) -> Reservation:
-    gang, before = entry.gang, state.reservations.of(Purpose.QUOTA).get(entry.gang.name)
+def _reservation(state: state_views.StateView, entry: queues.Waiting, ends: Ends, review_at: float) -> Reservation:
+    gang, before = entry.gang, entry.quota_backfill_until
     if not state.config.rules.by_deadline:
         needed_at = -math.inf
     elif state.ledger.allows(gang):
         needed_at = own.needed_at if (own := _own_nodes(state, entry)) else -math.inf
     else:
-        needed_at = before.needed_at if before and state.now < before.needed_at else _free_at(state, entry, ends)
+        needed_at = before if before < math.inf else _free_at(state, entry, ends)
     quota, borrows = entry.shape.least_milli, state.ledger.exceeds_own(gang)
     key = entry.behind_equals if entry.is_between_deadlines(state.now) else entry.key
-    return Reservation(Purpose.QUOTA, gang, key, quota=quota, borrows=borrows, needed_at=needed_at)
+    return Reservation(Purpose.QUOTA, gang, key, quota=quota, borrows=borrows, needed_at=needed_at, review_at=review_at)
 
 
 def _ends(state: state_views.StateView, node: str) -> list[tuple[float, gangs.Gang]]:
@@ -117,5 +128,5 @@ def _free_at(state: state_views.StateView, entry: queues.Waiting, ends: Ends) ->
         if own.tenant == gang.tenant or ledger.borrows(own.tenant):
             trial.charge(own, -1)
             if trial.allows(gang):
-                return end
+                return end if end < math.inf else -math.inf
     return -math.inf

@@ -21,6 +21,7 @@ from scheduler.documents.kinds import reservations
 from scheduler.forecast import start_times
 from scheduler.gang import decision_machine, events, foreign_pods, run_times
 from scheduler.gang.diagnosis import diagnoses
+from scheduler.gang.parts import drain_debts
 from scheduler.gang.tenants import fair_shares
 from scheduler.lifecycle import (
     gang_registry,
@@ -128,6 +129,8 @@ class ControlLoop:
         The tenants' borrowing under previous leaders, which `begin` restores.
     past_faults : dict of node to Record
         The faults that previous leaders saw, which `begin` restores.
+    past_drains : tuple of Drain
+        The reservations and debts of previous leaders in Unix time, which `begin` restores.
     past_mix : Record
         The pod mix that previous leaders learned, which `begin` restores.
     account : Account
@@ -154,6 +157,7 @@ class ControlLoop:
     counted: foreign_usage.ForeignUsage | None = field(default=None, kw_only=True)
     past_use: tuple[fair_shares.PastUse, ...] = field(default=(), kw_only=True)
     past_faults: dict[str, monitors.Record] = field(default_factory=dict, kw_only=True)
+    past_drains: tuple[drain_debts.Drain, ...] = field(default=(), kw_only=True)
     past_mix: mix_updates.Record = field(default=mix_updates.Record(), kw_only=True)
     health: health_updates.HealthUpdates = field(init=False)
     packed: journals.PackedFleet | None = field(default=None, init=False)
@@ -232,6 +236,8 @@ class ControlLoop:
             self.core.decide(events.RunTimesRestored(runs), now)
         if self.past_use:
             self.core.decide(events.PastUseRestored(self.past_use), now)
+        if drains := tuple(each.shifted(-self.core.epoch_s) for each in self.past_drains):
+            self.core.decide(events.DrainsRestored(drains), now)
         if restored := self.core.mixes.restore(self.past_mix, self.core.wall_clock()):
             self.core.decide(restored, now)
         self._usage.begin(now)
@@ -509,6 +515,7 @@ class ControlLoop:
         if self.leads and self._aged_at + AGING_S <= now and self._ages_at() <= now:
             self._aged_at = now
             self.core.decide(events.QueueAged(), now)
+            self.offer_search.forget()  # A gang that gets no reservation at its deadline reports why.
 
     def _ages_at(self) -> float:
         """Return when time alone requires the next scheduling pass. A quiet cluster may have no events for hours."""

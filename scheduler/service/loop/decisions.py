@@ -89,12 +89,9 @@ class Decisions(context.Context):
             return queued_s
         if queued_s == math.inf:
             queued_s = queue_places.by_age_s(created)
-        wall_s = self.epoch_s + now
-        if config.rules.by_deadline:
-            lasts_s = transitions.expected_s(self, workload, now) if workload else self.places.lasts_s(key)
-            cluster_gpus = self.machine.scoring.topology.total_gpus
-            return deadlines.deadline(queued_s, asked, lasts_s, config, cluster_gpus) - wall_s
-        return queued_s + config.patience_s - wall_s if config.patience_s else queued_s
+        lasts_s = transitions.expected_s(self, workload, now) if workload else self.places.lasts_s(key)
+        deadline_s = deadlines.starves_at(queued_s, asked, lasts_s, config)
+        return deadline_s - (self.epoch_s + now) if deadline_s < math.inf else queued_s
 
     def decide(self, event: events.Event, now: float) -> None:
         """Send an event to the decision machine and carry out the resulting effects."""

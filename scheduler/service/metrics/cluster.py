@@ -13,7 +13,7 @@ from scheduler.explain import unavailable_gpus
 from scheduler.kueue import workload_gang
 from scheduler.objects import kueue
 from scheduler.service.loop import control_loop
-from scheduler.service.metrics import fleet, gauges, tenants, usage, waste
+from scheduler.service.metrics import fleet, gauges, reservations, tenants, usage, waste
 
 
 @dataclass(slots=True, eq=False)
@@ -67,6 +67,7 @@ class Cluster(registry.Collector):
         elsewhere = {"held_by_plugin": unavailable.held_by_plugin, "held_by_driver": unavailable.held_by_driver}
         yield from fleet.families(core.snapshot, self._models, core.held, unavailable.failed, elsewhere)
         yield from tenants.families(core, loop.tracked.values(), loop.clock())
+        yield from reservations.families(core, loop.clock())
         yield from self._waste.families(core)
         cache = loop.core.cache
         yield GaugeMetricFamily(

@@ -6,7 +6,6 @@ import msgspec
 import structlog
 
 from scheduler.cluster.health import monitors
-from scheduler.common.apiserver import paths
 from scheduler.service.loop import control_loop
 from scheduler.service.replica import run_time_records
 from scheduler.writer import fenced_client
@@ -23,14 +22,7 @@ log = structlog.get_logger()
 
 
 async def restore(api: fenced_client.FencedClient, namespace: str) -> dict[str, monitors.Record]:
-    try:
-        data = (await api.get(_path(namespace))).get("data") or {}
-        return msgspec.json.decode(data.get(KEY) or "{}", type=dict[str, monitors.Record])
-    except run_time_records.UNANSWERED:
-        return {}  # The restore of the run times reports this.
-    except msgspec.MsgspecError as error:
-        log.warning("earlier faults of nodes are unknown", key=KEY, problem=str(error))
-        return {}
+    return await run_time_records.read(api, namespace, KEY, dict[str, monitors.Record]) or {}
 
 
 async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> None:
@@ -43,13 +35,9 @@ async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_lo
         if data == written:
             continue
         try:
-            await api.patch(_path(namespace), {"data": {KEY: data.decode()}})
+            await api.patch(run_time_records.path(namespace), {"data": {KEY: data.decode()}})
             written = data
         except run_time_records.UNANSWERED as error:
             log.warning("faults of nodes not written", key=KEY, problem=str(error))
             loop.health.unsaved.set()
         await asyncio.sleep(REST_S if written == data else RETRY_S)
-
-
-def _path(namespace: str) -> str:
-    return paths.of("v1", "configmaps", namespace, run_time_records.NAME)

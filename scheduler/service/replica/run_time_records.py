@@ -5,7 +5,7 @@ while there is no leader.
 """
 
 import asyncio
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 import structlog
@@ -25,6 +25,7 @@ REST_S = 60.0
 
 Runs = tuple[run_times.KnownRuns, ...]
 PastUse = tuple[fair_shares.PastUse, ...]
+Entry = TypeVar("Entry")
 UNANSWERED = (*errors.FAILED, fenced_client.Fenced)
 
 log = structlog.get_logger()
@@ -33,7 +34,7 @@ log = structlog.get_logger()
 async def restore(api: fenced_client.FencedClient, namespace: str) -> tuple[Runs, PastUse]:
     """Read the previous leader's run times and tenants' past use from the ConfigMap. Unreadable entries come back empty."""
     try:
-        data = (await api.get(_path(namespace))).get("data") or {}
+        data = (await api.get(path(namespace))).get("data") or {}
     except UNANSWERED as error:
         log.warning(
             "run times and past use are learned from scratch", configmap=f"{namespace}/{NAME}", problem=str(error)
@@ -52,6 +53,18 @@ async def restore(api: fenced_client.FencedClient, namespace: str) -> tuple[Runs
     return decoded(KEY, Runs), decoded(PAST_USE_KEY, PastUse)
 
 
+async def read(api: fenced_client.FencedClient, namespace: str, key: str, kind: type[Entry]) -> Entry | None:
+    """Read another entry of the ConfigMap, or return None if it is absent or unreadable."""
+    try:
+        text = ((await api.get(path(namespace))).get("data") or {}).get(key)
+        return msgspec.json.decode(text, type=kind) if text else None
+    except UNANSWERED:
+        return None  # `restore` reports this.
+    except msgspec.MsgspecError as error:
+        log.warning("an entry is learned from scratch", configmap=f"{namespace}/{NAME}", key=key, problem=str(error))
+        return None
+
+
 async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> None:
     """Periodically save changed run times and tenants' past use to the ConfigMap, until cancelled."""
     machine = loop.machine
@@ -67,11 +80,11 @@ async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_lo
         if not data:
             continue
         try:
-            await api.patch(_path(namespace), {"data": data})
+            await api.patch(path(namespace), {"data": data})
             written = learned, past_use
         except UNANSWERED as error:
             log.warning("run times and past use not written", configmap=f"{namespace}/{NAME}", problem=str(error))
 
 
-def _path(namespace: str) -> str:
+def path(namespace: str) -> str:
     return paths.of("v1", "configmaps", namespace, NAME)

@@ -31,6 +31,7 @@ from scheduler.service.replica import (
     accountants,
     admission_plugins,
     claim_templates,
+    debt_records,
     fault_records,
     forecasts,
     lost_records,
@@ -210,6 +211,7 @@ class Term:
             past_faults=past_faults,
         )
         if self.number:
+            loop.past_drains = await debt_records.restore(hasty, self.config.namespace)
             loop.past_mix = await pod_mixes.restore(hasty, self.config.namespace)
         monitors = bool(self.number and self.config.prometheus)
         paused = await pauses.restore(hasty, self.config.namespace, loop) if monitors else {}
@@ -234,6 +236,7 @@ class Term:
                 keeping = run_time_records.keep(hasty, self.config.namespace, loop)
                 tasks.append(group.create_task(keeping, name="run times and past use"))
                 tasks.append(group.create_task(fault_records.keep(hasty, self.config.namespace, loop), name="faults"))
+                tasks.append(group.create_task(debt_records.keep(hasty, self.config.namespace, loop), name="debts"))
                 tasks.append(group.create_task(pod_mixes.keep(hasty, self.config.namespace, loop), name="pod mix"))
                 tasks.append(group.create_task(pod_mixes.price(loop), name="prices of the pod mix"))
                 accountant = accountants.Accountant(hasty, self.config.namespace, loop)

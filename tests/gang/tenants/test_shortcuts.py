@@ -28,7 +28,12 @@ def every_late_gang(state, now):
     queue = state.queue
     late = queue.past_deadline(now), queue.past_priority_deadline(now, queue.lowest_priority())
     quick = state.config.mode == "quick"
-    return queue_order.in_turn(state, heapq.merge(*late, key=lambda each: each.key[0]) if quick else queue.in_order())
+    return queue_order.in_turn(
+        state,
+        heapq.merge(*late, key=lambda each: each.key[0])
+        if quick
+        else (each for each in queue.in_order() if each.deadline <= now),
+    )
 
 
 @contextlib.contextmanager

@@ -53,6 +53,7 @@ SAMPLES: dict[str, dict[str, tuple[float | None, float]]] = {
     "MusterTurnsSlow": {**slow("muster_turn_duration_seconds", "1")},
     "MusterGangsBoundLate": {**slow("muster_gang_bound_seconds", "30", 'waited="false",')},
     "MusterGangWaitsLong": {'muster_oldest_wait_seconds{tenant="ml"}': (86_399, 86_401)},
+    "MusterGangBlocked": {'muster_blocked_gang{tenant="ml",gang="ml/job-train",blockers="ml/pod-chat"}': (0, 1)},
     "MusterFragmented": {"muster_fragmentation_ratio": (0.2, 0.3)},
     "MusterSpansLost": {'muster_tracing_spans_total{result="failed"}': (0, 1)},
     "MusterGpuMemoryAbove70Percent": {

@@ -1,0 +1,108 @@
+"""What the node reservations of starving gangs have cost, and which of them have begun.
+
+A reservation's debt grows by the free GPUs on its nodes, and falls by a share of the GPUs that its gang can use. No
+other reservation begins on those nodes until it is paid, so in the long run that share bounds the idle time.
+"""
+
+import math
+from collections.abc import Container, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+
+class Usable(NamedTuple):
+    """The nodes on which a gang's pods with GPUs could run in an empty cluster, and the GPUs of those nodes."""
+
+    nodes: NDArray[np.bool_]
+    gpus: int
+
+
+@dataclass(frozen=True, slots=True)
+class Drain:
+    """The record of one reservation. It outlasts the reservation until the debt is paid.
+
+    Attributes
+    ----------
+    number : int
+        The gang's submission number, which it keeps under a new leader and when its pods are recreated.
+    nodes : tuple of str
+        All nodes that have been reserved, sorted.
+    gpus : int
+        The gang's `Usable.gpus`.
+    backfill_until : float or None
+        The earliest start that was ever predicted. None once the gang has started or lost its prospect.
+    debt_gpu_s, at : float
+        The debt, and the time at which it had that value.
+    """
+
+    number: int
+    nodes: tuple[str, ...]
+    gpus: int
+    backfill_until: float | None
+    debt_gpu_s: float
+    at: float
+
+    def settled(self, idle_gpus: int, percent: float, now: float) -> "Drain":
+        """Return the record at `now`, if that many GPUs have been idle for it since `at`."""
+        growth = idle_gpus - percent / 100 * self.gpus
+        return replace(self, debt_gpu_s=max(0.0, self.debt_gpu_s + growth * max(0.0, now - self.at)), at=now)
+
+    def paid_at(self, percent: float, gpus: int = 0) -> float:
+        """Return when the debt is paid. That is sooner for a gang that can use more `gpus` than this one."""
+        return self.at + self.debt_gpu_s / (percent / 100 * max(1, self.gpus, gpus))
+
+    def shifted(self, by_s: float) -> "Drain":
+        """Return the record on a clock that is `by_s` ahead."""
+        until = None if self.backfill_until is None else self.backfill_until + by_s
+        return replace(self, backfill_until=until, at=self.at + by_s)
+
+
+@dataclass(slots=True, eq=False)
+class DrainDebts:
+    """The reservations that have begun or are not paid for, by submission number."""
+
+    _drains: dict[int, Drain] = field(default_factory=dict)
+
+    def __iter__(self) -> Iterator[Drain]:
+        return iter(self._drains.values())
+
+    def copy(self) -> "DrainDebts":
+        return DrainDebts(dict(self._drains))
+
+    def restore(self, known: Iterable[Drain]) -> None:
+        self._drains = {each.number: each for each in known} | self._drains
+
+    def has_begun(self, number: int) -> bool:
+        return number in self._drains and self._drains[number].backfill_until is not None
+
+    def paid_at(self, usable: Usable, row: Mapping[str, int], percent: float) -> float:
+        """Return from when a reservation may begin for a gang that can use these nodes. `row` has each node's index."""
+        owed = (
+            each
+            for each in self
+            if each.debt_gpu_s and any(usable.nodes[row[node]] for node in each.nodes if node in row)
+        )
+        return max((each.paid_at(percent, usable.gpus) for each in owed), default=-math.inf)
+
+    def reserve(self, new: Drain, percent: float) -> float:
+        """Begin a reservation, or continue it with new nodes and a new prediction; return the limit for backfill."""
+        before = self._drains.get(new.number, new).settled(0, percent, new.at)
+        until = min(time for time in (before.backfill_until, new.backfill_until) if time is not None)
+        nodes = tuple(sorted({*before.nodes, *new.nodes}))
+        self._drains[new.number] = replace(new, nodes=nodes, backfill_until=until, debt_gpu_s=before.debt_gpu_s)
+        return until
+
+    def charge(self, number: int, idle_gpus: int, percent: float, now: float) -> None:
+        self._drains[number] = self._drains[number].settled(idle_gpus, percent, now)
+
+    def end(self, number: int) -> None:
+        """End a gang's reservation, if it has one. The debt stays."""
+        if number in self._drains:
+            self._drains[number] = replace(self._drains[number], backfill_until=None)
+
+    def forget_paid(self, waiting: Container[int], percent: float, now: float) -> None:
+        """Drop the records without debt, except those of the `waiting` gangs."""
+        self._drains = {each.number: each for each in self if each.number in waiting or each.paid_at(percent) > now}

@@ -1,0 +1,140 @@
+"""Finds out whether a waiting gang depends on gangs that have no end. Reserving anything for it would then be in vain."""
+
+import math
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cached_property
+
+from scheduler.gang import holdings, queues, run_limits, state_views
+from scheduler.gang.constraints import pool_replicas
+from scheduler.gang.queries import gang_times
+from scheduler.gang.reservations import followed_gangs, node_choice
+from scheduler.model import gangs
+
+FRESH_S = 60.0
+"""How long an answer is reused while the same gangs stay. Only nodes and pods outside the gangs can outdate it."""
+
+
+def was_idle(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether a gang's workload was evicted as idle. It would probably not use what is reserved for it."""
+    return bool(state.disruptions.paused) and run_limits.workload(gang) in state.disruptions.paused
+
+
+def first_active(state: state_views.StateView, shape: queues.Shape) -> queues.Waiting | None:
+    """Return the first of some identical waiting gangs that was not evicted as idle."""
+    head = shape.head()
+    if head is None or not was_idle(state, head.gang):
+        return head
+    return next((each for _, _, each in sorted(shape.heap) if not (each.gone or was_idle(state, each.gang))), None)
+
+
+@dataclass(eq=False)
+class EndlessGangs:
+    """The running gangs without an end, valid while the state does not change.
+
+    Only a scheduling pass `remembers` its answers, because a question from outside must not affect decisions.
+    """
+
+    state: state_views.StateView
+    remembers: bool = False
+
+    @cached_property
+    def next_at(self) -> float:
+        """When the next running gang loses its end, if it still runs then."""
+        times = (each.started_at + gang_times.endless_after_s(each.gang) for each in self.state.held)
+        return min((time for time in times if time > self.state.now), default=math.inf)
+
+    def staying(self, gang: gangs.Gang) -> frozenset[str]:
+        """Return the running gangs that have no end, and that a waiting gang cannot preempt."""
+        return self._hidden.union(each.gang.name for each in self._held if not self._yields(each, gang))
+
+    def blockers(self, entry: queues.Waiting) -> tuple[str, ...]:
+        """Return gangs that would have to go for a waiting gang to start, but stay. Empty if it depends on none."""
+        if not (staying := self.staying(entry.gang)):
+            return ()
+        known = entry.shape.outlook
+        if known is None or known.staying != staying or known.until <= self.state.now:
+            found = self._in_quota(entry.gang, staying) or self._on_nodes(entry.gang, staying)
+            known = queues.Outlook(staying, tuple(sorted(found)), self.state.now + FRESH_S)
+            if self.remembers:
+                entry.shape.outlook = known
+        return known.blockers
+
+    def blockers_of_reservation(self, entry: queues.Waiting) -> tuple[str, ...]:
+        """Return the `blockers` of a gang for which capacity would be reserved otherwise: a starving one, or an owner."""
+        state = self.state
+        is_owner = bool(state.ledger.quotas) and state.ledger.entitled(entry.gang)
+        wanted = is_owner or entry.first_deadline <= state.now
+        return self.blockers(entry) if wanted and not was_idle(state, entry.gang) else ()
+
+    @cached_property
+    def _held(self) -> list[holdings.Holding]:
+        state, before = self.state, self.state.now - gang_times.ENDLESS_S + 1
+        old = (each for each in state.held if each.gang.serves or each.gang.resident or each.started_at <= before)
+        return [each for each in old if not each.ending and self._is_endless(each.gang, each.started_at)]
+
+    @cached_property
+    def _hidden(self) -> frozenset[str]:
+        hidden = self.state.records.hidden.items()
+        return frozenset(name for name, each in hidden if self._is_endless(each.gang, each.started_at))
+
+    @cached_property
+    def _warm(self) -> frozenset[str]:
+        return pool_replicas.warm(self._held)
+
+    def _is_endless(self, gang: gangs.Gang, started_at: float) -> bool:
+        state = self.state
+        return (
+            started_at + gang_times.endless_after_s(gang) <= state.now
+            and gang_times.limits(state, gang).limit_s == math.inf
+        )
+
+    def _yields(self, holding: holdings.Holding, gang: gangs.Gang) -> bool:
+        """Return whether `gang` may preempt a running gang, at the latest after its minimum runtime and soft limit."""
+        state, other, ledger = self.state, holding.gang, self.state.ledger
+        if not (gang.preempts and (state.config.preempt or holding.past_soft_limit or holding.check_at < math.inf)):
+            return False
+        if holding.idle_deadline < math.inf:
+            return True
+        overran = run_limits.workload(gang) in state.disruptions.overran
+        soft = gang_times.limits(state, other).soft_limit_s < math.inf and not overran
+        if ledger.quotas and other.tenant != gang.tenant:
+            return ledger.borrows(other.tenant) and (soft or (state.config.preempt and ledger.entitled(gang)))
+        if soft:
+            return other.victim_priority <= gang.priority
+        weaker = other.victim_priority < gang.priority and other.preemptible
+        return state.config.preempt and weaker and other.name not in self._warm
+
+    def _in_quota(self, gang: gangs.Gang, staying: frozenset[str]) -> list[str]:
+        """Return the staying gangs whose quota a gang needs, those of its own tenant first."""
+        ledger = self.state.ledger
+        if ledger.allows(gang):
+            return []
+        trial, found = ledger.trial(), list[str]()
+        for other in sorted(self._counted(), key=lambda each: (each.name in staying, each.tenant != gang.tenant)):
+            if other.name in staying:
+                if trial.allows(gang):
+                    break
+                found.append(other.name)
+            trial.charge(other, -1)
+        return found if trial.allows(gang) else []
+
+    def _counted(self) -> Iterator[gangs.Gang]:
+        yield from (each.counted() for each in self.state.held)
+        yield from (each.gang for each in self.state.records.hidden.values())
+
+    def _on_nodes(self, gang: gangs.Gang, staying: frozenset[str]) -> list[str]:
+        """Return the staying gangs whose capacity a gang needs, preferring the nodes that have few of them."""
+        state, running = self.state, list(node_choice.running(self.state))
+        own = {other.name: grants for other, grants in running if other.name in staying}
+        freed = [grant for other, grants in running if other.name not in staying for grant in grants]
+        count = Counter(grant.node for grants in own.values() for grant in grants)
+        order = sorted(own, key=lambda name: min((count[grant.node], grant.node) for grant in own[name]))
+        if gang.minimum == gang.size:
+            gang = followed_gangs.with_followers(gang, state.scoring.topology)
+        # The gangs are made to end one in each second, so the time of the start counts those that had to.
+        ends = [(turn, own[name]) for turn, name in enumerate(order, 1)]
+        nodes, gone = node_choice.earliest(state.search.on(state.capacity.open_soon(gang, freed)), gang, ends, 0)
+        ended = order[: int(gone)] if nodes else []
+        return [name for name in ended if not nodes.isdisjoint(state.capacity.nodes_of(own[name]))]

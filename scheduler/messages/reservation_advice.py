@@ -1,0 +1,35 @@
+"""Explains why nothing is reserved for a gang that starves, or waits within its nominal quota."""
+
+import math
+from collections.abc import Iterator
+
+from scheduler.gang.reservations import endless_gangs, reserved_capacity, reserved_nodes
+from scheduler.messages import calendar_messages, waits, wording
+from scheduler.model import reasons
+from scheduler.model.causes import Cause
+
+wording.define(
+    NoProspect=lambda gangs: (
+        "nothing is reserved for it, because it needs capacity of services or other gangs with no end in sight: "
+        f"{reasons.some(gangs, reserved_capacity.NAMED)}; stop or move these, let it preempt them, or add capacity"
+    ),
+    ReservationDebt=lambda until, percent: (
+        f"gangs of its priority may overtake it until {calendar_messages.moment(until)}, because earlier reservations "
+        f"left more than {percent:g} % of the GPU time idle: raise its priority or --reservation-idle-percent"
+    ),
+)
+
+
+def not_reserved(wait: waits.Wait) -> Iterator[Cause]:
+    """Yield the gangs without an end that block a waiting gang, or the debt that postpones its reservation."""
+    machine, entry = wait.machine, wait.machine.queue.waiting.get(wait.refusal.gang)
+    if entry is None or endless_gangs.was_idle(machine, entry.gang):
+        return
+    if blockers := endless_gangs.EndlessGangs(machine).blockers_of_reservation(entry):
+        yield Cause.of("NoProspect", gangs=blockers)
+    elif entry.deadline <= machine.now and reserved_nodes.lacks_capacity(machine, entry):
+        # While another reservation lasts, its debt is not known yet.
+        until, starving = reserved_nodes.postponed_until(machine, entry), machine.reservations.starving
+        if until > machine.now and not (starving and machine.drains.has_begun(starving.key[-1])):
+            minute = 60 * math.ceil((wait.epoch_s + until) / 60)
+            yield Cause.of("ReservationDebt", until=minute, percent=machine.config.reservation_idle_percent)
