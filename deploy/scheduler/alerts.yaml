@@ -181,6 +181,17 @@ groups:
             Run `kubectl muster explain` on the gang, or read its GangPlacement, to see what it lacks.
             muster_waiting_gangs counts the waiting gangs by reason.
 
+      - alert: MusterGangBlocked
+        expr: max by (cluster, tenant, gang, blockers) (muster_blocked_gang) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Gang {{ $labels.gang }} cannot start until {{ $labels.blockers }} are gone
+          description: >-
+            The gang needs capacity of services, or of gangs that have run for a week with no end ahead, so nothing is
+            reserved for it. Stop or move them, give them a time limit, let the gang preempt them, or add capacity.
+
       - alert: MusterFragmented
         expr: max by (cluster) (muster_fragmentation_ratio) > 0.25
         for: 1h

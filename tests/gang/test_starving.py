@@ -7,6 +7,7 @@ import pytest
 from scheduler.forecast import futures
 from scheduler.gang import decision_machine, events, queue_config
 from scheduler.gang.reservations import endless_gangs, reserved_nodes
+from scheduler.model.advance_reservations import AdvanceReservation
 from tests.gang import time_model
 from tests.placement import fleets
 from tests.support.small_core import NAMES, compiled, core, gang
@@ -266,7 +267,7 @@ def test_a_move_takes_no_reserved_node():
 @pytest.mark.parametrize(("start", "end", "head_at"), [(0, DAY, 100), (50, DAY, 100), (0, 50, 50)])
 def test_backfill_does_not_count_on_nodes_that_are_booked_when_the_head_starts(start, end, head_at):
     days = Days(core(mode="easy"))
-    days.book(BOOK(start, end))
+    days.book(AdvanceReservation("service", start, end, domains=("r1",)))
     days.job("pair", 2, 100.0)
     days.job("head", 3, 100.0)
     days.job("long", 1, 10_000.0)

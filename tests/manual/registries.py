@@ -14,9 +14,10 @@ from muster_gateway.workers import meters, policy_files
 from muster_gateway.workers.spans import exports
 from scheduler.gang import events
 from scheduler.model import activities
+from scheduler.service.metrics import reservations
 from scheduler.service.tracing import exporter
 from tests.service.metrics import quota_file
-from tests.support import driver_readings, live
+from tests.support import driver_readings, live, small_core
 
 
 def shown(family: metrics_core.Metric) -> str:
@@ -54,7 +55,16 @@ async def scheduler(folder: Path) -> list[metrics_core.Metric]:
 
         await home.until(is_accounted)
         await exporter.Tracing("manual", registry, in_memory_span_exporter.InMemorySpanExporter()).close()
-        return list(registry.collect())
+        return list({each.name: each for each in (*registry.collect(), *behind_a_service())}.values())
+
+
+def behind_a_service() -> list[metrics_core.Metric]:
+    """Return the metrics of reservations while a service blocks a starving gang."""
+    machine = small_core.core(patience_s=1.0)
+    for gang in small_core.gang("chat", 1, serves=True), small_core.gang("train", 6):
+        machine.handle(events.GangSubmitted(gang), 0)
+    machine.handle(events.QueueAged(), 1)
+    return list(reservations.families(machine, 1))
 
 
 def device_labels(prefix: str) -> list[str]:
