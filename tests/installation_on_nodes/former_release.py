@@ -15,8 +15,8 @@ from pathlib import Path
 from tests.installation_on_nodes import images
 from tests.testbed import build
 
-FIRST, SECOND, THIRD = "119687d", "f5088670", "c3e72acf"
-VERSIONS = {FIRST: "0.1.0", SECOND: "0.1.0", THIRD: "0.2.0"}
+FIRST, SECOND, THIRD, FOURTH = "119687d", "f5088670", "c3e72acf", "458c109b"
+VERSIONS = {FIRST: "0.1.0", SECOND: "0.1.0", THIRD: "0.2.0", FOURTH: "0.3.0"}
 """The tags of the images that their manifests and charts name."""
 IMAGE = "localhost/muster-released:former"
 RECIPE = f"""FROM {images.BASE}
@@ -36,7 +36,9 @@ PIP = "pip install --no-cache-dir --require-hashes"
 INSTALL = {
     FIRST: f"{PIP} -r requirements/driver.txt -r requirements/scheduler.txt",
     # Their two lock files have different versions of protobuf.
-    **dict.fromkeys((SECOND, THIRD), f"{PIP} -r requirements/driver.txt && {PIP} -r requirements/scheduler.txt"),
+    **dict.fromkeys(
+        (SECOND, THIRD, FOURTH), f"{PIP} -r requirements/driver.txt && {PIP} -r requirements/scheduler.txt"
+    ),
 }
 
 
@@ -46,9 +48,9 @@ def lacking(commit: str) -> str:
     return f"the history has no commit {commit}: git fetch --unshallow" if known.returncode else ""
 
 
-def unpack(commit: str, folder: Path) -> None:
-    """Write the files of the release into a folder."""
-    argv = ["git", "-C", str(images.PROJECT), "archive", "--format=tar", commit]
+def unpack(commit: str, folder: Path, *only: str) -> None:
+    """Write the files of the release into a folder: all, or those below some paths."""
+    argv = ["git", "-C", str(images.PROJECT), "archive", "--format=tar", commit, *only]
     listed = subprocess.run(argv, capture_output=True, check=True).stdout
     with tarfile.open(fileobj=io.BytesIO(listed)) as archive:
         archive.extractall(folder, filter="data")

@@ -46,6 +46,7 @@ GUIDES = {
 INSTALLATIONS = {
     former_release.SECOND: ("README.md", "Install it"),
     former_release.THIRD: ("docs/guides/install.md", "Exact devices with Muster's driver"),
+    former_release.FOURTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
 }
 """The page and the section in which each release with a chart shows how to install it."""
 NEW = TAGS[1]
@@ -53,7 +54,7 @@ ON_REAL, ELSEWHERE = 4, 46
 REAL = {"muster.dev/testbed": "real"}
 RUN_TIMES = "configmap", "muster-run-times", "-n", SPACE
 LEARNED = {"kind": {"tenant": "red", "size": 16, "template": "Job/nightly"}, "seconds": [600, 900, 7200]}
-"""Run times as both releases with a chart store them. They are another tenant's, so they do not affect the queue."""
+"""Run times as the releases with a chart store them. They are another tenant's, so they do not affect the queue."""
 
 
 def fetch(site: Site, commit: str, folder: Path, registry: str) -> None:
@@ -164,7 +165,10 @@ def replace_gang(home: clusters.Cluster, ending: str, starting: str) -> None:
     )
 
 
-@pytest.mark.parametrize("commit", [former_release.SECOND, pytest.param(former_release.THIRD, marks=pytest.mark.proof)])
+@pytest.mark.parametrize(
+    "commit",
+    [former_release.SECOND, former_release.THIRD, pytest.param(former_release.FOURTH, marks=pytest.mark.proof)],
+)
 async def test_gangs_outlive_helm_upgrade_and_rollback(
     commit: str, with_chart: waiting_gangs.Queue, site: Site
 ) -> None:

@@ -12,8 +12,8 @@ from scheduler.messages import refusal_messages
 from scheduler.record import gang_records, journals, ledger, lines, logs, replays
 from tests.released import stored
 
-FIRST, SECOND, THIRD = (release / "decisions" for release in stored.RELEASES)
-WRITERS = {FIRST: lines.FIRST_RELEASE, SECOND: lines.SECOND_RELEASE, THIRD: "0.2.0"}
+FIRST, SECOND, THIRD, FOURTH = (release / "decisions" for release in stored.RELEASES)
+WRITERS = {FIRST: lines.FIRST_RELEASE, SECOND: lines.SECOND_RELEASE, THIRD: "0.2.0", FOURTH: "0.3.0"}
 LOGS = [
     pytest.param(folder, term, id=f"{folder.parent.name}-{term}")
     for folder in WRITERS
@@ -21,7 +21,9 @@ LOGS = [
 ]
 
 
-@pytest.mark.parametrize(("folder", "kinds"), [(FIRST, (18, 7)), (SECOND, (29, 7)), (THIRD, (34, 8))])
+@pytest.mark.parametrize(
+    ("folder", "kinds"), [(FIRST, (18, 7)), (SECOND, (29, 7)), (THIRD, (34, 8)), (FOURTH, (42, 10))]
+)
 def test_the_logs_have_every_event_and_every_effect_of_their_release(folder: Path, kinds: tuple[int, int]) -> None:
     entries = [entry for term in journals.terms(folder) for entry in logs.open_log(folder, term).entries()]
     decided = {decision.kind for entry in entries for decision in entry.decisions}
@@ -59,10 +61,13 @@ CHANGED = {
 decisions that differ from there on. All of them have quotas.
 """
 
+CHANGED_SINCE_FOURTH: dict[str, tuple[int, str, int]] = {}
+"""The same for the logs of 0.3.0."""
+
 
 def check_decisions(folder: Path, term: str) -> None:
     replayed = replays.replay(folder, term)
-    number, decided, count = CHANGED.get(term, (0, "", 0))
+    number, decided, count = (CHANGED_SINCE_FOURTH if folder == FOURTH else CHANGED).get(term, (0, "", 0))
     assert replayed.starts > 0 and len(replayed.differences) == count
     assert all(first.number == number and first.decided.endswith(decided) for first in replayed.differences[:1])
 
@@ -75,6 +80,11 @@ def test_the_second_release_started_and_evicted_as_today_s_rules_do(term: str) -
 @pytest.mark.parametrize("term", journals.terms(THIRD))
 def test_the_events_of_the_third_release_give_the_same_decisions(term: str) -> None:
     check_decisions(THIRD, term)
+
+
+@pytest.mark.parametrize("term", journals.terms(FOURTH))
+def test_the_events_of_the_fourth_release_give_the_same_decisions(term: str) -> None:
+    check_decisions(FOURTH, term)
 
 
 def test_the_first_release_decided_otherwise_where_rules_were_corrected_since() -> None:

@@ -14,7 +14,7 @@ from simulator import cli, settings
 from simulator.trace import traces
 from tests.released import stored
 
-OPTIONS = ("--load", "40", "--queue", "easy", "--preempt", "--target", "trace")
+OPTIONS = ("--load", "40", "--queue", "easy", "--preempt")
 SENTENCES = ("says", "because", "waited_for_words", "blocked_by_words")
 """Messages may be reworded."""
 
@@ -51,13 +51,16 @@ def use_former_prices(monkeypatch: pytest.MonkeyPatch, tray: int) -> None:
 
 def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules and measures were corrected after 0.1.0, so its results keep their form, and those of later ones their values."""
-    use_former_prices(monkeypatch, 0 if release in stored.RELEASES[:2] else 500)
-    read = settings.broken  # They had no node health, which `nodeHealth: false` turns off.
-    monkeypatch.setattr(settings, "broken", lambda path: dataclasses.replace(read(path), node_health=False))
+    options = list(OPTIONS)
+    if release in stored.RELEASES[:3]:
+        options.append("--target=trace")
+        use_former_prices(monkeypatch, 0 if release in stored.RELEASES[:2] else 500)
+        read = settings.broken  # They had no node health, which `nodeHealth: false` turns off.
+        monkeypatch.setattr(settings, "broken", lambda path: dataclasses.replace(read(path), node_health=False))
     files = {"--fleet": "fleet.yaml", "--quota": "quotas.yaml", "--faults": "faults.yaml"}
     documents = [f"{option}={release / 'documents' / name}" for option, name in files.items()]
     before, out = release / "simulator/replay", tmp_path / "out"
-    assert cli.main(["replay", str(release / "simulator/jobs.csv"), *OPTIONS, *documents, f"--out={out}"]) == 0
+    assert cli.main(["replay", str(release / "simulator/jobs.csv"), *options, *documents, f"--out={out}"]) == 0
     is_corrected = release.name == "0.1.0"
     for name in ("jobs", "series"):
         was = pl.read_csv(before / f"{name}.csv")
@@ -65,6 +68,9 @@ def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeyp
         assert set(was.columns) <= set(text.columns) & set(binary.columns), name
         values = was.drop(SENTENCES, strict=False)
         assert is_corrected or text.select(values.columns).equals(values), name
+    if (before / "usage.csv").exists():
+        was = pl.read_csv(before / "usage.csv")
+        assert pl.read_csv(out / "usage.csv").select(was.columns).equals(was)
     result, written = (json.loads((folder / "result.json").read_text()) for folder in (out, before))
     assert written.keys() <= result.keys() and written["measures"].keys() <= result["measures"].keys()
     fields = [{(line["effect"], key) for line in decisions(folder) for key in line} for folder in (before, out)]

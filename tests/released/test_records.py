@@ -1,0 +1,55 @@
+"""A leader of today goes on with the GPU-hours, the pod mix and the faults of nodes that a released one left."""
+
+import asyncio
+import copy
+import json
+from pathlib import Path
+
+import pytest
+
+from scheduler.accounting import accounts
+from scheduler.common.apiserver import timestamps
+from scheduler.service.replica import usage_records
+from scheduler.service.replica.activity import pauses
+from tests.released import stored
+from tests.support import clocks, live, mock_clusters
+
+SPACE = "muster-system"
+PAUSE_S = 7200.0
+"""The time without a scheduler, as in observe mode."""
+
+
+@stored.having("cluster/records.json")
+def test_the_records_are_taken_over_whole(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    was = stored.load("cluster/records.json", release)
+    learned = {key: json.loads(text) for key, text in was["configmaps"][0]["data"].items()}
+
+    async def take_over() -> None:
+        async with live.cluster(tmp_path, "hgx-h100=4") as home:
+            store = home.server.store
+            await home.api.create("/api/v1/namespaces", {"metadata": {"name": SPACE}})
+            for item in copy.deepcopy(was["configmaps"]):
+                store.put("configmaps", item)
+            for name, uid in was["node_uids"].items():
+                node = store.get("nodes", "", name)
+                store.put("nodes", node | {"metadata": node["metadata"] | {"uid": uid}})
+            await home.start()
+            loop = home.scheduler.loop
+            await asyncio.sleep(90)
+            now = {
+                "runs.json": loop.machine.runs.known(),
+                "pod-mix.json": loop.core.mixes.record(),
+                "node-faults.json": loop.health.monitor.records(loop.machine.faults, loop.clock()),
+                "idle-evictions.json": await pauses.restore(home.api, SPACE, loop),
+            }
+            assert all(learned[key] for key in now) and list(stored.differences(now, learned)) == []
+            await home.stop()
+            account = usage_records.decode(store.get("configmaps", SPACE, "muster-usage")["data"][usage_records.KEY])
+        rows = [[*span, *key, gpu_s] for span, each in account.periods.items() for key, gpu_s in each.gpu_s.items()]
+        assert account.began == was["began"] and [row for row in was["gpu_s"] if row not in rows] == []
+        missing_s = sum(gpu_s for *_, state, gpu_s in rows if state is accounts.State.MISSING)
+        assert missing_s / 32 == pytest.approx(PAUSE_S, abs=5)
+
+    monkeypatch.setattr(clocks, "START", timestamps.seconds(was["stopped"]) + PAUSE_S)
+    mock_clusters.quiet_scheduler(monkeypatch)
+    clocks.run(take_over(), monkeypatch)
