@@ -22,7 +22,7 @@ from scheduler.cluster import (
     plan_progress,
     subscriptions,
 )
-from scheduler.cluster.indexes import pod_sets, pod_terms, pod_twins
+from scheduler.cluster.indexes import named_schedulers, pod_sets, pod_terms, pod_twins
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names, node_constraints, plugin_resources
@@ -212,6 +212,7 @@ class ClusterCache:
     mounted: node_volumes.NodeVolumes = field(default_factory=node_volumes.NodeVolumes)
     meant: dict[str, set[mirror.Key]] = field(default_factory=dict)
     zone_labels: Counter[frozenset[str]] = field(default_factory=Counter)
+    schedulers: named_schedulers.NamedSchedulers = field(default_factory=named_schedulers.NamedSchedulers, init=False)
     _answers: dict[Hashable, Any] | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
@@ -388,6 +389,7 @@ class ClusterCache:
         self.pending.add_pods(moved)
         self.indexed.change(change)
         self._named(change)
+        self.schedulers.change(change)
         if first.mounts or last.mounts:
             self._mount(change)
         if _has_terms(first) or _has_terms(last):

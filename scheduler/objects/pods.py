@@ -15,6 +15,8 @@ FINISHED = ("Succeeded", "Failed")
 
 SANDBOX = "PodReadyToStartContainers"
 
+DEFAULT_SCHEDULER = "default-scheduler"
+
 FOREGROUND = "foregroundDeletion"
 """The finalizer that the garbage collector removes when the dependents of an object are gone."""
 
@@ -208,7 +210,7 @@ class Pod:
     phase: str = "Pending"
     deleting: bool = False
     priority: int = 0
-    scheduler: str = "default-scheduler"
+    scheduler: str = DEFAULT_SCHEDULER
     group: str = ""
     claims: tuple[ClaimRef, ...] = ()
     cpu_milli: int = 0
@@ -354,7 +356,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         retained=any(finalizer != FOREGROUND for finalizer in finalizers),
         awaits_dependents=FOREGROUND in finalizers,
         priority=spec.get("priority") or 0,
-        scheduler=spec.get("schedulerName") or "default-scheduler",
+        scheduler=spec.get("schedulerName") or DEFAULT_SCHEDULER,
         group=(spec.get("schedulingGroup") or {}).get("podGroupName") or "",
         claims=tuple(_claim(claim, made) for claim in spec.get("resourceClaims") or ()),
         cpu_milli=needed.cpu_milli,
@@ -464,9 +466,11 @@ def is_idle(item: JsonObject) -> bool:
     """Return whether a new pod can be ignored until kube-scheduler acts on it: it has no node name, affinity or PodGroup.
 
     A DaemonSet pod names its node through affinity. A PodGroup's pod may wait for Muster's pods without producing
-    another event.
+    another event, and so may a pod whose scheduler is absent.
     """
-    return (item.get("spec") or {}).keys().isdisjoint(("nodeName", "affinity", "schedulingGroup"))
+    spec = item.get("spec") or {}
+    is_default = spec.get("schedulerName", DEFAULT_SCHEDULER) == DEFAULT_SCHEDULER
+    return is_default and spec.keys().isdisjoint(("nodeName", "affinity", "schedulingGroup"))
 
 
 def _rules(metadata: JsonObject, spec: JsonObject) -> Mapping[str, Any]:

@@ -10,7 +10,7 @@ The logic is stateless and idempotent, because of webhook reinvocation and dry r
 """
 
 import functools
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
@@ -18,7 +18,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.http import admission_review, extender_messages
 from scheduler.model import names
 from scheduler.model.annotations import Contradiction, misspelt, read, unread
-from scheduler.objects import extended_claims
+from scheduler.objects import extended_claims, pods
 from scheduler.web.pod_rules import (
     former_places,
     idle_annotations,
@@ -39,6 +39,9 @@ Operation = dict[str, Any]
 
 Trace = Callable[[str, str], str]
 """Maps (decision id, existing traceparent) to the pod's traceparent, or to "" to leave it unchanged."""
+
+Warn = Callable[[JsonObject], Iterable[str]]
+"""Maps a pod spec to the warnings about its `schedulerName`."""
 
 
 class ClusterLookup(Protocol):
@@ -131,7 +134,9 @@ def untraced(decision_id: str, given: str) -> str:
     return ""
 
 
-def decided(lookup: ClusterLookup, body: bytes | bytearray, trace: Trace = untraced) -> tuple[bytes, AdmissionVerdict]:
+def decided(
+    lookup: ClusterLookup, body: bytes | bytearray, trace: Trace = untraced, warn: Warn = lambda _: ()
+) -> tuple[bytes, AdmissionVerdict]:
     """Handle a pod's AdmissionReview: convert extended resources to claims, then gate and label it, or deny it.
 
     Returns the encoded response and the verdict. Raises `BadRequest` if the body is not a review of a pod.
@@ -157,6 +162,8 @@ def decided(lookup: ClusterLookup, body: bytes | bytearray, trace: Trace = untra
         return admission_review.denied(asked.uid, verdict.denied), verdict
     if shares := unread_keys.on_template(pod.metadata.annotations or {}, pod.spec.scheduler_name):
         verdict = replace(verdict, warnings=(*shares, *verdict.warnings))
+    if pod.spec.scheduler_name not in (None, pods.DEFAULT_SCHEDULER):
+        verdict = replace(verdict, warnings=(*warn(whole()["spec"]), *verdict.warnings))
     return admission_review.allowed(asked.uid, (*patch, *verdict.patch), verdict.warnings), verdict
 
 

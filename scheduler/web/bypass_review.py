@@ -17,7 +17,7 @@ def decided(present: document_review.Present | None, body: bytes | bytearray) ->
     """Return the encoded response to a review. A replica that is not synced admits the pod, as in an outage."""
     asked = admission_review.read(body)
     spec = admission_review.pod(asked).spec
-    if present is None or not _has_rules(present[0].machine):
+    if present is None or not has_rules(present[0].machine):
         return admission_review.allowed(asked.uid)
     if asked.operation != "CREATE":
         what = f"removing the gate {names.GATE} or changing the planned rank or node"
@@ -29,7 +29,8 @@ def decided(present: document_review.Present | None, body: bytes | bytearray) ->
     return admission_review.denied(asked.uid, f"{what} {BYPASSES}; {remedy}", 403, "Forbidden")
 
 
-def _has_rules(state: state_views.StateView) -> bool:
+def has_rules(state: state_views.StateView) -> bool:
+    """Return whether there are quotas, time limits or reservations to enforce."""
     config = state.config
     timed = config.limits.limit_s or config.limits.soft_limit_s
     return bool(config.quotas or config.tenants or timed or state.reservations.of(Purpose.CALENDAR))

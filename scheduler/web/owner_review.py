@@ -41,7 +41,7 @@ class PodTemplate:
         return bool(self.spec.get("resourceClaims")) or idle_annotations.may_have_devices(self.annotations, self.spec)
 
 
-def decided(body: bytes | bytearray) -> tuple[bytes, admission.AdmissionVerdict]:
+def decided(body: bytes | bytearray, warn: admission.Warn = lambda _: ()) -> tuple[bytes, admission.AdmissionVerdict]:
     """Validate the Muster annotations of a workload. Return the encoded AdmissionReview response and the verdict.
 
     Only new objects without a controller are denied; others get warnings. Raises `BadRequest` for a malformed review.
@@ -65,8 +65,9 @@ def decided(body: bytes | bytearray) -> tuple[bytes, admission.AdmissionVerdict]
         for pod in _templates(item, "", {})
         for text in unread_keys.on_template(pod.annotations, pod.spec.get("schedulerName"))
     )
+    schedulers = dict.fromkeys(text for pod in _templates(item, "", {}) for text in warn(pod.spec))
     # Only warn, because denying an update could block a controller.
-    warnings = (*problems, *shares, *unread_notes, *lost, *advice)
+    warnings = (*problems, *schedulers, *shares, *unread_notes, *lost, *advice)
     return admission_review.allowed(asked.uid, (), warnings), admission.AdmissionVerdict(warnings=warnings)
 
 

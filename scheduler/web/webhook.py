@@ -1,7 +1,7 @@
 """The HTTP routes and metrics of Muster's admission webhooks."""
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 import prometheus_client
@@ -9,8 +9,9 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.http import admission_review, extender_messages, request_bodies
-from scheduler.web import admission, bypass_review, document_review, owner_review, server
+from scheduler.web import admission, bypass_review, document_review, owner_review, scheduler_review, server
 
 PATH = "/mutate-pods"
 MARK_PATH = "/mark-pods"
@@ -81,7 +82,7 @@ class Webhook:
 
     async def mutate_pods(self, request: Request) -> Response:
         """Gate the pods of managed namespaces that request Muster's devices."""
-        return await self._answer(request, lambda body: admission.decided(self.lookup, body, self.trace))
+        return await self._answer(request, lambda body: admission.decided(self.lookup, body, self.trace, self._warn))
 
     async def mark_pods(self, request: Request) -> Response:
         """Opt pods of unmanaged namespaces in to the extender if they use Muster's devices."""
@@ -89,7 +90,7 @@ class Webhook:
 
     async def review_owners(self, request: Request) -> Response:
         """Validate the Muster annotations of Jobs and other workloads."""
-        return await self._answer(request, owner_review.decided)
+        return await self._answer(request, lambda body: owner_review.decided(body, self._warn))
 
     async def review_documents(self, request: Request) -> Response:
         """Validate a muster.dev custom resource."""
@@ -117,6 +118,9 @@ class Webhook:
             stamp = verdict.stamp
             self.admitted(stamp.decision_id, stamp.traceparent, came, {"pod": stamp.where, "muster.gang": stamp.gang})
         return Response(response, media_type="application/json")
+
+    def _warn(self, spec: JsonObject) -> Iterator[str]:
+        return scheduler_review.warnings(self.documents(), spec)
 
     def _refuse(self, problem: str) -> Response:
         self.answers.labels("400").inc()

@@ -187,6 +187,14 @@ class Reason(enum.Enum):
     Remedy: If its pods need each other, suspend and resume the job, or recreate it.
     """
 
+    SCHEDULER_ABSENT = ("SchedulerAbsent", "Warning", "Reading")
+    """A pod of a managed namespace has waited for 30 seconds or more, and the scheduler in its `schedulerName` has
+    neither bound nor refused it or a later pod. That scheduler is probably not installed, or down.
+
+    Object: the pod, and its controller
+    Remedy: Start that scheduler, or recreate the workload with `schedulerName: default-scheduler`.
+    """
+
     ANNOTATION_NOT_READ = ("AnnotationNotRead", "Warning", "Reading")
     """An annotation or field has no effect: it is misspelt, has an unreadable value, or is a setting of another
     scheduler that Muster does not support.

@@ -34,6 +34,7 @@ from scheduler.service.replica import (
     debt_records,
     fault_records,
     forecasts,
+    ignored_pods,
     lost_records,
     missed_pods,
     node_autoscalers,
@@ -245,6 +246,7 @@ class Term:
                 tasks.append(group.create_task(claim_templates.supply(self.api, self.cache), name="claim templates"))
                 missed = missed_pods.MissedPods(self.cache, loop.request_eviction, record=recorder.record)
                 tasks.append(group.create_task(missed.run(), name="missed pods"))
+                tasks.append(group.create_task(ignored_pods.report(self.cache, recorder.record), name="ignored pods"))
             elif self.config.audit_folder:
                 tasks.append(group.create_task(_keep_packed(loop), name="packed fleet"))
             if monitors:
