@@ -3,7 +3,12 @@ kind: CustomResourceDefinition
 metadata:
   name: gangplacements.muster.dev
   labels:
+    app.kubernetes.io/name: muster-records
     app.kubernetes.io/part-of: muster
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   group: muster.dev
   scope: Namespaced

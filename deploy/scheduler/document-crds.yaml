@@ -4,7 +4,12 @@ kind: CustomResourceDefinition
 metadata:
   name: tenants.muster.dev
   labels:
+    app.kubernetes.io/name: muster-records
     app.kubernetes.io/part-of: muster
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   group: muster.dev
   scope: Cluster
@@ -226,7 +231,12 @@ kind: CustomResourceDefinition
 metadata:
   name: scoringpolicies.muster.dev
   labels:
+    app.kubernetes.io/name: muster-records
     app.kubernetes.io/part-of: muster
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   group: muster.dev
   scope: Cluster
@@ -563,7 +573,12 @@ kind: CustomResourceDefinition
 metadata:
   name: reservations.muster.dev
   labels:
+    app.kubernetes.io/name: muster-records
     app.kubernetes.io/part-of: muster
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   group: muster.dev
   scope: Cluster

@@ -10,6 +10,13 @@ kind: ConfigMap
 metadata:
   name: muster-run-times
   namespace: muster-system
+  labels:
+    app.kubernetes.io/name: muster-records
+    app.kubernetes.io/part-of: muster
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
 ---
 # The last accepted version of each file of --quotas, --fabric and --policy, and why the present one is refused.
 apiVersion: v1
@@ -17,6 +24,13 @@ kind: ConfigMap
 metadata:
   name: muster-accepted-documents
   namespace: muster-system
+  labels:
+    app.kubernetes.io/name: muster-records
+    app.kubernetes.io/part-of: muster
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
 ---
 # The account of GPU-hours.
 apiVersion: v1
@@ -24,6 +38,13 @@ kind: ConfigMap
 metadata:
   name: muster-usage
   namespace: muster-system
+  labels:
+    app.kubernetes.io/name: muster-records
+    app.kubernetes.io/part-of: muster
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
 ---
 # Gangs are in all namespaces, so these rights are cluster-wide. None of them reads Secrets or makes pods.
 apiVersion: rbac.authorization.k8s.io/v1

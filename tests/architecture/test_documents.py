@@ -149,11 +149,13 @@ def test_the_short_help_flag_lists_whole_summaries(program: str) -> None:
     assert re.findall(r".*\.\.\.$", result.output.partition("Commands:")[2], re.M) == []
 
 
-def test_the_uninstall_table_names_every_volume_that_helm_keeps() -> None:
+def test_the_manual_names_every_object_that_the_chart_keeps() -> None:
     templates = [path.read_text() for path in (ROOT / "deploy/chart/templates").rglob("*.yaml")]
-    kept = "".join(text for text in templates if "resource-policy: keep" in text)
-    claims = re.findall(r"^kind: PersistentVolumeClaim\nmetadata:\n  name: (\S+)", kept, re.M)
-    assert claims and [name for name in claims if f"delete pvc {name} " not in PAGES["docs/guides/operate.md"]] == []
+    kept = re.findall(
+        r'^kind: (\w+)\nmetadata:\n  name: (\S+)\n  namespace: .*\n.*"muster.kept"', "".join(templates), re.M
+    )
+    page = PAGES["docs/reference/installation.md"]
+    assert kept and [name for kind, name in kept if f"| {kind} `{name}` |" not in page] == []
 
 
 def test_each_dependency_has_its_reason() -> None:

@@ -40,13 +40,6 @@ data:
     {{- end }}
     {{- .Values.gateway.policyText | default (toYaml .Values.gateway.policy) | replace "\r" "" | trimPrefix "\ufeff" | nindent 4 }}
 ---
-# Empty: the replicas keep their shared accounts here.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: muster-gateway-accounts
-  namespace: {{ .Release.Namespace }}
----
 # Empty: the replicas copy their CA's certificate here, by which gateways verify them.
 apiVersion: v1
 kind: ConfigMap

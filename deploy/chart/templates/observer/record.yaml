@@ -1,4 +1,5 @@
-{{- if and (include "muster.observes" .) (include "muster.recordClaim" .) (not (.Values.record).existingClaim) }}
+{{- $used := and (include "muster.observes" .) (include "muster.recordClaim" .) (not (.Values.record).existingClaim) }}
+{{- if or $used (include "muster.leftVolume" (list . "muster-record")) }}
 {{- /* A claim that exists can't change its class or shrink, as an upgrade without the earlier values would ask. */}}
 {{- $existing := dig "spec" dict (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "muster-record") }}
 {{- $had := dig "resources" "requests" "storage" "0Gi" $existing }}
@@ -9,9 +10,7 @@ kind: PersistentVolumeClaim
 metadata:
   name: muster-record
   namespace: {{ .Release.Namespace }}
-  annotations:
-    # The record outlives mode=schedule and an uninstall.
-    helm.sh/resource-policy: keep
+  {{- include "muster.kept" . | nindent 2 }}
 spec:
   accessModes: [ReadWriteOnce]
   {{- with $existing.storageClassName | default (.Values.record).storageClass }}

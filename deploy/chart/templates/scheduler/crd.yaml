@@ -1,13 +1,9 @@
-{{- if include "muster.schedules" . }}
+{{- if include "muster.hasSchedulerRecords" . }}
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: gangplacements.muster.dev
-  labels:
-    app.kubernetes.io/part-of: muster
-  annotations:
-    # The records of gangs outlive an uninstall.
-    helm.sh/resource-policy: keep
+  {{- include "muster.kept" . | nindent 2 }}
 spec:
   group: muster.dev
   scope: Namespaced

@@ -1,13 +1,13 @@
 {{- with .Values.scheduler.decisions }}
-{{- if and (include "muster.schedules" $) .storageClass (not .existingClaim) }}
+{{- $left := include "muster.leftVolume" (list $ "muster-decisions") }}
+{{- if not (lookup "v1" "Namespace" "" "default") }}{{ $left = include "muster.hasSchedulerRecords" $ }}{{ end }}
+{{- if and (or (include "muster.schedules" $) $left) .storageClass (not .existingClaim) }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: muster-decisions
   namespace: {{ $.Release.Namespace }}
-  annotations:
-    # What was decided is of use after Muster is gone, too.
-    helm.sh/resource-policy: keep
+  {{- include "muster.kept" . | nindent 2 }}
 spec:
   accessModes: [ReadWriteMany]
   storageClassName: {{ .storageClass }}

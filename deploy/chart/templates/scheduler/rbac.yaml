@@ -106,27 +106,6 @@ subjects:
     name: muster-scheduler
     namespace: {{ .Release.Namespace }}
 ---
-# How long gangs ran: the leader writes it here, and the next one reads it.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: muster-run-times
-  namespace: {{ .Release.Namespace }}
----
-# The last accepted version of each file of --quotas, --fabric and --policy, and why the present one is refused.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: muster-accepted-documents
-  namespace: {{ .Release.Namespace }}
----
-# The account of GPU-hours.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: muster-usage
-  namespace: {{ .Release.Namespace }}
----
 # Who leads. A right to create can't be given for one name.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -171,4 +150,30 @@ rules:
   - apiGroups: [muster.dev]
     resources: [gangplacements]
     verbs: [get, list, watch]
+{{- end }}
+{{- if include "muster.hasSchedulerRecords" . }}
+---
+# How long gangs ran: the leader writes it here, and the next one reads it.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: muster-run-times
+  namespace: {{ .Release.Namespace }}
+  {{- include "muster.kept" . | nindent 2 }}
+---
+# The last accepted version of each file of --quotas, --fabric and --policy, and why the present one is refused.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: muster-accepted-documents
+  namespace: {{ .Release.Namespace }}
+  {{- include "muster.kept" . | nindent 2 }}
+---
+# The account of GPU-hours.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: muster-usage
+  namespace: {{ .Release.Namespace }}
+  {{- include "muster.kept" . | nindent 2 }}
 {{- end }}

@@ -1,0 +1,9 @@
+{{- if or (.Values.gateway).enabled (include "muster.leftRecords" (list . "muster-gateway-accounts" "Approval")) }}
+# Empty: the replicas keep their shared accounts here.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: muster-gateway-accounts
+  namespace: {{ .Release.Namespace }}
+  {{- include "muster.kept" . | nindent 2 }}
+{{- end }}
