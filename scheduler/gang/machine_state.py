@@ -189,7 +189,8 @@ class MachineState:
             self._usable[pods] = drain_debts.Usable(fits, int(fleet.gpus[fits].sum()))
         return self._usable[pods]
 
-    def _is_large(self, gang: gangs.Gang) -> bool:
+    def is_large(self, gang: gangs.Gang) -> bool:
+        """Return whether a gang is tried first, because it needs at least half of the GPUs that it can use."""
         if not self.config.rules.by_deadline or gang.keeps_order:
             return False
         return 2 * quotas.least_milli(gang) >= self.usable(gang).gpus * quotas.WHOLE > 0
@@ -237,7 +238,7 @@ class MachineState:
         self._forget_placements()
         self._usable.clear()
         for entry in self.queue.waiting.values():
-            self.queue.move(entry, entry.at_front, self._is_large(entry.gang))
+            self.queue.move(entry, entry.at_front, self.is_large(entry.gang))
         if self.config.tenants:
             self._follow_cluster()
 
@@ -282,7 +283,7 @@ class MachineState:
 
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Add a gang to the queue. If it does not start, its wait reason is emitted at the end of the current event."""
-        entry = self.queue.add(gang, number, now, *self.deadline(gang, now), self._is_large(gang))
+        entry = self.queue.add(gang, number, now, *self.deadline(gang, now), self.is_large(gang))
         submitted, own_s = self.records.submitted(gang.name, now), self._estimate_s(gang)
         entry.deadline = deadlines.starves_at(submitted, gang, own_s, self.config)
         if self.config.rules.by_deadline:

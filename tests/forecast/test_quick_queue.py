@@ -73,7 +73,7 @@ def large_gang_starts_after(mode: str) -> float:
             del ends[name]
             ends |= dict.fromkeys(starts(machine.handle(events.GangFinished(name), now)), now + 100)
         if step == 20:
-            machine.handle(events.GangSubmitted(gang("large", 3, required="rack", expected_s=600.0)), now)
+            machine.handle(events.GangSubmitted(gang("large", 3, required="rack", expected_s=120.0)), now)
         if "large" in machine.held:
             return now - 300
         ends |= dict.fromkeys(submit(machine, now, gang(f"s{step}", 1, expected_s=100.0)), now + 100)
@@ -83,7 +83,7 @@ def large_gang_starts_after(mode: str) -> float:
 
 def test_a_large_gang_starts_under_an_endless_stream_of_small_ones():
     assert large_gang_starts_after("skip") == float("inf")
-    due = deadlines.deadline(0, gang("large", 3), 600)
+    due = deadlines.deadline(0, gang("large", 3), 120)
     assert large_gang_starts_after("quick") <= due + 100 + 15, "the last of the small ones has to end"
 
 

@@ -20,6 +20,9 @@ from scheduler.objects import pods
 from scheduler.record import journals
 from scheduler.service.loop import budget_updates, executors, interpreter, mix_updates, reporters
 
+TRIED_FIRST_S = 1e9
+"""Subtracted from the deadline of a large gang, so that it sorts before all others of its priority."""
+
 ADDS_CAPACITY = events.Vacated | events.NodeUncordoned | events.TopologyChanged
 """Events that may free capacity for the unplaced pods of running gangs."""
 
@@ -75,6 +78,7 @@ class Decisions(context.Context):
 
         For a gang that waited under a previous leader and is not queued again yet, the key is the time until its
         starvation deadline. It is negative past the deadline, so that such gangs regain their node reservations first.
+        As in the queue, a gang whose reservation has begun goes before all, and then those that need half of the cluster.
         `equal` is an equivalent gang that substitutes for one that is recorded but not tracked yet.
         """
         queued_s, gang, config = self.places.since_s(key), self.registry.gangs.get(key), self.machine.config
@@ -89,8 +93,12 @@ class Decisions(context.Context):
             return queued_s
         if queued_s == math.inf:
             queued_s = queue_places.by_age_s(created)
+        if self.machine.drains.has_begun(round(queued_s * queue_places.MICROS)):
+            return -math.inf
         lasts_s = transitions.expected_s(self, workload, now) if workload else self.places.lasts_s(key)
         deadline_s = deadlines.starves_at(queued_s, asked, lasts_s, config)
+        if self.machine.is_large(asked):
+            deadline_s -= TRIED_FIRST_S
         return deadline_s - (self.epoch_s + now) if deadline_s < math.inf else queued_s
 
     def decide(self, event: events.Event, now: float) -> None:

@@ -247,12 +247,12 @@ async def test_a_start_serves_the_true_head_first_and_leaves_true_statuses_alone
 async def test_a_start_derives_one_of_equal_gangs_and_knows_the_order_of_all(home, monkeypatch):
     monkeypatch.setattr(intakes, "AT_ONCE", 2)
     await home.bound(*await gang(home, "runs", 4))
-    for number in range(9, 0, -1):  # smaller gangs overtake, so neither names nor ages give the order
+    for number in range(9, 0, -1):  # large gangs go first, so neither names nor ages give the order
         await gang(home, f"w{number}", *[(4, "eight"), (2, "eight"), (2, "four")][number % 3])
         await asyncio.sleep(0.2)
     await asyncio.sleep(10)
     queue = queued(home.scheduler.loop.machine)
-    assert queue == [f"default/gang-w{number}" for number in (8, 5, 2, 7, 4, 1, 9, 6, 3)]
+    assert queue == [f"default/gang-w{number}" for number in (9, 7, 6, 4, 3, 1, 8, 5, 2)]
     await home.stop()
     tracked, listed, taken_in = [], [], []
     turn, next_gangs = control_loop.ControlLoop.turn, intakes.Intake.next_gangs

@@ -6,7 +6,6 @@ import pytest
 
 from scheduler.messages import calendar_messages
 from scheduler.service.metrics import reservations
-from scheduler.service.replica import run_time_records
 from tests.support import clocks, episodes, invariants, mock_clusters
 from tests.support.mock_clusters import Gang
 
@@ -23,8 +22,6 @@ async def test_a_new_leader_continues_a_reservation_and_waits_for_its_debt(tmp_p
     mock_clusters.quiet_scheduler(monkeypatch)
     settings = {"queue": "quick", "patience_s": 60.0, "reservation_idle_percent": 25.0}
     async with episodes.running_cluster(tmp_path, "hgx-h100=2", settings) as cluster:
-        metadata = {"name": run_time_records.NAME, "namespace": "muster-system"}
-        await cluster.home.api.create("/api/v1/namespaces/muster-system/configmaps", {"metadata": metadata})
         for gang, wait_s in (Gang("runs", "job", 1, 8), 10), (Gang("wide", "job", 2, 8), 660):
             cluster.submit(gang)
             await asyncio.sleep(wait_s)
