@@ -79,6 +79,10 @@ class Waiting:
         Whether it needs half of the GPUs that it can use, or more, and is therefore tried first.
     backfill_until, quota_backfill_until : float
         The earliest times ever predicted for its nodes, while they add no debt, and for its quota.
+    reserved_since : float
+        When nodes or quota were first reserved for it against its own priority.
+    outranked_at : float
+        When its reserved nodes were first held only by gangs that had the right to overtake it.
     """
 
     gang: gangs.Gang
@@ -96,6 +100,8 @@ class Waiting:
     is_large: bool = False
     backfill_until: float = math.inf
     quota_backfill_until: float = math.inf
+    reserved_since: float = math.inf
+    outranked_at: float = -math.inf
 
     @property
     def at_front(self) -> bool:
@@ -165,6 +171,8 @@ class Shape:
         The cached answer of `EndlessGangs.blockers`.
     reserve_after : float
         The earliest time for the next search for nodes to reserve, after one has failed.
+    fits_alone : tuple of (bool, float)
+        Whether a gang fits on the nodes that work and are not booked, and until when that answer is reused.
     """
 
     key: ShapeKey
@@ -181,6 +189,7 @@ class Shape:
     kept_nodes: frozenset[str] = frozenset()
     outlook: Outlook | None = None
     reserve_after: float = -math.inf
+    fits_alone: tuple[bool, float] = (True, -math.inf)
 
     @property
     def tenant(self) -> str:
@@ -355,8 +364,12 @@ class Queue:
         """Drop all cached rejections, so that every waiting gang is tried again."""
         for shape in self.shapes.values():
             shape.blocked, shape.refusal = False, None
-            shape.outlook, shape.reserve_after = None, -math.inf
             shape.last_answer = shape.last_question = -1, None
+
+    def forget_prospects(self) -> None:
+        """Drop what is cached about the future of the waiting gangs, because other nodes or GPUs are usable now."""
+        for shape in self.shapes.values():
+            shape.outlook, shape.reserve_after, shape.fits_alone = None, -math.inf, (True, -math.inf)
 
     def regroup(self, by_tenant: bool) -> None:
         """Set whether gangs with identical requests are grouped separately for each tenant, and regroup if that changed."""
@@ -370,6 +383,7 @@ class Queue:
         `by_run_time` is whether gangs with identical requests are grouped separately by tenant and run time. The last
         rejections are preserved, so that a starving gang keeps its reserved nodes.
         """
+        self.forget_prospects()
         if by_run_time != self.by_run_time:
             self.by_run_time, refused = by_run_time, [entry.shape.refusal for _, _, entry in self._order]
             self._reshape()

@@ -1,14 +1,12 @@
 """A reservation for a starving gang has a prospect, ends in a start, and has a bounded cost."""
 
-import math
-
 import pytest
 
 from scheduler.forecast import futures
 from scheduler.gang import decision_machine, events, queue_config
-from scheduler.gang.reservations import endless_gangs, reserved_nodes
+from scheduler.gang.reservations import reserved_nodes
 from scheduler.model.advance_reservations import AdvanceReservation
-from tests.gang import time_model
+from tests.gang.time_model import AgingDays
 from tests.placement import fleets
 from tests.support.small_core import NAMES, compiled, core, gang
 
@@ -17,33 +15,9 @@ pytestmark = pytest.mark.regression
 HOUR, DAY = 3600.0, 86_400.0
 
 
-class Days(time_model.Days):
-    """Also lets the queue age, as the live scheduler does."""
-
-    def until(self, time):
-        while self.now < time:
-            ends = [run.start + self.lasts_s[name] for name, run in self.running.items()]
-            ages = self.machine.ages_at(self.now)
-            super().until(min(time, ages, *ends))
-            if self.now == ages:
-                self.send(events.QueueAged())
-
-    def job(self, name, pods, lasts_s, gpus=4, **fields):
-        self.submit(gang(name, pods, gpus, **{"expected_s": lasts_s, **fields}), lasts_s)
-
-    def start(self, name):
-        return next((run.start for run in self.runs if run.gang.name == name), math.inf)
-
-    def reserved_for(self):
-        return self.machine.reservations.starving and self.machine.reservations.starving.owner.name
-
-    def blockers(self, name):
-        return endless_gangs.EndlessGangs(self.machine).blockers_of_reservation(self.machine.queue.waiting[name])
-
-
 def draining(**settings):
     """From 100 s to 1,000 s, 20 of the 24 GPUs are idle for the gang `first`."""
-    days = Days(core(mode="quick", patience_s=100.0, **settings))
+    days = AgingDays(core(mode="quick", patience_s=100.0, **settings))
     days.job("runs", 1, 1000.0)
     days.job("first", 6, 10.0)
     days.until(500)
@@ -65,7 +39,7 @@ PAID_AT = 100 + 900 * 20 / 1.2
 @pytest.mark.parametrize("quotas", [(), (queue_config.Quota("default", 16),)], ids=["nodes", "quota"])
 @pytest.mark.parametrize("priority", [0, -1])
 def test_backfill_that_overruns_admits_no_further_backfill(quotas, priority):
-    days = Days(core(mode="quick", quotas=quotas))
+    days = AgingDays(core(mode="quick", quotas=quotas))
     for hour in range(48):
         days.job(f"small{hour}", 1, 4.5 * HOUR, gpus=1, expected_s=1800.0, priority=priority)
         if hour == 5:
@@ -86,7 +60,7 @@ def test_one_drain_serves_all_gangs_that_need_half_of_the_cluster():
 
 
 def test_going_first_gives_no_earlier_reservation_and_a_reservation_goes_before_all():
-    days = Days(core(mode="quick"))
+    days = AgingDays(core(mode="quick"))
     days.job("runs", 6, 2 * DAY)
     days.job("large", 6, HOUR)
     days.job("small", 1, 60.0)
@@ -119,7 +93,7 @@ def test_a_reservation_continues_after_that_of_a_higher_priority():
 
 
 def test_a_start_that_is_not_confirmed_does_not_end_the_reservation():
-    days = Days(core(mode="quick", patience_s=100.0, reservation_s=60.0))
+    days = AgingDays(core(mode="quick", patience_s=100.0, reservation_s=60.0))
     days.job("runs", 1, 1000.0)
     days.send(events.Bound("runs"))
     days.job("first", 6, DAY)
@@ -155,7 +129,7 @@ def test_a_forecast_counts_the_debt():
     def arrivals():
         return ((float(time), gang(f"s{time}", 1, expected_s=1000.0)) for time in range(1005, 30_000, 700))
 
-    days = Days(core(mode="quick", patience_s=100.0))
+    days = AgingDays(core(mode="quick", patience_s=100.0))
     days.job("runs", 1, 1000.0)
     days.job("first", 6, 10.0)
     coming = sorted([*arrivals(), (1100.0, gang("second", 6, expected_s=10.0))], key=lambda each: each[0])
@@ -170,7 +144,9 @@ def test_the_cluster_is_the_nodes_that_a_gang_can_use():
     """Only two of the six nodes take pods of 8 GPUs. The other four have many CPUs."""
     machines = {name: fleets.machine(name, *((8, 16) if name in NAMES[:2] else (4, 64))) for name in NAMES}
     fleet = fleets.fleet({name: ("b0", name[:2]) for name in NAMES}, machines)
-    days = Days(decision_machine.Machine(fleets.compiled(fleet), queue_config.QueueConfig("quick", patience_s=100.0)))
+    days = AgingDays(
+        decision_machine.Machine(fleets.compiled(fleet), queue_config.QueueConfig("quick", patience_s=100.0))
+    )
     days.job("runs", 1, 1000.0, gpus=8)
     days.job("first", 2, HOUR, gpus=8)
     days.until(1000)
@@ -184,7 +160,7 @@ def test_the_cluster_is_the_nodes_that_a_gang_can_use():
 
 @pytest.mark.parametrize("mode", ["quick", "skip", "easy"])
 def test_nothing_is_reserved_behind_a_service_and_the_next_gang_gets_other_nodes(mode):
-    days = Days(core(mode=mode, patience_s=100.0))
+    days = AgingDays(core(mode=mode, patience_s=100.0))
     days.submit(gang("chat", 1, 1, serves=True))
     days.job("runs", 3, DAY)
     days.job("all", 6, HOUR)
@@ -198,7 +174,7 @@ def test_nothing_is_reserved_behind_a_service_and_the_next_gang_gets_other_nodes
 
 
 def test_no_quota_is_reserved_behind_a_service():
-    days = Days(core(mode="quick", patience_s=100.0, quotas=(queue_config.Quota("default", 16),)))
+    days = AgingDays(core(mode="quick", patience_s=100.0, quotas=(queue_config.Quota("default", 16),)))
     days.submit(gang("chat", 1, 1, serves=True))
     days.job("all", 4, HOUR)
     days.until(200)
@@ -211,7 +187,7 @@ def test_no_quota_is_reserved_behind_a_service():
     [({}, 7), ({"expected_s": HOUR}, 7), ({"expected_s": 9 * DAY}, 9), ({"time_limit_s": 11 * DAY}, 11)],
 )
 def test_a_reservation_behind_a_notebook_ends_after_a_week_unless_an_end_is_ahead(fields, until_days):
-    days = Days(core(mode="quick", patience_s=100.0))
+    days = AgingDays(core(mode="quick", patience_s=100.0))
     days.submit(gang("notebook", 1, 1, **fields))
     days.job("all", 6, 10.0)
     days.until(200)
@@ -229,7 +205,7 @@ def test_a_service_does_not_backfill_and_one_of_higher_priority_ends_the_reserva
 
 
 def test_a_service_that_can_be_preempted_takes_no_prospect_away():
-    days = Days(core(mode="quick", patience_s=100.0, preempt=True))
+    days = AgingDays(core(mode="quick", patience_s=100.0, preempt=True))
     days.submit(gang("placeholder", 1, serves=True, priority=-1))
     days.job("runs", 1, 1000.0)
     days.job("all", 6, HOUR)
@@ -240,7 +216,7 @@ def test_a_service_that_can_be_preempted_takes_no_prospect_away():
 
 
 def test_behind_a_service_an_owner_lends_to_jobs_only_and_to_nobody_once_it_is_gone():
-    days = Days(core(mode="quick", quotas=(queue_config.Quota("owner", 24), queue_config.Quota("guest", 0, 24))))
+    days = AgingDays(core(mode="quick", quotas=(queue_config.Quota("owner", 24), queue_config.Quota("guest", 0, 24))))
     days.submit(gang("chat", 1, 1, serves=True, tenant="guest"), 100.0)
     days.job("train", 6, HOUR, tenant="owner")
     days.submit(gang("further", 1, serves=True, tenant="guest"))
@@ -253,7 +229,7 @@ def test_behind_a_service_an_owner_lends_to_jobs_only_and_to_nobody_once_it_is_g
 
 
 def test_a_move_takes_no_reserved_node():
-    days = Days(core(mode="quick", patience_s=50.0, defragment=True))
+    days = AgingDays(core(mode="quick", patience_s=50.0, defragment=True))
     for number in range(3):
         days.job(f"long{number}", 1, 10_000.0)
     days.job("pair", 2, 1000.0)
@@ -266,7 +242,7 @@ def test_a_move_takes_no_reserved_node():
 
 @pytest.mark.parametrize(("start", "end", "head_at"), [(0, DAY, 100), (50, DAY, 100), (0, 50, 50)])
 def test_backfill_does_not_count_on_nodes_that_are_booked_when_the_head_starts(start, end, head_at):
-    days = Days(core(mode="easy"))
+    days = AgingDays(core(mode="easy"))
     days.book(AdvanceReservation("service", start, end, domains=("r1",)))
     days.job("pair", 2, 100.0)
     days.job("head", 3, 100.0)

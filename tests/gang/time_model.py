@@ -4,6 +4,7 @@ import math
 from dataclasses import dataclass, field
 
 from scheduler.gang import effects, events
+from scheduler.gang.reservations import endless_gangs
 from scheduler.model import gangs
 from tests.support import small_core
 
@@ -81,3 +82,27 @@ class Days:
 
     def history(self):
         return [(run.gang.name, run.start, run.end, run.eviction) for run in self.runs]
+
+
+class AgingDays(Days):
+    """Also lets the queue age, as the live scheduler does."""
+
+    def until(self, time):
+        while self.now < time:
+            ends = [run.start + self.lasts_s[name] for name, run in self.running.items()]
+            ages = self.machine.ages_at(self.now)
+            super().until(min(time, ages, *ends))
+            if self.now == ages:
+                self.send(events.QueueAged())
+
+    def job(self, name, pods, lasts_s, gpus=4, **fields):
+        self.submit(small_core.gang(name, pods, gpus, **{"expected_s": lasts_s, **fields}), lasts_s)
+
+    def start(self, name):
+        return next((run.start for run in self.runs if run.gang.name == name), math.inf)
+
+    def reserved_for(self):
+        return self.machine.reservations.starving and self.machine.reservations.starving.owner.name
+
+    def blockers(self, name):
+        return endless_gangs.EndlessGangs(self.machine).blockers_of_reservation(self.machine.queue.waiting[name])

@@ -5,7 +5,7 @@ from dataclasses import replace
 from scheduler.gang import effects, fleet_changes, holdings, machine_state
 from scheduler.gang.handlers import gang_repairs
 from scheduler.gang.parts import node_health
-from scheduler.gang.reservations import calendars
+from scheduler.gang.reservations import calendars, reserved_nodes
 from scheduler.placement import scorings
 
 
@@ -17,6 +17,7 @@ def mark_down(state: machine_state.MachineState, node: str, why: node_health.Out
         for holding in state.held.on_node(row):
             state.evict(holding, effects.Eviction.NODE_FAILED, now)
     state.capacity.set_down(node, why)
+    state.queue.forget_prospects()
     calendars.on_node_down(state, node)
     return True
 
@@ -24,6 +25,7 @@ def mark_down(state: machine_state.MachineState, node: str, why: node_health.Out
 def mark_up(state: machine_state.MachineState, node: str, why: node_health.Outage) -> bool:
     back = state.capacity.set_up(node, why)
     if back:
+        state.queue.forget_prospects()
         calendars.on_node_up(state)
     return back
 
@@ -41,6 +43,7 @@ def device_failed(state: machine_state.MachineState, node: str, gpu: int, evict:
     for holding in state.held.on_gpu(row, gpu):
         state.evict(holding, effects.Eviction.DEVICE_FAILED, now)
     state.capacity.set_gpu_failed(node, gpu, True)
+    reserved_nodes.after_loss(state)
     return True
 
 
@@ -49,6 +52,7 @@ def device_repaired(state: machine_state.MachineState, node: str, gpu: int) -> b
     if (node, gpu) not in state.capacity.health.failed_gpus:
         return False
     state.capacity.set_gpu_failed(node, gpu, False)
+    state.queue.forget_prospects()
     return True
 
 
@@ -79,4 +83,5 @@ def topology_changed(state: machine_state.MachineState, compiled: scorings.Scori
                 possible.add(entry.shape)
             else:
                 state.drop(entry, never)
+    reserved_nodes.after_loss(state)
     return True

@@ -1,5 +1,6 @@
 """Which reservations keep a gang from using nodes or quota."""
 
+import functools
 import math
 from collections.abc import Iterable
 from dataclasses import replace
@@ -62,7 +63,7 @@ def _ahead_of(
     """Return the reservations of nodes that exclude a waiting gang because of its queue position."""
     entry = state.queue.waiting.get(gang.name)
     lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
-    found = state.reservations.nodes_against(gang, queue_order.beside_starving(state, gang, key), lasts_s, at)
+    found = state.reservations.nodes_against(gang, key, lasts_s, at, queue_order.beside_starving(state, gang, key))
     return [each for each in found if each.purpose is not Purpose.STARVING] if completes_leaders(state, gang) else found
 
 
@@ -131,8 +132,10 @@ def starving_quota_against(state: state_views.StateView, entry: queues.Waiting) 
     """Return the reservation of a starving gang whose quota this waiting gang would use up by starting, or None."""
     if entry.gang.parents and completes_leaders(state, entry.gang):
         return None
-    served = state.notices.postponed
-    return state.reservations.quota_against(entry, state.ledger, state.config.rules.is_strict, state.now, served)
+    served, fairer = state.notices.postponed, functools.partial(queue_order.has_fairer_claim, state, entry.gang)
+    return state.reservations.quota_against(
+        entry, state.ledger, state.config.rules.is_strict, state.now, served, fairer
+    )
 
 
 def quota_allows(state: state_views.StateView, entry: queues.Waiting) -> bool:

@@ -131,17 +131,32 @@ def beside_starving(state: state_views.StateView, gang: gangs.Gang, key: queues.
 
     If both borrow, fair share decides which is ahead. Otherwise the tenant with the oldest gangs would reserve
     every node that becomes free. An owner is ahead of a gang that would borrow from it, whatever their priorities.
+    A tenant does not borrow from itself, or its small gangs would overtake its large one for ever.
     """
     own, starving = standing(state, gang, key), state.reservations.starving
     if starving is None or not state.ledger.quotas:
         return own
+    first = None if state.config.rules.head_blocks else state.queue.waiting.get(starving.owner.name)
+    if first is not None and gang.tenant == first.gang.tenant and key > first.key:
+        return key[0], math.inf, key[2]
     if state.ledger.lends_to(gang, starving.owner):
         return min(own, starving.key)
     if own == key:
         return own
-    if state.ledger.goes_before(gang, starving.owner, state.now):
+    if has_fairer_claim(state, gang, starving.owner):
         return key[0], AFTER_OWNERS_S / 2, key[2]
     return (key[0], math.inf, key[2]) if state.ledger.goes_before(starving.owner, gang, state.now) else own
+
+
+def has_fairer_claim(state: state_views.StateView, gang: gangs.Gang, starving: gangs.Gang) -> bool:
+    """Return whether fair share lets a gang use what is reserved for another.
+
+    Only gangs that waited when the reservation began may, so that it ends. Where the head of the queue blocks the
+    others, fair share alone decides, as it does for the head.
+    """
+    entry, theirs = state.queue.waiting.get(gang.name), state.queue.waiting.get(starving.name)
+    is_later = theirs is not None and (entry.since if entry else state.now) > theirs.reserved_since
+    return (state.config.rules.head_blocks or not is_later) and state.ledger.goes_before(gang, starving, state.now)
 
 
 def owners_wait(state: state_views.StateView, gang: gangs.Gang) -> bool:

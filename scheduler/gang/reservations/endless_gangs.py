@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
-from scheduler.gang import holdings, queues, run_limits, state_views
+from scheduler.gang import holdings, queues, quotas, run_limits, state_views
 from scheduler.gang.constraints import pool_replicas
 from scheduler.gang.queries import gang_times
 from scheduler.gang.reservations import followed_gangs, node_choice
@@ -83,6 +83,21 @@ class EndlessGangs:
     def _warm(self) -> frozenset[str]:
         return pool_replicas.warm(self._held)
 
+    @cached_property
+    def _lasting_use(self) -> quotas.Ledger:
+        """The use of the quotas once all jobs have ended."""
+        ledger = self.state.ledger.idle()
+        ledger.on_models = self.state.ledger.on_models
+        hidden = (self.state.records.hidden[name].gang for name in self._hidden)
+        for gang in (*(each.counted() for each in self._held), *hidden):
+            ledger.charge(gang, +1)
+        return ledger
+
+    @cached_property
+    def _borrowed(self) -> frozenset[str]:
+        """The gangs that can be reclaimed even then. A tenant keeps as many as its nominal quota holds."""
+        return frozenset(each.name for each in self._lasting_use.borrowed(each.counted() for each in self._held[::-1]))
+
     def _is_endless(self, gang: gangs.Gang, started_at: float) -> bool:
         state = self.state
         return (
@@ -100,7 +115,9 @@ class EndlessGangs:
         overran = run_limits.workload(gang) in state.disruptions.overran
         soft = gang_times.limits(state, other).soft_limit_s < math.inf and not overran
         if ledger.quotas and other.tenant != gang.tenant:
-            return ledger.borrows(other.tenant) and (soft or (state.config.preempt and ledger.entitled(gang)))
+            if not (ledger.borrows(other.tenant) and (soft or (state.config.preempt and ledger.entitled(gang)))):
+                return False
+            return other.name in self._borrowed and self._lasting_use.is_borrowed(other, gang.tenant)
         if soft:
             return other.victim_priority <= gang.priority
         weaker = other.victim_priority < gang.priority and other.preemptible

@@ -293,14 +293,23 @@ class Reservations:
 
     # The reservations that exclude a gang.
 
-    def nodes_against(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None, now: float) -> list[Reservation]:
+    def nodes_against(
+        self,
+        gang: gangs.Gang,
+        key: queues.Key,
+        lasts_s: int | None,
+        now: float,
+        beside_starving: queues.Key | None = None,
+    ) -> list[Reservation]:
         """Return the reservations of nodes that exclude a waiting gang, each with the nodes that the gang may not use.
 
         A node that owners of equal priority have reserved for the same purpose is open to the gangs of both.
+        `beside_starving` is the gang's position towards the starving gang, if quotas give it another one.
         """
         found: list[Reservation] = []
         for by_owner in (each for purpose, each in self._by_purpose.items() if each and POLICIES[purpose].by_position):
-            others = [each for each in by_owner.values() if each.nodes and each.excludes(gang, key, lasts_s, now)]
+            place = beside_starving if beside_starving and by_owner is self.of(Purpose.STARVING) else key
+            others = [each for each in by_owner.values() if each.nodes and each.excludes(gang, place, lasts_s, now)]
             own = {node for each in by_owner.values() if each.is_for(gang) for node in each.nodes} if others else None
             found += (
                 replace(each, nodes=each.nodes - own) if own and each.key[0] == key[0] else each for each in others
@@ -344,17 +353,23 @@ class Reservations:
         return self._withheld[loan]
 
     def quota_against(
-        self, entry: queues.Waiting, ledger: quotas.Ledger, fifo: bool, now: float, served: Collection[str] = ()
+        self,
+        entry: queues.Waiting,
+        ledger: quotas.Ledger,
+        fifo: bool,
+        now: float,
+        served: Collection[str] = (),
+        goes_before: Callable[[gangs.Gang], bool] = lambda _: False,
     ) -> Reservation | None:
         """Return the first reservation whose quota a waiting gang would use up; with `fifo`, any of its own tenant.
 
         The `served` gangs only wait for notices to end. Their notices would add up if they blocked a gang that leaves
-        them enough quota, or has to free its own.
+        them enough quota, or has to free its own. `goes_before` says which owners it may overtake by fair share.
         """
         gang = entry.gang
         for each in self._quota_rivals(gang, ledger):
             applies = each.concerns(gang) and each.excludes(gang, entry.key, entry.shape.lasts_s, now)
-            if not applies or ledger.goes_before(gang, each.owner, now):
+            if not applies or goes_before(each.owner):
                 continue
             if each.owner.name in served:
                 competes = ledger.allows(gang) and ledger.uses_up(gang, each.owner)

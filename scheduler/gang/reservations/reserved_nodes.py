@@ -5,6 +5,9 @@ starts. Gangs may backfill if they finish before the earliest start that was eve
 predictions would admit gangs that overrun in turn. `drain_debts` bounds the cost. The other modes have no run times,
 and choose the nodes with the fewest GPUs in use.
 
+When a predicted start passes, the nodes are chosen again, and kept for at least as long as the start is overdue by then.
+Otherwise the reservation could hop for ever to the nodes whose jobs are too young to have overrun.
+
 A gang that is only past its `priority_deadline`, or waits for a debt to be paid, gets nodes while a lower-priority gang
 waits. Gangs of equal priority may still use those, and they add no debt.
 """
@@ -32,7 +35,8 @@ def update(state: machine_state.MachineState, now: float) -> None:
     """Reserve nodes for the first starving gang, unless the existing reservation is still valid."""
     endless = endless_gangs.EndlessGangs(state, remembers=True)
     for entry in state.queue.at_front():
-        if endless.blockers(entry):
+        if endless.blockers(entry) or _is_outranked(state, entry, endless):
+            entry.reserved_since, entry.outranked_at = math.inf, -math.inf
             state.drains.end(entry.number)
             state.queue.move(entry, at_front=False, is_large=entry.is_large)
     if _is_current(state, now, endless):
@@ -47,6 +51,41 @@ def update(state: machine_state.MachineState, now: float) -> None:
     release(state)
 
 
+def _is_outranked(
+    state: machine_state.MachineState, entry: queues.Waiting, endless: endless_gangs.EndlessGangs
+) -> bool:
+    """Note when only gangs with the right to overtake hold a gang's reserved nodes; return whether others have followed.
+
+    One urgent job is worth waiting for. A succession of them may never end, so the reservation does, and is paid for.
+    """
+    reserved, ledger, gang = state.reservations.of(Purpose.STARVING).get(entry.gang.name), state.ledger, entry.gang
+    if reserved is None or state.now <= (since := max(reserved.needed_at, entry.outranked_at)):
+        return False
+    row, staying = state.scoring.topology.row, endless.staying(gang)
+    there = (each for node in reserved.nodes if node in row for each in state.held.on_node(row[node]))
+    holders = [each for each in there if not (each.gang.serves or each.gang.name in staying)]
+    borrows = bool(ledger.quotas) and not ledger.entitled(gang)
+
+    def outranks(other: gangs.Gang) -> bool:
+        theirs = set(state.lineage(other.tenant)).difference(state.lineage(gang.tenant)) if borrows else ()
+        return other.priority > gang.priority or any(ledger.tree[name].limit().nominal for name in theirs)
+
+    if not (holders and all(each.started_at > since and outranks(each.gang) for each in holders)):
+        return False
+    before, entry.outranked_at = entry.outranked_at, state.now
+    return before > -math.inf
+
+
+def after_loss(state: machine_state.MachineState) -> None:
+    """Release the reserved nodes if they have lost so many devices that they no longer suffice."""
+    state.queue.forget_prospects()
+    reserved = state.reservations.starving
+    if reserved is not None and (entry := state.queue.waiting.get(reserved.owner.name)):
+        there = gangs.closed_to(_whole(state, entry), state.scoring.topology.row.keys() - reserved.nodes)
+        if not _choose(state, there, endless_gangs.EndlessGangs(state).staying(entry.gang), state.now)[0]:
+            release(state)
+
+
 def _reserve(
     state: machine_state.MachineState,
     entry: queues.Waiting,
@@ -57,6 +96,8 @@ def _reserve(
     """Reserve nodes on which a gang is expected to start at the time `start`."""
     gang, now, percent = entry.gang, state.now, state.config.reservation_idle_percent
     against_equals = _excludes_equals(state, entry, now)
+    if against_equals:
+        entry.reserved_since = min(entry.reserved_since, now)
     if against_equals and _is_budgeted(state, gang):
         state.queue.move(entry, at_front=True, is_large=entry.is_large)
         state.drains.forget_paid({each.number for each in state.queue.at_front()}, percent, now)
@@ -65,7 +106,7 @@ def _reserve(
     else:
         limit = entry.backfill_until = min(entry.backfill_until, start)
     key = queue_order.standing(state, gang, entry.key) if against_equals else entry.behind_equals
-    review_at = min(start if start >= now else math.inf, endless.next_at)
+    review_at = min(max(start, now + (now - limit)) if start >= now else math.inf, endless.next_at)
     beside = _staying_on(state, nodes, endless.staying(gang))
     state.reservations.add(
         Reservation(Purpose.STARVING, gang, key, nodes, needed_at=limit, review_at=review_at, beside=beside)
@@ -172,18 +213,28 @@ def _starving(
 ) -> Iterator[queues.Waiting]:
     """Yield the gangs for which nodes may be reserved, in scheduling order, and only the first of identical ones.
 
-    A reservation that has begun yields to higher priorities and to owners, but not to a change of fair shares.
+    A reservation that has begun yields to higher priorities and to the owners of other tenants, but not to a change of
+    fair shares.
     """
     lowest, seen = state.queue.lowest_priority(), set[tuple[queues.Shape, int]]()
-    both = queue_order.in_turn(state, state.queue.at_front()), _in_turn(state, now)
-    for entry in heapq.merge(*both, key=lambda each: queue_order.standing(state, each.gang, (each.key[0], 0, 0))):
+
+    def is_able(entry: queues.Waiting) -> bool:
         gang, same = entry.gang, (entry.shape, entry.key[0])
         if same in seen or endless_gangs.was_idle(state, gang):
-            continue
+            return False
         seen.add(same)
-        if not lacks_capacity(state, entry) or endless.blockers(entry) or now < entry.shape.reserve_after:
-            continue
-        if (gang.priority > lowest or _excludes_equals(state, entry, now)) and not _waits_for_calendar(state, gang):
+        if now < entry.shape.reserve_after or not (gang.priority > lowest or _excludes_equals(state, entry, now)):
+            return False
+        return lacks_capacity(state, entry) and not (_waits_for_calendar(state, gang) or endless.blockers(entry))
+
+    begun = list(filter(is_able, queue_order.in_turn(state, state.queue.at_front())))
+    both = begun, _in_turn(state, now)
+    for entry in heapq.merge(*both, key=lambda each: queue_order.standing(state, each.gang, (each.key[0], 0, 0))):
+        ahead = (each for each in begun if now >= each.shape.reserve_after)
+        own = next(
+            (each for each in ahead if (each.gang.tenant, each.key[0]) == (entry.gang.tenant, entry.key[0])), None
+        )
+        if own is entry or (own is None and is_able(entry)):
             yield entry
 
 
@@ -234,7 +285,7 @@ def lacks_capacity(state: state_views.StateView, entry: queues.Waiting) -> bool:
 def in_vain(state: state_views.StateView) -> bool:
     """Return whether the starving gang's reserved nodes can no longer let it start.
 
-    Either one of them is down or in an advance reservation, or no gang runs on them and it still does not fit, because
+    Either one of them is down or in an advance reservation, or no job runs on them and it still does not fit, because
     of a failed device or pods outside Muster's gangs.
     """
     reserved, fleet = state.reservations.starving, state.scoring.topology
@@ -246,7 +297,8 @@ def in_vain(state: state_views.StateView) -> bool:
     if not reserved.nodes.isdisjoint(exclusions.against(state, reserved.owner).nodes):
         return True
     entry = state.queue.waiting.get(reserved.owner.name)
-    if entry is None or not entry.shape.blocked or any(map(state.held.on_node, rows)):
+    awaited = (each for row in rows for each in state.held.on_node(row) if each.gang.name not in reserved.beside)
+    if entry is None or not entry.shape.blocked or any(awaited):
         return False
     if any(grant.node in rows for grant in state.foreign.awaited_by(reserved.owner)):
         return False

@@ -8,11 +8,13 @@ import math
 from collections.abc import Callable, Iterable, Iterator
 
 from scheduler.gang import machine_state, queues, state_views
-from scheduler.gang.queries import gang_times
-from scheduler.gang.reservations import endless_gangs
+from scheduler.gang.queries import exclusions, gang_times
+from scheduler.gang.reservations import endless_gangs, followed_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.gang.tenants import tenant_trees
 from scheduler.model import gangs
+from scheduler.placement import engine
+from scheduler.placement.feasibility import node_capacity
 
 Ends = Callable[[str], list[tuple[float, gangs.Gang]]]
 """Returns the running gangs below a node of the tree of tenants, in the order of their expected ends."""
@@ -22,8 +24,10 @@ def update(state: machine_state.MachineState) -> None:
     """Replace the reservations of quota with those that are needed now."""
     state.reservations.reset(Purpose.QUOTA, needed(state, remembers=True))
     for name, each in state.reservations.of(Purpose.QUOTA).items():
+        entry = state.queue.waiting[name]
+        if each.key == entry.key:
+            entry.reserved_since = min(entry.reserved_since, state.now)
         if each.needed_at > -math.inf:
-            entry = state.queue.waiting[name]
             entry.quota_backfill_until = min(entry.quota_backfill_until, each.needed_at)
 
 
@@ -47,11 +51,26 @@ def needed(state: state_views.StateView, remembers: bool = False) -> dict[str, R
     endless = endless_gangs.EndlessGangs(state, remembers)
 
     def with_prospect(entries: list[queues.Waiting]) -> Iterator[queues.Waiting]:
-        return (each for each in sorted(entries, key=lambda each: each.key) if fifo or not endless.blockers(each))
+        for each in sorted(entries, key=lambda each: each.key):
+            if fifo or (_fits_alone(state, each, remembers) and not endless.blockers(each)):
+                yield each
 
     chosen = (entry for entries in late.values() for entry in _first(state, with_prospect(entries)))
     ends = functools.cache(functools.partial(_ends, state))
     return {entry.gang.name: _reservation(state, entry, ends, endless.next_at) for entry in chosen}
+
+
+def _fits_alone(state: state_views.StateView, entry: queues.Waiting, remembers: bool) -> bool:
+    """Return whether a waiting gang would fit on the nodes that work and are not booked, if no other gang ran."""
+    fits, until = entry.shape.fits_alone
+    if until <= state.now:
+        fleet, booked = state.scoring.topology, exclusions.against(state, entry.gang).nodes
+        idle = state.capacity.idle_for(entry.gang) or (node_capacity.empty_fleet(fleet) if booked else None)
+        gang = followed_gangs.with_followers(gangs.closed_to(entry.gang, booked), fleet)
+        fits = idle is None or engine.fits(idle, gang, state.scoring, state.tiers)
+        if remembers:
+            entry.shape.fits_alone = fits, state.now + endless_gangs.FRESH_S
+    return fits
 
 
 def is_past_deadline(state: state_views.StateView, entry: queues.Waiting) -> bool:

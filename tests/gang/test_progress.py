@@ -1,0 +1,147 @@
+"""Cases in which a reservation never ended, or kept capacity for a gang that could not use it."""
+
+import pytest
+
+from scheduler.gang import decision_machine, events, queue_config
+from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.model.advance_reservations import AdvanceReservation
+from tests.gang.tenants.teams import quota, tenant
+from tests.gang.time_model import AgingDays
+from tests.support.small_core import NAMES, compiled, gang, gpus, led
+
+pytestmark = pytest.mark.regression
+
+HOUR, DAY = 3600.0, 86_400.0
+
+
+def cluster(nodes, mode="quick", **settings):
+    config = queue_config.QueueConfig(mode, patience_s=100.0, **settings)
+    return AgingDays(decision_machine.Machine(compiled(NAMES[:nodes]), config))
+
+
+def arrive(days, hours, gpus=1, **fields):
+    """Submit a job in each of some hours. It declares ten minutes and takes four hours."""
+    for _ in range(hours):
+        days.job(f"small{len(days.lasts_s)}", 1, 4 * HOUR, gpus, expected_s=600.0, **fields)
+        days.until(days.now + HOUR)
+
+
+@pytest.mark.parametrize("nodes", [2, 3])
+def test_a_reservation_does_not_hop_for_ever_to_the_nodes_with_the_youngest_jobs(nodes):
+    days = cluster(nodes)
+    arrive(days, 12, gpus=2)
+    days.job("large", nodes - 1, HOUR)
+    arrive(days, 16, gpus=2)
+    assert "large" not in days.waiting
+
+
+@pytest.mark.parametrize("mode", ["quick", "skip"])
+@pytest.mark.parametrize("nominal", [8, 6])
+def test_the_small_jobs_of_a_tenant_do_not_overtake_its_large_one_for_ever(mode, nominal):
+    days = cluster(2, mode, tenants=(tenant("default", quota(nominal)),))
+    arrive(days, 2)
+    days.job("large", 2, HOUR)
+    arrive(days, 8)
+    assert "large" not in days.waiting
+
+
+@pytest.mark.parametrize(("nodes", "limit"), [(2, None), (3, 8)], ids=["nodes", "quota"])
+def test_later_gangs_with_a_lower_share_respect_a_reservation(nodes, limit):
+    teams = tenant("lab", quota(0, borrow=limit)), tenant("ml", parent="lab"), tenant("web", parent="lab", weight=100)
+    days = cluster(nodes, tenants=teams)
+    days.job("past", 2, DAY, tenant="ml")
+    days.until(DAY)
+    arrive(days, 2, tenant="web")
+    days.job("large", 2, HOUR, tenant="ml")
+    arrive(days, 8, tenant="web")
+    assert "large" not in days.waiting
+
+
+@pytest.mark.parametrize("right", [{"priority": 1}, {"tenant": "owner"}], ids=["priority", "nominal quota"])
+def test_a_reservation_that_is_overtaken_again_and_again_is_given_up_and_paid_for(right):
+    days = cluster(3, tenants=(tenant("owner", quota(5)),) if "tenant" in right else ())
+    arrive(days, 1, **right)
+    days.job("large", 3, HOUR)
+    arrive(days, 2, **right)
+    days.job("equal", 1, DAY)
+    assert days.waiting == {"large", "equal"}
+    arrive(days, 12, **right)
+    assert days.waiting == {"large"} and not days.reserved_for()
+
+
+def test_one_urgent_job_does_not_waste_a_drain():
+    days = cluster(3)
+    days.job("runs", 1, 4 * HOUR, expected_s=600.0)
+    days.job("large", 3, HOUR)
+    days.until(3 * HOUR)
+    days.job("equal", 1, DAY)
+    arrive(days, 1, priority=1)
+    days.until(DAY)
+    assert days.start("large") == 7 * HOUR
+
+
+@pytest.mark.parametrize(("pods", "is_reserved"), [(3, True), (4, False)])
+def test_only_the_services_beyond_a_nominal_quota_count_as_reclaimable(pods, is_reserved):
+    days = cluster(4, preempt=True, tenants=(tenant("default", quota(20)), tenant("web", quota(4))))
+    days.job("runs", 1, DAY)
+    for name in ("own", "borrowed"):
+        days.submit(gang(name, 1, serves=True, tenant="web"))
+    days.job("large", pods, HOUR)
+    days.until(200)
+    assert bool(days.reserved_for()) == is_reserved and days.blockers("large") == (() if is_reserved else ("own",))
+    days.until(DAY)
+    assert ("large" in days.running) == is_reserved
+
+
+def test_a_foreign_pod_ends_a_reservation_beside_a_service():
+    days = cluster(1, "skip")
+    days.submit(gang("chat", 1, 1, serves=True))
+    days.job("runs", 1, HOUR, gpus=1)
+    days.job("large", 1, HOUR, gpus=3)
+    days.until(200)
+    free = int(days.machine.snapshot.free_mask[0])
+    days.send(events.Occupied("pod/other", NAMES[0], gpus(free & -free)))
+    days.until(HOUR)
+    days.job("small", 1, DAY, gpus=1)
+    assert days.waiting == {"large"}
+
+
+def test_a_failed_gpu_ends_a_reservation_that_needs_it():
+    days = cluster(2)
+    days.job("runs", 1, DAY)
+    days.job("large", 2, HOUR)
+    days.until(200)
+    days.job("small", 1, 2 * DAY, gpus=1)
+    [idle] = set(NAMES[:2]) - days.running["runs"].nodes
+    assert "small" in days.waiting
+    days.send(events.DeviceFailed(idle, 0))
+    assert days.waiting == {"large"}
+
+
+@pytest.mark.parametrize(
+    ("closes", "opens"),
+    [
+        (events.NodeCordoned(NAMES[1]), events.NodeUncordoned(NAMES[1])),
+        (events.CalendarChanged((AdvanceReservation("work", 0, DAY, domains=NAMES[1:2]),)), events.CalendarChanged(())),
+    ],
+    ids=["cordoned", "booked"],
+)
+def test_no_quota_is_reserved_for_a_gang_that_lacks_nodes(closes, opens):
+    days = cluster(2, quotas=(queue_config.Quota("default", 8),))
+    days.send(closes)
+    days.job("runs", 1, DAY, gpus=1)
+    days.job("large", 2, HOUR)
+    days.until(200)
+    days.job("small", 1, 2 * DAY, gpus=1)
+    assert days.waiting == {"large"}
+    days.send(opens)
+    assert "large" in days.machine.reservations.of(Purpose.QUOTA)
+
+
+def test_an_owner_that_overtakes_a_starving_borrower_does_not_get_its_priority():
+    days = cluster(3, tenants=(tenant("owner", quota(4)),))
+    days.submit(led("leader", 1))
+    days.job("borrower", 3, HOUR, priority=1)
+    days.until(200)
+    days.job("own", 1, HOUR, tenant="owner")
+    assert days.reserved_for() == "borrower" and "own" in days.waiting, "the followers keep their nodes"
