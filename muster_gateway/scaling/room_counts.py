@@ -1,7 +1,7 @@
-"""How many replicas of a workload fit: the running replicas, plus those that could start as whole gangs.
+"""How many replicas of a workload to allow: those that run, those that could start, and those that gain by waiting.
 
-An autoscaler that requests more gets pending pods. One that follows every free device starts replicas on capacity that
-other workloads need a moment later. So capacity counts only after it has been free for a while.
+A pending replica is the only way to get the GPUs of a job that ends, or a node from an autoscaler. Any further replica
+would stay pending. Capacity counts only after a while, since other services may need it again a moment later.
 """
 
 from __future__ import annotations
@@ -22,28 +22,23 @@ STEADY_S = 60.0
 MOST = 100
 """The maximum number of replicas counted beyond the running ones."""
 
-HELD = ("Reserved", "Allocating", "Running")
-"""States of gangs that have their devices, in the order in which a gang comes to them: read so, none is missed."""
-
-LISTED = 5000
-"""Gangs of a state that the scheduler lists at most."""
-
 TRIES = 3
 """Counts until one during which no replica started or ended."""
 
 
 @dataclass(frozen=True, slots=True)
 class Count:
-    """Replicas that run, and those that could start now; `why` says what the next one lacks, and when it could start."""
+    """Replicas that run, that could start now, and that would start by waiting. `why` is what the next one lacks."""
 
     running: int
     startable: int
     why: str = ""
+    queueable: int = 0
 
     @property
     def room(self) -> int:
         """Return how many replicas fit, including the running ones."""
-        return self.running + self.startable
+        return self.running + self.startable + self.queueable
 
 
 @dataclass(slots=True, eq=False)
@@ -75,7 +70,7 @@ async def count(
     """Ask the scheduler.
 
     What runs is read before and after what could start. A replica that starts in between would be in neither number, and an
-    autoscaler would take it back at once. Where replicas come and go all the time, it counts so, but never twice.
+    autoscaler would take it back at once. Where replicas come and go all the time, the higher number counts.
 
     Raises
     ------
@@ -90,31 +85,22 @@ async def count(
             break
     counted: list[dict[str, Any]] = answer["gangs"]
     if not counted:
-        return Count(len(before), MOST, "it asks for no device of Muster's")
+        return Count(max(before, running), MOST, "it asks for no device of Muster's")
     least = min(counted, key=lambda gang: int(gang["now"]))
     refusal = (least["refusal"] or {}).get("text", "")
-    return Count(len(before), int(least["now"]), refusal)
+    in_all = min(int(gang["now"] + gang["byWaiting"]) for gang in counted)
+    return Count(max(before, running), int(least["now"]), refusal, in_all - int(least["now"]))
 
 
 async def _running(
     asked: scheduler_client.Scheduler, workload: scaled_workloads.Reference, members: frozenset[str] | None
-) -> frozenset[str]:
-    """Return the replicas that have their devices, by the names of their gangs.
-
-    Gangs that wait are not asked for: a long queue would push replicas off the list, and an autoscaler would end them.
+) -> int:
+    """Count the replicas that have their devices, or whose devices are reserved while they are replaced.
 
     Raises
     ------
-    Unreachable
-    Refused
-        Even so there are more than are listed.
+    Unreachable, Refused
     """
-    held: list[dict[str, Any]] = []
-    for state in HELD:
-        answer = await asked.ask("/explain/gangs", namespace=workload.namespace, state=state, limit=str(LISTED))
-        if answer["total"] > len(answer["gangs"]):
-            raise scheduler_client.Refused(
-                f"namespace {workload.namespace} has {answer['total']} gangs, too many to count"
-            )
-        held += filter(workload.has, answer["gangs"])
-    return frozenset(gang["name"] for gang in held if members is None or gang["owner"] in members)
+    kind, names = (workload.kind, [workload.name]) if members is None else ("LeaderWorkerSet", sorted(members))
+    answers = [await asked.ask(f"/explain/services/{workload.namespace}/{kind}/{name}") for name in names]
+    return sum(int(each["placed"] + each["reserved"]) for each in answers)

@@ -17,9 +17,10 @@ from scheduler.common import bad_input
 
 GAUGES = {
     "muster_replicas_to_ask_for": "Replicas that the load calls for, limited to those that fit.",
-    "muster_replicas_room": "Running replicas, plus those for which capacity has been free for a while.",
+    "muster_replicas_room": "Running replicas, plus those that have been startable or queueable for a while.",
     "muster_replicas_running": "Replicas that have their devices.",
     "muster_replicas_startable": "Additional replicas that could start now, each with all its pods.",
+    "muster_replicas_queueable": "Further replicas that would start once jobs end, or an autoscaler adds nodes.",
 }
 
 
@@ -46,7 +47,7 @@ class RoomMetrics:
         except external_scalers.UNANSWERED as problem:
             return Response(f"{problem}\n", 503, media_type="text/plain")
         registry = prometheus_client.CollectorRegistry()
-        values = limit.replicas, limit.room, limit.count.running, limit.count.startable
+        values = limit.replicas, limit.room, limit.count.running, limit.count.startable, limit.count.queueable
         labels = {"namespace": asked.namespace, "kind": asked.kind, "name": asked.name}
         for (name, text), value in zip(GAUGES.items(), values, strict=True):
             prometheus_client.Gauge(name, text, labels, registry=registry).labels(**labels).set(value)

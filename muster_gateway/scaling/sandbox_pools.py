@@ -1,7 +1,4 @@
-"""agent-sandbox's warm pools: what one more sandbox of a pool would be, and which ones nobody has claimed yet.
-
-A sandbox that is claimed leaves its pool and keeps its devices. So the pool counts those that carry its label now.
-"""
+"""What one more sandbox of a warm pool of agent-sandbox would be."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -11,7 +8,9 @@ from scheduler.common.apiserver import client, paths
 KIND = "SandboxWarmPool"
 POOLS = ("extensions.agents.x-k8s.io/v1beta1", "sandboxwarmpools")
 TEMPLATES = ("extensions.agents.x-k8s.io/v1beta1", "sandboxtemplates")
-SANDBOXES = ("agents.x-k8s.io/v1beta1", "sandboxes")
+
+UNCLAIMED = "agents.x-k8s.io/warm-pool-sandbox"
+"""The label of a pool's pods, with which they rank below the other pods of their priority class."""
 
 
 async def replica(api: client.Client, pool: Mapping[str, Any]) -> dict[str, Any]:
@@ -26,19 +25,6 @@ async def replica(api: client.Client, pool: Mapping[str, Any]) -> dict[str, Any]
     template = (await api.get(paths.of(*TEMPLATES, metadata["namespace"], name)))["spec"]["podTemplate"]
     given = template.get("metadata") or {}
     notes = {field: given.get(field) or {} for field in ("labels", "annotations")}
+    notes["labels"] = {**notes["labels"], UNCLAIMED: "what-if"}
     own = {"name": metadata["name"], "namespace": metadata["namespace"], **notes}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": own, "spec": template["spec"]}
-
-
-async def members(api: client.Client, pool: Mapping[str, Any]) -> frozenset[str]:
-    """Return the sandboxes of a pool, which are called as their pods; none until its controller has seen the pool.
-
-    Raises
-    ------
-    ApiError
-    """
-    selector = (pool.get("status") or {}).get("selector") or ""
-    if not selector:
-        return frozenset()
-    sandboxes, _ = await api.list(paths.of(*SANDBOXES, pool["metadata"]["namespace"]), labelSelector=selector)
-    return frozenset(sandbox["metadata"]["name"] for sandbox in sandboxes)

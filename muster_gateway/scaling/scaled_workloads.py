@@ -1,4 +1,4 @@
-"""Workloads that an autoscaler scales: what one more replica of each would be, and which gangs are replicas that it has."""
+"""Workloads that an autoscaler scales: what one more replica of each would be."""
 
 import re
 from collections.abc import Mapping
@@ -10,6 +10,7 @@ import orjson
 from muster_gateway.scaling import disaggregated_roles, priority_classes, sandbox_pools
 from scheduler.common import bad_input
 from scheduler.common.apiserver import client, paths
+from scheduler.model import names
 
 KINDS = {
     "Deployment": ("apps/v1", "deployments"),
@@ -18,22 +19,6 @@ KINDS = {
     disaggregated_roles.KIND: disaggregated_roles.SCALERS,
     sandbox_pools.KIND: sandbox_pools.POOLS,
 }
-
-WANTED = "muster.dev/wanted-replicas"
-"""The number of replicas that the load calls for, whether or not they fit. You or your autoscaler set it, and
-`muster-gateway scaler` asks for no more than this.
-
-Kind: annotation
-Object: a scaled workload, such as a Deployment
-Set by: user
-Values: a number of replicas
-"""
-
-BASES = {"Deployment": "[a-z0-9]{1,10}-", sandbox_pools.KIND: ""}
-"""What follows ``NAME-`` in the names of pods, before the five characters that the API server adds."""
-
-RANDOM, LONGEST = 5, 58
-"""So many characters are added, after a base of which only so many are kept."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,25 +54,6 @@ class Reference:
         version, plural = KINDS[self.kind]
         return paths.of(version, plural, self.namespace, self.name)
 
-    def has(self, gang: Mapping[str, Any]) -> bool:
-        """Return whether a gang, as the scheduler lists it, is a replica."""
-        if self.kind == disaggregated_roles.KIND:
-            return bool(gang["kind"] == "LeaderWorkerSet")  # those of its role are known as members
-        if self.kind == "LeaderWorkerSet":
-            return bool(gang["kind"] == self.kind and gang["owner"] == self.name)
-        return gang["kind"] == "Pod" and self._made(gang["owner"])
-
-    def _made(self, pod: str) -> bool:
-        """Return whether the workload has made a pod, by its name."""
-        if self.kind == "StatefulSet":
-            return re.fullmatch(re.escape(self.name) + "-[0-9]+", pod) is not None
-        base, before, after = pod[:-RANDOM], f"{self.name}-", BASES[self.kind]
-        if len(base) == LONGEST:
-            if before.startswith(base):
-                return True
-            after = after and f"{after}?"  # the dash at the end is cut off, if not more
-        return re.fullmatch(re.escape(before) + after, base) is not None
-
 
 @dataclass(frozen=True, slots=True)
 class Workload:
@@ -100,7 +66,7 @@ class Workload:
     wanted : int or None
         Replicas that its load calls for, None where it does not say.
     members : frozenset of str or None
-        Owners of the gangs that are replicas, None where their names alone say it.
+        The LeaderWorkerSets that have the replicas of a DisaggregatedSet's role, or None if the workload is a service.
     """
 
     replica: bytes
@@ -117,23 +83,26 @@ async def read(api: client.Client, asked: Reference) -> Workload:
     """
     item = await api.get(asked.path)
     notes = item["metadata"].get("annotations") or {}
-    text = notes.get(WANTED)
+    text = notes.get(names.WANTED_REPLICAS)
     if text is not None and not re.fullmatch("[0-9]{1,6}", text):
         raise bad_input.BadInput(
             "is no number of replicas",
             file=f"{asked.kind} {asked.name}",
-            field=WANTED,
+            field=names.WANTED_REPLICAS,
             value=text,
             remedy="write 0 or more",
         )
     wanted = None if text is None else int(text)
     members = None
     if asked.kind == sandbox_pools.KIND:
-        replica, members = await sandbox_pools.replica(api, item), await sandbox_pools.members(api, item)
+        replica = await sandbox_pools.replica(api, item)
     elif asked.kind == disaggregated_roles.KIND:
         replica, members = await disaggregated_roles.replica(api, item), await disaggregated_roles.members(api, item)
     else:
         replica = _replica(asked, item)
+    if replica["kind"] == "Pod":  # Without an owner, it would count as a job.
+        owner = {"apiVersion": KINDS[asked.kind][0], "kind": asked.kind, "name": asked.name, "uid": "what-if"}
+        replica["metadata"]["ownerReferences"] = [owner | {"controller": True}]
     await priority_classes.apply(api, replica)
     return Workload(orjson.dumps(replica), wanted, members)
 

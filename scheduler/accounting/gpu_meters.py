@@ -176,8 +176,10 @@ class Meter:
         else:
             self._measured.add(name)
         active = State.IDLE if holding.activity in (Activity.IDLE, Activity.HUNG) else State.USED
+        replica = holding.gang.replica
+        workload = replica.service.key if replica and replica.service else name
         for rank, grant in enumerate(holding.placement.grants):
-            use = holding.gang.tenant, name, active if rank in running else State.RESERVED
+            use = holding.gang.tenant, workload, active if rank in running else State.RESERVED
             by_node[grant.node].append((use, grant))
         return by_node
 

@@ -22,7 +22,7 @@ from scheduler.cluster import (
     plan_progress,
     subscriptions,
 )
-from scheduler.cluster.indexes import named_schedulers, pod_sets, pod_terms, pod_twins
+from scheduler.cluster.indexes import named_schedulers, pod_sets, pod_terms, pod_twins, service_index
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names, node_constraints, plugin_resources
@@ -36,6 +36,7 @@ from scheduler.objects import (
     pod_spreading,
     pods,
     resource_slices,
+    service_specs,
     taint_rules,
     tenants,
     volumes,
@@ -53,16 +54,6 @@ Answer = TypeVar("Answer")
 def read_template(item: dict[str, Any]) -> claims.Spec:
     """Extract the claim spec from a ResourceClaimTemplate."""
     return claims.read_spec((item.get("spec") or {}).get("spec") or {})
-
-
-def read_ordinals(item: dict[str, Any]) -> range:
-    """Return the range of pod ordinals that a StatefulSet should have. It is empty while the set is being deleted."""
-    spec = item.get("spec") or {}
-    first, replicas = (spec.get("ordinals") or {}).get("start") or 0, spec.get("replicas")
-    if "deletionTimestamp" in item["metadata"]:
-        return range(first, first)
-    wanted = 1 if replicas is None else replicas
-    return range(first, first + wanted)
 
 
 def read_priority(item: dict[str, Any]) -> JsonObject:
@@ -125,7 +116,14 @@ _OWN_KINDS = (
         "taintrules", _each("resource.k8s.io", "devicetaintrules", "v1", "v1beta2", "v1alpha3"), taint_rules.read
     ),
     mirror.Kind("topologies", _each("kueue.x-k8s.io", "topologies", "v1beta2", "v1beta1"), fleet.read_topology),
-    mirror.Kind("statefulsets", _each("apps", "statefulsets", "v1"), read_ordinals, spare=True),
+    mirror.Kind("statefulsets", _each("apps", "statefulsets", "v1"), service_specs.read_stateful_set, spare=True),
+    mirror.Kind("deployments", _each("apps", "deployments", "v1"), service_specs.read_deployment, spare=True),
+    mirror.Kind(
+        "sandboxwarmpools",
+        _each("extensions.agents.x-k8s.io", "sandboxwarmpools", "v1beta1"),
+        service_specs.read,
+        spare=True,
+    ),
     mirror.Kind("priorityclasses", _each("scheduling.k8s.io", "priorityclasses", "v1"), read_priority, spare=True),
     mirror.Kind("budgets", _each("policy", "poddisruptionbudgets", "v1"), mirror.raw),
     mirror.Kind("inferencepools", _each("inference.networking.k8s.io", "inferencepools", "v1"), mirror.raw),
@@ -177,6 +175,8 @@ class ClusterCache:
         All existing pods.
     indexed : PodSets
         Pods by namespace, node and label.
+    with_image : dict of str to set of key
+        The nodes that have each large container image.
     repelling : PodTerms
         Required anti-affinity terms, with the pods that declare them.
     wishing : PodTerms
@@ -205,6 +205,8 @@ class ClusterCache:
     claim_index: claim_indexes.ClaimIndex = field(init=False)
     by_uid: dict[str, mirror.Key] = field(default_factory=dict)
     indexed: pod_sets.PodSets = field(init=False)
+    services: service_index.ServiceIndex = field(init=False)
+    with_image: dict[str, set[mirror.Key]] = field(default_factory=dict, init=False)
     repelling: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
     wishing: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
     stalled: dict[str, set[mirror.Key]] = field(default_factory=dict)
@@ -229,6 +231,7 @@ class ClusterCache:
             lambda uid: uid in self.plans.planned, self._reconcile, self.store
         )
         self.indexed = pod_sets.PodSets(self.store)
+        self.services = service_index.ServiceIndex(self.store)
 
     def listen(self, *listeners: Callable[[mirror.Change], None]) -> None:
         """Call these functions for every later change, after the indexes are updated."""
@@ -309,6 +312,7 @@ class ClusterCache:
         self.pending.wake.set()
         if change.kind == "nodes":
             self._zoned(change)
+            self._index_images(change)
         if change.kind in FLEET:
             self._fleet(change)
         elif change.kind == "pods":
@@ -342,6 +346,7 @@ class ClusterCache:
             for template in operator.later_templates(change.after) if operator else ():
                 with contextlib.suppress(ValueError):  # an invalid template is reported with its gang
                     self.look_for(node_selection.read(template.get("spec") or {}))
+        self.recount(self.services.change(change))
         self.gangs.change(change)
         for listen in self.listeners:
             listen(change)
@@ -459,6 +464,11 @@ class ClusterCache:
             if node is not None:
                 self.zone_labels[frozenset(key for key, _ in node.labels if key in volumes.ZONE_LABELS)] += step
         self.zone_labels = +self.zone_labels
+
+    def _index_images(self, change: mirror.Change) -> None:
+        had, has = (node.image_names if node else frozenset() for node in (change.before, change.after))
+        for image in had ^ has:
+            pod_sets.enter(self.with_image, image, change.key, image in has)
 
     def _volume(self, change: mirror.Change) -> None:
         """Handle a changed storage object: track the node labels that it selects, and index volumes by `claimRef`."""

@@ -40,6 +40,8 @@ class Options:
         The DeviceClass of each extended resource that the webhook turns into a claim.
     binds : bool
         Whether Muster may bind the pods that name it as their scheduler.
+    spreads_services : bool
+        Whether the replicas of a service that is in no inference pool are spread over failure domains.
     """
 
     level_labels: tuple[str, ...] = ()
@@ -47,6 +49,7 @@ class Options:
     drivers: tuple[str, ...] = vendors.PLANNED
     claimed: Mapping[str, str] = field(default_factory=dict)
     binds: bool = False
+    spreads_services: bool = True
 
     def plans(self, row: claims.Allocation) -> bool:
         """Return whether Muster allocates this device: its driver is in `drivers`, and it is not a passthrough GPU."""

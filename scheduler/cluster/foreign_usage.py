@@ -60,6 +60,8 @@ class ForeignUsage:
         The holders of each node's volumes.
     coming : dict of str to float
         Placeholders for pods that DaemonSets are about to create, with their expiry times.
+    retained : set of pod UID
+        Pods whose usage stays reported after their end, because it is reserved for their replacements.
     _by_kind : dict of str to holders
         Reported holders by name prefix. Most are pods, and each loop iteration looks up the other kinds.
     """
@@ -72,6 +74,7 @@ class ForeignUsage:
     attached: dict[str, set[str]] = field(default_factory=dict)
     coming: dict[str, float] = field(default_factory=dict)
     _by_kind: dict[str, dict[str, None]] = field(default_factory=dict)
+    retained: set[str] = field(default_factory=set, init=False)
 
     def __post_init__(self) -> None:
         for holder in self.reported:
@@ -119,7 +122,7 @@ class ForeignUsage:
 
     def ended(self, uids: Iterable[str]) -> Iterator[events.Event]:
         """Clear the resource usage of the given pods, and yield one event that frees all of it, if any had usage."""
-        if gone := [event.holder for uid in uids for event in self._gone(f"pod/{uid}")]:
+        if gone := [event.holder for uid in uids if uid not in self.retained for event in self._gone(f"pod/{uid}")]:
             yield events.Vacated(gone[0], tuple(gone[1:]))
 
     def expect(self, node: str, like: pods.Pod, until: float) -> Iterator[events.Event]:

@@ -62,8 +62,8 @@ class MirroredObjects(outlines.Objects):
 
     def ordinals(self, namespace: str, name: str) -> range | None:
         absent = range(0) if "statefulsets" in self._cache.store.served else None
-        wanted: range | None = self._cache.store["statefulsets"].get((namespace, name), absent)
-        return wanted
+        spec = self._cache.store["statefulsets"].get((namespace, name))
+        return spec.ordinals if spec else absent
 
     def tiers(self) -> Collection[tuple[int, str]]:
         return tuple(self._cache.gangs.tiers)

@@ -467,7 +467,8 @@ class GangCapacity(Value, frozen=True):
     expected to start, and `expected_at` is that time, or "" if it is unknown. `refusal` is null if all copies start
     now. `evicts` lists the gangs that Muster would evict or move for the copies that start now, and `without` the gangs
     whose removal would let the next copy start too. `atOnce` is how many copies the empty cluster and the quota could
-    hold. If that is fewer than requested, `starts` is "never".
+    hold. If that is fewer than requested, `starts` is "never". For a replica of a service, `byWaiting` is how many more
+    copies than `now` would start once jobs have ended, or a node autoscaler has added nodes.
     """
 
     namespace: str
@@ -483,6 +484,7 @@ class GangCapacity(Value, frozen=True):
     evicts: list[str] = []
     without: list[str] = []
     at_once: int = 0
+    by_waiting: int = 0
 
 
 class Capacity(Value, frozen=True):

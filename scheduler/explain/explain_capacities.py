@@ -8,6 +8,7 @@ from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.explain import answer_types, explain_gangs, explain_whatif, manifest
 from scheduler.forecast import capacities
 from scheduler.gang import decision_machine
+from scheduler.lifecycle.views.capacity import node_demand
 from scheduler.model import gangs
 
 
@@ -63,7 +64,15 @@ class Count:
             evicts=list(counted.evicted),
             without=list(counted.without),
             at_once=at_once,
+            by_waiting=self._by_waiting(_plain(gang), counted),
         )
+
+    def _by_waiting(self, gang: gangs.Gang, counted: capacities.Capacity) -> int:
+        if not gang.serves or (refusal := counted.refusal) is None:
+            return 0
+        possible = not refusal.permanent or node_demand.would_end(refusal, self.machine.scoring.topology.tree, gang)
+        nodes_come = possible and bool(self.trial.explainer.loop.cache.admission.autoscaler)
+        return max(0, capacities.after_jobs(self.machine, gang, self.most, nodes_come) - counted.now)
 
     def _at_once(self, gang: gangs.Gang) -> int:
         """Return how many copies of a gang, up to `most`, could run concurrently on an otherwise empty cluster."""

@@ -20,7 +20,7 @@ from scheduler.lifecycle.views import gang_views
 from scheduler.model import causes, node_constraints, requests
 from scheduler.node_rules import inter_pod_affinity, registry
 from scheduler.objects import claims, pod_defaults, pods
-from scheduler.workloads import identities, observed_gangs, operators, outlines, recognition, roles
+from scheduler.workloads import identities, observed_gangs, operators, outlines, recognition, roles, services
 from scheduler.workloads.groups import batch_pod_groups
 
 _Value = TypeVar("_Value")
@@ -370,9 +370,19 @@ def _made(item: JsonObject, items: Sequence[JsonObject]) -> Sequence[JsonObject]
         if not _asks_for_devices(spec["template"]["spec"]):
             return [item]
         count = min(outlines.amount(spec.get("replicas"), 1, where, "spec.replicas"), MAX_GANGS + 1)
-        return [_copy("v1", "Pod", spec["template"], owner, f"{_name(item)}-{number}") for number in range(count)]
+        template = _as_replica(spec["template"], item)
+        return [_copy("v1", "Pod", template, owner, f"{_name(item)}-{number}") for number in range(count)]
     except (AttributeError, TypeError, KeyError) as problem:
         raise _malformed(where, problem) from None
+
+
+def _as_replica(template: JsonObject, item: JsonObject) -> JsonObject:
+    """Return a service's pod template with the service as its owner, so that its pods count as replicas."""
+    kind = services.WARM_POOL if item["kind"] == "SandboxTemplate" else item["kind"]
+    if kind not in (*services.STORES.values(), services.REPLICA_SET):
+        return template
+    owner = {"apiVersion": "", "kind": kind, "name": _name(item), "uid": "what-if", "controller": True}
+    return {**template, "metadata": {**(template.get("metadata") or {}), "ownerReferences": [owner]}}
 
 
 def _warm(template: str, items: Iterable[JsonObject]) -> int:

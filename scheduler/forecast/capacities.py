@@ -12,6 +12,8 @@ from dataclasses import dataclass, replace
 
 from scheduler.forecast import equal_gangs, expected_ends, futures, next_capacity
 from scheduler.gang import decision_machine, effects, events, holdings, queues
+from scheduler.gang.handlers import gang_events
+from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine
 from scheduler.placement.feasibility import refusals
@@ -184,6 +186,23 @@ def startable(machine: decision_machine.Machine, gang: gangs.Gang, most: int) ->
     """Return how many copies of a gang would start now, up to `most`, without changing the scheduling state."""
     counted = equal_gangs.count(machine, _copied(gang, 0), most)
     return _submitted(machine, gang, most)[0].now if counted is None else counted
+
+
+def after_jobs(machine: decision_machine.Machine, gang: gangs.Gang, most: int, nodes_come: bool) -> int:
+    """Return how many more replicas of a service, up to `most`, would start by waiting in the queue.
+
+    They get what jobs and terminating pods use now, and if `nodes_come`, all that their quota allows.
+    """
+    trial = machine.copy()
+    running = (*(each.gang for each in trial.held), *(each.gang for each in trial.records.hidden.values()))
+    jobs = [each.name for each in running if not (each.serves or each.resident)]
+    holders = [holder for name in jobs if name in trial.records.hidden for holder in trial.records.hidden[name].holders]
+    for name in (*trial.queue.names(), *trial.records.back_offs, *jobs):
+        gang_events.forget(trial, name)
+    trial.capacity.vacate([*holders, *sorted(trial.foreign.ending)])
+    trial.handle(events.QueueAged(), trial.now)
+    whole = followed_gangs.with_followers(gang, trial.scoring.topology)
+    return trial.ledger.allowed(whole, most) if nodes_come else startable(trial, whole, most)
 
 
 def start_together(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], number: int) -> bool:

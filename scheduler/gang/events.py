@@ -25,8 +25,8 @@ class GangSubmitted:
         The run time estimate from when it was first queued, which fixes its starvation deadline. With 0, its size
         determines the deadline. With None, the machine estimates again each time it queues the gang.
     instead_of : str
-        A placeholder gang that reserved devices before this gang had a name. The placeholder is removed, and this gang
-        is placed first.
+        A placeholder gang that reserved devices before this gang had a name, or the replica of a service that this gang
+        replaces. That gang is removed, and this one is placed first.
     """
 
     gang: gangs.Gang
@@ -131,7 +131,8 @@ class Adopted:
 class GangHidden:
     """A running gang's devices cannot be accounted to it yet, so it only counts against its tenant's quota.
 
-    Its devices are not published at the moment, or still belong to a gang with which it shares a claim.
+    Its devices are not published at the moment, or still belong to a gang with which it shares a claim, or
+    its pods were placed without Muster.
 
     Attributes
     ----------

@@ -257,7 +257,7 @@ class MachineState:
         for holding in self.held:
             self._book(holding, before.on_models.get(holding.gang.name))
         for hidden in self.records.hidden.values():
-            self.ledger.book(hidden.gang, +1, self.now)
+            self.book_hidden(hidden.gang, before.on_models.get(hidden.gang.name))
         before.shares.update_all(self.ledger.use, self.now)
         self.queue.regroup(bool(self.ledger.quotas))
 
@@ -361,12 +361,24 @@ class MachineState:
             self.ledger.on_models[holding.gang.name] = held
         self.ledger.book(holding.counted(), +1, self.now, self.ledger.on_models.get(holding.gang.name, ()))
 
+    def foreign_grants(self, name: str) -> tuple[snapshots.Grant, ...]:
+        """Return what the pods of a hidden gang take as foreign pods, or () if no such gang has this name."""
+        hidden = self.records.hidden.get(name)
+        return tuple(filter(None, map(self.foreign.taken, hidden.holders))) if hidden else ()
+
+    def book_hidden(self, gang: gangs.Gang, held: cluster_models.Held | None = None) -> None:
+        """Charge quota for a hidden gang, also by GPU model as far as its devices are published."""
+        if self.ledger.tree.fair:
+            held = cluster_models.held(self.scoring.topology, self.foreign_grants(gang.name)) if held is None else held
+            self.ledger.on_models[gang.name] = held
+        self.ledger.book(gang, +1, self.now, self.ledger.on_models.get(gang.name, ()))
+
     def forget_hidden(self, name: str) -> bool:
         """Stop charging quota for a running gang whose devices could not be tracked; return whether there was one."""
         gang = self.records.hidden_gang(name)
         if gang is not None:
             self.records.set_hidden(name, None)
-            self.ledger.book(gang, -1, self.now)
+            self.ledger.book(gang, -1, self.now, self.ledger.on_models.pop(name, ()))
         return gang is not None
 
     def release(self, name: str) -> holdings.Holding:

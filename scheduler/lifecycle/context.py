@@ -8,7 +8,7 @@ from typing import Any, Protocol
 from scheduler.cluster import caches, fleet, foreign_usage
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import decision_machine, holdings
-from scheduler.lifecycle import gang_histories, gang_registry, overdue_pods, queue_places
+from scheduler.lifecycle import gang_histories, gang_registry, overdue_pods, queue_places, service_records
 from scheduler.lifecycle.patience import BEHIND_S, Patience
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import gang_views, workload_priorities
@@ -96,6 +96,7 @@ class Context:
         self.unbound_causes: dict[str, Cause] = {}  # by UID, what `unplanned_pods` last reported on a pod
         self._answered_at = -math.inf
         self._answers: dict[Hashable, Any] = {}
+        self.services = service_records.ServiceRecords()
         self.pins = pins.Pins(self.cache)
         self.priorities = workload_priorities.WorkloadPriorities(self.cache)
 

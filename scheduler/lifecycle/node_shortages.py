@@ -72,7 +72,8 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
         yield from _show(ctx, gang, [pod for pod in gated if pod.uid in planned], since, now)
     # For a pod confined to its peers' volumes, an autoscaler would add any node, which the peers then could not use.
     if gang.lacks_nodes_since is not None and not self_affinity.is_beside_volumes(gang.workload):
-        since = gang.lacks_nodes_since
+        # A service lacks capacity for its requests now, so its replica does not wait for another gang to finish.
+        since = gang.lacks_nodes_since - (SHOW_S if gang.workload.gang and gang.workload.gang.serves else 0.0)
         if unplanned and now < since + SHOW_S:
             yield WakeAt(gang, since + SHOW_S)  # also if a previous leader has marked the pods
         elif unplanned:

@@ -14,6 +14,7 @@ from scheduler.lifecycle.phases import (
     running_gangs,
     starting_gangs,
 )
+from scheduler.lifecycle.services import vacancies
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.capacity import used_quotas
 from scheduler.lifecycle.views.planning import pins, plan_members
@@ -97,6 +98,8 @@ def stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
     new_owner = yield from _end_if_superseded(ctx, workload, now)
     before = ctx.registry.gangs.get(workload.identity.key)
     terminating = gang_ends.is_terminating(ctx, workload, displaced=before is None or before.plan is None)
+    is_vacant = before is not None and _awaits_replacement(ctx, before, workload, terminating, now)
+    terminating = terminating and not is_vacant
     since = before.phase.incomplete_since if before and isinstance(before.phase, gang_phases.Degraded) else None
     if terminating and before is not None and _has_run(before):
         yield from gang_ends.end(ctx, before, now, keep_record=True)
@@ -115,9 +118,18 @@ def stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
     if isinstance(phase, gang_phases.Terminating):
         phase.start_incomplete(since or now)  # a second wait would leave an outdated message in its status
     yield from STEPS[type(phase)](ctx, gang, now)
-    if not isinstance(phase, gang_phases.Vanished) and _is_queued_in_vain(ctx, gang):
+    if not (is_vacant or isinstance(phase, gang_phases.Vanished)) and _is_queued_in_vain(ctx, gang):
         ctx.places.keep(gang.key, now, now + ctx.patience.respawn_s)  # a user may recreate its pods
         yield from transitions.withdraw(ctx, gang, now)
+
+
+def _awaits_replacement(ctx: Context, gang: TrackedGang, workload: ObservedGang, terminating: bool, now: float) -> bool:
+    """Return whether a gang that would end now keeps its place, because its service is about to replace it."""
+    if terminating or replacements.is_evicted_for_good(workload, ctx.objects):
+        return vacancies.reserve_gang(ctx, gang, now)
+    if _is_alive(workload):
+        vacancies.release(ctx, gang.key)
+    return False
 
 
 def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step[bool]:

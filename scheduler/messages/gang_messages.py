@@ -217,7 +217,7 @@ def _served(placement: placements.Placement) -> str:
     if replica is None:
         return ""
     kind = f"{replica.stage} replica" if replica.stage else "replica"
-    return f"; {kind} of {replica.pool}{f': {placement.wish}' if placement.wish else ''}"
+    return f"; {kind} of {replica.family}{f': {placement.wish}' if placement.wish else ''}"
 
 
 def offered(offer: capacity_search.Offer) -> str:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from scheduler.cluster import caches
-from scheduler.messages import device_holders, waits, wording
+from scheduler.messages import device_holders, service_messages, waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.node_rules import assigned_domains
@@ -72,9 +72,9 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
 @waits.when(device_holders.LACKING)
 def older_replicas(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if replicas of an older revision hold GPUs while an updated replica waits."""
-    if not wait.refusal.ends_soon and operators.of(wait.workload.identity).has_older_replicas(
-        wait.workload, wait.cache.gangs.objects
-    ):
+    if not (wait.refusal.ends_soon or any(service_messages.blocked_rollout(wait))) and operators.of(
+        wait.workload.identity
+    ).has_older_replicas(wait.workload, wait.cache.gangs.objects):
         yield Cause("OlderReplicas")
 
 

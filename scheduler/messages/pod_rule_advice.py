@@ -44,10 +44,7 @@ def rules(wait: waits.Wait) -> Iterator[Cause]:
 
 
 def _of_rollout(members: list[pods.Pod], cache: caches.ClusterCache) -> Iterator[Cause]:
-    """Yield a cause if anti-affinity to a terminating pod, or to an old pod of a rolling update, blocks a pending pod.
-
-    The update is inferred from the pods, because Muster does not read Deployments.
-    """
+    """Yield a cause if anti-affinity to a terminating pod, or to an old pod of a rolling update, blocks a pending pod."""
     waiting = [pod for pod in members if not pod.place]
     terms = {term for pod in waiting for term in pod.affinity if term.apart}
     others = [other for term in terms for other in cache.indexed.selected(term.pods) if other.node and not other.gone]

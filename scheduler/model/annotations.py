@@ -68,6 +68,7 @@ WRITTEN = (
     names.PLANNED_NODE,
     names.PLANNED_GROUP,
     names.ADDED_DO_NOT_DISRUPT,
+    names.ADDED_DELETION_COST,
     names.EVICTION_TIME,
     names.DOMAIN,
     names.LATE_POD,
@@ -202,7 +203,7 @@ def misspelt(annotations: Mapping[str, str], labels: Mapping[str, str], where: s
 
 
 def _strange(annotations: Mapping[str, str]) -> list[str]:
-    known = (*READ, *WRITTEN, names.POOL)  # The gateway's admission webhook reads `POOL`.
+    known = (*READ, *WRITTEN, names.POOL, names.WANTED_REPLICAS)  # These two describe services, not gangs.
     return sorted(key for key in annotations if key.startswith(names.PREFIX) and key not in known)[:MAX_SLIPS]
 
 

@@ -5,7 +5,7 @@ import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field, replace
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from scheduler.model import causes, node_constraints, requests
 
@@ -166,14 +166,30 @@ class LabelRule:
     wanted: int = 0
 
 
+class ServiceName(NamedTuple):
+    """The object that defines a service, such as a Deployment."""
+
+    namespace: str
+    kind: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.namespace}/{self.name}"
+
+    @property
+    def key(self) -> str:
+        """The service's name beside those of gangs, such as ``ml/deployment-chat``."""
+        return f"{self.namespace}/{self.kind.lower()}-{self.name}"
+
+
 @dataclass(frozen=True, slots=True, order=True)
 class Replica:
-    """A gang's membership in an inference pool as one of its replicas.
+    """A gang's membership in a service, in an inference pool, or in both.
 
     Attributes
     ----------
     pool : str
-        The pool's display name, such as ``InferencePool ml/chat``.
+        The pool's display name, such as ``InferencePool ml/chat``, or "" for a service that is in no pool.
     stage : str
         The part of the work that it does, such as ``prefill`` or ``decode``, or "" for all of it.
     spread : bool
@@ -182,6 +198,11 @@ class Replica:
         How many of the stage's longest-running replicas are neither moved nor preempted by priority.
     unit : str
         Replicas pass work only to others with the same unit. "" is the default unit.
+    revision : str
+        Set if a rollout replaces the service's gangs with others. Replicas of another revision then do not count for
+        spread.
+    image_nodes : tuple of str
+        The nodes that had its container images when it was submitted.
     """
 
     pool: str
@@ -189,6 +210,14 @@ class Replica:
     spread: bool = True
     warm: int = 0
     unit: str = ""
+    service: ServiceName | None = None
+    revision: str = ""
+    image_nodes: tuple[str, ...] = field(default=(), compare=False)
+
+    @property
+    def family(self) -> str:
+        """The display name of its pool, or else of its service."""
+        return self.pool or str(self.service)
 
 
 @dataclass(frozen=True, slots=True)
@@ -284,7 +313,7 @@ class Gang:
     template : str
         Identifies the tenant's gangs that are created in the same way, for run time estimates, or "".
     replica : Replica or None
-        Its inference pool. This adds only placement preferences, and never prevents a start.
+        Its service and its inference pool. These never prevent a start.
     binds_directly : bool
         Whether Muster binds the pods, so that kube-scheduler preempts no other pods for them.
     pod_priority : int or None

@@ -332,9 +332,19 @@ POOL = "muster.dev/pool"
 admission webhook also writes it on the pods that a pool selects.
 
 Kind: annotation
-Object: pod template or Pod
+Object: pod template, Pod, or a service such as a Deployment
 Set by: user
 Values: the name of an InferencePool
+"""
+
+WANTED_REPLICAS = "muster.dev/wanted-replicas"
+"""The number of replicas that the load calls for, whether or not they fit. You or your autoscaler set it, and
+`muster-gateway scaler` asks for no more than this.
+
+Kind: annotation
+Object: a scaled workload, such as a Deployment
+Set by: user
+Values: a number of replicas
 """
 
 WARM = "muster.dev/warm-replicas"
@@ -471,6 +481,16 @@ Kind: annotation
 Object: Pod
 Set by: Muster
 Values: JSON
+"""
+
+ADDED_DELETION_COST = "muster.dev/added-deletion-cost"
+"""The value that Muster gave `controller.kubernetes.io/pod-deletion-cost`, to steer a Deployment's scale-down. If the
+two differ on any of its pods, somebody else sets the costs, and Muster removes its own.
+
+Kind: annotation
+Object: Pod
+Set by: Muster
+Values: a negative number
 """
 
 ADDED_DO_NOT_DISRUPT = "muster.dev/added-do-not-disrupt"

@@ -1,11 +1,12 @@
-"""Determines which inference pool a gang serves, and in which stage, such as prefill or decode.
+"""Determines which service and inference pool a gang serves, and in which stage, such as prefill or decode.
 
-An InferencePool that selects the pods takes precedence. Next is the pods' pool annotation, then a KServe service, and
-then llm-d's configuration for sleeping servers. KServe creates the InferencePool of an LLMInferenceService only after
-its pods.
+An InferencePool that selects the pods takes precedence. Next is the pool annotation of the pods or of their service,
+then a KServe service, and then llm-d's configuration for sleeping servers. KServe creates the InferencePool of an
+LLMInferenceService only after its pods.
 """
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
@@ -14,7 +15,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import gangs, names
 from scheduler.node_rules import framework
 from scheduler.objects import pods
-from scheduler.workloads import observed_gangs
+from scheduler.workloads import identities, interfaces, observed_gangs, operators, services
 
 POOL = "InferencePool"
 
@@ -36,28 +37,58 @@ UNIT = tuple(f"disaggregatedset.x-k8s.io/{part}" for part in ("name", "slice", "
 STAGES = ("encode", "prefill", "decode", "encode-prefill", "encode-decode")
 """The values of llm-d's role label that name a stage. A pod with any other value runs all stages."""
 
+COMMON_NODES = 256
+"""An image that more nodes have does not count in the choice of a node. Their names would fill the decision log."""
+
 
 class ServedPools(framework.NodeRule):
-    """Identifies a gang as a replica of an inference pool, so that it is placed relative to the pool's other replicas.
+    """Identifies a gang as a replica of a service or inference pool, so that it is placed relative to the other replicas.
 
-    The rule needs no `wake_ups`, because `GangIndex` watches InferencePools as it does owners, also for running gangs.
+    The rule needs no `wake_ups`, because the cache watches services and InferencePools also for running gangs.
     """
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """If the gang's pods serve an inference pool, mark it as a replica, to be placed relative to the other replicas."""
-        every = [member.pod for member in seen.members]
+        every, identity = [member.pod for member in seen.members], seen.identity
         if seen.gang is None or not every:
             return seen
-        selecting = next(selecting_pools(every, context.cache), None)
-        pool = _called(selecting) if selecting is not None else next(_named(every), "")
-        if not pool:
-            return seen
-        warm = warm_replicas(selecting) if selecting is not None else 0
-        spread = not any(pod.shared_rules for pod in every)
-        unit = next(("/".join(pod.labels.get(key, "") for key in UNIT) for pod in every if UNIT[0] in pod.labels), "")
-        return replace(
-            seen, gang=replace(seen.gang, replica=gangs.Replica(pool, _stage(every), spread, warm or 0, unit))
-        )
+        own = None  # Pods of a service that form a larger gang are no replicas of each other.
+        if identity.kind == identities.STANDALONE:
+            own = services.membership(every[0])
+        elif operators.of(identity).serves:
+            name = services.named(identity.namespace, identity.kind, identity.owner)
+            own = services.membership(every[0]) or interfaces.Membership(name, identity.name, "")
+        found = replica(every, own, context.cache)
+        return seen if found is None else replace(seen, gang=replace(seen.gang, replica=found))
+
+
+def replica(
+    members: Sequence[pods.Pod], own: interfaces.Membership | None, cache: caches.ClusterCache
+) -> gangs.Replica | None:
+    """Describe the replica that some pods form, or return None if they are in no service (`own`) and in no pool."""
+    selecting = next(selecting_pools(members, cache), None)
+    spec = cache.services.spec(own.service) if own else None
+    pool = _called(selecting) if selecting is not None else next(_named(members, spec.pool if spec else ""), "")
+    if not (pool or own):
+        return None
+    has_own_spread = any(rule.skew for pod in members for rule in pod.shared_rules)
+    return gangs.Replica(
+        pool,
+        _stage(members),
+        spread=(bool(pool) or cache.options.spreads_services) and not has_own_spread,
+        warm=(warm_replicas(selecting) or 0) if selecting is not None else 0,
+        unit=next(("/".join(pod.labels.get(key, "") for key in UNIT) for pod in members if UNIT[0] in pod.labels), ""),
+        service=own.service if own else None,
+        revision=own.revision if own and members[0].owner.kind == services.REPLICA_SET else "",
+        image_nodes=_image_nodes(members, cache),
+    )
+
+
+def _image_nodes(members: Iterable[pods.Pod], cache: caches.ClusterCache) -> tuple[str, ...]:
+    """Return the nodes that have the most of the pods' large images."""
+    by_image = (cache.with_image.get(image, ()) for image in {image for pod in members for image in pod.image_names})
+    counts = Counter(node for keys in by_image if len(keys) <= COMMON_NODES for _, node in keys)
+    most = max(counts.values(), default=0)
+    return tuple(sorted(node for node, count in counts.items() if count == most))
 
 
 def selects(item: JsonObject, pod: pods.Pod) -> bool:
@@ -100,10 +131,10 @@ def _called(item: JsonObject) -> str:
     return f"{POOL} {item['metadata']['namespace']}/{item['metadata']['name']}"
 
 
-def _named(members: Iterable[pods.Pod]) -> Iterator[str]:
+def _named(members: Iterable[pods.Pod], of_service: str) -> Iterator[str]:
     """Yield the pools or model services named by the pods' own labels and annotations, in order of precedence."""
     for pod in members:
-        place, _, name = pod.annotations.get(names.POOL, "").rpartition("/")
+        place, _, name = pod.annotations.get(names.POOL, of_service).rpartition("/")
         if name and place in ("", pod.namespace):  # A pool selects only pods in its own namespace.
             yield f"{POOL} {pod.namespace}/{name}"
         if name := pod.labels.get(KSERVE, ""):

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names, node_constraints, plugin_resources, quantities
-from scheduler.objects import node_selection, pod_resources
+from scheduler.objects import images, node_selection, pod_resources
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -55,6 +55,8 @@ class Node:
         The conditions other than Ready, sorted.
     faults_cleared : str
         The value of the annotation `names.FAULTS_CLEARED`.
+    image_names : frozenset of str
+        The large images that the node has.
     """
 
     name: str
@@ -76,6 +78,7 @@ class Node:
     accelerators: tuple[tuple[str, int], ...] = ()
     conditions: tuple[tuple[str, str], ...] = ()
     faults_cleared: str = ""
+    image_names: frozenset[str] = frozenset()
 
     @property
     def away(self) -> bool:
@@ -112,6 +115,7 @@ def read(item: JsonObject) -> Node:
             accelerators=plugin_resources.accelerators(_extended(status.get("capacity") or {})),
             conditions=tuple(sorted(conditions.items())),
             faults_cleared=(metadata.get("annotations") or {}).get(names.FAULTS_CLEARED, ""),
+            image_names=images.of_node(status),
             features=tuple(status.get("declaredFeatures") or ()),
         )
     except (TypeError, ValueError) as error:

@@ -9,7 +9,7 @@ import msgspec
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import gangs, names, node_constraints, plugin_resources
-from scheduler.objects import node_selection, pod_health, pod_resources, pod_spreading, volumes
+from scheduler.objects import images, node_selection, pod_health, pod_resources, pod_spreading, volumes
 
 FINISHED = ("Succeeded", "Failed")
 
@@ -193,6 +193,8 @@ class Pod:
         See `pod_health`. Only set for pods with devices.
     hints : Terms
         The preferred node affinity that Muster has added for an autoscaler. It is not part of `nodes`.
+    image_names : tuple of str
+        The images of an unbound pod with devices.
     """
 
     namespace: str
@@ -252,6 +254,7 @@ class Pod:
     unhealthy: tuple[str, ...] = ()
     notice: EvictionNotice | None = None
     hints: node_selection.Terms = ()
+    image_names: tuple[str, ...] = field(default=(), compare=False)
 
     @property
     def key(self) -> str:
@@ -384,6 +387,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         ready=not has_devices or _is_ready(status),
         unbound="" if spec.get("nodeName") else _unbound(status),
         rejected=status.get("phase") == "Failed" and bool(status.get("reason")) and not status.get("containerStatuses"),
+        image_names=images.of_pod(spec) if has_devices and not spec.get("nodeName") else (),
         **_rules(metadata, spec),
     )
 

@@ -149,6 +149,13 @@ class Config(pydantic.BaseModel):
     idle_startup: Duration = pydantic.Field(
         "1h", description="Time after a pod's start in which unused GPUs are not idle, so that it can download a model."
     )
+    service_placement: Literal["spread", "pack"] = pydantic.Field(
+        "spread",
+        description=(
+            "How the replicas of a service, such as a Deployment, are placed. spread lets it survive the loss of a node "
+            "or zone. pack places them like the pods of jobs, unless they are in an inference pool."
+        ),
+    )
     max_grace_s: Annotated[int, pydantic.Field(ge=0, le=31_536_000)] = pydantic.Field(
         600,
         description=(

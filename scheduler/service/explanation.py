@@ -20,6 +20,7 @@ from scheduler.explain import (
     explain_gangs,
     explain_mixes,
     explain_policies,
+    explain_services,
     explain_usage,
     explain_whatif,
     history,
@@ -127,6 +128,14 @@ class Explainer:
                 answer_types.Pod,
                 self._pod,
                 (NAMESPACE, NAME),
+            ),
+            explain_routes.Question(
+                "/explain/services/{namespace}/{kind}/{name}",
+                "explainService",
+                "One service: how many replicas it wants, and how many have devices, are ready or wait.",
+                explain_services.Service,
+                self._service,
+                (NAMESPACE, explain_routes.Parameter("kind", "Kind of its object, such as Deployment."), NAME),
             ),
             explain_routes.Question(
                 "/explain/topology",
@@ -277,6 +286,10 @@ class Explainer:
 
     async def _pod(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         return self._explainer(asked).pod(asked.words["namespace"], asked.words["name"])
+
+    async def _service(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        words = asked.words
+        return explain_services.service(self._explainer(asked), words["namespace"], words["kind"], words["name"])
 
     async def _topology(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         return explain_fleet.topology(self._explainer(asked), asked.words["under"], asked.numbers["depth"])

@@ -19,7 +19,8 @@ from enum import Enum, auto
 from typing import Any, NamedTuple
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.objects import kueue, pod_spreading, pods
+from scheduler.model.gangs import ServiceName
+from scheduler.objects import kueue, pod_spreading, pods, service_specs
 from scheduler.workloads import gang_names, holds, observed_gangs, outlines, watched_kinds
 from scheduler.workloads.groups import group_objects, task_minimums
 
@@ -47,6 +48,14 @@ class Controllers(NamedTuple):
     names: Collection[tuple[str, str]]
     complete: bool
     renamed: bool
+
+
+class Membership(NamedTuple):
+    """A pod's service, the name of its replica, which is unique in the namespace, and its revision or ""."""
+
+    service: ServiceName
+    replica: str
+    revision: str
 
 
 class UnwatchedJob(NamedTuple):
@@ -340,6 +349,8 @@ class WorkloadOperator(GangOperator):
     """The schema with which what-if finds misspelt fields (see `manifest_fields`). The root type is `kind` plus "Spec"."""
     counts_deleted_pods = False
     """Whether each deleted pod costs the owner a retry, even if it has never started."""
+    revision_label = ""
+    """The label that distinguishes the pods of a service's revisions."""
     retry_advice = ""
     """What lets the owner survive an eviction, if `fails_by_eviction` can be true."""
     reviewed_kinds: tuple[str, ...] = ()
@@ -355,6 +366,19 @@ class WorkloadOperator(GangOperator):
     def gangs(self, namespace: str, name: str, item: JsonObject) -> Iterator[observed_gangs.Identity]:
         """Yield the gangs that an owner will have."""
         yield self.identity(namespace, name)
+
+    def membership(self, pod: pods.Pod) -> Membership | None:
+        """If the operator `serves`, return the replica that one of its pods is part of. By default each gang is one."""
+        owner = self.owner_name(pod)
+        identity = self.identify(pod, owner) if owner else None
+        if identity is None:
+            return None
+        revision = pod.labels.get(self.revision_label, "")
+        return Membership(ServiceName(pod.namespace, self.kind, owner), identity.name, revision)
+
+    def service_spec(self, item: JsonObject) -> service_specs.ServiceSpec:
+        """If the operator `serves`, return which replicas an owner wants."""
+        return service_specs.read(item)
 
     def created_by(self, item: JsonObject) -> JsonObject | None:
         """If `item` is a higher-level object that creates this operator's kind, return its template for that, else None."""

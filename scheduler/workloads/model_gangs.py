@@ -7,7 +7,16 @@ from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import annotations, gangs, names, reasons
 from scheduler.objects import pods
-from scheduler.workloads import identities, operators, outlines, roles, templates, topology_requests, well_known
+from scheduler.workloads import (
+    identities,
+    operators,
+    outlines,
+    roles,
+    services,
+    templates,
+    topology_requests,
+    well_known,
+)
 from scheduler.workloads.groups import batch_pod_groups, group_rules
 
 Constraint = gangs.TopologyConstraint
@@ -117,7 +126,7 @@ def _described(
         notice_s=next(filter(None, (each.notice_s for each in everyone)), 0.0),
         decision_id=next(_decisions(everyone[0], members), ""),
         template=templates.of(outline.identity),
-        serves=operators.of(outline.identity).serves or {pod.owner.kind for pod in members} == {"ReplicaSet"},
+        serves=operators.of(outline.identity).serves or _serve(members),
         resident=_is_resident(members),
         alike=next(filter(None, (each.alike for each in everyone)), ()),
         separate_gpus=any(each.separate_gpus for each in everyone),
@@ -160,6 +169,7 @@ def with_standing(
         guaranteed=_is_guaranteed(owner, living, objects),
         preempts=_may_preempt(owner, with_devices, objects),
         waits_in_place=batch_pod_groups.grace_s(with_devices, objects, owner) > 0,
+        serves=_serve(with_devices),
         resident=_is_resident(living),
         time_limit_s=above.time_limit_s or gang.time_limit_s,
         soft_limit_s=above.soft_limit_s or gang.soft_limit_s,
@@ -195,6 +205,10 @@ def _protected_pods(owner: JsonObject, gang_roles: Sequence[roles.Role], objects
 
 def _is_guaranteed(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
     return any(batch_pod_groups.guarantees(pod, objects, owner) for pod in members)
+
+
+def _serve(members: Sequence[pods.Pod]) -> bool:
+    return bool(members) and all(map(services.membership, members))
 
 
 def _is_resident(members: Sequence[pods.Pod]) -> bool:

@@ -26,7 +26,7 @@ def of_terminating(workload: observed_gangs.ObservedGang, objects: outlines.Obje
     left = [member.pod for member in workload.members if not member.pod.gone]
     if workload.evicted or not any(pod.node for pod in left) or not all(pod.deleting for pod in left):
         return None
-    if not operators.of(workload.identity).has_templates and all(_is_scaled_away(pod, objects) for pod in left):
+    if not operators.of(workload.identity).has_templates and all(is_scaled_away(pod, objects) for pod in left):
         return Replacement.NONE
     return of(workload, objects)
 
@@ -110,7 +110,7 @@ def by_controllers(namespace: str, controllers: interfaces.Controllers, objects:
     return Replacement.UNKNOWN if len(known) < len(controllers.names) else Replacement.NONE
 
 
-def _is_scaled_away(pod: pods.Pod, objects: outlines.Objects) -> bool:
+def is_scaled_away(pod: pods.Pod, objects: outlines.Objects) -> bool:
     """Return whether a pod's StatefulSet was deleted or scaled to exclude its ordinal. False if sets cannot be watched."""
     number = pod.name.removeprefix(f"{pod.owner.name}-")
     if (pod.owner.api_version, pod.owner.kind) != ("apps/v1", "StatefulSet") or not number.isdecimal():

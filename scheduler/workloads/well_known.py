@@ -22,6 +22,9 @@ ONE_ATTEMPT = ("Workflow", "TaskRun", "SparkApplication")
 TEMPLATE_HASH = "pod-template-hash"
 """The label on a Deployment's pods whose value is the suffix of their ReplicaSet's name."""
 
+DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
+"""Of its ready pods, a ReplicaSet that scales down deletes those with the lowest value first."""
+
 # agent-sandbox.
 SANDBOX, SANDBOX_GROUP = "Sandbox", "agents.x-k8s.io"
 SANDBOX_POOL = "agents.x-k8s.io/warm-pool-sandbox"

@@ -112,7 +112,7 @@ def body(
         spec["roles"] = [
             {"name": role.name, "count": role.count, "gpus": role.request.gpus} for role in gang.gang.roles
         ]
-        if gang.gang.replica is not None:
+        if gang.gang.replica is not None and gang.gang.replica.pool:
             spec["pool"] = gang.gang.replica.pool
     if planned is not None:
         spec["plan"] = _plan(planned, term)

@@ -235,11 +235,18 @@ class Reason(enum.Enum):
     """
 
     QUOTA_EXCEEDED = ("QuotaExceeded", "Warning", "Following")
-    """A shared ResourceClaim now counts against this pod's tenant, because the pod that first used it is gone. That
-    takes the tenant above its quota, and its other gangs wait.
+    """This pod takes its tenant above its quota, and the tenant's other gangs wait. Either it started without Muster,
+    or a shared ResourceClaim now counts for it, because the pod that first used the claim is gone.
 
     Object: Pod
     Remedy: Raise the tenant's quota, or delete some of its pods.
+    """
+
+    ROLLOUT_BLOCKED = ("RolloutBlocked", "Warning", "Following")
+    """An updated replica of a service waits for capacity or quota, and the old replicas stay until it is ready.
+
+    Object: Deployment, StatefulSet or LeaderWorkerSet
+    Remedy: Set `maxSurge: 0` and `maxUnavailable: 1`, or add capacity or quota for one more replica.
     """
 
     QUOTA_NOT_APPLIED = ("QuotaNotApplied", "Warning", "Reading")

@@ -86,6 +86,14 @@ class PodReports:
             lambda: self.cache.pod_of(pod.uid) is not None,
         )
 
+    def annotate_unchanged(self, pod: pods.Pod, annotations: Mapping[str, str | None]) -> None:
+        """Change annotations that others may write too, retrying while the pod is unchanged."""
+        self.tasks.until_written(
+            f"annotate {pod.key}",
+            lambda: self.writer.pods.annotate_unchanged(pod, annotations),
+            lambda: self.cache.pod_of(pod.uid) is pod,
+        )
+
     def mark_gated(self, waiting: Sequence[pods.Pod]) -> None:
         """Reset the PodScheduled condition of pods to the API server's original SchedulingGated."""
         for pod in waiting:

@@ -76,6 +76,10 @@ class PodWriter:
     async def annotate(self, pod: pods.Pod, annotations: Mapping[str, str]) -> None:
         await self._try_patch(pod, {"metadata": {"uid": pod.uid, "annotations": dict(annotations)}})
 
+    async def annotate_unchanged(self, pod: pods.Pod, annotations: Mapping[str, str | None]) -> None:
+        """Set annotations, or remove them with None, unless the pod has changed since it was cached."""
+        await self._try_patch(pod, {"metadata": {"resourceVersion": pod.version, "annotations": dict(annotations)}})
+
     async def set_notice(self, pod: pods.Pod, notice: pods.EvictionNotice | None, time: str | None) -> None:
         """Record a notice of eviction in the pod's status, and then show its end in an annotation. None removes it."""
         condition = {

@@ -22,7 +22,7 @@ def preferred(
     plain = kept_to(fleet, gang, answer)
     if plain is None:
         return answer
-    if gang.replica is not None:  # Keep the nodes that were chosen for its inference pool.
+    if answer.wish:  # Keep the nodes that were chosen for its service.
         plain = spread_placement.bound_to(fleet, plain, answer)
     other = separate_roles.place(search, plain, held)
     return replace(other, gang=answer.gang, wish=answer.wish) if is_as_good(other, answer, fleet) else answer

@@ -1,30 +1,32 @@
-"""Placement preferences for the replicas of an inference pool.
+"""Placement preferences for the replicas of a service or an inference pool.
 
-A stage is one part of the pool's work, such as prefill or decode. Partners are replicas of another stage that work with
+A stage is one part of a pool's work, such as prefill or decode. Partners are replicas of another stage that work with
 this replica. The preferences, strongest first:
 
-1. A small domain that has more partners than replicas of the same stage.
-2. A zone with a partner.
-3. No zone, rack or node has more than a third of the stage's replicas, or half if there are only two domains.
-4. GPUs or nodes where the same model runs or ran, because it may still be in GPU memory or in the node's cache.
+1. No zone, rack or node has all replicas of the service.
+2. A small domain that has more partners than replicas of the same stage.
+3. A zone with a partner, unless this replica begins a new pair.
+4. No zone, rack or node has more than a third of the stage's replicas, or half if there are only two domains.
+5. GPUs or nodes where the same model runs or ran, or nodes that have its image, unless that breaks up an idle node.
 
 A replica never waits for these preferences, and never accepts less GPU bandwidth for them.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import holdings
-from scheduler.gang.constraints import separate_roles
-from scheduler.model import gangs, node_constraints, requests
+from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.placement import placements, searches
 from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import snapshots, topologies, trees
 
 Ints = NDArray[np.int64]
+Placer = Callable[[gangs.Gang], placements.Placement | reasons.Rejection]
 
 PARTS = 3
 """A domain should get at most 1/`PARTS` of a stage's replicas."""
@@ -37,6 +39,9 @@ TRIES = 8
 
 KEPT_S = 86_400.0
 """How long the location of a finished replica is remembered."""
+
+RESTART_S = 60.0
+"""A replica that comes within this time after another has ended is its replacement."""
 
 PLACES = 64
 """The maximum number of past locations that are remembered for each stage."""
@@ -71,18 +76,18 @@ class PastReplicas:
         replica = holding.gang.replica
         if replica is None:
             return
-        new = tuple(dict.fromkeys(_place(fleet, grant, now) for grant in holding.placement.grants))
+        new = places(holding, fleet, now)
         same = {(place.node, place.gpus) for place in new}
-        before = self._places.pop((replica.pool, replica.stage), ())
+        before = self._places.pop((replica.family, replica.stage), ())
         others = (place for place in before if (place.node, place.gpus) not in same)
-        self._places[replica.pool, replica.stage] = (*new, *others)[:PLACES]
+        self._places[replica.family, replica.stage] = (*new, *others)[:PLACES]
         if len(self._places) > STAGES:
             del self._places[next(iter(self._places))]
 
     def of(self, replica: gangs.Replica, now: float) -> tuple[Place, ...]:
         """Return where inference replicas of the same pool and stage (such as prefill) ran in the last `KEPT_S` seconds."""
-        places = self._places.get((replica.pool, replica.stage), ())
-        return tuple(place for place in places if now - place.until <= KEPT_S)
+        every = self._places.get((replica.family, replica.stage), ())
+        return tuple(place for place in every if now - place.until <= KEPT_S)
 
 
 def warm(held: Iterable[holdings.Holding]) -> frozenset[str]:
@@ -91,16 +96,17 @@ def warm(held: Iterable[holdings.Holding]) -> frozenset[str]:
     Each stage of a pool, such as prefill or decode, protects its oldest replicas, up to the number in `Replica.warm`.
     """
     stages: dict[tuple[str, str], list[holdings.Holding]] = {}
-    for holding in held:
-        replica = holding.gang.replica
-        if replica is not None and replica.warm:
+    every = {holding.gang.name: holding for holding in held if holding.gang.replica and holding.gang.replica.warm}
+    for holding in every.values():
+        if (replica := holding.gang.replica) and every.keys().isdisjoint(holding.gang.parents):
             stages.setdefault((replica.pool, replica.stage), []).append(holding)
     names = []
     for several in stages.values():
         several.sort(key=lambda holding: (holding.since - holding.earlier_s, holding.number))
         most = max(holding.gang.replica.warm for holding in several if holding.gang.replica)
         names += [holding.gang.name for holding in several[:most]]
-    return frozenset(names)
+    leaders = frozenset(names)
+    return leaders.union(name for name, holding in every.items() if not leaders.isdisjoint(holding.gang.parents))
 
 
 def is_warm(holding: holdings.Holding, held: Iterable[holdings.Holding]) -> bool:
@@ -109,54 +115,49 @@ def is_warm(holding: holdings.Holding, held: Iterable[holdings.Holding]) -> bool
     return replica is not None and replica.warm > 0 and holding.gang.name in warm(held)
 
 
+def places(holding: holdings.Holding, fleet: topologies.Topology, now: float) -> tuple[Place, ...]:
+    """Return the nodes and GPUs of a replica that stops now."""
+    return tuple(dict.fromkeys(_place(fleet, grant, now) for grant in holding.placement.grants))
+
+
 def _place(fleet: topologies.Topology, grant: snapshots.Grant, now: float) -> Place:
     machine = fleet.nodes[grant.node]
     return Place(machine.name, frozenset(gpu.name for gpu in machine.gpus if grant.mask >> gpu.index & 1), now)
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class _Grades:
-    """The score of each node under each placement preference of a replica. Higher is better."""
+class Peer(NamedTuple):
+    """Another running replica of the same pool or service, and the nodes of its pods."""
 
-    near: Ints
-    apart: Ints
-    loaded: Ints
-
-    @property
-    def whole(self) -> Ints:
-        """One score per node that ranks by closeness to cooperating replicas, then by spread, then by model caching."""
-        return (self.near * (int(self.apart.max()) + 1) + self.apart) * (LOADED + 1) + self.loaded
+    replica: gangs.Replica
+    nodes: Sequence[int]
 
 
-def preferred(
-    search: searches.Search,
-    gang: gangs.Gang,
-    answer: placements.Placement,
-    held: Iterable[holdings.Holding],
-    past: Sequence[Place],
+class Known(NamedTuple):
+    """Where a replica's model runs at the time `now`, and where it ran recently."""
+
+    peers: Sequence[Peer]
+    past: Sequence[Place]
+    now: float
+
+
+def improve(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, known: Known, place: Placer
 ) -> placements.Placement:
-    """Return a placement that meets more of an inference replica's preferences than `answer`, or else `answer`.
-
-    `past` lists where the replica's model ran recently.
-    """
-    if gang.replica is None:
+    """Return a placement from `place` that meets more of a replica's preferences than `answer`, or else `answer`."""
+    if gang.replica is None or not (known.peers or known.past or gang.replica.image_nodes):
         return answer
-    fleet, others = search.snapshot.topology, list(held)
-    pool = [other for other in others if _is_of(other.gang, gang.replica.pool) and other.gang.name != gang.name]
-    if not (pool or past):
-        return answer
-    replicas = _others(pool, gang.replica)
-    grades = _grades(search, gang, replicas, past)
-    whole = grades.whole
+    fleet, past, others = search.snapshot.topology, known.past, _others(known.peers, gang.replica)
     free = node_capacity.pods_that_fit(search.snapshot, search.score.demand(gang.roles[0].request)) > 0
+    spread = _spread(search, gang, others)
+    whole = spread * (LOADED + 1) + _loaded(search.snapshot, gang, known, _spared(search.snapshot, free, spread))
     reached = min(int(whole[grant.node]) for grant in answer.grants)
     if reached % (LOADED + 1) == LOADED and not _are_loaded(fleet, answer, past):
         reached -= 1
-    for grade in np.flatnonzero(np.bincount(whole[free & (whole > reached)]))[::-1][:TRIES]:
+    for grade in np.unique(whole[free & (whole > reached)])[::-1][:TRIES]:
         closed = [*_closed(fleet.tree, whole >= grade)]
         if grade % (LOADED + 1) == LOADED:
             closed += _other_gpus(fleet, past)
-        better = separate_roles.place(search, gangs.closed_to(gang, closed), others)
+        better = place(gangs.closed_to(gang, closed))
         if (
             isinstance(better, placements.Placement)
             and len(better.grants) == len(answer.grants)
@@ -164,23 +165,31 @@ def preferred(
         ):
             answer = better
             break
-    return replace(answer, wish=", ".join(_reasons(fleet, gang.replica, answer, replicas, past)))
+    return replace(answer, wish=", ".join(_reasons(fleet, gang.replica, answer, others, past)))
 
 
-def _is_of(gang: gangs.Gang, pool: str) -> bool:
-    return gang.replica is not None and gang.replica.pool == pool
+def redundancy(tree: trees.CompiledTree, placement: placements.Placement, peers: Sequence[Peer]) -> list[int]:
+    """Score which failures a service survives with one more replica at `placement`, after its rollout and now."""
+    replica = placement.gang.replica
+    if replica is None or not replica.spread:
+        return []
+    stages = (
+        _others(peers, replica).siblings,
+        _stage([each for each in peers if each.replica.service == replica.service]),
+    )
+    return [int(_redundant(tree, each)[list(placement.nodes)].min()) for each in stages]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Stage:
     """A group of replicas as arrays, for speed. Each pod has one entry, with its replica index and its node."""
 
-    holdings: Sequence[holdings.Holding]
+    peers: Sequence[Peer]
     replicas: Ints
     nodes: Ints
 
     def __len__(self) -> int:
-        return len(self.holdings)
+        return len(self.peers)
 
     def above(self, tree: trees.CompiledTree, level: int) -> Ints:
         """Return each pod's domain at `level`, or -1 if it is in none."""
@@ -189,15 +198,15 @@ class _Stage:
     def counts(self, tree: trees.CompiledTree, level: int) -> Ints:
         """Return, for each node, how many of the replicas have a pod in that node's domain at `level`."""
         domains, size = self.above(tree, level) + 1, len(tree.names) + 1
-        if len(self.nodes) > len(self.holdings):
+        if len(self.nodes) > len(self.peers):
             domains = np.unique(self.replicas * size + domains) % size
         counts = np.bincount(domains, minlength=size)
         counts[0] = 0
         return np.asarray(counts[tree.ancestor[level] + 1])
 
 
-def _stage(several: Sequence[holdings.Holding]) -> _Stage:
-    pods = [(number, grant.node) for number, holding in enumerate(several) for grant in holding.placement.grants]
+def _stage(several: Sequence[Peer]) -> _Stage:
+    pods = [(number, node) for number, peer in enumerate(several) for node in peer.nodes]
     replicas, nodes = np.array(pods, dtype=np.int64).reshape(-1, 2).T
     return _Stage(several, replicas, nodes)
 
@@ -207,38 +216,42 @@ class _Others:
     """The other replicas of an inference pool, relative to a new replica.
 
     A stage is a part of the work, such as prefill or decode, and a unit is a set of replicas that work together. `own`
-    have the same stage, `rivals` the same stage and unit, and `partners` the same unit but another stage.
+    have the same stage, `rivals` the same stage and unit, and `siblings` the same service too. `partners` have the same
+    unit but another stage.
     """
 
     own: _Stage
     rivals: _Stage
+    siblings: _Stage
     partners: _Stage
 
 
-def _others(pool: Iterable[holdings.Holding], replica: gangs.Replica) -> _Others:
-    """Group an inference pool's running replicas by their relation to `replica`.
-
-    They may share its stage (such as prefill or decode), its unit (the replicas that work together), or both.
-    """
-    own, rivals, partners = [], [], []
-    for holding in pool:
-        other = holding.gang.replica
-        if other is not None and other.stage == replica.stage:
-            own.append(holding)
-            rivals += [holding] if other.unit == replica.unit else []
-        elif other is not None and other.unit == replica.unit:
-            partners.append(holding)
-    return _Others(_stage(own), _stage(rivals), _stage(partners))
+def _others(peers: Iterable[Peer], replica: gangs.Replica) -> _Others:
+    """Group running replicas by their relation to `replica`, without those that its rollout is about to remove."""
+    staying = [
+        each for each in peers if each.replica.service != replica.service or each.replica.revision == replica.revision
+    ]
+    own = [each for each in staying if each.replica.stage == replica.stage]
+    rivals = [each for each in own if each.replica.unit == replica.unit]
+    siblings = [each for each in rivals if each.replica.service == replica.service]
+    partners = [each for each in staying if each.replica.stage != replica.stage and each.replica.unit == replica.unit]
+    return _Others(*map(_stage, (own, rivals, siblings, partners)))
 
 
-def _grades(search: searches.Search, gang: gangs.Gang, others: _Others, past: Sequence[Place]) -> _Grades:
-    """Score all nodes for an inference replica by closeness to the replicas it works with, spread and model caching."""
+def _spread(search: searches.Search, gang: gangs.Gang, others: _Others) -> Ints:
+    """Score each node by the service's redundancy, then by closeness to partners, then by the shares of its domains."""
     tree, none = search.tree, np.zeros(len(search.snapshot.topology.nodes), dtype=np.int64)
-    return _Grades(
-        near=_near(tree, others.rivals, others.partners) if others.partners else none,
-        apart=_apart(search, gang, others.own) if others.own and gang.replica and gang.replica.spread else none,
-        loaded=_loaded(search.snapshot, gang, others.own, past),
-    )
+    near = _near(tree, others.rivals, others.partners) if others.partners else none
+    if not (others.own and gang.replica and gang.replica.spread):
+        return near
+    apart = _apart(search, gang, others.own)
+    return (_redundant(tree, others.siblings) * (int(near.max()) + 1) + near) * (int(apart.max()) + 1) + apart
+
+
+def _redundant(tree: trees.CompiledTree, siblings: _Stage) -> Ints:
+    """Count for each node the levels at which a replica of the service runs outside the node's domain."""
+    levels = range(1, len(tree.levels))
+    return np.asarray(np.sum([siblings.counts(tree, level) < len(siblings) for level in levels], axis=0))
 
 
 def _near(tree: trees.CompiledTree, rivals: _Stage, partners: _Stage) -> Ints:
@@ -246,12 +259,12 @@ def _near(tree: trees.CompiledTree, rivals: _Stage, partners: _Stage) -> Ints:
 
     For a decode replica, `partners` are the prefill replicas, and `rivals` the other decode replicas that use them. The
     score is 1 plus the finest level at which the node's domain has more `partners` than `rivals`. Otherwise it is 1 if
-    the node's zone has a partner, and 0 if not.
+    the node's zone has a partner, and 0 if not. A replica that begins a new pair may go to any zone.
     """
     near = np.zeros(tree.ancestor.shape[1], dtype=np.int64)
     for level in range(1, len(tree.levels)):
         theirs, ours = partners.counts(tree, level), rivals.counts(tree, level)
-        if _is_zone(tree, level):
+        if _is_zone(tree, level) and len(rivals) != len(partners):
             near[theirs > 0] = np.maximum(near[theirs > 0], 1)
         near[theirs > ours] = level + 1
     return near
@@ -276,22 +289,32 @@ def _apart(search: searches.Search, gang: gangs.Gang, own: _Stage) -> Ints:
     return apart
 
 
-def _loaded(snapshot: snapshots.Snapshot, gang: gangs.Gang, own: _Stage, past: Sequence[Place]) -> Ints:
+def _spared(snapshot: snapshots.Snapshot, free: NDArray[np.bool_], spread: Ints) -> NDArray[np.bool_]:
+    """Return the idle nodes that a replica does not need, because it fits on a used node that is as good for `spread`."""
+    idle = snapshot.free_mask == snapshot.topology.all_gpus
+    return np.asarray(idle & (spread <= spread[free & ~idle].max(initial=-1)))
+
+
+def _loaded(snapshot: snapshots.Snapshot, gang: gangs.Gang, known: Known, spared: NDArray[np.bool_]) -> Ints:
     """Score each node by model caching.
 
     The score is `LOADED` if the GPUs that last ran the model are free and match the request, `CACHED` if the node runs
-    or ran the model, and otherwise 0.
+    or ran the model or has its image, and otherwise 0. A `spared` node scores only for a replacement, or in a pool,
+    whose servers may sleep on their GPUs.
     """
-    fleet, asked = snapshot.topology, gang.roles[0].request
+    fleet, asked, replica = snapshot.topology, gang.roles[0].request, gang.replica
+    assert replica is not None
     loaded = np.zeros(len(fleet.nodes), dtype=np.int64)
-    if gang.replica and gang.replica.spread:  # Otherwise the pods may have their own anti-affinity.
-        loaded[own.nodes] = CACHED
-    for place in past:
-        row = fleet.row.get(place.node)
-        if row is not None:
+    loaded[[fleet.row[node] for node in replica.image_nodes if node in fleet.row]] = CACHED
+    loaded[spared] = 0
+    if replica.spread:  # Otherwise the pods have their own spread constraints.
+        loaded[[node for each in known.peers if each.replica.stage == replica.stage for node in each.nodes]] = CACHED
+    for place in known.past:
+        row, returns = fleet.row.get(place.node), bool(replica.pool) or known.now - place.until < RESTART_S
+        if row is not None and (returns or not spared[row]):
             gpus = [gpu.index for gpu in fleet.nodes[row].gpus if gpu.name in place.gpus]
             same = asked.kind is requests.RequestKind.WHOLE and len(gpus) == asked.gpus
-            free = same and all(snapshot.is_free(row, gpu) for gpu in gpus)
+            free = returns and same and all(snapshot.is_free(row, gpu) for gpu in gpus)
             loaded[row] = max(int(loaded[row]), LOADED if free else CACHED)
     return loaded
 
@@ -311,8 +334,8 @@ def _other_gpus(fleet: topologies.Topology, past: Iterable[Place]) -> Iterator[s
 def _are_loaded(fleet: topologies.Topology, answer: placements.Placement, past: Sequence[Place]) -> bool:
     """Return whether every GPU of the placement ran the replica's model before."""
     had = {(place.node, gpu) for place in past for gpu in place.gpus}
-    places = [_place(fleet, grant, 0.0) for grant in answer.grants]
-    return all((place.node, gpu) in had for place in places for gpu in place.gpus)
+    own = [_place(fleet, grant, 0.0) for grant in answer.grants]
+    return all((place.node, gpu) in had for place in own for gpu in place.gpus)
 
 
 def _closed(tree: trees.CompiledTree, open_nodes: NDArray[np.bool_]) -> Iterator[str]:
@@ -337,8 +360,8 @@ def _reasons(
         domain = int(tree.ancestor[level][node])
         near = partners.replicas[partners.above(tree, level) == domain] if domain >= 0 else ()
         if len(near):
-            others = {partners.holdings[number].gang.replica for number in set(near)}
-            names = sorted({other.stage or "others" for other in others if other})
+            others = {partners.peers[number].replica for number in set(near)}
+            names = sorted({other.stage or "others" for other in others})
             yield f"near {' and '.join(names)} in {_domain(tree, level, node)}"
             break
     if own and replica.spread:
@@ -349,6 +372,8 @@ def _reasons(
         yield f"its model ran on {'these GPUs' if _are_loaded(fleet, answer, past) else 'this node'} before"
     elif replica.spread and node in own.nodes:
         yield "its model runs on this node too"
+    elif fleet.nodes[node].name in replica.image_nodes:
+        yield "this node has its image"
 
 
 def _domain(tree: trees.CompiledTree, level: int, node: int) -> str:

@@ -5,7 +5,7 @@ import math
 from dataclasses import replace
 
 from scheduler.gang import effects, events, holdings, machine_state, replacements, run_limits
-from scheduler.gang.handlers import gang_starts
+from scheduler.gang.handlers import gang_starts, replica_handovers
 from scheduler.gang.parts import gang_memory
 from scheduler.gang.queries import exclusions, gang_times, placing
 from scheduler.gang.reservations import calendars
@@ -25,6 +25,9 @@ def submit(state: machine_state.MachineState, event: events.GangSubmitted, now: 
     """
     if state.knows(event.gang.name):
         return False
+    if old := replica_handovers.predecessor(state, event):
+        replica_handovers.hand_over(state, event, old, now)
+        return True
     freed = event.instead_of in state.held and forget(state, event.instead_of)
     if event.lasts_s is not None:
         state.records.set_estimate(event.gang.name, event.lasts_s)
@@ -163,7 +166,7 @@ def hide(state: machine_state.MachineState, event: events.GangHidden, now: float
     """Charge quota for a running gang whose devices cannot be tracked yet; return whether it was charged before."""
     counted = state.forget_hidden(event.gang.name)
     state.records.set_hidden(event.gang.name, gang_memory.Hidden(event.gang, event.held_as, now - event.ran_s))
-    state.ledger.book(event.gang, +1, now)
+    state.book_hidden(event.gang)
     return counted
 
 

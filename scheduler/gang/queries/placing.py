@@ -9,11 +9,10 @@ from scheduler.gang.constraints import (
     blocking_gangs,
     excluded_domains,
     plain_gpus,
-    pool_replicas,
     separate_roles,
     soft_constraints,
 )
-from scheduler.gang.queries import exclusions, healthy_nodes, lending, queue_order
+from scheduler.gang.queries import exclusions, healthy_nodes, lending, queue_order, replicas
 from scheduler.gang.reservations import followed_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs, reasons
@@ -123,8 +122,9 @@ def _place(
             state, (gang, answer), lambda own: separate_roles.place(search, own, state.held)
         )
         gang, answer = soft_constraints.preferred(search, gang, entry.gang, answer, state.held)
-        past = state.past_replicas.of(gang.replica, state.now) if gang.replica else ()
-        answer = pool_replicas.preferred(search, gang, answer, state.held, past)
+        answer = replicas.preferred(
+            state, search, gang, answer, lambda own: separate_roles.place(search, own, state.held)
+        )
         answer = plain_gpus.preferred(search, gang, answer, state.held)
         answer = separate_shares.preferred(lambda own: separate_roles.place(search, own, state.held), gang, answer)
     if isinstance(answer, reasons.Rejection):

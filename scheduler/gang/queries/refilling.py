@@ -18,7 +18,7 @@ from scheduler.gang.constraints import (
     spread_replacements,
 )
 from scheduler.gang.constraints.label_values import Answer
-from scheduler.gang.queries import healthy_nodes, placing
+from scheduler.gang.queries import healthy_nodes, placing, replicas
 from scheduler.gang.replacements import Kept
 from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs, reasons, requests
@@ -201,6 +201,10 @@ def _fill_beside_own(
             if _is_as_even(state, kept, better, answer):
                 asked, answer = narrower, better
                 break
+    if gang.replica and not kept:
+        place = functools.partial(fill_in, state, free, kept=kept, chosen=chosen)
+        answer = replicas.preferred(state, state.search.on(free), asked, answer, place)
+        asked = spread_placement.bound_to(state.scoring.topology, asked, answer) if answer.wish else asked
     return _improved(state, free, asked, kept, chosen, answer)
 
 

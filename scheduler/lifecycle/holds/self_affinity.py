@@ -189,7 +189,7 @@ def _is_recreated(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
 def _ordinals(pod: pods.Pod, cache: caches.ClusterCache) -> Sequence[int]:
     """Return the desired ordinals of the pod's StatefulSet, or nothing if the pod has another kind of owner."""
     of_set = (pod.owner.api_version, pod.owner.kind) == ("apps/v1", "StatefulSet")
-    return cache.store["statefulsets"].get((pod.namespace, pod.owner.name), ()) if of_set else ()
+    return (cache.gangs.objects.ordinals(pod.namespace, pod.owner.name) or ()) if of_set else ()
 
 
 def _by_affinity(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:

@@ -11,7 +11,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.gang_histories import Stop
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model.causes import Cause
-from scheduler.workloads import holds, operators
+from scheduler.workloads import holds
 from scheduler.workloads.holds import Verdict
 from scheduler.workloads.observed_gangs import ObservedGang
 
@@ -22,8 +22,7 @@ AGAIN_S = 30.0
 def note(ctx: Context, gang: TrackedGang, effect: effects.Evict) -> None:
     """Record that an eviction stops a job, unless it is a serving workload or no controller would recreate it."""
     owner, ran = gang.workload.owner, effect.gang
-    # `ran.serves` is not set for a partially adopted gang.
-    if effect.reason.rule.requeues or ran.serves or operators.of(gang.workload.identity).serves:
+    if effect.reason.rule.requeues or ran.serves:
         return
     if owner.uid and owner.kind != "Pod" and not gang.bare:
         timed = effect.reason is effects.Eviction.TIME_LIMIT

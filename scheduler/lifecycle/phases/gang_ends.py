@@ -8,6 +8,7 @@ from scheduler.lifecycle.actions import CountForeignUsage, Decide, Do, Postpone,
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import missing_pods
 from scheduler.lifecycle.reports import Report, Topic
+from scheduler.lifecycle.services import vacancies
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import restarts
 from scheduler.model.causes import Cause
@@ -31,33 +32,40 @@ def step_vanished(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     phase = gang.enter(gang_phases.Vanished)
     if gang.reserver and gang.plan is None:
         return
+    is_vacant = vacancies.reserve_gang(ctx, gang, now)
     bare = gang.bare if gang.pods else gang.last_pod is not None and not gang.last_pod.owner.uid
     if gang.evicted_at is not None and gang.plan is None and not gang.renamed and not bare:
         if (yield from _wait_after_eviction(ctx, gang, gang.evicted_at, phase.start(now), now)):
             return
         keep_place(ctx, gang, now)
-    elif gang.plan is not None and _comes_back(ctx, gang, phase.start(now), now):
+    elif is_vacant or (gang.plan is not None and _comes_back(ctx, gang, phase.start(now), now)):
         yield Postpone(gang, now + patience.LOOK_S)  # poll, because the owner may be deleted meanwhile
-        if now >= phase.start(now) + patience.REPORT_S:
+        if gang.plan is not None and now >= phase.start(now) + patience.REPORT_S:
             gang.lacks = True
-            yield Report(gang, Topic.VANISHED, seconds=_kept_s(ctx, gang))
+            yield Report(gang, Topic.VANISHED, seconds=max(_kept_s(ctx, gang), patience.REMAKE_S * is_vacant))
         return
     yield from end(ctx, gang, now)
 
 
-def end(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = False) -> Step[None]:
+def end(
+    ctx: Context, gang: TrackedGang, now: float, keep_record: bool = False, heir: ObservedGang | None = None
+) -> Step[None]:
     """Stop tracking a gang, free its capacity, and delete its GangPlacement unless `keep_record` is set.
 
-    Claims that are still allocated count as foreign usage until they are deallocated.
+    Claims that are still allocated count as foreign usage until they are deallocated. `heir` is a replica that is
+    submitted in the gang's place.
     """
     event = events.GangFinished if _has_typical_run_time(ctx, gang, now) else events.GangCancelled
     ctx.registry.forget(gang)
+    vacancies.release(ctx, gang.key)
     yield Do(Task.STOP_TRACKING, gang)
     if not keep_record:
         yield Do(Task.ABANDON_PLAN, gang)
     yield from transitions.drop_plan(ctx, gang)
     yield CountForeignUsage()
     ctx.capacity_appeared = True
+    if heir is not None:
+        yield from transitions.submit(ctx, heir, now, instead_of=gang.key)
     yield Decide(event(gang.key))
     if not keep_record or gang.key not in ctx.declines:
         gang.set_message("")  # cancel any deferred Event

@@ -47,6 +47,7 @@ from scheduler.service.loop import (
     mix_updates,
     podless_groups,
     reservation_requests,
+    service_updates,
     standbys,
     usage_updates,
     verifiers,
@@ -170,6 +171,7 @@ class ControlLoop:
     _preparation: standbys.Preparation = field(init=False)
     _closed: unschedulable_nodes.UnschedulableNodes = field(init=False)
     _podless: podless_groups.PodlessGroups = field(init=False)
+    _services: service_updates.ServiceUpdates = field(init=False)
     _reservations: reservation_requests.ReservationRequests = field(init=False)
     _asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
     _sent: list[events.Event] = field(default_factory=list, init=False)
@@ -250,6 +252,8 @@ class ControlLoop:
         self._usage.update_foreign_usage(now)
         self._usage.update_taints(now)
         self._update_nodes(now)
+        if self.leads:
+            self._services.begin(now)
         self.core.run(pending_followers.reserve_again(self.core, now), now)
 
     async def taken_in(self) -> None:
@@ -294,6 +298,7 @@ class ControlLoop:
         self._gangs.apply_write_results(self.executor.take_done(), now)
         self.documents.update(self, now)
         self._update_nodes(now)
+        self._services.count(now)
         self._usage.update_foreign_usage(now)
         self._usage.update_conflicts(now)
         if self.leads:
@@ -319,6 +324,7 @@ class ControlLoop:
             self._grow_again(now)
             self._show_again(now)
             self._podless.update(now)
+            self._services.review(now)
             if now >= self._expired_at + EXPIRY_S:
                 self._expired_at = now
                 self.core.expire(now)
@@ -456,6 +462,7 @@ class ControlLoop:
         self.cache.listen(core.budgets.take, core.priorities.take, core.signs.take)
         self._gangs, self._preparation = gang_updates.GangSync(core), standbys.Preparation(core)
         self._reservations = reservation_requests.ReservationRequests(self.core, self._gangs, self._asked)
+        self._services = service_updates.ServiceUpdates(core)
         self._podless = podless_groups.PodlessGroups(self.cache, self.executor.recorder.record, PATIENCE_S)
         if self.leads:
             self.cache.listen(self._reservations.changed, self._podless.take, self._note_holders)
@@ -485,6 +492,7 @@ class ControlLoop:
         due = min(self.machine.next_tick(), search, self.core.registry.next_due(), self._usage.next_due)
         due = min(due, self.core.overdue.next_due, self._podless.next_due, self._ages_at()) if self.leads else due
         due = min(due, self.health.next_due(self.clock()) if self.leads else self._preparation.next_due)
+        due = min(due, self._services.next_due)
         timeout = None if due == math.inf else max(0.0, due - self.clock())
         try:
             async with asyncio.timeout(timeout):

@@ -14,7 +14,18 @@ from scheduler.objects import kueue, pods
 from scheduler.service.offline import background_pods
 from scheduler.web.pod_rules import model_servers
 
-UNUSED = frozenset(("budgets", "resourcequotas", "inferencepools", "volumeattachments", "revisions", kueue.CHECKS))
+UNUSED = frozenset(
+    (
+        "budgets",
+        "resourcequotas",
+        "inferencepools",
+        "volumeattachments",
+        "revisions",
+        "deployments",
+        "sandboxwarmpools",
+        kueue.CHECKS,
+    )
+)
 """Stores of the mirror that only matter for evictions, preferences, rollouts and the changes of a running cluster."""
 
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"

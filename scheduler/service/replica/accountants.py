@@ -13,6 +13,7 @@ from scheduler.gang import effects, events, holdings
 from scheduler.objects import pods
 from scheduler.service.loop import control_loop
 from scheduler.service.replica import run_time_records, usage_records
+from scheduler.workloads import services
 from scheduler.writer import fenced_client, observers
 
 READ_S = 0.5
@@ -48,6 +49,8 @@ class LivePods(gpu_meters.Pods):
         pod = next(filter(None, map(cache.pod_of, sorted(users))), None)
         if pod is None:
             return super().owner(holder)
+        if own := services.membership(pod):
+            return self._loop.view.tenant_of(pod), own.service.key
         gang = cache.gangs.gang_of((pod.namespace, pod.name))
         name = f"{pod.owner.kind.lower()}-{pod.owner.name}" if pod.owner.kind else f"pod-{pod.name}"
         return self._loop.view.tenant_of(pod), gang.key if gang else f"{pod.namespace}/{name}"

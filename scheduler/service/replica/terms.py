@@ -272,7 +272,12 @@ class Term:
         labels = tuple(label.strip() for label in self.config.level_labels.split(",") if label.strip())
         drivers = tuple(dict.fromkeys((*fleet.Options().drivers, *self.config.further_drivers)))
         return fleet.Options(
-            labels, node_domains.Paths(), drivers, self.config.claimed_resources, self.config.bind_pods
+            labels,
+            node_domains.Paths(),
+            drivers,
+            self.config.claimed_resources,
+            self.config.bind_pods,
+            spreads_services=self.config.service_placement == "spread",
         )
 
     def _settings(self) -> control_loop.Settings:

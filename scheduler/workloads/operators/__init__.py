@@ -52,6 +52,7 @@ class Registry:
         self.all = every
         self.gangs = {each.kind: each for each in every if isinstance(each, interfaces.GangOperator)}
         self.workloads = {each.kind: each for each in every if isinstance(each, interfaces.WorkloadOperator)}
+        self.serving = [each for each in self.workloads.values() if each.serves]
         self.schedulers = [each for each in every if isinstance(each, interfaces.BatchScheduler)]
         self.with_cleanups = [each for each in every if type(each).is_cleanup is not interfaces.Operator.is_cleanup]
         self.stores = {watch.store: watch for each in every for watch in each.watches}

@@ -9,14 +9,13 @@ include the leader, which can have different requests or be an extra pod. Its wo
 shares the leader's domain.
 """
 
-import math
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import annotations, gangs, names, reasons
-from scheduler.objects import pod_spreading, pods
+from scheduler.objects import pod_spreading, pods, service_specs
 from scheduler.workloads import (
     gang_names,
     identities,
@@ -60,6 +59,8 @@ REVISIONS = watched_kinds.WatchedKind[JsonObject](
 )
 
 _INDEX = re.compile(r"[0-9]{1,9}", re.ASCII)
+_HASH = re.compile(r"(?![0-9]{1,9}$)[0-9a-z]{5,63}", re.ASCII)
+"""The group index with ``groupIdentity: Hash``. A Deployment then creates the leaders, and no group is recreated."""
 
 WORKERS = "workers"
 WORKER, BESIDE = "worker", "worker-beside-leader"
@@ -83,13 +84,15 @@ AMONG_PODS = (
 class LeaderWorkerSet(interfaces.WorkloadOperator):
     """The operator that treats each LeaderWorkerSet replica as a gang."""
 
-    kind, prefix, suffix = KIND, "lws", r"\d+"
+    kind, prefix, suffix = KIND, "lws", r"(?:\d+|[0-9a-f]{40})"
+    revision_label = REVISION
     watches = (SETS, REVISIONS)
     serves = whole_roles = recreates_controllers = expects_followers = True
     pod_set_names = {BESIDE: WORKER}
     exclusive_labels = {GROUP_KEY: (EXCLUSIVE, KIND, "group"), SUBGROUP_KEY: (SUBGROUP_EXCLUSIVE, KIND, "subgroup")}
     spec_types = {
-        "LeaderWorkerSetSpec": "leaderWorkerTemplate:LeaderWorkerTemplate networkConfig replicas rolloutStrategy startupPolicy",
+        "LeaderWorkerSetSpec": "groupIdentity leaderWorkerTemplate:LeaderWorkerTemplate networkConfig replicas "
+        "rolloutStrategy startupPolicy",
         "LeaderWorkerTemplate": "leaderTemplate:PodTemplate persistentVolumeClaimRetentionPolicy restartPolicy size "
         "subGroupPolicy volumeClaimTemplates workerTemplate:PodTemplate",
     }
@@ -103,7 +106,10 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         A leader is named ``<set>-<group>``, so this works before the set's webhook has added the label.
         """
         group = pod.labels.get(GROUP_INDEX) or pod.name.removeprefix(f"{owner}-")
-        return replica(pod.namespace, owner, group) if _INDEX.fullmatch(group) else None
+        return replica(pod.namespace, owner, group) if _INDEX.fullmatch(group) or _is_hashed(pod) else None
+
+    def service_spec(self, item: JsonObject) -> service_specs.ServiceSpec:
+        return _service_spec(item)
 
     def first_stage(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
         return replace(identity, name=identity.name.partition(".")[0])
@@ -178,6 +184,8 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         if not super().wants(stage, objects):
             return False
         identity, item = self.first_stage(stage), self.described(stage, objects)
+        if any(map(_is_hashed, _leaders(identity, objects))):
+            return True
         replicas = (item.get("spec") or {}).get("replicas")
         replicas = 1 if replicas is None else replicas
         return _is_replica(identity, replicas) or _is_surge(identity, item, replicas, objects)
@@ -213,6 +221,10 @@ def replica(namespace: str, name: str, group: str) -> observed_gangs.Identity:
     )
 
 
+def _is_hashed(pod: pods.Pod) -> bool:
+    return bool(_HASH.fullmatch(pod.labels.get(GROUP_INDEX, "")))
+
+
 def _number(pod: pods.Pod) -> int:
     number = pod.labels.get(GROUP_INDEX, "")
     return int(number) if number.isdecimal() else 0
@@ -220,6 +232,11 @@ def _number(pod: pods.Pod) -> int:
 
 def _leaders(identity: observed_gangs.Identity, objects: outlines.Objects) -> list[pods.Pod]:
     return [pod for pod in objects.members(identity) if pod.labels.get(WORKER_INDEX) == "0" and not pod.deleting]
+
+
+def _service_spec(item: JsonObject) -> service_specs.ServiceSpec:
+    limits = ((item.get("spec") or {}).get("rolloutStrategy") or {}).get("rollingUpdateConfiguration") or {}
+    return service_specs.rolling(service_specs.read(item), limits, "spec.rolloutStrategy.rollingUpdateConfiguration")
 
 
 def _is_surge(identity: observed_gangs.Identity, item: JsonObject, replicas: int, objects: outlines.Objects) -> bool:
@@ -230,22 +247,14 @@ def _is_surge(identity: observed_gangs.Identity, item: JsonObject, replicas: int
     The status shows how many replicas are not updated. The set also keeps surge replicas for unready ones, which is
     only visible from a leader that is not being deleted.
     """
-    rule = (item["spec"].get("rolloutStrategy") or {}).get("rollingUpdateConfiguration") or {}
-    surge = min(replicas, math.ceil(_scaled(rule.get("maxSurge"), replicas)))
+    spec = _service_spec(item)
+    surge = min(replicas, spec.surge)
     if not _is_replica(identity, replicas + surge):
         return False
     status = item.get("status") or {}
     old = min(replicas, status.get("replicas", 0) - status.get("updatedReplicas", 0))
-    needed = surge if old > surge else old - math.floor(_scaled(rule.get("maxUnavailable"), replicas))
+    needed = surge if old > surge else old - spec.unavailable
     return _is_replica(identity, replicas + needed) or bool(_leaders(identity, objects))
-
-
-def _scaled(value: object, replicas: int) -> float:
-    """Resolve an integer or a percentage of `replicas` to a number. Return 0 for an invalid value."""
-    text = str(value)
-    digits = text.removesuffix("%")
-    number = int(digits) if digits.isdecimal() and len(digits) <= 10 else 0
-    return number if digits == text else number * replicas / 100
 
 
 def _is_replica(identity: observed_gangs.Identity, replicas: int) -> bool:

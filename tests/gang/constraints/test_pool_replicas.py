@@ -86,11 +86,11 @@ def test_prefill_is_near_the_decode_of_its_own_slice() -> None:
     assert {unit: start(machine, of_slice(f"p{unit}", "prefill", unit))[0] for unit in "210"} == decode
 
 
-def test_more_prefill_than_decode_stays_in_the_zone_of_the_decode() -> None:
+def test_more_prefill_than_decode_stays_in_the_zone_of_the_decode_but_for_one() -> None:
     machine = zones()
     first, _ = start(machine, replica("d", 4, "decode"))
-    others = [start(machine, replica(f"p{number}", 4, "prefill")) for number in range(3)]
-    assert {node[:2] for node, _ in others} == {first[:2]}
+    others = [start(machine, replica(f"p{number}", 4, "prefill")) for number in range(4)]
+    assert [node[:2] == first[:2] for node, _ in others] == [True, False, True, True]
     assert others[0][0][:4] == first[:4] and others[0][1].startswith("near decode in rack")
 
 

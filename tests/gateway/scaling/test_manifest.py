@@ -50,7 +50,6 @@ def test_it_may_read_every_workload_that_can_be_scaled() -> None:
     kinds = [
         *scaled_workloads.KINDS.values(),
         sandbox_pools.TEMPLATES,
-        sandbox_pools.SANDBOXES,
         disaggregated_roles.SETS,
         priority_classes.CLASSES,
     ]

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import types
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -82,6 +83,24 @@ async def replicas(keda: Any, workload: str = "Deployment/llama") -> int:
     return int(value.metricValue)
 
 
+async def gauges(address: str, workload: str = "Deployment/llama") -> dict[str, float]:
+    async with (
+        aiohttp.ClientSession() as session,
+        session.get(f"{address}/replicas", params={"workload": workload}) as answer,
+    ):
+        text = await answer.text()
+    labels = 'kind="{}",name="{}",namespace="default"'.format(*workload.split("/"))
+    return {name: float(value) for name, value in re.findall(rf"muster_replicas_(\w+){{{labels}}} (.*)", text)}
+
+
+def owned(home: live.Cluster, name: str, kind: str, owner: str, labels: dict[str, str]) -> dict[str, Any]:
+    """Return a pod with a controller. The garbage collector only needs some object with that UID."""
+    pod, uid = live.pod(name), home.server.store.get("namespaces", "", "default")["metadata"]["uid"]
+    reference = {"apiVersion": "apps/v1", "kind": kind, "name": owner, "uid": uid, "controller": True}
+    pod["metadata"] |= {"labels": labels, "ownerReferences": [reference]}
+    return pod
+
+
 async def wants(home: live.Cluster, count: int) -> None:
     notes = {"muster.dev/wanted-replicas": str(count)}
     await home.api.patch(f"{DEPLOYMENTS}/llama", {"metadata": {"annotations": notes}})
@@ -90,24 +109,21 @@ async def wants(home: live.Cluster, count: int) -> None:
 async def test_replicas_are_asked_for_as_far_as_they_can_start(home: live.Cluster) -> None:
     await home.api.create(DEPLOYMENTS, deployment("llama"))
     async with scaler(home, steady_s=0) as (keda, metrics):
-        await home.create(live.pod("llama-7d4b9c6f5d-x2k4p"), live.pod("other"))
+        own = owned(
+            home, "llama-7d4b9c6f5d-x2k4p", "ReplicaSet", "llama-7d4b9c6f5d", {"pod-template-hash": "7d4b9c6f5d"}
+        )
+        await home.create(own, owned(home, "other", "ReplicaSet", "other", {}))
         await home.bound("llama-7d4b9c6f5d-x2k4p", "other")
         [spec] = (await keda.GetMetricSpec(asked("Deployment/llama"))).metricSpecs
         assert (spec.metricName, spec.targetSize, spec.targetSizeFloat) == ("muster-replicas", 1, 1.0)
-        assert await replicas(keda) == 3, "of four nodes another pod has one"
+        assert await replicas(keda) == 3, "of four nodes another service has one"
         await wants(home, 2)
         assert await replicas(keda) == 2
         await wants(home, 9)
         assert await replicas(keda) == 3 and (await keda.IsActive(asked("Deployment/llama"))).result
         await wants(home, 0)
         assert not (await keda.IsActive(asked("Deployment/llama"))).result
-        async with (
-            aiohttp.ClientSession() as session,
-            session.get(f"{metrics}/replicas", params={"workload": "Deployment/llama"}) as answer,
-        ):
-            text = await answer.text()
-        assert 'muster_replicas_room{kind="Deployment",name="llama",namespace="default"} 3.0' in text
-        assert 'muster_replicas_running{kind="Deployment",name="llama",namespace="default"} 1.0' in text
+        assert await gauges(metrics) == {"to_ask_for": 0, "room": 3, "running": 1, "startable": 2, "queueable": 0}
 
 
 async def test_a_replica_counts_with_the_priority_that_its_class_will_give_it(home: live.Cluster) -> None:
@@ -115,10 +131,10 @@ async def test_a_replica_counts_with_the_priority_that_its_class_will_give_it(ho
     item["spec"]["template"]["spec"]["priorityClassName"] = "serving"
     await home.api.create(DEPLOYMENTS, item)
     await home.api.create(paths.of(*priority_classes.CLASSES), {"metadata": {"name": "serving"}, "value": 1000})
-    async with scaler(home, preempt="execute", steady_s=0) as (keda, _):
+    async with scaler(home, preempt="execute", steady_s=0) as (_, metrics):
         await home.create(live.pod("batch"))
         await home.bound("batch")
-        assert await replicas(keda) == 4, "the less important pod makes room"
+        assert (await gauges(metrics))["startable"] == 4, "the lower-priority pod would be preempted"
 
 
 async def test_keda_starts_a_replica_at_once_only_where_the_load_calls_for_one(
@@ -140,55 +156,23 @@ async def test_keda_starts_a_replica_at_once_only_where_the_load_calls_for_one(
         news.cancel()
 
 
-LLAMA = {"name": "llama-0", "owner": "llama-0", "kind": "Pod", "state": "Running"}
-
-
-async def counted(
-    gangs: list[dict[str, str]], count: Callable[[], int], most: int = room_counts.LISTED
-) -> room_counts.Count:
-    """Count the replicas of a StatefulSet as a scheduler with some gangs answers."""
-
-    async def ask(path: str, *_: object, **words: str) -> dict[str, Any]:
-        if path == "/explain/capacity":
-            return {"gangs": [{"now": count(), "refusal": None}]}
-        chosen = [gang for gang in gangs if words.get("state", gang["state"]) == gang["state"]]
-        chosen.sort(key=lambda gang: gang["name"])
-        return {"total": len(chosen), "gangs": chosen[:most]}
-
-    workload = scaled_workloads.Reference("default", "StatefulSet", "llama")
-    return await room_counts.count(types.SimpleNamespace(ask=ask), workload, b"")  # type: ignore[arg-type]
-
-
 async def test_a_replica_that_starts_during_the_count_is_counted() -> None:
     """Else an autoscaler would take it back at once."""
-    gangs, rooms = [LLAMA], iter((1, 0, 0))
+    placed = iter((1, 2, 2))
 
-    def count() -> int:
-        room = next(rooms)
-        if room:
-            gangs.append(LLAMA | {"name": "llama-1", "owner": "llama-1"})
-        return room
+    async def ask(path: str, *_: object, **__: str) -> dict[str, Any]:
+        if path == "/explain/capacity":
+            return {"gangs": [{"now": 0, "byWaiting": 0, "refusal": None}]}
+        return {"placed": next(placed), "reserved": 0}
 
-    assert (await counted(gangs, count)).room == 2
-
-
-async def test_replicas_count_beside_a_long_queue() -> None:
-    """The scheduler lists so many gangs at most, by name, and jobs come before pods."""
-    queue = [{"name": f"job-{i}", "owner": f"{i}", "kind": "Job", "state": "Waiting"} for i in range(3)]
-    assert (await counted([*queue, LLAMA], lambda: 0, most=2)).running == 1
-    for gang in queue:
-        gang["state"] = "Running"
-    with pytest.raises(scheduler_client.Refused, match="too many"):
-        await counted([*queue, LLAMA], lambda: 0, most=2)
+    workload = scaled_workloads.Reference("default", "StatefulSet", "llama")
+    assert (await room_counts.count(types.SimpleNamespace(ask=ask), workload, b"")).room == 2  # type: ignore[arg-type]
 
 
 async def test_a_warm_pool_has_as_many_sandboxes_as_fit_beside_those_that_are_claimed(home: live.Cluster) -> None:
     for version, kind in ((sandbox_pools.POOLS[0], "SandboxWarmPool"), (sandbox_pools.POOLS[0], "SandboxTemplate")):
         await install(home, version, kind)
-    await install(home, sandbox_pools.SANDBOXES[0], "Sandbox", plural="sandboxes")
-    pools, templates, sandboxes = (
-        paths.of(*kind, "default") for kind in (sandbox_pools.POOLS, sandbox_pools.TEMPLATES, sandbox_pools.SANDBOXES)
-    )
+    pools, templates = (paths.of(*kind, "default") for kind in (sandbox_pools.POOLS, sandbox_pools.TEMPLATES))
     made = live.pod("", gated=False)
     template = {"metadata": {"labels": {"app": "coder"}}, "spec": made["spec"]}
     body = {"apiVersion": sandbox_pools.TEMPLATES[0], "kind": "SandboxTemplate", "metadata": {"name": "gpu"}}
@@ -196,17 +180,12 @@ async def test_a_warm_pool_has_as_many_sandboxes_as_fit_beside_those_that_are_cl
     spec, status = {"replicas": 9, "sandboxTemplateRef": {"name": "gpu"}}, {"selector": "pool=c"}
     body = {"apiVersion": sandbox_pools.POOLS[0], "kind": "SandboxWarmPool", "metadata": {"name": "coders"}}
     await home.api.create(pools, {**body, "spec": spec, "status": status})
-    for name, labels in (("coders-x2k4p", {"pool": "c"}), ("coders-claim", {})):
-        body = {
-            "apiVersion": sandbox_pools.SANDBOXES[0],
-            "kind": "Sandbox",
-            "metadata": {"name": name, "labels": labels},
-        }
-        await home.api.create(sandboxes, body)
-    async with scaler(home, steady_s=0) as (keda, _):
-        await home.create(live.pod("coders-x2k4p"), live.pod("coders-claim"))
+    warm = owned(home, "coders-x2k4p", "Sandbox", "coders-x2k4p", {sandbox_pools.UNCLAIMED: "c"})
+    async with scaler(home, steady_s=0) as (_, metrics):
+        await home.create(warm, owned(home, "coders-claim", "Sandbox", "coders-claim", {}))
         await home.bound("coders-x2k4p", "coders-claim")
-        assert await replicas(keda, "SandboxWarmPool/coders") == 3, "one waits for a claim, two more fit"
+        found = await gauges(metrics, "SandboxWarmPool/coders")
+        assert (found["running"], found["startable"], found["queueable"]) == (1, 2, 1)
 
 
 async def test_a_role_of_a_disaggregated_set_is_counted_over_its_revisions() -> None:
@@ -237,7 +216,6 @@ async def test_a_role_of_a_disaggregated_set_is_counted_over_its_revisions() -> 
     replica = orjson.loads(workload.replica)
     assert (replica["kind"], replica["spec"]["replicas"]) == ("LeaderWorkerSet", 1)
     assert workload.members == {"chat-0-a-prefill", "chat-0-b-prefill"}
-    assert asked.has({"kind": "LeaderWorkerSet", "owner": "chat-0-a-prefill"})
     known["disaggregatedsets/chat"]["spec"]["slices"] = 2
     with pytest.raises(bad_input.BadInput, match="one slice"):
         await scaled_workloads.read(api, asked)
@@ -258,22 +236,6 @@ async def test_without_an_answer_the_replicas_stay_as_they_are(
         with pytest.raises(grpc.aio.AioRpcError, match=text) as refused:
             await replicas(keda, workload)
         assert refused.value.code() is code
-
-
-@pytest.mark.parametrize("length", [5, 46, 47, 49, 57, 58, 63])
-def test_replicas_are_known_by_names_of_any_length(length: int) -> None:
-    """The API server keeps 58 characters of a name that it completes, so long names of workloads lose what follows them."""
-    name = "a" * length
-
-    def pod(base: str) -> dict[str, str]:
-        return {"kind": "Pod", "owner": f"{base[:58]}x2k4p"}
-
-    deployment = scaled_workloads.Reference("ml", "Deployment", name)
-    pool = scaled_workloads.Reference("ml", sandbox_pools.KIND, name)
-    assert deployment.has(pod(f"{name}-7d4b9c6f5d-")) and pool.has(pod(f"{name}-"))
-    if length < 46:
-        others = pod(f"{name}-b-7d4b9c6f5d-"), pod(f"{name}b-7d4b9c6f5d-")
-        assert not any(deployment.has(other) or pool.has(other) for other in others)
 
 
 async def test_a_token_of_the_scheduler_is_renewed_before_it_expires(monkeypatch: pytest.MonkeyPatch) -> None:

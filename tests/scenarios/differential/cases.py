@@ -22,6 +22,7 @@ class Workload:
     retries: int = 6
     ignores_disruptions: bool = False
     topology: tuple[str, str] | None = None
+    priority: int = 0
 
 
 @dataclass(frozen=True)

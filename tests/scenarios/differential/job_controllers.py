@@ -156,7 +156,7 @@ class Submission:
             "completions": workload.completions or workload.stages[stage],
             "backoffLimit": workload.retries,
             "template": operator_manifests.template(
-                workload.gpus, restartPolicy="Never", terminationGracePeriodSeconds=30
+                workload.gpus, restartPolicy="Never", terminationGracePeriodSeconds=30, priority=workload.priority
             ),
         }
 

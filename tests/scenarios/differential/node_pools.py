@@ -1,6 +1,8 @@
 """Models of kube-scheduler and of a node autoscaler. They read API objects, and share no code with Muster."""
 
+import functools
 import itertools
+from collections import Counter
 from collections.abc import Iterator
 
 from tests.support.cluster_nodes import ZONE
@@ -71,20 +73,67 @@ def _matches(term: Item, node: Item) -> bool:
 def _feasible(pod: Item, nodes: list[Item], free: dict[str, int]) -> Iterator[Item]:
     terms = (_affinity(pod, "required") or {}).get("nodeSelectorTerms", [{}])
     for node in nodes:
-        fits = free.get(name_of(node), NODE_GPUS) >= _gpus(pod) and not node["spec"].get("unschedulable")
+        fits = free.get(name_of(node), NODE_GPUS) >= _gpus(pod) and not node["spec"].get("taints")
         if fits and any(_matches(term, node) for term in terms):
             yield node
 
 
+def evict(cluster: MockCluster, pod: Item, reason: str) -> None:
+    conditions = [
+        *pod["status"].get("conditions", ()),
+        {"type": "DisruptionTarget", "status": "True", "reason": reason},
+    ]
+    cluster.patch("pods", name_of(pod), {"status": {"conditions": conditions}}, "status")
+    cluster.delete("pods", name_of(pod))
+
+
+def _priority(pod: Item) -> int:
+    return pod["spec"].get("priority", 0)
+
+
+def _preempt(cluster: MockCluster, pod: Item, nodes: list[Item], free: dict[str, int]) -> str:
+    """Evict the fewest lower-priority pods after whose end a pod fits on a node, and return that node or ""."""
+    plans = []
+    for node in map(name_of, _feasible(pod, nodes, {})):
+        there = pods_on(cluster, node)
+        lacking = (
+            _gpus(pod) - free[node] - sum(_gpus(each) for each in there if "deletionTimestamp" in each["metadata"])
+        )
+        victims = []
+        for each in sorted(there, key=_gpus, reverse=True):
+            if lacking > 0 and _priority(each) < _priority(pod) and "deletionTimestamp" not in each["metadata"]:
+                victims.append(each)
+                lacking -= _gpus(each)
+        plans += [(node, victims)] * (lacking <= 0)
+    node, victims = min(plans, key=lambda plan: len(plan[1]), default=("", []))
+    for each in victims:
+        evict(cluster, each, "PreemptionByScheduler")
+    return node
+
+
+def _score(cluster: MockCluster, pod: Item, free: dict[str, int], node: Item) -> tuple[int, int]:
+    """Prefer the zone and node with the fewest pods of the same ReplicaSet or StatefulSet, then the emptiest node."""
+    owners, crowding = pod["metadata"].get("ownerReferences"), 0
+    for other in cluster.pods() if owners and owners[0]["kind"] in ("ReplicaSet", "StatefulSet") else ():
+        host = cluster.node(other["spec"].get("nodeName", ""))
+        if host and other["metadata"].get("ownerReferences") == owners and "deletionTimestamp" not in other["metadata"]:
+            crowding += len(host["metadata"]["labels"].items() & node["metadata"]["labels"].items())
+    return -crowding, free[name_of(node)]
+
+
 def schedule(cluster: MockCluster) -> None:
-    """Bind ungated pods one by one, oldest first, each to the least allocated node that is feasible."""
-    nodes = cluster.of("nodes")
-    for pod in (pod for pod in _pending(cluster) if not pod["spec"].get("schedulingGates")):
-        free = _free(cluster, nodes)
-        if best := max(map(name_of, _feasible(pod, nodes, free)), key=free.__getitem__, default=""):
-            binding = {"target": {"kind": "Node", "name": best}}
+    """Bind ungated pods one by one, by priority and age. A pod with a priority preempts if it fits nowhere."""
+    nodes, nominated = cluster.of("nodes"), Counter[str]()
+    ungated = (pod for pod in _pending(cluster) if not pod["spec"].get("schedulingGates"))
+    for pod in sorted(ungated, key=_priority, reverse=True):
+        free = {node: gpus - nominated[node] for node, gpus in _free(cluster, nodes).items()}
+        if node := max(_feasible(pod, nodes, free), key=functools.partial(_score, cluster, pod, free), default=None):
+            binding = {"target": {"kind": "Node", "name": name_of(node)}}
             cluster.server.objects.bind(cluster.target("pods", name_of(pod), "binding"), binding, "kube-scheduler")
-        elif not _is_unschedulable(pod):
+            continue
+        if _priority(pod):
+            nominated[_preempt(cluster, pod, nodes, free)] += _gpus(pod)
+        if not _is_unschedulable(pod):
             refusal = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "no node fits"}
             cluster.patch("pods", name_of(pod), {"status": {"conditions": [refusal]}}, "status")
 

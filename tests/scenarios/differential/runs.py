@@ -120,10 +120,7 @@ class _Run:
         for pod in node_pools.pods_on(cluster, node) if fault.kind == "drain" else [victim]:
             self._hit.add(name_of(pod))
             if fault.kind == "drain":
-                evicted = job_controllers.DISRUPTED | {"reason": "EvictionByEvictionAPI"}
-                status = {"conditions": [*pod["status"]["conditions"], evicted]}
-                cluster.patch("pods", name_of(pod), {"status": status}, "status")
-                cluster.delete("pods", name_of(pod))
+                node_pools.evict(cluster, pod, "EvictionByEvictionAPI")
             else:
                 cluster.patch("pods", name_of(pod), {"status": {"phase": "Failed"}}, "status")
 

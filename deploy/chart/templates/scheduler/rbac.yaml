@@ -44,9 +44,12 @@ rules:
   # What gangs are recognised by. The API server asks for the right before it says that it has no such kind.
   {{- include "muster.operatorRules" . | nindent 2 }}
   {{- include "muster.operatorStatusRules" . | nindent 2 }}
-  # Whether a terminating pod gets a replacement.
+  # How many replicas a service wants, and so whether a terminating pod gets a replacement.
   - apiGroups: [apps]
-    resources: [statefulsets]
+    resources: [deployments, statefulsets]
+    verbs: [list, watch]
+  - apiGroups: [extensions.agents.x-k8s.io]
+    resources: [sandboxwarmpools]
     verbs: [list, watch]
   # The priority that a PodGroup of Volcano or KAI names.
   - apiGroups: [scheduling.k8s.io]

@@ -1,0 +1,44 @@
+"""Where the other replicas of a service or pool run, and which placement a new one prefers because of them."""
+
+from scheduler.gang import state_views
+from scheduler.gang.constraints import pool_replicas
+from scheduler.model import gangs
+from scheduler.placement import placements, searches
+
+
+def preferred(
+    state: state_views.StateView,
+    search: searches.Search,
+    gang: gangs.Gang,
+    answer: placements.Placement,
+    place: pool_replicas.Placer,
+) -> placements.Placement:
+    """Return a placement that meets more of a replica's preferences than `answer`, or else `answer`."""
+    replica = gang.replica
+    if replica is None or not (replica.pool or replica.spread or replica.image_nodes) or follows_leader(state, gang):
+        return answer
+    past = state.past_replicas.of(replica, state.now) if replica.pool or replica.spread else ()
+    if gang.name in state.held:  # Its pods were recreated under the same names.
+        past = (*pool_replicas.places(state.held[gang.name], state.scoring.topology, state.now), *past)
+    return pool_replicas.improve(search, gang, answer, pool_replicas.Known(peers(state, gang), past, state.now), place)
+
+
+def follows_leader(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether a gang has the later pods of a replica whose leader is placed, and so is no further replica."""
+    return any(name in state.held for name in gang.parents)
+
+
+def peers(state: state_views.StateView, gang: gangs.Gang) -> list[pool_replicas.Peer]:
+    """Return the other replicas of a gang's pool or service, including those that Muster did not place."""
+    assert gang.replica is not None
+    family = gang.replica.family
+
+    def is_peer(other: gangs.Gang) -> bool:
+        same = other.replica is not None and other.replica.family == family
+        return same and other.name != gang.name and not follows_leader(state, other)
+
+    found = [(each.gang, each.placement.nodes) for each in state.held if is_peer(each.gang)]
+    for hidden in state.records.hidden.values():
+        if is_peer(hidden.gang):
+            found.append((hidden.gang, tuple(grant.node for grant in state.foreign_grants(hidden.gang.name))))
+    return [pool_replicas.Peer(other.replica, nodes) for other, nodes in found if other.replica and nodes]

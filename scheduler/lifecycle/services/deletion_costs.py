@@ -1,0 +1,72 @@
+"""Chooses the ``pod-deletion-cost`` of a service's pods, by which a ReplicaSet picks those that a scale-down removes."""
+
+from scheduler.cluster import ownership
+from scheduler.cluster.indexes import service_index
+from scheduler.lifecycle.context import Context
+from scheduler.model import names
+from scheduler.node_rules import served_pools
+from scheduler.objects import pods
+from scheduler.placement import scale_downs
+from scheduler.workloads import identities, services, well_known
+
+Change = tuple[pods.Pod, dict[str, str | None]]
+"""A pod, and the annotations to write on it. None removes one."""
+
+KEYS = (well_known.DELETION_COST, names.ADDED_DELETION_COST)
+
+
+def is_foreign(pod: pods.Pod) -> bool:
+    """Return whether somebody else has set a pod's deletion cost."""
+    return pod.annotations.get(well_known.DELETION_COST) not in (None, pod.annotations.get(names.ADDED_DELETION_COST))
+
+
+def changes(ctx: Context, service: services.Service) -> list[Change]:
+    """Return the pods whose costs are out of date, beginning with those that a scale-down should remove first.
+
+    The pod to keep longest costs -1, the next -2, and so on. A scale-down then changes no other pod's cost, and any
+    positive cost that a user sets protects a pod at once.
+    """
+    every = [pod for each in service.replicas for pod in each.members]
+    if service.spec is None or not all(_is_steered(ctx, pod) for pod in every):
+        return []
+    if any(map(is_foreign, every)):
+        marked = (pod for pod in every if names.ADDED_DELETION_COST in pod.annotations)
+        return [(pod, dict.fromkeys(KEYS[1:] if is_foreign(pod) else KEYS)) for pod in marked]
+    rows = ctx.machine.snapshot.topology.row
+    bound = [(pod, each.revision) for each in service.replicas for pod in each.members if pod.node in rows]
+    if len(bound) < 2:
+        return []
+    bound.sort(key=lambda each: (each[0].created, each[0].name), reverse=True)  # The oldest are the warm ones.
+    alone = {node: _is_alone(ctx, service, node) for node in {pod.node for pod, _ in bound}}
+    candidates = [
+        scale_downs.Candidate(rows[pod.node], _gpus(ctx, pod), alone[pod.node], own != service.revision)
+        for pod, own in bound
+    ]
+    order = scale_downs.order(ctx.machine.snapshot, candidates, _spread(ctx, bound[0][0]))
+    costs = ((bound[index][0], str(turn - len(order))) for turn, index in enumerate(order))
+    return [(pod, dict.fromkeys(KEYS, cost)) for pod, cost in costs if pod.annotations.get(KEYS[0]) != cost]
+
+
+def _is_steered(ctx: Context, pod: pods.Pod) -> bool:
+    gang = ctx.gang_of(pod)
+    given = pod.ungated or ownership.is_given(pod, ctx.cache)
+    ours = given and not ownership.foreign(pod, ctx.cache)
+    return pod.owner.kind == services.REPLICA_SET and gang is not None and gang.kind == identities.STANDALONE and ours
+
+
+def _gpus(ctx: Context, pod: pods.Pod) -> int:
+    key, held = ctx.cache.plans.holders.get(pod.uid, ""), ctx.machine.held
+    return held[key].gang.gpus if key in held else sum(count for _, count in pod.plugin_devices)
+
+
+def _is_alone(ctx: Context, service: services.Service, node: str) -> bool:
+    there = (pod for pod in ctx.cache.indexed.on_node(node) if service_index.uses_devices(pod))
+    staying = (pod for pod in there if not services.is_leaving(pod) and pod.owner.kind != "DaemonSet")
+    return all(service_index.of_pod(pod) == service.name for pod in staying)
+
+
+def _spread(ctx: Context, pod: pods.Pod) -> scale_downs.Spread:
+    if pod.shared_rules:
+        return "even"
+    replica = served_pools.replica([pod], services.membership(pod), ctx.cache)
+    return "redundant" if replica and replica.spread else "none"

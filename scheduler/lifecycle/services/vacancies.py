@@ -1,0 +1,90 @@
+"""Decides for how long a service keeps the devices of a replica that has ended, and which of them a replacement gets."""
+
+from collections.abc import Sequence
+
+from scheduler.lifecycle import patience, service_records
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.objects import kueue, pods
+from scheduler.workloads import identities, operators, replacements, services
+
+
+def reserve_gang(ctx: Context, gang: TrackedGang, now: float) -> bool:
+    """Like `reserve`, for a gang that has devices, or that was evicted and has its queue position."""
+    identity, machine = gang.workload.identity, ctx.machine
+    is_replica = identity.kind == identities.STANDALONE or operators.of(identity).serves
+    ran = (gang.plan is not None and gang.settled) or gang.evicted_at is not None
+    if is_replica and ran and gang.last_pod and (gang.key in machine.held or gang.key in machine.queue.waiting):
+        return reserve(ctx, gang.key, ctx.all_stages(gang) or [gang.last_pod], now)
+    release(ctx, gang.key)
+    return False
+
+
+def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float) -> bool:
+    """Start, continue or end the reservation for a replica whose pods are ending; return whether it is in force."""
+    own = services.membership(members[0])
+    # With Kueue, a replacement has to be admitted first, and the quota may go to another Workload.
+    if own is None or ctx.overdue.any_of(members) or members[0].labels.get(f"{kueue.GROUP}/managed") == "true":
+        release(ctx, key)
+        return False
+    service, planned = ctx.cache.services[own.service], ctx.cache.plans.planned
+    is_new = key not in ctx.services.vacancies
+    vacancy = ctx.services.vacancies.setdefault(key, service_records.Vacancy(own.service, own.replica))
+    ahead = [*dict.fromkeys(ctx.services.vacancies[each].replica for each in ctx.services.vacancies_of(own.service))]
+    turn = ahead.index(vacancy.replica)
+    wanted = turn < service.lacking(planned) and not replacements.is_scaled_away(members[0], ctx.objects)
+    if not wanted or _has_expired(ctx, vacancy, members, now):
+        release(ctx, key)
+        return False
+    for replica in service.waiting(planned)[: turn + 1] if is_new else ():
+        if identity := ctx.gang_of(replica.members[0]):
+            ctx.registry.mark(identity)
+    return True
+
+
+def release(ctx: Context, key: str) -> None:
+    ctx.services.vacancies.pop(key, None)
+
+
+def _has_expired(ctx: Context, vacancy: service_records.Vacancy, members: Sequence[pods.Pod], now: float) -> bool:
+    """Advance a vacancy's timers, and return whether its devices have been idle for too long.
+
+    The strategy Recreate waits for the last old pod to end, and a StatefulSet for the pod before to be ready.
+    """
+    if any((pod := ctx.cache.pod_of(each.uid)) and not pod.gone for each in members):
+        return False
+    service = ctx.cache.services[vacancy.service]
+    in_order = service.spec is not None and service.spec.in_order
+    starting = in_order and not all(each.ready for each in service.placed(ctx.cache.plans.planned))
+    if vacancy.gone_at is None:
+        vacancy.gone_at = now
+    if vacancy.due_at is None or starting or (service.terminating and not ctx.overdue.any_of(service.terminating)):
+        vacancy.due_at = now
+    return now >= min(vacancy.due_at + patience.REMAKE_S, vacancy.gone_at + patience.OWNER_S)
+
+
+def predecessor(ctx: Context, gang: TrackedGang) -> str:
+    """Return the gang whose place a waiting replica takes, or "". Devices that can be used soonest go first."""
+    asked = gang.workload.gang
+    if not (ctx.services.vacancies and asked and asked.replica and asked.replica.service):
+        return ""
+    if gang.has_old_pods or gang.reserver or any(map(services.is_leaving, gang.pods)):
+        return ""
+    choices = []
+    for key in ctx.services.vacancies_of(asked.replica.service):
+        if old := ctx.registry.gangs.get(key):
+            same_stage = bool(identities.parents(old.workload.identity)) == bool(asked.parents)
+            if old is gang or old.last_pod is None or not same_stage or _returns(ctx, old):
+                continue
+        members = [old.last_pod, *old.pods] if old and old.last_pod else ctx.services.bypassing[key].values()
+        present = [pod for each in members if (pod := ctx.cache.pod_of(each.uid)) and not pod.gone]
+        if all(pod.deleting for pod in present):
+            unusable = key in ctx.machine.queue.waiting or any(pod.node in ctx.compiled.closed for pod in members)
+            choices.append((unusable, bool(present), key))
+    return min(choices)[-1] if choices else ""
+
+
+def _returns(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether a replica's pods are recreated as the same gang, which then uses its devices itself."""
+    identity = gang.workload.identity
+    return not gang.renamed if identity.kind == identities.STANDALONE else replacements.is_wanted(identity, ctx.objects)

@@ -1,0 +1,83 @@
+"""Parses what a Deployment, a StatefulSet or a similar object says about its replicas."""
+
+import math
+from dataclasses import dataclass, replace
+
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model import names
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceSpec:
+    """The desired state of a service. It has nothing of the status, so most updates of the object change nothing.
+
+    Attributes
+    ----------
+    wanted : int
+        ``spec.replicas``, or 0 while the object is being deleted.
+    pool : str
+        The object's own annotation `names.POOL`.
+    surge, unavailable : int
+        How many replicas a rolling update may add, and how many it may lack.
+    rollout_field : str
+        The path of the field that has ``maxSurge`` and ``maxUnavailable``, or "" if there is none.
+    first_ordinal : int
+        The number of a StatefulSet's first pod.
+    in_order : bool
+        Whether a missing replica is created only when the others are ready.
+    """
+
+    api_version: str
+    uid: str
+    wanted: int
+    pool: str = ""
+    surge: int = 0
+    unavailable: int = 0
+    rollout_field: str = ""
+    first_ordinal: int = 0
+    in_order: bool = False
+
+    @property
+    def ordinals(self) -> range:
+        """The numbers of the pods that a StatefulSet should have."""
+        return range(self.first_ordinal, self.first_ordinal + self.wanted)
+
+
+def read(item: JsonObject) -> ServiceSpec:
+    """Parse the fields that all kinds of service have."""
+    metadata, replicas = item["metadata"], (item.get("spec") or {}).get("replicas")
+    wanted = replicas if isinstance(replicas, int) else 1
+    return ServiceSpec(
+        item.get("apiVersion", ""),
+        metadata.get("uid", ""),
+        0 if "deletionTimestamp" in metadata else wanted,
+        (metadata.get("annotations") or {}).get(names.POOL, ""),
+    )
+
+
+def read_deployment(item: JsonObject) -> ServiceSpec:
+    strategy = (item.get("spec") or {}).get("strategy") or {}
+    if strategy.get("type") == "Recreate":
+        return read(item)
+    limits = {"maxSurge": "25%", "maxUnavailable": "25%", **(strategy.get("rollingUpdate") or {})}
+    return rolling(read(item), limits, "spec.strategy.rollingUpdate")
+
+
+def read_stateful_set(item: JsonObject) -> ServiceSpec:
+    spec = item.get("spec") or {}
+    first = (spec.get("ordinals") or {}).get("start") or 0
+    return replace(read(item), first_ordinal=first, in_order=spec.get("podManagementPolicy") != "Parallel")
+
+
+def rolling(spec: ServiceSpec, limits: JsonObject, field: str) -> ServiceSpec:
+    """Add the limits of a rolling update, which are at `field`, rounded as Kubernetes does."""
+    surge, unavailable = (scaled(limits.get(key), spec.wanted) for key in ("maxSurge", "maxUnavailable"))
+    return replace(spec, surge=math.ceil(surge), unavailable=math.floor(unavailable), rollout_field=field)
+
+
+def scaled(value: object, replicas: int) -> float:
+    """Resolve an integer or a percentage of `replicas` to a number. Return 0 for an invalid value."""
+    text = str(value)
+    digits = text.removesuffix("%")
+    number = int(digits) if digits.isdecimal() and len(digits) <= 10 else 0
+    return number if digits == text else number * replicas / 100

@@ -1,0 +1,114 @@
+"""What a service is: a workload whose replicas run until it is scaled down, across all its revisions.
+
+A pod's labels and owner say which replica of which service it is part of. `cluster.indexes.service_index` collects the
+pods, and everything else reads `Service` from there.
+"""
+
+from collections.abc import Container, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+from scheduler.model.gangs import ServiceName
+from scheduler.objects import pods, service_specs
+from scheduler.workloads import interfaces, operators, well_known
+
+DEPLOYMENT, REPLICA_SET, STATEFUL_SET, WARM_POOL = "Deployment", "ReplicaSet", "StatefulSet", "SandboxWarmPool"
+
+STORES = {"deployments": DEPLOYMENT, "statefulsets": STATEFUL_SET, "sandboxwarmpools": WARM_POOL}
+"""The mirror's stores of `ServiceSpec`, with their kinds. Operators that have `serves` add their own."""
+
+REVISION_LABELS = {well_known.TEMPLATE_HASH: DEPLOYMENT, "rollouts-pod-template-hash": "Rollout"}
+"""The labels whose value a Deployment or an Argo Rollout appends to its name, to name a ReplicaSet."""
+
+RANDOM_LENGTH, PREFIX_LENGTH = 5, 57
+"""A sandbox is named after its pool: at most `PREFIX_LENGTH` characters of that name, one more, and a random suffix."""
+
+
+def named(namespace: str, kind: str, name: str) -> ServiceName:
+    """Return the name of the service that an API object defines."""
+    return ServiceName(namespace, kind, name[:PREFIX_LENGTH] if kind == WARM_POOL else name)
+
+
+def membership(pod: pods.Pod) -> interfaces.Membership | None:
+    """Return the service and the replica that a pod is part of, or None if it belongs to no service."""
+    for operator in operators.registry().serving:
+        if own := operator.membership(pod):
+            return own
+    kind, name, revision = pod.owner.kind, pod.owner.name, ""
+    if kind == REPLICA_SET:
+        label = next((key for key in REVISION_LABELS if name.endswith(f"-{pod.labels.get(key, '')}")), None)
+        if label is not None:
+            kind, revision = REVISION_LABELS[label], pod.labels.get(label, "")
+            name = name.removesuffix(f"-{revision}")
+    elif kind == well_known.SANDBOX and well_known.SANDBOX_POOL in pod.labels:
+        kind, name = WARM_POOL, name[: -RANDOM_LENGTH - 1]
+    elif kind not in STORES.values():  # The pods of a what-if name their service itself as their owner.
+        return None
+    revision = revision or pod.labels.get("controller-revision-hash", "")
+    return interfaces.Membership(named(pod.namespace, kind, name), pod.name, revision)
+
+
+def is_leaving(pod: pods.Pod) -> bool:
+    return pod.deleting or pod.finished
+
+
+@dataclass(frozen=True, slots=True)
+class Replica:
+    """The pods with devices of one replica that are not terminating. There is at least one."""
+
+    name: str
+    revision: str
+    members: tuple[pods.Pod, ...]
+
+    @property
+    def ready(self) -> bool:
+        return all(pod.node and pod.ready for pod in self.members)
+
+    def is_placed(self, planned: Container[str]) -> bool:
+        """Return whether the replica has devices. `planned` has the UIDs of the pods in Muster's plans."""
+        return any(pod.place or pod.uid in planned for pod in self.members)
+
+
+@dataclass(frozen=True)
+class Service:
+    """A service with the replicas that it wants and has, whoever placed them.
+
+    `spec` is None if Muster does not watch its kind, or its object is gone. `terminating` has the pods that are being
+    deleted and still use devices.
+    """
+
+    name: ServiceName
+    spec: service_specs.ServiceSpec | None
+    replicas: Sequence[Replica]
+    terminating: Sequence[pods.Pod]
+
+    @cached_property
+    def revision(self) -> str:
+        """The revision that has appeared last, which a rollout is heading for."""
+        began: dict[str, str] = {}
+        for each in sorted(self.replicas, key=lambda each: each.members[0].created):
+            began.setdefault(each.revision, each.members[0].created)
+        pending = {each.revision for each in self.replicas if not each.ready}
+        return max(began, key=lambda revision: (began[revision], revision in pending), default="")
+
+    def placed(self, planned: Container[str]) -> list[Replica]:
+        return [each for each in self.replicas if each.is_placed(planned)]
+
+    def waiting(self, planned: Container[str]) -> list[Replica]:
+        return [each for each in self.replicas if not each.is_placed(planned)]
+
+    def lacking(self, planned: Container[str]) -> int:
+        """Return for how many more replicas the service needs devices now, including the surge of a rollout."""
+        if self.spec is None:
+            return 0
+        placed = self.placed(planned)
+        outdated = sum(each.revision != self.revision for each in placed)
+        return max(0, self.spec.wanted + min(self.spec.surge, outdated) - len(placed))
+
+    def is_rollout_blocked(self, planned: Container[str]) -> bool:
+        """Return whether updated replicas wait while older ones run, and none starts or ends that could change this."""
+        placed = self.placed(planned)
+        updated = [each for each in placed if each.revision == self.revision]
+        if self.terminating or len(updated) == len(placed) or not all(each.ready for each in updated):
+            return False
+        return any(each.revision == self.revision for each in self.waiting(planned))

@@ -1,0 +1,41 @@
+"""The order of a scale-down keeps a service redundant at every size, and vacates nodes as early as that allows."""
+
+from collections import Counter
+
+from hypothesis import given, strategies
+
+from scheduler.placement import scale_downs
+from scheduler.snapshot import snapshots
+from tests.placement import fleets
+
+NAMES = [f"{zone}{number}" for zone in "abc" for number in range(3)]
+FLEET = fleets.fleet(
+    {name: (name[0],) for name in NAMES}, {name: fleets.machine(name, 8, 32) for name in NAMES}, ("zone",)
+)
+NODES = strategies.lists(strategies.sampled_from(NAMES), min_size=2, max_size=20)
+
+
+def sizes(nodes, spread, shared=()):
+    """Return the nodes of the remaining replicas at each size, largest first."""
+    replicas = [scale_downs.Candidate(FLEET.row[node], 1, node not in shared) for node in nodes]
+    order = scale_downs.order(snapshots.empty(FLEET), replicas, spread)
+    assert sorted(order) == list(range(len(nodes)))
+    return [[nodes[index] for index in order[gone:]] for gone in range(len(nodes))]
+
+
+@given(NODES, strategies.sets(strategies.sampled_from(NAMES)), strategies.sampled_from(["redundant", "even"]))
+def test_two_zones_and_two_nodes_remain(nodes, shared, spread):
+    for left in sizes(nodes, spread, shared)[:-1]:
+        for length in (1, 2):
+            assert len({node[:length] for node in left}) >= min(2, len({node[:length] for node in nodes}))
+
+
+@given(NODES)
+def test_without_spread_each_size_takes_the_fewest_nodes(nodes):
+    counts = sorted(Counter(nodes).values(), reverse=True)
+    for left in sizes(nodes, "none"):
+        assert sum(counts[: len(set(left)) - 1]) < len(left)
+
+
+def test_replicas_of_whole_nodes_stay_in_three_zones():
+    assert [len({node[0] for node in left}) for left in sizes(NAMES, "redundant")] == [3] * 7 + [2, 1]

@@ -1,0 +1,1 @@
+"""Deployments and other services beside jobs."""
