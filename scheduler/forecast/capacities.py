@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from scheduler.forecast import equal_gangs, expected_ends, futures, next_capacity
 from scheduler.gang import decision_machine, effects, events, holdings, queues
 from scheduler.gang.handlers import gang_events
+from scheduler.gang.queries import gang_times
 from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine
@@ -194,14 +195,18 @@ def after_jobs(machine: decision_machine.Machine, gang: gangs.Gang, most: int, n
     They get what jobs and terminating pods use now, and if `nodes_come`, all that their quota allows.
     """
     trial = machine.copy()
-    running = (*(each.gang for each in trial.held), *(each.gang for each in trial.records.hidden.values()))
-    jobs = [each.name for each in running if not (each.serves or each.resident)]
+    running = [(each.gang, each.started_at) for each in trial.held]
+    running += [(each.gang, each.started_at) for each in trial.records.hidden.values()]
+    jobs = [
+        own.name for own, at in running if not own.serves and gang_times.left_s(trial, own, trial.now - at) < math.inf
+    ]
     holders = [holder for name in jobs if name in trial.records.hidden for holder in trial.records.hidden[name].holders]
     for name in (*trial.queue.names(), *trial.records.back_offs, *jobs):
         gang_events.forget(trial, name)
     trial.capacity.vacate([*holders, *sorted(trial.foreign.ending)])
     trial.handle(events.QueueAged(), trial.now)
     whole = followed_gangs.with_followers(gang, trial.scoring.topology)
+    whole = replace(whole, roles=tuple(replace(role, followers=None) for role in whole.roles))
     return trial.ledger.allowed(whole, most) if nodes_come else startable(trial, whole, most)
 
 

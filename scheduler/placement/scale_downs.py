@@ -18,17 +18,16 @@ class Candidate(NamedTuple):
     node: int
     gpus: int
     alone: bool
-    outdated: bool = False
 
 
 def order(snapshot: snapshots.Snapshot, replicas: Sequence[Candidate], spread: Spread) -> list[int]:
     """Return the indexes of `replicas`, beginning with the one to remove first. Of equal ones, the earlier goes first.
 
-    Replicas of an older revision come first. Then the nodes that the service can vacate are emptied one after the other,
-    the emptiest first. The other replicas leave the least used nodes, while no domain gets more than half of them.
+    The nodes that the service can vacate are emptied one after the other, the emptiest first. The other replicas
+    leave the least used nodes, while no domain gets more than half of them.
     """
     fleet = snapshot.topology
-    nodes, gpus, alone, outdated = np.array(replicas, dtype=np.int64).reshape(-1, 4).T
+    nodes, gpus, alone = np.array(replicas, dtype=np.int64).reshape(-1, 3).T
     used = fleet.gpus[nodes].astype(np.int64) * snapshots.FULL - snapshot.gpu_free[nodes].sum(axis=1, dtype=np.int64)
     levels = [np.unique(above[nodes], return_inverse=True)[1] for above in fleet.tree.ancestor[1:]]
     left, removed = np.arange(len(replicas)), []
@@ -47,7 +46,7 @@ def order(snapshot: snapshots.Snapshot, replicas: Sequence[Candidate], spread: S
         vacates = (alone[left] > 0) & ~needed
         crowded = [-own for own in beside]
         packing = [last, ~vacates, skews & ~vacates, np.where(vacates, on_node, used[left])]
-        keys = [-outdated[left], *(crowded + packing if spread == "even" else packing + crowded), nodes[left]]
+        keys = [*(crowded + packing if spread == "even" else packing + crowded), nodes[left]]
         first = int(np.lexsort(keys[::-1])[0])
         removed.append(int(left[first]))
         left = np.delete(left, first)

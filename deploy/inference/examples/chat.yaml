@@ -9,8 +9,6 @@ spec:
   template:
     metadata:
       labels: {app: chat}
-      annotations:
-        muster.dev/pool: chat
     spec:
       containers:
         - name: server

@@ -1,5 +1,7 @@
 """Chooses the ``pod-deletion-cost`` of a service's pods, by which a ReplicaSet picks those that a scale-down removes."""
 
+from collections import defaultdict
+
 from scheduler.cluster import ownership
 from scheduler.cluster.indexes import service_index
 from scheduler.lifecycle.context import Context
@@ -32,19 +34,22 @@ def changes(ctx: Context, service: services.Service) -> list[Change]:
     if any(map(is_foreign, every)):
         marked = (pod for pod in every if names.ADDED_DELETION_COST in pod.annotations)
         return [(pod, dict.fromkeys(KEYS[1:] if is_foreign(pod) else KEYS)) for pod in marked]
-    rows = ctx.machine.snapshot.topology.row
-    bound = [(pod, each.revision) for each in service.replicas for pod in each.members if pod.node in rows]
-    if len(bound) < 2:
-        return []
-    bound.sort(key=lambda each: (each[0].created, each[0].name), reverse=True)  # The oldest are the warm ones.
-    alone = {node: _is_alone(ctx, service, node) for node in {pod.node for pod, _ in bound}}
-    candidates = [
-        scale_downs.Candidate(rows[pod.node], _gpus(ctx, pod), alone[pod.node], own != service.revision)
-        for pod, own in bound
-    ]
-    order = scale_downs.order(ctx.machine.snapshot, candidates, _spread(ctx, bound[0][0]))
-    costs = ((bound[index][0], str(turn - len(order))) for turn, index in enumerate(order))
+    by_owner = defaultdict(list)  # A ReplicaSet compares only its own pods.
+    for pod in sorted(every, key=lambda pod: (pod.created, pod.name), reverse=True):  # The oldest are the warm ones.
+        if pod.node in ctx.machine.snapshot.topology.row:
+            by_owner[pod.owner.name].append(pod)
+    orders = (_in_order(ctx, service, bound) for bound in by_owner.values() if len(bound) > 1)
+    costs = ((pod, str(cost)) for order in orders for cost, pod in enumerate(order, -len(order)))
     return [(pod, dict.fromkeys(KEYS, cost)) for pod, cost in costs if pod.annotations.get(KEYS[0]) != cost]
+
+
+def _in_order(ctx: Context, service: services.Service, bound: list[pods.Pod]) -> list[pods.Pod]:
+    snapshot = ctx.machine.snapshot
+    alone = {node: _is_alone(ctx, service, node) for node in {pod.node for pod in bound}}
+    candidates = [
+        scale_downs.Candidate(snapshot.topology.row[pod.node], _gpus(ctx, pod), alone[pod.node]) for pod in bound
+    ]
+    return [bound[index] for index in scale_downs.order(snapshot, candidates, _spread(ctx, bound[0]))]
 
 
 def _is_steered(ctx: Context, pod: pods.Pod) -> bool:

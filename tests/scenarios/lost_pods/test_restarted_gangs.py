@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from scheduler.cluster import caches
 from scheduler.model import levels
+from scheduler.objects import service_specs
 from scheduler.workloads.operators import jobsets, leader_worker_sets
 from tests.demo import jobset
 from tests.support import bodies, live, mock_clusters, owner_objects, scenarios
@@ -208,8 +208,8 @@ def test_workers_of_a_leader_that_were_scaled_by_hand_are_named(replicas: int, t
     leader = bodies.pod(
         "m-0", labels={leader_worker_sets.WORKER_INDEX: "0"}, annotations={leader_worker_sets.SIZE: "3"}
     )
-    ordinals = caches.read_ordinals({"metadata": {}, "spec": {"replicas": replicas, "ordinals": {"start": 1}}})
-    objects = bodies.Objects(pods=[leader], stateful_sets={"m-0": ordinals})
+    spec = service_specs.read_stateful_set({"metadata": {}, "spec": {"replicas": replicas, "ordinals": {"start": 1}}})
+    objects = bodies.Objects(pods=[leader], stateful_sets={"m-0": spec.ordinals})
     said = leader_worker_sets.LeaderWorkerSet().obstacle(
         leader_worker_sets.replica(leader.namespace, "m", "0"), objects
     )
