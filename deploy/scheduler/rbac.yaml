@@ -185,9 +185,12 @@ rules:
   - apiGroups: [kubeflow.org]
     resources: [mpijobs/status, pytorchjobs/status, tfjobs/status, jaxjobs/status, xgboostjobs/status, paddlejobs/status]
     verbs: [get, patch]
-  # Whether a terminating pod gets a replacement.
+  # How many replicas a service wants, and so whether a terminating pod gets a replacement.
   - apiGroups: [apps]
-    resources: [statefulsets]
+    resources: [deployments, statefulsets]
+    verbs: [list, watch]
+  - apiGroups: [extensions.agents.x-k8s.io]
+    resources: [sandboxwarmpools]
     verbs: [list, watch]
   # The priority that a PodGroup of Volcano or KAI names.
   - apiGroups: [scheduling.k8s.io]

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from scheduler.gang import events, machine_state
-from scheduler.gang.constraints import pool_replicas, separate_roles
+from scheduler.gang.constraints import separate_roles
 from scheduler.gang.handlers import gang_starts
 from scheduler.gang.queries import exclusions, placing, replicas
 from scheduler.gang.reservations import followed_gangs
@@ -54,8 +54,7 @@ def hand_over(state: machine_state.MachineState, event: events.GangSubmitted, ol
     found = [each for each in (placing.place(state, entry), in_place) if isinstance(each, placements.Placement)]
     if found:
         # Free devices are there sooner, but that is not worth the service's last replica in another zone.
-        peers, tree = replicas.peers(state, gang), state.scoring.topology.tree
-        gang_starts.start(state, entry, max(found, key=lambda each: pool_replicas.redundancy(tree, each, peers)), now)
+        gang_starts.start(state, entry, max(found, key=lambda each: replicas.redundancy(state, each)), now)
 
 
 def _in_place(

@@ -23,6 +23,12 @@ def preferred(
     return pool_replicas.improve(search, gang, answer, pool_replicas.Known(peers(state, gang), past, state.now), place)
 
 
+def redundancy(state: state_views.StateView, placement: placements.Placement) -> list[int]:
+    """Score which failures a replica's service survives with it at `placement`. Other gangs score the same anywhere."""
+    others = peers(state, placement.gang) if placement.gang.replica else []
+    return pool_replicas.redundancy(state.scoring.topology.tree, placement, others)
+
+
 def follows_leader(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether a gang has the later pods of a replica whose leader is placed, and so is no further replica."""
     return any(name in state.held for name in gang.parents)

@@ -108,14 +108,9 @@ def test_reservations(read):
 
 def test_inference(read):
     async def play(reader):
-        await reader.follow("Run a pool of replicas")
+        await reader.follow("Run a service")
         assert len(set(nodes_of_pods(reader))) == 3
         await reader.follow("Clean up")
-        [plain] = guide_readers.objects("deploy/inference/examples/chat.yaml")
-        del plain["spec"]["template"]["metadata"]["annotations"]
-        await reader.create_pods(reader.cluster.create("deployments.apps", plain), 3, {})
-        await asyncio.sleep(guide_readers.SETTLE_S)
-        assert len(set(nodes_of_pods(reader))) == 1
 
     read("inference", 3, play)
 

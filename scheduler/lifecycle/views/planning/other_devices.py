@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 
 from scheduler.gang import capacity_search, decision_machine
-from scheduler.gang.queries import placing, refilling
+from scheduler.gang.queries import placing, refilling, replicas
 from scheduler.lifecycle import tracked_gangs
 from scheduler.placement import placements
 from scheduler.snapshot import bulk, snapshots
@@ -29,7 +29,7 @@ def find(
     """Check whether a gang's unwritten pods fit on other devices, and return the gangs that must yield reservations.
 
     The result is empty if no gang must yield, and None if the pods don't fit. While `gang.stays_near`, the new
-    placement must be as compact as the planned one.
+    placement must be as compact as the planned one, and a service must survive the same failures.
 
     Parameters
     ----------
@@ -56,7 +56,9 @@ def find(
 
     def fits(available: snapshots.Snapshot) -> bool:
         answer = refilling.fill(machine, available, placing.asked(machine, holding.gang), kept)
-        return isinstance(answer, placements.Placement) and levels.index(answer.level) >= widest
+        if not isinstance(answer, placements.Placement) or levels.index(answer.level) < widest:
+            return False
+        return not gang.stays_near or replicas.redundancy(machine, answer) >= replicas.redundancy(machine, planned)
 
     if fits(available):
         return ()
