@@ -14,11 +14,11 @@ import orjson
 import structlog
 
 from dra_driver import backends, config, event_reasons, hardware_access, offers, ownership, ownership_observer, threads
-from dra_driver.claim_lifecycle import claim_owner, claims_api, node_events
+from dra_driver.claim_lifecycle import claim_owner, claims_api, lasting_conditions, node_events
 from dra_driver.claims import checkpoints, locks
 from dra_driver.containers import cdi_files, contents, device_metadata
 from dra_driver.device_sharing import mig_instances
-from dra_driver.devices import inventories, known_devices
+from dra_driver.devices import inventories, known_devices, on_demand
 from dra_driver.health import clearing, kept, source, taints, watcher
 from dra_driver.kubelet import health_stream, instances, plugin, sockets
 from dra_driver.metrics import driver_metrics, users, work
@@ -56,6 +56,10 @@ class Node:
         Returns who owns the node; without one the node is Muster's.
     offering : Offers or None
         Is run with the services, and told of foreign MIG instances.
+    publishers : function
+        Returns the drivers that publish devices of the node.
+    released : function
+        Returns whether an administrator needs the GPUs closed.
     """
 
     machine: claim_owner.Machine
@@ -69,19 +73,24 @@ class Node:
     work: work.WorkMetrics = field(default_factory=work.WorkMetrics)
     decision: Callable[[], Awaitable[ownership.Ownership]] | None = None
     offering: offers.Offers | None = None
+    publishers: Callable[[], frozenset[str]] = frozenset
+    released: Callable[[], bool] = lambda: False
 
 
 def parts(config: config.Config, node: Node, claims: claim_owner.Claims) -> claim_owner.Collaborators:
     """Return what a state works with; an instance makes the folders."""
     folder, backend = config.folder, backends.of(config)
     files, daemons = backend.files(), backend.daemons()
+    conditions = lasting_conditions.LastingConditions(lambda reason, message: node.events.warn(reason, message))
     made = claim_owner.Collaborators(
         config.driver,
         checkpoints.Store(folder),
         locks.Locks(folder / "locks"),
         cdi_files.CdiFolder(config.cdi, config.driver),
         device_metadata.MetadataFolder(folder / "metadata", str(folder / "metadata"), config.driver),
-        contents.Source(files, node.hardware, daemons, node.driver_version, config.gives_imex_channel),
+        contents.Source(
+            files, node.hardware, daemons, node.driver_version, lambda: config.gives_imex_channel(node.publishers())
+        ),
         node.hardware,
         daemons,
         daemons.programs,
@@ -89,7 +98,11 @@ def parts(config: config.Config, node: Node, claims: claim_owner.Claims) -> clai
         claims,
         config.dynamic_mig,
         users.Kubelet(config.pod_resources, config.driver).claims,
+        released=node.released,
+        warn=lambda reason, message: conditions.begin(reason, reason, message),
     )
+    if isinstance(node.machine, inventories.Inventory):
+        made = replace(made, rediscover=node.machine.refresh)
     return made if node.decision is None else replace(made, decision=node.decision)
 
 
@@ -127,6 +140,7 @@ async def serve(
         instances.Settings(config.sweep_s, versions=config.versions),
     )
     running.plugin = work.Plugin(running.state, node.work, prepared_claim=prepared_claim, ended=call_ended)
+    running.plugin.refused = lambda wanted, error: status.update(claims_api.refusal(wanted, error))
     if running.stream is not None:
         node.add_stream_listener(running.stream.changed)
     with _signals() as stopped:
@@ -188,10 +202,13 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
             observer = ownership_observer.Observer(api, config.node_name, config.driver, events.note)
             observing = await stack.enter_async_context(_started_early(observer.run))
             is_open = has_claims() or not (await observer.decision()).stands_by
+            report_lost_modes = _lost_modes(backend, events)
             if is_open:
                 inventory = await inventories.Inventory.begin(probe, config.node_name, names, reading)
             else:
                 inventory = inventories.Inventory.undiscovered(probe, config.node_name, names, reading)
+            report_lost_modes(inventory.published)
+            inventory.add_listener(report_lost_modes)
             measured = work.WorkMetrics()
             publishing = work.Publisher(
                 api,
@@ -229,6 +246,8 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
                 measured,
                 access.decision,
                 offering,
+                observer.publishers,
+                lambda: bool(watching.released),
             )
             # Stop as the kubelet would: claims in progress finish, and the restarted container reopens the library.
             watching.add_end_listener(lambda: signal.raise_signal(signal.SIGTERM))
@@ -237,6 +256,27 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
                 raise probes.SessionEnded(watching.ended)
     finally:
         await _let_go(probe, reading)
+
+
+def _lost_modes(backend: backends.Backend, events: node_events.NodeEvents) -> Callable[[nodes.NodeTopology], None]:
+    """Return a function that compares the first GPUs that are found with those of the driver's last run."""
+    before = None
+    with contextlib.suppress(OSError, ValueError):  # the inventory reports a damaged file
+        before = known_devices.published(backend.names_folder)
+
+    def report(machine: nodes.NodeTopology) -> None:
+        nonlocal before
+        if before is None or not machine.gpus:
+            return
+        lost, before = on_demand.lost_modes(before, machine), None
+        if lost:
+            events.warn(
+                event_reasons.MIG_MODE_LOST,
+                f"MIG mode has ended on {', '.join(lost)}, as it does with every reboot, and is restored only for"
+                " prepared claims; set --mig-on-demand, or enable it at each boot with nvidia-smi -mig 1",
+            )
+
+    return report
 
 
 @contextlib.asynccontextmanager

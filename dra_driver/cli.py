@@ -76,7 +76,7 @@ def _serve(config: Config) -> None:
             pci.mapping(config.accelerators or pci.MAPPING),
         )  # errors in them come before anything is started
         backends.of(config).set_up()
-        asyncio.run(app.run(config, late.LateProbe(lambda: open_probe(config))))
+        asyncio.run(app.run(config, late.LateProbe(lambda: open_probe(config), mig_on_demand=config.mig_on_demand)))
     except (*app.STOPPING, ValueError) as error:
         raise click.ClickException(str(error)) from error
     except BaseExceptionGroup as group:
@@ -173,7 +173,7 @@ def clear(gpu: str, wait_s: float, **values: Any) -> None:
     type=click.FloatRange(0, 1440),
     default=10,
     show_default=True,
-    help="Time in minutes for which the driver keeps the GPU closed.",
+    help="Time in minutes for which the driver keeps the GPUs closed; 0 ends a release.",
 )
 @settings
 def release(gpu: str, minutes: float, **values: Any) -> None:
@@ -183,7 +183,19 @@ def release(gpu: str, minutes: float, **values: Any) -> None:
 
 @main.command("doctor")
 @click.option("--json", "as_json", is_flag=True, help="Print the findings as JSON.")
+@click.option(
+    "--verify",
+    is_flag=True,
+    help="Also check what the driver assumes about NVIDIA's GPUs and libraries. Changes nothing.",
+)
+@click.option(
+    "--change-gpu",
+    metavar="GPU",
+    default="",
+    help="As --verify, and also try MIG mode, a partition, time slices and MPS on this GPU (name or UUID), and undo them. "
+    "The node must be idle.",
+)
 @settings
-def doctor_command(as_json: bool, **values: Any) -> None:
+def doctor_command(as_json: bool, verify: bool, change_gpu: str, **values: Any) -> None:
     """Check that the driver can work on this node. Exits with 1 if it can't."""
-    doctor.run(configured(values, "this-node"), as_json)
+    doctor.run(configured(values, "this-node"), as_json, verify=verify, change_gpu=change_gpu)

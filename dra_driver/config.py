@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -90,6 +91,13 @@ class Config(pydantic.BaseModel):
         0, ge=0, description="Number of GPUs of the simulated machine that are in MIG mode."
     )
     dynamic_mig: bool = pydantic.Field(True, description="Create and remove MIG instances as claims need them.")
+    mig_on_demand: bool = pydantic.Field(
+        False,
+        description=(
+            "Switch the MIG mode of idle GPUs as claims need it: on for a partition, off for a whole GPU or a share. "
+            "Applies to Hopper and newer GPUs, with branch 550 or later of the GPU driver."
+        ),
+    )
     own_devices: bool = pydantic.Field(
         False,
         description="Taint every device with muster.dev/owned, so that only Muster allocates it. Needs Kubernetes 1.36.",
@@ -106,7 +114,7 @@ class Config(pydantic.BaseModel):
         "auto",
         description=(
             "Whether containers with whole GPUs of a multi-node NVLink domain get IMEX channel 0. With auto they do, "
-            "unless NVIDIA's compute-domain driver is on the node."
+            "unless NVIDIA's compute-domain driver serves the node."
         ),
     )
     v1: bool = pydantic.Field(True, description="Serve version v1 of the kubelet's DRA gRPC API.")
@@ -144,10 +152,14 @@ class Config(pydantic.BaseModel):
         """Folder of the driver's state and sockets."""
         return self.plugins / self.driver
 
-    def gives_imex_channel(self) -> bool:
-        """Return whether containers get their IMEX channel from us."""
+    def gives_imex_channel(self, publishers: Collection[str] = ()) -> bool:
+        """Return whether containers get their IMEX channel from us, given the drivers with slices for the node.
+
+        The other driver's folder proves nothing, because it outlasts that driver.
+        """
         if self.imex_channel == "auto":
-            return not (self.plugins / COMPUTE_DOMAINS).exists()
+            listening = map(sockets.listens, (self.plugins / COMPUTE_DOMAINS).glob("*.sock"))
+            return COMPUTE_DOMAINS not in publishers and not any(listening)
         return self.imex_channel == "always"
 
     @property
@@ -166,6 +178,13 @@ class Config(pydantic.BaseModel):
     def _one_version(cls, value: bool, info: pydantic.ValidationInfo) -> bool:
         if not value and not info.data.get("v1", True):
             raise ValueError("neither v1 nor v1beta1 would be served")
+        return value
+
+    @pydantic.field_validator("mig_on_demand")
+    @classmethod
+    def _creates_instances(cls, value: bool, info: pydantic.ValidationInfo) -> bool:
+        if value and not info.data.get("dynamic_mig", True):
+            raise ValueError("MIG mode on demand needs dynamic MIG; remove --no-dynamic-mig")
         return value
 
     @pydantic.field_validator("simulate")

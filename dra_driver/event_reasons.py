@@ -51,6 +51,28 @@ MIG_INSTANCE_REMOVED = "MigInstanceRemoved"
 Type: Normal
 """
 
+MIG_MODE_CHANGED = "MigModeChanged"
+"""The driver switched the MIG mode of a GPU on demand, or restored it for a prepared claim.
+
+Type: Normal
+"""
+
+MIG_MODE_LOST = "MigModeLost"
+"""GPUs that were in MIG mode when the driver last ran are no longer. From Hopper on, a reboot ends that mode. The driver
+restores it only on GPUs with prepared claims.
+
+Type: Warning
+Remedy: Set `--mig-on-demand`, or enable the mode at each boot.
+"""
+
+IMEX_NOT_READY = "ImexNotReady"
+"""A claim gets an IMEX channel, but `nvidia-imex` does not work on the node. The driver refuses the claims of gangs with
+several pods, and prepares the others.
+
+Type: Warning
+Remedy: Start `nvidia-imex`, or set `--imex-channel=never` if pods need no NVLink between nodes.
+"""
+
 FAULTS_CLEARED = "FaultsCleared"
 """An administrator cleared the faults of a GPU with `muster-dra-driver health clear`. Faults that polling still reports
 remain.

@@ -5,6 +5,7 @@ from scheduler.common.faultpoint import VARIABLE, reach
 __all__ = ["POINTS", "VARIABLE", "reach"]
 
 POINTS = (
+    "mig-mode-switched",
     "checkpoint-temporary-written",  # beside the old file, which is still the valid one
     "checkpoint-written",
     "mig-gpu-instance-created",  # no compute instance yet: an instance that lists of MIG devices do not show

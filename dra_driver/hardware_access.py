@@ -85,7 +85,8 @@ class HardwareAccess:
                 await self._resume()
                 opened()
             async with asyncio.TaskGroup() as group:
-                tasks = group.create_task(self._inventory.run(discover_s)), group.create_task(self._watching.run())
+                discovering = self._inventory.run(discover_s, lambda: bool(self._watching.released))
+                tasks = group.create_task(discovering), group.create_task(self._watching.run())
                 await self._until(needed=False)
                 self._open.clear()
                 for task in tasks:

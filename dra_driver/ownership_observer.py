@@ -148,10 +148,15 @@ class Observer:
         self._first_until = time.monotonic() + FIRST_S
         self._reported: set[tuple[ownership.Kind, str]] = set()
         self._reported_at = 0.0
+        self._publishers: frozenset[str] = frozenset()
 
     def add_listener(self, changed: Callable[[], None]) -> None:
         """Call `changed` whenever `current` is another."""
         self._listeners.append(changed)
+
+    def publishers(self) -> frozenset[str]:
+        """Return the drivers that publish devices of the node; for any thread."""
+        return self._publishers
 
     async def decision(self) -> ownership.Ownership:
         """Return `current`; just after the start, wait for the first observation."""
@@ -193,8 +198,8 @@ class Observer:
             self._decide()
 
     def _decide(self) -> None:
-        before = self.current
-        self.current = ownership.decide(self._view.facts(), before, self._clock())
+        before, facts = self.current, self._view.facts()
+        self.current, self._publishers = ownership.decide(facts, before, self._clock()), facts.publishers
         if self.current.known:
             self._observed.set()
             self._report()

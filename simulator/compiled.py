@@ -20,7 +20,7 @@ from scheduler.placement.feasibility import domain_capacity, node_capacity
 from scheduler.placement.packing import gang_prices, model_prices
 from scheduler.placement.pricing import targets
 from scheduler.placement.score import fragmentation
-from scheduler.snapshot import snapshots
+from scheduler.snapshot import demands, snapshots
 from simulator import faults, kernel, outcomes, pieces, replay
 from simulator.collectives import runtimes
 from simulator.collectives.speeds import EQUAL, Speeds
@@ -101,6 +101,8 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
         return "it knows several roles only as equal workers and a smaller last pod, each on a node of its own"
     if not arrays.supported(role.request):
         return "it knows no MIG partitions, NICs or other accelerators"
+    if gang.size > 1 and demands.has_mig_mode(scored.topology) and any(each.request.gpus == 1 for each in gang.roles):
+        return "it does not keep a gang's single GPUs off those in MIG mode"
     levels = scored.topology.tree.levels
     unknown = [level for level in engine.levels(gang) if level not in levels]
     if unknown:

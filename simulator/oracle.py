@@ -212,7 +212,9 @@ def _pods_on(snapshot: snapshots.Snapshot, model: _Model, used: _Capacity, n: in
     for gpu in machine.gpus:
         if pod.gpu_models and gpu.model.name not in pod.gpu_models:
             continue
-        if pod.kind is requests.RequestKind.SHARE and (gpu.mig_enabled or not gpu.shareable):
+        if pod.kind is requests.RequestKind.SHARE and not gpu.divisible:
+            continue
+        if gpu.stays_in_mig_mode and (pod.gpus > 1 or pod.no_mig_mode):
             continue
         taken = model.integer(1 if pod.kind is requests.RequestKind.WHOLE else role.count)
         used.gpu.setdefault((n, gpu.index), {})[taken] = pod.gpu_milli

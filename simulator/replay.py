@@ -21,7 +21,7 @@ from scheduler.model import reasons
 from scheduler.placement import bandwidths, engine, learned_mixes, placements, scoring_policies, scorings
 from scheduler.placement.pricing import targets
 from scheduler.placement.score import fragmentation
-from scheduler.snapshot import snapshots, topologies
+from scheduler.snapshot import demands, snapshots, topologies
 from simulator import clock, faults, outcomes, pieces
 from simulator.collectives import runtimes
 from simulator.collectives.speeds import EQUAL, Speeds
@@ -370,7 +370,7 @@ class Replay:
             account = accounts.Account(self._clock.now, self._clock.now, hourly=False)
             self._usage = gpu_meters.Meter(self.machine, account)
         self._arrived += 1
-        gang = self.trace.gang(row)
+        gang = demands.with_mig_rule(self.scored.topology, self.trace.gang(row))
         self._row[gang.name] = row
         self._remaining_s[row] = float(self.trace.duration_s[row])
         self._queued_s[row] = self._clock.now

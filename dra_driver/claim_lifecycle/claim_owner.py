@@ -11,6 +11,7 @@ While the driver stands by (`ownership`), claims that are prepared already are c
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, replace
@@ -18,12 +19,12 @@ from typing import Any, Protocol, TypeVar
 
 import structlog
 
-from dra_driver import faultpoint, ownership, threads
-from dra_driver.claim_lifecycle import mig_owner
+from dra_driver import event_reasons, faultpoint, ownership, threads
+from dra_driver.claim_lifecycle import mig_owner, mode_owner
 from dra_driver.claims import allocated_claims, checkpoints, locks, preparation, prepared_claims
 from dra_driver.claims.allocated_claims import ClaimUid
 from dra_driver.containers import cdi_files, contents, device_metadata, host_files, namespace_nodes
-from dra_driver.device_sharing import driver_programs, mig_instances, mps_daemons, unfinished_gpus
+from dra_driver.device_sharing import driver_programs, imex_daemons, mig_instances, mps_daemons, unfinished_gpus
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import devices, nodes
 
@@ -97,6 +98,10 @@ async def _unknown() -> None:
     """Say of no claim whether containers use it."""
 
 
+async def _unchanged() -> None:
+    """Discover nothing."""
+
+
 async def _uncontested() -> ownership.Ownership:
     return ownership.Ownership()
 
@@ -113,6 +118,12 @@ class Collaborators:
         Returns namespaces and names of the claims that containers use, as the kubelet has it; None where it does not say.
     decision : function
         Returns who owns the node.
+    rediscover : function
+        Brings `machine` up to date.
+    released : function
+        Returns whether an administrator needs the GPUs closed, so that only claims may open them.
+    warn : function
+        Takes reason and message of a warning about the node.
     """
 
     driver: str
@@ -129,6 +140,9 @@ class Collaborators:
     dynamic_mig: bool = True
     in_use: Callable[[], Awaitable[Collection[tuple[str, str]] | None]] = _unknown
     decision: Callable[[], Awaitable[ownership.Ownership]] = _uncontested
+    rediscover: Callable[[], Awaitable[None]] = _unchanged
+    released: Callable[[], bool] = lambda: False
+    warn: Callable[[str, str], None] = lambda reason, message: None
 
     @property
     def unfinished(self) -> unfinished_gpus.UnfinishedGpus:
@@ -147,6 +161,7 @@ class ClaimOwner:
         self._threads = threads.Threads(HARDWARE_THREADS, "hardware")
         self._closed = False
         self.mig = mig_owner.MigOwner(parts.hardware, parts.store, boot_id, self._threads, note)
+        self._modes, self._note = mode_owner.ModeOwner(parts.hardware, parts.store), note
 
     async def close(self) -> None:
         """Wait for the calls into the hardware that are under way, but for those that hang."""
@@ -282,9 +297,23 @@ class ClaimOwner:
         """Return the record of a claim that has none; a CDI file shows that it had one, perhaps of an earlier release."""
         entry = preparation.decide(wanted, machine, self.parts.store.read(), alone=alone)
         had_record = rebuilt and entry.uid in self.parts.cdi.claims()
+        if not had_record:
+            preparation.refuse_mig_among_several(entry)
+            await self._check_imex(entry, machine)
         if had_record and (await self.parts.decision()).stands_by:
             entry = replace(entry, phase=prepared_claims.Phase.COMPLETED)
         return replace(entry, rebuilt=rebuilt, mig_recorded=not had_record)
+
+    async def _check_imex(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> None:
+        """Report a channel that would not work. It is of no use to a single pod, so only gangs are refused."""
+        source = self.parts.container
+        if source.has_imex_channel(entry, machine) and (
+            problem := await imex_daemons.problem(source.files.root, self.parts.programs)
+        ):
+            message = f"{problem}, so NCCL can't use NVLink between nodes; {imex_daemons.REMEDY}"
+            self.parts.warn(event_reasons.IMEX_NOT_READY, message)
+            if entry.place is not None and entry.place.size > 1:
+                raise preparation.DeviceError(message)
 
     async def restore(self, uid: ClaimUid) -> prepared_claims.Claim | None:
         """Make a claim that is recorded as prepared so again, from local state only; errors as in `prepare`.
@@ -308,11 +337,35 @@ class ClaimOwner:
     async def _bring_about(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> prepared_claims.Claim:
         """Make true what a record says, as far as it is not; its devices are locked."""
         decision = await self.parts.decision()
+        if not decision.stands_by:
+            await self._make_nodes(entry)
+            machine = await self._in_mode(entry, machine)
         made = await (self._confirmed(entry, decision) if decision.stands_by else self._made(entry, decision))
         if made != self.parts.store.read().claims.get(entry.uid):
             await self._record(made)
         await self.in_thread(self._write_files, made, machine)
         return made
+
+    async def _in_mode(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> nodes.NodeTopology:
+        """Give the GPUs of a claim the MIG mode that it needs, and return the node as it is then."""
+        for gpu, on in mode_owner.needed(entry, machine):
+            if await self.in_thread(self._modes.differs, gpu, on):
+                await self.clean(gpu.uuid)
+                await self.in_thread(self._modes.switch_for, entry, gpu, on)
+                self._note_mode(gpu, f"{'on' if on else 'off'} for {entry.reference}")
+            if not gpu.mig_enabled:  # restored, so its partitions are not published yet
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(self.parts.rediscover(), UNDO_S)
+                machine = self.parts.machine.current()
+        return machine
+
+    async def switch_off_if_idle(self, gpu: devices.Gpu) -> None:
+        """End the MIG mode of an on-demand GPU, which is locked, if nothing uses it; raises `HardwareError`."""
+        if await self.in_thread(self._modes.switch_off_if_idle, gpu):
+            self._note_mode(gpu, "off, because it has no partitions")
+
+    def _note_mode(self, gpu: devices.Gpu, how: str) -> None:
+        self._note(event_reasons.MIG_MODE_CHANGED, f"{gpu.name} ({gpu.uuid}): MIG mode was switched {how}")
 
     async def _confirmed(self, entry: prepared_claims.Claim, decision: ownership.Ownership) -> prepared_claims.Claim:
         """Return a prepared claim whose devices are still set up; raise `StandingByError` for any other."""
@@ -331,12 +384,12 @@ class ClaimOwner:
             devices.append(replace(held, uuid=uuid))
         if entry.mps is not None:
             names = list(dict.fromkeys(held.uuid for held in devices if held.mps))
-            parts.daemons.keep(entry.mps, names, _serve_many_users(parts.machine.current(), names))
+            settings = preparation.daemon_settings(entry.mps, entry)
+            parts.daemons.keep(settings, names, _serve_many_users(parts.machine.current(), names))
         return replace(entry, devices=tuple(devices))
 
     async def _made(self, entry: prepared_claims.Claim, decision: ownership.Ownership) -> prepared_claims.Claim:
         """Set up the devices of a claim, and return it as completed."""
-        await self._make_nodes(entry)
         for gpu in sorted(self.parts.unfinished.gpus() & {held.gpu_uuid for held in entry.devices}):
             await self.clean(gpu)
         if self.parts.dynamic_mig and entry.mig_recorded:
@@ -520,6 +573,8 @@ class ClaimOwner:
         """Return the MIG instances of a GPU that claims can't use; without dynamic MIG they use those of the administrator."""
         if self._closed:
             raise mig_instances.HardwareError("the driver is stopping")
+        if self.parts.released():
+            raise mig_instances.HardwareError("the GPUs are released")
         return await self.mig.foreign(gpu_uuid) if self.parts.dynamic_mig else ()
 
     def remove_files(self, uid: ClaimUid) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import zlib
 from collections.abc import Awaitable, Collection, Mapping
+from dataclasses import dataclass
 from typing import Any
 
 import aiohttp
@@ -12,12 +13,12 @@ import orjson
 import structlog
 
 from dra_driver.claim_lifecycle import claim_owner
-from dra_driver.claims import allocated_claims, prepared_claims
+from dra_driver.claims import allocated_claims, device_configs, prepared_claims
 from dra_driver.containers import cdi_files
 from dra_driver.device_sharing import mig_instances
 from scheduler.common.apiserver import backoffs, client, errors, timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import nodes
+from scheduler.model import claims, mig_modes, nodes
 
 GROUP = "/apis/resource.k8s.io/v1"
 GET_S = 10.0  # of the kubelet's 45 s for a whole call
@@ -25,6 +26,7 @@ LIST_S = 120.0  # for all claims of a large cluster; the API can't select those 
 WRITERS = 4  # of the status of claims: one that is not answered holds up no more than its part
 PAUSE_S = 2.0  # after a first failure; it doubles with each further one
 MAX_PAUSE_S = 120.0
+MAX_MESSAGE = 1024
 MAX_DATA = 10 * 1024  # bytes of status.devices[].data
 
 log = structlog.get_logger()
@@ -95,33 +97,54 @@ class ApiClaims:
             raise claim_owner.UnreachableError(f"pod {namespace}/{pod}: not as the API has it: {error!r}") from error
 
 
-def status(entry: prepared_claims.Claim, driver: str, machine: nodes.NodeTopology, now: str) -> dict[str, Any]:
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    """A failed prepare, with the reason and message of its condition."""
+
+    reference: allocated_claims.Reference
+    results: tuple[allocated_claims.Result, ...]
+    reason: str
+    message: str
+
+    @property
+    def uid(self) -> str:
+        return self.reference.uid
+
+
+Outcome = prepared_claims.Claim | Refusal
+
+
+def refusal(wanted: allocated_claims.ResourceClaim, error: BaseException) -> Refusal:
+    """Return the report of an error, by which the scheduler tells a fault of the claim from one of the node."""
+    reason = claims.INVALID_CONFIG if isinstance(error, device_configs.OpaqueError) else claims.REFUSED
+    return Refusal(wanted.reference, wanted.results, reason, f"claim {wanted.reference.name}: {error}"[:MAX_MESSAGE])
+
+
+def status(entry: Outcome, driver: str, machine: nodes.NodeTopology, now: str) -> dict[str, Any]:
     """Return what a claim's status says about our devices, to be applied."""
-    rows = []
-    for held, ids in zip(entry.devices, cdi_files.ids(entry, driver), strict=True):
-        row: dict[str, Any] = {"driver": driver, "pool": held.pool, "device": held.name}
-        if held.share_id:
-            row["shareID"] = held.share_id
-        row["conditions"] = [
-            {
-                "type": "Prepared",
-                "status": "True",
-                "reason": "Prepared",
-                "message": f"prepared on node {machine.name}",
-                "lastTransitionTime": now,
-            }
-        ]
-        data = _data(held, machine) | {"cdiDevices": ids}
-        if len(orjson.dumps(data)) <= MAX_DATA:
-            row["data"] = data
-        rows.append(row)
+    condition = {"type": claims.PREPARED, "lastTransitionTime": now}
+    if isinstance(entry, Refusal):
+        condition |= {"status": "False", "reason": entry.reason, "message": entry.message}
+        rows = [_row(driver, each.pool, each.device, each.share_id, condition) for each in entry.results]
+    else:
+        condition |= {"status": "True", "reason": "Prepared", "message": f"prepared on node {machine.name}"}
+        rows = [_row(driver, held.pool, held.name, held.share_id, condition) for held in entry.devices]
+        for row, held, ids in zip(rows, entry.devices, cdi_files.ids(entry, driver), strict=True):
+            data = _data(held, machine) | {"cdiDevices": ids}
+            if len(orjson.dumps(data)) <= MAX_DATA:
+                row["data"] = data
     return {
         "apiVersion": "resource.k8s.io/v1",
         "kind": "ResourceClaim",
         # With its UID the status of a claim of the same name is never written by mistake.
-        "metadata": {"namespace": entry.namespace, "name": entry.name, "uid": entry.uid},
+        "metadata": {"namespace": entry.reference.namespace, "name": entry.reference.name, "uid": entry.uid},
         "status": {"devices": rows},
     }
+
+
+def _row(driver: str, pool: str, device: str, share_id: str, condition: Mapping[str, str]) -> dict[str, Any]:
+    share = {"shareID": share_id} if share_id else {}
+    return {"driver": driver, "pool": pool, "device": device, **share, "conditions": [dict(condition)]}
 
 
 def _data(held: prepared_claims.Device, machine: nodes.NodeTopology) -> dict[str, Any]:
@@ -145,7 +168,7 @@ def _peers(gpu_uuid: str, machine: nodes.NodeTopology) -> dict[str, int]:
     """Return the number of NVLinks to each other GPU."""
     mine = next((gpu.index for gpu in machine.gpus if gpu.uuid == gpu_uuid), -1)
     peers = {}
-    for link in machine.nvlinks:
+    for link in mig_modes.with_usable_links(machine).nvlinks:
         if mine in (link.a, link.b):
             peers[machine.gpus[link.b if link.a == mine else link.a].name] = link.links
     return peers
@@ -192,17 +215,17 @@ class StatusWriter:
         self._machine = machine
         self._pauses = backoffs.Backoff(pause_s, MAX_PAUSE_S)
         # A claim has its writer, so that an older status never overtakes a younger one.
-        self._queues: list[asyncio.Queue[prepared_claims.Claim]] = [asyncio.Queue() for _ in range(WRITERS)]
-        self._written: dict[str, prepared_claims.Claim] = {}
+        self._queues: list[asyncio.Queue[Outcome]] = [asyncio.Queue() for _ in range(WRITERS)]
+        self._written: dict[str, Outcome] = {}
         self._failures: dict[str, int] = {}
 
-    def update(self, entry: prepared_claims.Claim) -> None:
+    def update(self, entry: Outcome) -> None:
         """Write the status of a claim soon, unless it is written already."""
         if self._written.get(entry.uid) != entry:
             self._written[entry.uid] = entry
             self._put(entry)
 
-    def _put(self, entry: prepared_claims.Claim) -> None:
+    def _put(self, entry: Outcome) -> None:
         self._queues[zlib.crc32(entry.uid.encode()) % WRITERS].put_nowait(entry)
 
     def forget(self, uid: str) -> None:
@@ -221,7 +244,7 @@ class StatusWriter:
             for queue in self._queues:
                 group.create_task(self._work(queue))
 
-    async def _work(self, queue: asyncio.Queue[prepared_claims.Claim]) -> None:
+    async def _work(self, queue: asyncio.Queue[Outcome]) -> None:
         while True:
             entry = await queue.get()
             if self._written.get(entry.uid) != entry:
@@ -234,8 +257,11 @@ class StatusWriter:
                 self._try_again(entry, error)
             else:
                 self._failures.pop(entry.uid, None)
+            # The kubelet's next attempt repeats a refusal, and no unprepare need ever follow it.
+            if isinstance(entry, Refusal) and self._written.get(entry.uid) == entry:
+                self.forget(entry.uid)
 
-    def _try_again(self, entry: prepared_claims.Claim, error: Exception) -> None:
+    def _try_again(self, entry: Outcome, error: Exception) -> None:
         failures = self._failures[entry.uid] = self._failures.get(entry.uid, 0) + 1
         pause = self._pauses.pause_s(failures)
         log.error(
@@ -243,7 +269,7 @@ class StatusWriter:
         )
         asyncio.get_running_loop().call_later(pause, self._put, entry)
 
-    async def _write(self, entry: prepared_claims.Claim) -> None:
+    async def _write(self, entry: Outcome) -> None:
         """Write what the claim does not say yet; raises `ClaimError` if it is gone, or another."""
         machine, target = self._machine.current(), path(entry.reference)
         current = await asked(str(entry.reference), self._api.get(target))

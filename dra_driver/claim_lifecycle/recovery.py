@@ -18,6 +18,7 @@ from dra_driver.claims import allocated_claims, checkpoints, prepared_claims
 from dra_driver.claims.allocated_claims import ClaimUid
 from dra_driver.device_sharing import driver_programs, mig_instances
 from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model import devices
 
 log = structlog.get_logger()
 
@@ -220,12 +221,12 @@ class Recovery:
             return  # claims that are not known yet may have what seems to be left over
         await self._part("sweep of files", self._sweep_files)
         await self._part("sweep of MPS control daemons", self._sweep_daemons)
-        if await self._hardware():
+        if await self._hardware() and not self.state.parts.released():
             parts = self.state.parts
             unfinished = parts.unfinished.gpus()
             for gpu in parts.machine.current().gpus:
                 if (gpu.mig_enabled and parts.dynamic_mig) or gpu.uuid in unfinished:
-                    await self._part(f"sweep of GPU {gpu.uuid}", functools.partial(self._sweep_gpu, gpu.uuid))
+                    await self._part(f"sweep of GPU {gpu.uuid}", functools.partial(self._sweep_gpu, gpu))
 
     async def _part(self, what: str, work: Callable[[], Awaitable[None]]) -> None:
         await self.troubles.attempt(what, event_reasons.SWEEP_FAILED, work(), f"{what}: {{}}")
@@ -313,10 +314,11 @@ class Recovery:
                 except driver_programs.SharingError as error:
                     log.error("an MPS control daemon of no claim stays", daemon=name, error=str(error))
 
-    async def _sweep_gpu(self, gpu_uuid: str) -> None:
+    async def _sweep_gpu(self, gpu: devices.Gpu) -> None:
         """Undo what no record asks for; with the GPU's lock held no record can be about to be written."""
-        async with self.state.parts.locks.devices([gpu_uuid]):
-            await self.state.clean(gpu_uuid)
+        async with self.state.parts.locks.devices([gpu.uuid]):
+            await self.state.clean(gpu.uuid)
+            await self.state.switch_off_if_idle(gpu)
 
 
 def _is_for_the_kubelet(entry: prepared_claims.Claim) -> bool:

@@ -6,12 +6,12 @@ from dataclasses import dataclass
 from typing import Any, NewType
 
 from scheduler.model import claims, names
+from scheduler.objects import sharing_configs
 
 ClaimUid = NewType("ClaimUid", str)
 
 MAX_RESULTS = claims.MAX_RESULTS
 MAX_CONFIGS = 64  # AllocationConfigs of resource.k8s.io/v1: 32 of classes and 32 of the claim
-MAX_PARAMETERS = 10 * 1024  # bytes of one opaque configuration, OpaqueParametersMaxLength
 POD_CLAIM_NAME = "resource.kubernetes.io/pod-claim-name"
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?")
@@ -108,7 +108,7 @@ class Opaque:
 
     def names(self, result: Result) -> bool:
         """Return whether it names the request of a result, or the request above its subrequest."""
-        return result.request in self.requests or result.base_request in self.requests
+        return sharing_configs.names(self.requests, result.request)
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,7 +175,7 @@ def read(obj: Mapping[str, Any], reference: Reference, driver: str) -> ResourceC
         int(metadata.get("generation") or 0),
         annotations.get(POD_CLAIM_NAME, ""),
         results,
-        _configs(devices.get("config") or (), reference, driver),
+        _configs(devices.get("config") or (), reference, driver, [result.request for result in results]),
         _place(annotations, reference),
         _pods((obj.get("status") or {}).get("reservedFor") or (), reference),
     )
@@ -221,8 +221,8 @@ def _result(row: Mapping[str, Any]) -> Result:
     )
 
 
-def _configs(rows: Any, reference: Reference, driver: str) -> tuple[Opaque, ...]:
-    """Return our configurations, those of classes before those of the claim, each group in its order."""
+def _configs(rows: Any, reference: Reference, driver: str, requests: list[str]) -> tuple[Opaque, ...]:
+    """Return the configurations for our `requests`, so that later ones win."""
     if len(rows) > MAX_CONFIGS:
         raise ClaimError(
             f"{reference}: {len(rows)} configurations in the allocation, at most {MAX_CONFIGS} are allowed"
@@ -233,7 +233,7 @@ def _configs(rows: Any, reference: Reference, driver: str) -> tuple[Opaque, ...]
         opaque = row.get("opaque")
         if opaque is None:
             raise ClaimError(f"{reference}: {place}.opaque is missing; no other kind of configuration is known")
-        if opaque.get("driver") != driver:
+        if not sharing_configs.is_for(row, driver, requests):
             continue
         source = row.get("source", FROM_CLAIM)
         if source not in (FROM_CLASS, FROM_CLAIM):
@@ -242,4 +242,4 @@ def _configs(rows: Any, reference: Reference, driver: str) -> tuple[Opaque, ...]
         if not isinstance(parameters, Mapping):
             raise ClaimError(f"{reference}: {place}.opaque.parameters must be an object with apiVersion and kind")
         configs.append(Opaque(place, source, tuple(row.get("requests") or ()), parameters))
-    return tuple(sorted(configs, key=lambda opaque: opaque.source == FROM_CLAIM))
+    return tuple(sorted(configs, key=lambda opaque: sharing_configs.precedence(opaque.source, opaque.parameters)))

@@ -10,7 +10,10 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from dra_driver.claims import allocated_claims, device_configs, prepared_claims
-from scheduler.model import claims, devices, nodes, quantities
+from scheduler.model import claims, devices, mig_modes, nodes, quantities
+from scheduler.objects import sharing_configs
+
+OTHER_GPUS = 'switch MIG mode off, or select GPUs with !device.attributes["gpu.muster.dev"].migEnabled'
 
 
 class DeviceError(allocated_claims.ClaimError):
@@ -87,7 +90,7 @@ def decide(
     devices, settings = [], []
     for result in wanted.results:
         made = _device(result, machine, known)
-        config = _config(result, made, decoded)
+        config = device_configs.effective(result, decoded, sharing_configs.kinds_of(known[result.device]))
         devices.append(_shared(made, config))
         settings.append(config)
     entry = prepared_claims.Claim(
@@ -114,6 +117,16 @@ def refuse_conflicts(entry: prepared_claims.Claim, checkpoint: prepared_claims.C
             _refuse_other_sharing(entry, other)
     for gpu in {held.gpu_uuid for held in _shares(entry)}:
         _refuse_too_much(entry, gpu, checkpoint)
+
+
+def refuse_mig_among_several(entry: prepared_claims.Claim) -> None:
+    """Raise `DeviceError` if one of a claim's whole GPUs is in MIG mode, and so could not work with the others."""
+    whole = [held for held in entry.devices if held.gpu_uuid and held.name == devices.whole_name(held.name)]
+    for held in whole:
+        if held.partition is not None and not mig_modes.suits(len(whole)):
+            raise DeviceError(
+                f"device {held.pool}/{held.name} is in MIG mode, and can't be one of {len(whole)} GPUs; {OTHER_GPUS}"
+            )
 
 
 def same_devices(entry: prepared_claims.Claim, wanted: allocated_claims.ResourceClaim) -> bool:
@@ -155,8 +168,13 @@ def steps(entry: prepared_claims.Claim) -> tuple[Step, ...]:
         if held.time_slices is not None:
             steps.append(SetTimeSlices(held.gpu_uuid, held.time_slices.interval))
     if entry.mps is not None:
-        steps.append(EnsureMps(entry.mps, served(entry)))
+        steps.append(EnsureMps(daemon_settings(entry.mps, entry), served(entry)))
     return tuple(dict.fromkeys(steps))
+
+
+def daemon_settings(mps: prepared_claims.Mps, entry: prepared_claims.Claim) -> prepared_claims.Mps:
+    """Return what a claim sets in its MPS control daemon: nothing in that of a shared GPU, which serves others too."""
+    return prepared_claims.Mps(mps.daemon) if any(held.is_share for held in served(entry)) else mps
 
 
 def undo(entry: prepared_claims.Claim, rest: prepared_claims.Checkpoint) -> tuple[Step, ...]:
@@ -175,7 +193,7 @@ def undo(entry: prepared_claims.Claim, rest: prepared_claims.Checkpoint) -> tupl
 
 def refuse_unknown_limits(limited: Iterable[str], uuids: Collection[str]) -> None:
     """Raise `OpaqueError` if a limit of pinned memory is for a device that the daemon does not serve."""
-    unknown = sorted(set(limited) - set(uuids))
+    unknown = sorted(set(limited) - {*uuids, *map(str, range(len(uuids)))})
     if unknown:
         raise device_configs.OpaqueError(
             f"mpsConfig.pinnedDeviceMemoryLimits: {', '.join(unknown)} is no device of the claim, which has"
@@ -203,7 +221,8 @@ def _device(
         result.pool,
         result.device,
         share_id=result.share_id,
-        milli=_milli(result),
+        milli=_consumed(result, claims.MILLI, devices.WHOLE_GPU_MILLI),
+        memory_mib=_consumed(result, "memory", 0) >> 20,
         admin_access=result.admin_access,
     )
     match device:
@@ -220,10 +239,10 @@ def _device(
 
 
 def _gpu(made: prepared_claims.Device, gpu: devices.Gpu) -> prepared_claims.Device:
-    """Return the record of a whole GPU; in MIG mode that is its full-size instance, which keeps NVLink peers."""
+    """Return the record of a whole GPU; if it stays in MIG mode, that is its full-size instance."""
     if not gpu.uuid:
         raise DeviceError(f"device {made.pool}/{made.name} has no UUID; the GPU does not answer")
-    if not gpu.mig_enabled or made.admin_access:
+    if not gpu.stays_in_mig_mode or made.admin_access:
         return replace(made, gpu_uuid=gpu.uuid, uuid=gpu.uuid, pci_bus_id=gpu.pci_bus_id)
     if not gpu.model.mig:
         raise DeviceError(
@@ -243,67 +262,39 @@ def _partition(made: prepared_claims.Device, part: claims.Partition) -> prepared
     )
 
 
-def _milli(result: allocated_claims.Result) -> int:
-    """Return the part of a GPU that was consumed."""
+def _consumed(result: allocated_claims.Result, capacity: str, default: int) -> int:
+    """Return how much of a GPU's capacity was consumed."""
     for name, amount in result.consumed:
-        if name.rpartition("/")[2] == claims.MILLI:
+        if name.rpartition("/")[2] == capacity:
             return int(quantities.parse(amount))
-    return devices.WHOLE_GPU_MILLI
+    return default
 
 
-def _config(
-    result: allocated_claims.Result,
-    made: prepared_claims.Device,
-    decoded: Sequence[tuple[allocated_claims.Opaque, device_configs.Config]],
-) -> device_configs.Config | None:
-    """Return the configuration of a device; NICs and accelerators take none."""
-    kinds: dict[prepared_claims.Kind, device_configs.Kind] = {
-        prepared_claims.Kind.GPU: device_configs.GpuConfig,
-        prepared_claims.Kind.MIG: device_configs.MigDeviceConfig,
-    }
-    if made.kind in kinds:
-        return device_configs.effective(result, decoded, kinds[made.kind])
-    for config, _ in decoded:
-        if config.names(result):
-            raise device_configs.OpaqueError(
-                f"{config.place}: request {result.request!r} is for {made.name}, which takes none"
-            )
-    return None
-
-
-def _shared(made: prepared_claims.Device, config: device_configs.Config | None) -> prepared_claims.Device:
+def _shared(made: prepared_claims.Device, config: sharing_configs.Config | None) -> prepared_claims.Device:
     """Return the record with the way of sharing; administrators only look and change nothing."""
-    if config is None or config.sharing is None or made.admin_access:
+    if made.admin_access:
         return made
-    if config.sharing.strategy == "MPS":
+    if sharing_configs.mps_of(config) is not None:
         return replace(made, mps=True)
-    if made.kind is prepared_claims.Kind.MIG or config.sharing.time_slicing is None:
-        return made
-    interval = device_configs.interval(config.sharing.time_slicing)
+    interval = sharing_configs.interval_of(config)
+    if interval and made.kind is prepared_claims.Kind.MIG:
+        raise DeviceError(f"device {made.pool}/{made.name} is in MIG mode, which has no time slices; {OTHER_GPUS}")
     return replace(made, time_slices=prepared_claims.TimeSlices(interval)) if interval else made
 
 
 def _mps(
     wanted: allocated_claims.ResourceClaim,
     devices: Sequence[prepared_claims.Device],
-    settings: Sequence[device_configs.Config | None],
+    settings: Sequence[sharing_configs.Config | None],
 ) -> prepared_claims.Mps | None:
     """Return the settings of the claim's MPS control daemon, of which a process can reach only one."""
     pairs = zip(devices, settings, strict=True)
-    configs = {
-        repr(config.sharing.mps): config.sharing.mps for held, config in pairs if held.mps and config and config.sharing
-    }
-    if not configs:
+    uses = [(config, held.gpu_uuid if held.is_share else "") for held, config in pairs if held.mps]
+    with device_configs.checked():
+        mps = sharing_configs.one_daemon(uses)
+    if mps is None:
         return None
-    if len(configs) > 1:
-        raise device_configs.OpaqueError(
-            "two different mpsConfig in one claim; all its devices have one MPS control daemon"
-        )
-    shared = {held.gpu_uuid for held in devices if held.mps and held.is_share}
-    if len(shared) > 1 or (shared and not all(held.is_share for held in devices if held.mps)):
-        raise device_configs.OpaqueError("MPS on several shared GPUs in one claim is not possible; ask for whole GPUs")
-    daemon = next(iter(shared), wanted.reference.uid)
-    mps = next(iter(configs.values())) or device_configs.MpsConfig()
+    daemon = uses[0][1] or wanted.reference.uid
     limit = mps.default_pinned_device_memory_limit
     served = [held for held in devices if held.mps]
     if all(held.uuid for held in served):  # else it is checked once the MIG devices exist
@@ -316,7 +307,7 @@ def _mps(
     )
 
 
-def _ordered(devices: Sequence[prepared_claims.Device], settings: Sequence[device_configs.Config | None]) -> bool:
+def _ordered(devices: Sequence[prepared_claims.Device], settings: Sequence[sharing_configs.Config | None]) -> bool:
     """Return whether the container is to see the GPUs in the claim's order: one request has them all, and no config objects."""
     requests = {held.base_request for held in devices if held.gpu_uuid}
     return len(requests) == 1 and all(config is None or config.device_order == "Plan" for config in settings)
@@ -358,8 +349,8 @@ def _refuse_other_sharing(entry: prepared_claims.Claim, other: prepared_claims.C
         held = theirs.get(mine.gpu_uuid)
         if held is None:
             continue
-        if (mine.time_slices, mine.mps) != (held.time_slices, held.mps) or (mine.mps and entry.mps != other.mps):
+        if mine.sharing_mode != held.sharing_mode:
             raise DeviceError(
                 f"device {mine.pool}/{mine.name} is shared with {other.reference}, whose sharing configuration differs;"
-                " all claims on one GPU need the same"
+                " all claims on one GPU need the same strategy and interval"
             )

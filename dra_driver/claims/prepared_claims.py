@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from dra_driver.claims import allocated_claims
 from dra_driver.claims.allocated_claims import ClaimUid
 from scheduler.model.devices import WHOLE_GPU_MILLI
+from scheduler.objects import sharing_configs
 
 
 class Phase(enum.StrEnum):
@@ -52,7 +53,7 @@ class TimeSlices:
 
 @dataclass(frozen=True, slots=True)
 class Mps:
-    """Settings of an MPS control daemon.
+    """Settings of an MPS control daemon; for a share, the limits of its own containers.
 
     Attributes
     ----------
@@ -63,13 +64,18 @@ class Mps:
     pinned_mib : int
         Limit of pinned memory on each device; 0 sets none.
     pinned_mib_of : tuple of (str, int)
-        The same for single devices, by UUID.
+        The same for single devices, by UUID or position.
     """
 
     daemon: str
     active_thread_percentage: int = 0
     pinned_mib: int = 0
     pinned_mib_of: tuple[tuple[str, int], ...] = ()
+
+    def limit_mib(self, uuid: str, position: int) -> int:
+        """Return the configured memory limit of one device, or 0."""
+        single = dict(self.pinned_mib_of)
+        return single.get(uuid) or single.get(str(position), self.pinned_mib)
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +96,8 @@ class Device:
         Part of a shared GPU, in thousandths.
     mps : bool
         Served by the MPS control daemon of the claim.
+    memory_mib : int
+        The memory that a share requested; 0 if it follows from `milli`.
     """
 
     kind: Kind
@@ -105,6 +113,12 @@ class Device:
     partition: Partition | None = None
     time_slices: TimeSlices | None = None
     mps: bool = False
+    memory_mib: int = 0
+
+    @property
+    def sharing_mode(self) -> str:
+        """What all shares of its GPU must agree in."""
+        return sharing_configs.mode(self.time_slices.interval if self.time_slices else 0, mps=self.mps)
 
     @property
     def base_request(self) -> str:

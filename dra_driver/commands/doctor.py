@@ -13,14 +13,19 @@ import rich.console
 import rich.table
 import rich.text
 
-from dra_driver import config
-from dra_driver.commands.diagnosis import cluster, folders, hardware, runtimes
+from dra_driver import app, config
+from dra_driver.commands.diagnosis import assumptions, cluster, folders, hardware, runtimes, trials
 from dra_driver.commands.diagnosis.findings import Finding, Verdict
 
 
-def run(config: config.Config, as_json: bool) -> None:
+def run(config: config.Config, as_json: bool, *, verify: bool = False, change_gpu: str = "") -> None:
     """Print the findings; ends the process with 1 if one of them is a failure."""
     findings = list(examine(config))
+    if verify or change_gpu:
+        findings += assumptions.check(config)
+    if change_gpu:
+        app.set_up_logs("error")  # away from the report
+        findings += trials.run(config, change_gpu)
     if as_json:
         click.echo(
             json.dumps(
@@ -46,9 +51,9 @@ def examine(config: config.Config) -> Iterator[Finding]:
     """Check the host's files, the hardware, the kubelet's folders, the container runtime and the API server."""
     yield folders.root(config)
     survey = hardware.survey(config)
-    yield from hardware.check(config, survey)
-    yield from folders.check(config)
     report = asyncio.run(cluster.check(config, None if isinstance(survey, Finding) else survey))
+    yield from hardware.check(config, survey, report.publishers)
+    yield from folders.check(config)
     yield runtimes.cdi(config, report.runtime)
     yield runtimes.default_handler(config, report.runtime)
     yield from report.findings

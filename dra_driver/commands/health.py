@@ -92,7 +92,11 @@ def release(config: config.Config, named: str, minutes: float) -> None:
         raise click.ClickException(
             f"{name}: {error}; run the command where the driver's folder can be written"
         ) from error
+    if not minutes:
+        click.echo(f"{name}: the driver takes it back at its next poll")
+        return
     click.echo(f"{name}: the driver closes it for {minutes:g} minutes at its next poll, if no process is using it")
+    click.echo("No GPU of the node is polled meanwhile. When you are done, repeat the command with --minutes 0.")
 
 
 def _taken(requests: clearing.RequestFolder, asked: clearing.Request, wait_s: float) -> clearing.Request | None:

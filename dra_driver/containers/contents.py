@@ -70,15 +70,19 @@ class Source:
         machine: nodes.NodeTopology | None,
     ) -> Contents:
         of_device = {held.key: self._device(held) for held in entry.devices}
-        of_request = {name: self._request(entry, name, mounts) for name in entry.requests}
+        of_request = {name: self._request(entry, name, mounts, machine) for name in entry.requests}
         has_gpus = any(held.gpu_uuid for held in entry.devices)
         common = container_edits.Edits()
         if has_gpus:
             self.files.refuse_missing_nodes()
             common = of_gpus(self.files, self.driver_version())
-        if machine is not None and _reaches_other_nodes(entry, machine) and self.gives_imex_channel():
+        if machine is not None and self.has_imex_channel(entry, machine):
             common += container_edits.Edits(device_nodes=self.files.imex_nodes())
         return Contents(of_device, of_request, container_edits.Edits(_place(entry)) + common)
+
+    def has_imex_channel(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> bool:
+        """Return whether a claim's containers get an IMEX channel from this driver."""
+        return _reaches_other_nodes(entry, machine) and self.gives_imex_channel() and bool(self.files.imex_nodes())
 
     def _device(self, held: prepared_claims.Device) -> container_edits.Edits:
         env: tuple[str, ...] = (f"MUSTER_DEVICE_{variable(held.name)}={identity(held)}",)
@@ -108,7 +112,11 @@ class Source:
         return own + graphics_files.nodes(self.files, held.pci_bus_id) if draws else own
 
     def _request(
-        self, entry: prepared_claims.Claim, name: str, mounts: Mapping[str, container_edits.Mount]
+        self,
+        entry: prepared_claims.Claim,
+        name: str,
+        mounts: Mapping[str, container_edits.Mount],
+        machine: nodes.NodeTopology | None,
     ) -> container_edits.Edits:
         """Return what the devices of a request have in common."""
         devices = [held for held in entry.devices if held.base_request == name]
@@ -119,8 +127,17 @@ class Source:
         edits = container_edits.Edits(tuple(env), (), (mounts[name],) if name in mounts else ())
         served = [held for held in devices if held.mps]
         if entry.mps is not None and served:
-            edits += self.daemons.edits(entry.mps, served[0].milli)
+            edits += self.daemons.edits(entry.mps, served[0].milli, _limit_mib(served[0], entry.mps, machine))
         return edits
+
+
+def _limit_mib(held: prepared_claims.Device, mps: prepared_claims.Mps, machine: nodes.NodeTopology | None) -> int:
+    """Return the memory limit of a share under MPS, which its configuration can only lower; 0 for any other device."""
+    if not held.is_share:
+        return 0
+    total = next((gpu.model.memory_mib for gpu in (machine.gpus if machine else ()) if gpu.uuid == held.uuid), 0)
+    size = held.memory_mib or total * held.milli // devices.WHOLE_GPU_MILLI
+    return min(filter(None, (size, mps.limit_mib(held.uuid, 0))), default=0)
 
 
 @searches.kept

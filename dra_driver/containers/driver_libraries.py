@@ -23,8 +23,13 @@ VENDOR = re.compile("cuda|nv|NVIDIA|GL|CL", re.ASCII)
 WITHOUT_RELEASE = re.compile(r"lib(cuda|nvidia-[a-z0-9-]+)\.so\.\d+|libnvidia-egl-[a-z0-9]+\.so(\.\d+)+")
 """Files whose names don't end with the GPU driver's release, such as ``libnvidia-nvvm70.so.4`` and the libraries by which EGL
 draws on X and Wayland; links are no such files."""
-SECOND_NAMES = {"libcuda.so.1": "libcuda.so", "libnvidia-allocator.so.1": "gbm/nvidia-drm_gbm.so"}
-"""For programs that link with CUDA while they run, and for those that draw without a screen (Mesa's GBM)."""
+SECOND_NAMES = {
+    "libcuda.so.1": "libcuda.so",
+    "libnvidia-allocator.so.1": "gbm/nvidia-drm_gbm.so",
+    "libGLX_nvidia.so.0": "libGLX_indirect.so.0",
+    "libnvidia-opticalflow.so.1": "libnvidia-opticalflow.so",
+}
+"""Names that programs open, and that NVIDIA's toolkit provides even if the host lacks them."""
 ASKED_AS = "1"
 """The usual end of the name that programs ask for, for a file that doesn't say it."""
 
@@ -46,7 +51,7 @@ def libraries(driver: driver_roots.DriverRoot, release: str) -> Iterator[Library
         for part in ("", "vdpau/"):
             for name, file in _of_folder(driver.folder, f"{folder}/{part}", release):
                 soname = _soname(name, file, release)
-                paths = _container_paths(part, name, soname) if soname else ()
+                paths = _container_paths(part, name, _names(driver, part, soname)) if soname else ()
                 fresh = tuple(path for path in paths if path not in known)
                 if fresh:
                     known.update(fresh)
@@ -81,12 +86,18 @@ def _soname(name: str, file: Path, release: str) -> str:
     return f"{name.removesuffix(release)}{ASKED_AS}" if name.endswith(release) else name
 
 
-def _container_paths(part: str, name: str, soname: str) -> tuple[str, ...]:
+def _names(driver: driver_roots.DriverRoot, part: str, soname: str) -> list[str]:
+    """Return the names that programs ask for, with the one for linkers (``libnvidia-ml.so``) if the host has it."""
+    bare = f"{soname.partition('.so.')[0]}.so"
+    on_host = any(driver_roots.find(driver.folder, f"{folder}/{part}{bare}") for folder in driver.libraries)
+    return [name for name in (soname, SECOND_NAMES.get(soname), bare if on_host else None) if name]
+
+
+def _container_paths(part: str, name: str, asked: list[str]) -> tuple[str, ...]:
     """Return the paths in a container: the full name once, the others in the folders of all common images.
 
     They are the same on every host: where the host keeps a library says nothing about the image.
     """
     folders = (f"/usr/lib/{platform.machine()}-linux-gnu", "/usr/lib64")
-    asked = [soname, *([SECOND_NAMES[soname]] if soname in SECOND_NAMES else [])]
     paths = [f"{folders[0]}/{part}{name}", *(f"{where}/{part}{wanted}" for where in folders for wanted in asked)]
     return tuple(dict.fromkeys(paths))

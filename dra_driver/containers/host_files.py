@@ -44,6 +44,8 @@ COMPATIBILITY_HOOK = "enable-cuda-compat"
 """Lets images with a newer CUDA than the GPU driver's load the libraries that they bring for that. In toolkits since 1.17.5."""
 NODES_HOOK = "disable-device-node-modification"
 """Keeps NVML from making nodes of GPUs in a container that may not use them. In toolkits since 1.18."""
+PROFILE_HOOK = "update-application-profile"
+"""Limits EGL and Vulkan to the container's own GPUs. In toolkits since 1.20."""
 IMEX_CHANNEL = "/dev/nvidia-caps-imex-channels/channel0"
 
 _INFORMATION = re.compile(r"^Device Minor:\s*(\d+)\s*$", re.MULTILINE)
@@ -254,8 +256,7 @@ class HostFiles:
         known = self.known_hooks()
         if COMPATIBILITY_HOOK in known:
             calls.insert(0, (COMPATIBILITY_HOOK, f"--host-driver-version={release}"))
-        if NODES_HOOK in known:
-            calls.append((NODES_HOOK,))
+        calls += [(hook,) for hook in (NODES_HOOK, PROFILE_HOOK) if hook in known]
         return tuple(
             container_edits.Hook(
                 "createContainer", self.on_host(name), (Path(name).name, *HOOK_PROGRAMS[name], *arguments)
@@ -269,7 +270,9 @@ def _newer_hooks(program: str, changed_ns: int) -> frozenset[str]:
     """Return the hooks that a program has of those that not all releases have. Its time is there for the cache."""
     try:
         with open(program, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-            return frozenset(hook for hook in (COMPATIBILITY_HOOK, NODES_HOOK) if content.find(hook.encode()) >= 0)
+            return frozenset(
+                hook for hook in (COMPATIBILITY_HOOK, NODES_HOOK, PROFILE_HOOK) if content.find(hook.encode()) >= 0
+            )
     except (OSError, ValueError):  # an installer is about to write it, and it is empty
         return frozenset()
 

@@ -1,13 +1,10 @@
-"""The calls that change the GPUs of a node, their values and their error: without anything that takes long to load.
-
-The process that follows events (`dra_driver.probe.event_processes`) starts while an administrator waits for a GPU.
-"""
+"""The calls that change the GPUs of a node, their values and their error."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 
 class HardwareError(RuntimeError):
@@ -61,3 +58,14 @@ class Hardware(Protocol):
 
     def destroy_gpu_instance(self, instance: Instance) -> None:
         """Remove a GPU instance without a compute instance."""
+
+
+@runtime_checkable
+class Switchable(Protocol):
+    """Hardware whose MIG mode can be changed; errors as in `Hardware`."""
+
+    def mig_mode(self, gpu_uuid: str) -> tuple[bool, bool]:
+        """Return whether a GPU is in MIG mode now, and whether it will be after a reset."""
+
+    def set_mig_mode(self, gpu_uuid: str, on: bool) -> None:
+        """Switch the mode now, or fail and leave nothing pending. A GPU with processes is not switched."""

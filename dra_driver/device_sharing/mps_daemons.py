@@ -57,6 +57,11 @@ mount --bind "$logs" "$root/tmp/nvidia-mps-log"
 exec chroot "$root" "$@"
 """
 
+LOGGED = 'log=$1; shift; exec "$@" >>"$log" 2>&1'
+"""In the foreground the daemon logs to its standard output, and writes no file itself."""
+LOG = "control.log"
+MAX_LOG = 1 << 20
+
 STAY = "-f"
 MANY_USERS = "-M"
 """One server for the processes of all users. Otherwise those of a second user wait until the first user's have ended.
@@ -115,8 +120,12 @@ class Daemon:
         """Return the command that runs the control program where it sees the daemon's folders."""
         program = (str(programs.mps_control), *args)
         if programs.root == TOP:
-            return self._entered("/", None, *program) if self.memory.is_mount() else program
+            return self.client(*program)
         return self._entered(str(programs.root), self.pipes.parent, *program)
+
+    def client(self, *program: str) -> tuple[str, ...]:
+        """Return the command that runs one of our own programs with the daemon's shared memory."""
+        return self._entered("/", None, *program) if self.memory.is_mount() else program
 
     def _entered(self, root: str, folder: Path | None, *program: str) -> tuple[str, ...]:
         """Return the command that runs a program below a root; without a folder it finds the pipes where they are."""
@@ -170,7 +179,15 @@ class Daemon:
         """Wait until the daemon does not run; return whether it is to be left alone."""
         while not leaving.is_set() and (self._child.poll() is None if self._child else await self._answers()):
             await wait_for_event(leaving, WATCH_S)
+            self._rotate_log()
         return leaving.is_set()
+
+    def _rotate_log(self) -> None:
+        """Bound the log, in which the daemon notes every command. It keeps the file open, so that is copied."""
+        with contextlib.suppress(OSError):
+            if (self.logs / LOG).stat().st_size > MAX_LOG:
+                shutil.copyfile(self.logs / LOG, self.logs / f"{LOG}.1")
+                os.truncate(self.logs / LOG, 0)
 
     async def _bring_up(self) -> None:
         """Take over the daemon that answers, or start one; give it its settings in either case."""
@@ -249,19 +266,19 @@ class Daemon:
                 while not await self._answers():  # another instance's daemon may answer: ours ends then
                     if child.poll() is not None:
                         raise _EndedAtStart(
-                            f"{programs.mps_control}: exit status {child.returncode} at start; see {self.logs}"
+                            f"{programs.mps_control}: exit status {child.returncode} at start; see {self.logs / LOG}"
                         )
                     await asyncio.sleep(0.05)
         except TimeoutError:
             await self._kill(child)
             kind = SharingError if programs.units is None else _EndedAtStart  # it may be systemd that does not answer
-            raise kind(f"{programs.mps_control}: no answer after {START_S:.0f} s; see {self.logs}") from None
+            raise kind(f"{programs.mps_control}: no answer after {START_S:.0f} s; see {self.logs / LOG}") from None
         if child.poll() is not None:
             self._child = None
 
     def _spawn(self, programs: Programs, *args: str) -> subprocess.Popen[bytes]:
         """Start a daemon as a unit of the host, or in our container."""
-        command = self._control(programs, *args)
+        command = _logged(self.logs, self._control(programs, *args))
         environment = self._environment(programs) | {"CUDA_VISIBLE_DEVICES": ",".join(self._uuids)}
         if programs.units is not None:
             command = self._entered(programs.units.driver_root, self.on_host, str(programs.mps_control), *args)
@@ -269,7 +286,7 @@ class Daemon:
                 "CUDA_MPS_PIPE_DIRECTORY": CONTAINER_PIPES,
                 "CUDA_MPS_LOG_DIRECTORY": f"{CONTAINER_PIPES}-log",
             }
-            command = programs.units.start(f"{UNIT}-{self.name}", environment, command)
+            command = programs.units.start(f"{UNIT}-{self.name}", environment, _logged(self.on_host / "log", command))
         try:
             child = subprocess.Popen(
                 command,
@@ -371,6 +388,10 @@ class Daemon:
             await asyncio.wait([watcher])
 
 
+def _logged(folder: Path, command: Sequence[str]) -> tuple[str, ...]:
+    return ("sh", "-c", LOGGED, "mps", str(folder / LOG), *command)
+
+
 def half_of_memory() -> int:
     """Return the MiB that all containers of a daemon share as /dev/shm: a limit, of which only what is written is taken."""
     return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2 >> 20
@@ -381,9 +402,8 @@ def commands(settings: prepared_claims.Mps, uuids: Sequence[str]) -> list[str]:
     texts = []
     if settings.active_thread_percentage:
         texts.append(f"set_default_active_thread_percentage {settings.active_thread_percentage}")
-    single = dict(settings.pinned_mib_of)
     for i, uuid in enumerate(uuids):
-        limit = single.get(uuid, settings.pinned_mib)
+        limit = settings.limit_mib(uuid, i)
         if limit:
             texts.append(f"set_default_device_pinned_mem_limit {i} {limit}M")
     return texts
@@ -429,11 +449,14 @@ class Daemons:
         for daemon in self._running.values():
             await daemon.leave()
 
-    def edits(self, settings: prepared_claims.Mps, milli: int) -> container_edits.Edits:
+    def edits(self, settings: prepared_claims.Mps, milli: int, memory_mib: int = 0) -> container_edits.Edits:
         """Return what a container needs to reach its daemon, limited to its part of a shared GPU."""
         env = [f"CUDA_MPS_PIPE_DIRECTORY={CONTAINER_PIPES}"]
         if milli < 1000:
-            env.append(f"CUDA_MPS_ACTIVE_THREAD_PERCENTAGE={max(1, milli // 10)}")
+            percentage = min(max(1, milli // 10), settings.active_thread_percentage or 100)
+            env.append(f"CUDA_MPS_ACTIVE_THREAD_PERCENTAGE={percentage}")
+        if memory_mib:
+            env.append(f"CUDA_MPS_PINNED_DEVICE_MEM_LIMIT=0={memory_mib}M")  # the daemon of a share has one GPU
         folder = f"{self.on_host}/{settings.daemon}"
         mounts = [container_edits.Mount(f"{folder}/pipe", CONTAINER_PIPES, container_edits.READ_WRITE)]
         if (self.folder / settings.daemon / "shm").is_mount():

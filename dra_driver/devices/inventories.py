@@ -199,10 +199,12 @@ class Inventory:
         asking, self._asking = self._asking, None
         return await (asking or asyncio.get_running_loop().run_in_executor(self._threads, self.probe.discover))
 
-    async def run(self, every_s: float) -> None:
-        """Refresh until cancelled."""
+    async def run(self, every_s: float, paused: Callable[[], bool] = lambda: False) -> None:
+        """Refresh until cancelled, but not while `paused`: a discovery opens all GPUs."""
         while True:
             await asyncio.sleep(min(every_s, RETRY_S) if self.problem else every_s)
+            while paused():
+                await asyncio.sleep(AGAIN_S)
             await self.refresh()
 
     def _named(self, raw: probes.Discovered) -> tuple[probes.Discovered, nodes.NodeTopology]:

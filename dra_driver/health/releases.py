@@ -1,6 +1,6 @@
 """GPUs that an administrator needs although nothing is wrong with them: one file each, with the time until when.
 
-A GPU that asks for a reset, or waits for another MIG mode, is released without this.
+A GPU that asks for a reset, or waits for another MIG mode, is closed between readings without this.
 """
 
 from __future__ import annotations
@@ -18,6 +18,15 @@ log = structlog.get_logger()
 FOLDER = "release"
 """In the driver's."""
 MAX_FILE = 1 << 12
+
+RELEASED = {"key": "gpu.muster.dev/released", "effect": "NoSchedule"}
+"""Marks a GPU that an administrator has taken with `muster-dra-driver health release`.
+
+Kind: device taint
+Object: devices in a ResourceSlice
+Set by: Muster
+Values: none; the effect is `NoSchedule`
+"""
 
 
 class Release(msgspec.Struct, frozen=True):

@@ -4,9 +4,9 @@ A fault that only an event shows lasts until the GPU was reset. A reset is seen 
 remapping that waited for it, or as the return of a lost GPU; else an operator says that the GPU was reset (`clearing`).
 The faults are in a file with the boot's identity, so that a restart of the driver keeps them and a reboot does not.
 
-A GPU that an administrator is to reset, or to bring into another MIG mode, must have no client. The watcher then asks the
-hardware to let it go between readings (`probes.Detachable`), and reads it seldom. A GPU with programs cannot be reset
-anyway, and keeps its events.
+A GPU that an administrator is to reset, or to bring into another MIG mode, must have no client, and every use of NVML is a
+client of all GPUs. While an idle GPU waits for that, the watcher closes them between readings (`probes.Detachable`) and
+reads seldom. During a release it does not read at all. A GPU with programs cannot be reset anyway.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ log = structlog.get_logger()
 
 POLL_S = 5.0
 SELDOM = 4
-"""A GPU that an administrator needs is read with every fourth poll: it has a client meanwhile, and may be started for it."""
+"""While a GPU waits for its reset, all are read with every fourth poll: each reading is a client of that GPU too."""
 WAIT_S = 1.0  # for events; a driver that stops waits for the thread so long
 
 Health = Mapping[str, model.Health]
@@ -59,6 +59,8 @@ class HealthWatcher:
         When each GPU was read last, by the monotonic clock: a call that hangs leaves old readings.
     gone : dict
         GPUs that answered earlier and do not now, by UUID.
+    released : frozenset
+        The GPUs that are closed at an administrator's request, and those that are reset with them.
     ended : str
         Why this process reaches no GPU any more; "" as long as it does.
     """
@@ -83,7 +85,8 @@ class HealthWatcher:
         self.instances: dict[str, Sequence[mig_instances.Instance]] = {}
         self.xids = _xids(self.known)
         self.gone: dict[str, devices.Gpu] = {}
-        self._polls, self._apart = 0, frozenset[str]()
+        self._polls, self._detached = 0, False
+        self.released: frozenset[str] = frozenset()
         self._containing = True
         self._notified: tuple[nodes.NodeTopology, dict[str, Mapping[str, model.Fault]]] | None = None
         # Events and polls publish; the last notification must be what is known last.
@@ -127,7 +130,7 @@ class HealthWatcher:
 
     def forget_devices(self) -> None:
         """Have no devices until `update_devices`, and take none for lost; faults are kept as over a restart."""
-        self._machine, self._apart = nodes.NodeTopology(self._machine.name), frozenset()
+        self._machine, self._detached, self.released = nodes.NodeTopology(self._machine.name), False, frozenset()
         for by_uuid in (self.gone, self.readings, self.before, self.read_at, self.instances):
             by_uuid.clear()
         self._notify_stream()
@@ -151,10 +154,13 @@ class HealthWatcher:
 
     async def poll(self) -> None:
         """Read the GPUs; one that does not answer keeps what is known of it, and gets a fault once that lasts."""
-        apart = self._apart if self._polls % SELDOM else ()
         self._polls += 1
+        if self._detached:
+            await self._make_way()
+        if self.released or (self._detached and self._polls % SELDOM):
+            return
         try:
-            waiting = await self._reader.round(gpu for gpu in self._machine.gpus if gpu.uuid not in apart)
+            waiting = await self._reader.round(self._machine.gpus)
         except probes.SessionEnded as error:
             self._end(error)
             return
@@ -173,18 +179,20 @@ class HealthWatcher:
             released = await asyncio.to_thread(self._releases.current)
         except OSError as error:
             log.error("releases of GPUs cannot be read", error=str(error))
-        waiting = {uuid for uuid, seen in self.readings.items() if self._waits(uuid, seen, released)}
-        group = reset_groups.with_peers(self._machine, waiting)
-        self._apart = frozenset(uuid for uuid, seen in self.readings.items() if uuid in group and not seen.processes)
-        self._probe.detach(self._apart)
+        idle = {uuid: seen for uuid, seen in self.readings.items() if not seen.processes}
+        waiting = {uuid for uuid, seen in idle.items() if self._waits(seen)}
+        if waiting and not self._probe.has_events_while_detached():
+            waiting = set()  # a GPU can wait for days, in which faults of the others would go unnoticed
+        now = frozenset(reset_groups.with_peers(self._machine, idle.keys() & released))
+        if now != self.released:
+            self.released, self._notified, self._polls = now, None, 0
+        self._detached = bool(waiting or now)
+        self._probe.detach(waiting | now)
 
-    def _waits(self, uuid: str, seen: probes.Reading, released: Collection[str]) -> bool:
-        """Return whether a GPU is to be reset, to change its MIG mode, or was released; not while programs use it."""
-        if seen.processes:
-            return False
-        health = self.known.get(uuid)
-        needs_reset = health is not None and health.needs_reset
-        return needs_reset or seen.mig_mode != seen.mig_pending or uuid in released
+    def _waits(self, seen: probes.Reading) -> bool:
+        """Return whether a GPU is to be reset, or to change its MIG mode."""
+        health = self.known.get(seen.gpu_uuid)
+        return (health is not None and health.needs_reset) or seen.mig_mode != seen.mig_pending
 
     def _end(self, error: probes.SessionEnded) -> None:
         """Say once that only a new process can go on; what is known stays published until it does."""
@@ -282,6 +290,8 @@ class HealthWatcher:
         async with self._publishing:
             machine, known = self._machine, dict(self.known)
             by_name = places.named(machine, await asyncio.to_thread(self._files.keep, known))
+            for name in (gpu.name for gpu in machine.gpus if gpu.uuid in self.released):
+                by_name[name] = [*by_name.get(name, ()), releases.RELEASED]
             log.info("health", taints={name: [t["key"] for t in taints] for name, taints in by_name.items()})
             for listener in self._listeners:
                 listener(machine, by_name)

@@ -43,7 +43,7 @@ class Call:
 
 
 class Plugin:
-    """Answers batches; one for all versions of the service."""
+    """Answers batches; one for all versions of the service. `refused` is told of each claim that fails to prepare."""
 
     def __init__(
         self,
@@ -55,6 +55,7 @@ class Plugin:
         self._state = own
         self._prepared = prepared_claim
         self._ended = ended
+        self.refused: Callable[[allocated_claims.ResourceClaim, BaseException], None] = lambda wanted, error: None
         self._preparing: dict[str, asyncio.Task[prepared_claims.Claim]] = {}
         self._unpreparing: dict[str, asyncio.Task[None]] = {}
         self._calls: set[asyncio.Task[Any]] = set()
@@ -79,7 +80,7 @@ class Plugin:
             elif reference.uid in self._unpreparing:  # joining an older prepare now would be undone right after it
                 answers[reference.uid] = f"{reference}: is being unprepared; a later call prepares it"
             else:
-                work = self._state.prepare(reference, wanted, alone=company is None)
+                work = self._prepare(reference, wanted, alone=company is None)
                 tasks[reference] = _joined(self._preparing, reference.uid, work)
         answers |= await self._answers(tasks, deadline, "prepared")
         if company is not None:
@@ -88,6 +89,16 @@ class Plugin:
             if isinstance(answer, prepared_claims.Claim):
                 self._prepared(answer)
         return answers
+
+    async def _prepare(
+        self, reference: allocated_claims.Reference, wanted: allocated_claims.ResourceClaim | None, *, alone: bool
+    ) -> prepared_claims.Claim:
+        try:
+            return await self._state.prepare(reference, wanted, alone=alone)
+        except claim_owner.EXPECTED as error:
+            if wanted is not None:
+                self.refused(wanted, error)
+            raise
 
     async def unprepare(self, references: Sequence[Any], within_s: float = PATIENCE_S) -> dict[str, str]:
         """Return an error, or "", for each claim, by UID."""

@@ -27,7 +27,7 @@ class EventSet:
     Parameters
     ----------
     numbers : collection of int or None
-        The GPUs that are followed; all if None. No other one is attached.
+        The GPUs that are followed; all if None.
     """
 
     def __init__(self, numbers: Collection[int] | None = None, report: Report = lambda sentence, **facts: None) -> None:

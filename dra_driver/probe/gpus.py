@@ -112,6 +112,7 @@ class Survey:
             calls.text(answers.ask("nvmlDeviceGetSerial") or ""),
             product,
             bool((answers.ask("nvmlDeviceGetMigMode") or (0, 0))[1]),
+            mig.is_virtual(handle),
         )
         self.problems += [f"{gpu.name}: {call}: {reason}" for call, reason in answers.failing.items()]
         for gap in answers.unavailable.items():

@@ -14,7 +14,8 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 
-from dra_driver.device_sharing import mig_instances
+from dra_driver.device_sharing import mig_hardware, mig_instances
+from dra_driver.devices import on_demand
 from dra_driver.probe import probes
 
 MISFIT_S = 60.0
@@ -24,9 +25,12 @@ MISFIT_S = 60.0
 class LateProbe:
     """Opens another probe with the first call for which that is possible; before that each call fails with the reason."""
 
-    def __init__(self, opening: Callable[[], probes.Probe], misfit_s: float = MISFIT_S) -> None:
+    def __init__(
+        self, opening: Callable[[], probes.Probe], misfit_s: float = MISFIT_S, *, mig_on_demand: bool = False
+    ) -> None:
         """Try nothing yet: it may never return."""
         self._opening, self._misfit_s, self._lock = opening, misfit_s, threading.Lock()
+        self._mig_on_demand = mig_on_demand
         self._misfit_since: float | None = None
         self._probe: probes.Probe | None = None
         self._suspended, self._calls = False, 0
@@ -85,7 +89,8 @@ class LateProbe:
 
     def discover(self) -> probes.Discovered:
         with self._using() as probe:
-            return probe.discover()
+            found = probe.discover()
+        return on_demand.marked(found) if self._mig_on_demand else found
 
     def reading(self, gpu_uuid: str) -> probes.Reading:
         with self._using() as probe:
@@ -95,6 +100,17 @@ class LateProbe:
         """Pass it on to hardware that was reached; there is nothing to release before."""
         if isinstance(probe := self._probe, probes.Detachable):
             probe.detach(gpu_uuids)
+
+    def has_events_while_detached(self) -> bool:
+        return isinstance(probe := self._probe, probes.Detachable) and probe.has_events_while_detached()
+
+    def mig_mode(self, gpu_uuid: str) -> tuple[bool, bool]:
+        with self._using() as probe:
+            return _switchable(probe, gpu_uuid).mig_mode(gpu_uuid)
+
+    def set_mig_mode(self, gpu_uuid: str, on: bool) -> None:
+        with self._using() as probe:
+            _switchable(probe, gpu_uuid).set_mig_mode(gpu_uuid, on)
 
     def remember(self, bus_ids: Collection[str]) -> None:
         """Pass it on to hardware that was reached: without it there was no discovery."""
@@ -133,3 +149,9 @@ class LateProbe:
         """Let go of the hardware, if it was ever reached."""
         if self._probe is not None:
             self._probe.close()
+
+
+def _switchable(probe: probes.Probe, gpu_uuid: str) -> mig_hardware.Switchable:
+    if not isinstance(probe, mig_hardware.Switchable):
+        raise mig_hardware.HardwareError(f"GPU {gpu_uuid} has no MIG mode")
+    return probe

@@ -28,6 +28,33 @@ def is_cut(handle: Any) -> bool:
     return int(calls.optional(lambda: pynvml.nvmlDeviceGetMaxMigDeviceCount(handle), 0)) > 0
 
 
+def mode(handle: Any) -> tuple[bool, bool]:
+    """Return whether a GPU is in MIG mode now, and after a reset."""
+    now, pending = calls.optional(lambda: pynvml.nvmlDeviceGetMigMode(handle), None) or (is_cut(handle),) * 2
+    return bool(now), bool(pending)
+
+
+def set_mode(handle: Any, on: bool) -> None:
+    """Switch MIG mode; raises `NVMLError`. A refused change is taken back, or the next reset would carry it out."""
+    before = is_cut(handle)
+    if before != on and calls.optional(lambda: pynvml.nvmlDeviceGetComputeRunningProcesses_v3(handle), ()):
+        raise pynvml.NVMLError(pynvml.NVML_ERROR_IN_USE)
+    try:
+        activation = pynvml.nvmlDeviceSetMigMode(handle, int(on))
+        if is_cut(handle) != on:
+            raise pynvml.NVMLError(activation or pynvml.NVML_ERROR_RESET_REQUIRED)
+    except pynvml.NVMLError:
+        with contextlib.suppress(pynvml.NVMLError):
+            pynvml.nvmlDeviceSetMigMode(handle, int(before))
+        raise
+
+
+def is_virtual(handle: Any) -> bool:
+    """Return whether a GPU is a vGPU, whose MIG mode and instances are the hypervisor's."""
+    kind = calls.optional(lambda: pynvml.nvmlDeviceGetVirtualizationMode(handle), None)
+    return bool(kind == pynvml.NVML_GPU_VIRTUALIZATION_MODE_VGPU)
+
+
 def profiles(handle: Any) -> tuple[devices.MigProfile, ...]:
     """Return the profiles of a GPU, small ones first; () where it has no MIG.
 
@@ -95,8 +122,7 @@ def _placements(handle: Any, profile_id: int) -> list[tuple[int, int]]:
 
 def instances(handle: Any, gpu_uuid: str) -> Iterator[mig_instances.Instance]:
     """Yield the GPU instances of a GPU; none where it is not in MIG mode."""
-    mode = calls.optional(lambda: pynvml.nvmlDeviceGetVirtualizationMode(handle), None)
-    fixed = mode == pynvml.NVML_GPU_VIRTUALIZATION_MODE_VGPU
+    fixed = is_virtual(handle)
     uuids = _uuids(handle)
     for info in _infos(handle):
         for gi in _listed(pynvml.c_nvmlGpuInstance_t, info.instanceCount, pynvml.nvmlDeviceGetGpuInstances)(

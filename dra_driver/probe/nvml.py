@@ -18,8 +18,9 @@ from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import (
     calls,
     discovery,
-    event_processes,
+    event_sets,
     gpus,
+    kernel_log,
     mig,
     offers,
     probes,
@@ -39,6 +40,9 @@ ALL_LINKS, FIELDS, LOST = readings.ALL_LINKS, readings.FIELDS, calls.LOST
 
 UNCOUNTED_S = 60.0
 """How long a GPU is not taken for lost while the library counts none at all."""
+SETTLE_S = 60.0
+"""How long NVLinks may take to come up after a change of MIG mode."""
+LOG_S = 0.1
 
 
 class NvmlProbe:
@@ -56,8 +60,10 @@ class NvmlProbe:
             The library, where the loader does not find it by its name.
         """
         self._root, self._name = root, node_name
-        self._events = event_processes.Events(library, log.error)
-        self._apart: frozenset[str] = frozenset()
+        self._events = event_sets.EventSet(None, log.error)
+        self._detached = False
+        self._log: kernel_log.KernelLog | None = None
+        self._switched_at: dict[str, float] = {}
         self._before: dict[str, devices.Gpu] = {}
         self._numbers: dict[str, int] = {}
         self._absent: frozenset[str] = frozenset()
@@ -91,6 +97,7 @@ class NvmlProbe:
     def close(self) -> None:
         """End the session."""
         with calls.named("NVML", "nvmlShutdown"):
+            self._close_log()
             self._events.close()
             self._hold(False)
 
@@ -103,10 +110,12 @@ class NvmlProbe:
             sessions.end()
 
     def detach(self, gpu_uuids: Collection[str]) -> None:
-        """Attach these GPUs during calls about them alone; the next waits for events let them go."""
-        self._apart = frozenset(gpu_uuids)
-        others = {number for uuid, number in self._numbers.items() if uuid not in self._apart}
-        self._events.follow(others if self._apart else None)
+        """Keep no session while any GPU is named; the next wait for events ends it."""
+        self._detached = bool(gpu_uuids)
+
+    def has_events_while_detached(self) -> bool:
+        """Return whether the kernel's log can be read."""
+        return not kernel_log.problem(self._root.at(kernel_log.PATH))
 
     def remember(self, bus_ids: Collection[str]) -> None:
         """Take over the GPUs that the node has: links to one that does not answer are down."""
@@ -150,7 +159,7 @@ class NvmlProbe:
         self._absent = frozenset(set(self._numbers) - set(survey.numbers))
         self._neighbours.discovered(survey, switches=sysfs.has_nvswitches(self._root))
         self._neighbours.expect(sysfs.plugged_in(self._root))
-        self._events.here({gpu.uuid for gpu in survey.gpus} - self._apart)
+        self._events.here({gpu.uuid for gpu in survey.gpus})
         node = discovery.assemble(self._root, self._name, tuple(survey.gpus), nvlinks, switches, self._accelerators())
         node = offers.reported(node, survey.left_out)
         return replace(
@@ -158,7 +167,7 @@ class NvmlProbe:
             topology=replace(node.topology, driver_version=discovery.semver(release), cuda_version=cuda),
             driver_release=release,
             gpus=survey.facts,
-            unlinked=tuple(sorted(survey.unlinked)),
+            unlinked=tuple(sorted(survey.unlinked | self._settling())),
             problems=(*survey.problems, *node.problems, *survey.gaps()),
             remedies={**node.remedies, **survey.gaps()},
         )
@@ -194,7 +203,7 @@ class NvmlProbe:
 
     def _others(self) -> tuple[bool, set[str]]:
         """Return whether any GPU of the node is in MIG mode, and the UUIDs of those that are lost."""
-        cut, lost = False, set(self._absent)
+        cut, lost = bool(self._settling()), set(self._absent)
         for uuid, number in self._numbers.items():
             try:
                 cut |= mig.is_cut(pynvml.nvmlDeviceGetHandleByIndex(number))
@@ -227,15 +236,53 @@ class NvmlProbe:
         raise silent[0] if silent else pynvml.NVMLError(pynvml.NVML_ERROR_NOT_FOUND)
 
     def wait(self, timeout_s: float) -> Sequence[probes.Event]:
-        """Wait for the first event, then take all that are there."""
-        if self._events.whole:
-            self._hold(True)
+        """Wait for the first event, then take all that are there.
+
+        The two sources overlap when one takes over: an event is taken twice rather than lost.
+        """
+        if self._detached:
+            return self._wait_detached(timeout_s)
+        self._hold(True)
+        with calls.named("NVML", "nvmlEventSetWait"):
+            events = self._events.wait(0 if self._log else timeout_s)
+        events += self._logged()
+        self._close_log()
+        return events
+
+    def _wait_detached(self, timeout_s: float) -> list[probes.Event]:
+        if not self._held:
+            time.sleep(min(timeout_s, LOG_S))
+            return self._logged()
         try:
-            with calls.named("NVML", "nvmlEventSetWait"):
-                return self._events.wait(timeout_s)
-        finally:
-            if not self._events.whole:
-                self._hold(False)
+            self._log = self._log or kernel_log.KernelLog(self._root.at(kernel_log.PATH))
+        except OSError as error:
+            log.error("no XID of any GPU is noticed until the release ends", error=str(error))
+        events = self._events.close()
+        self._hold(False)
+        return events
+
+    def _logged(self) -> list[probes.Event]:
+        return self._log.events({gpu.pci_bus_id: uuid for uuid, gpu in self._before.items()}) if self._log else []
+
+    def _close_log(self) -> None:
+        opened, self._log = self._log, None
+        if opened is not None:
+            opened.close()
+
+    def mig_mode(self, gpu_uuid: str) -> tuple[bool, bool]:
+        """Return whether a GPU is in MIG mode now, and after a reset."""
+        with self._using(f"GPU {gpu_uuid}", "read MIG mode"):
+            return mig.mode(self._handle(gpu_uuid))
+
+    def set_mig_mode(self, gpu_uuid: str, on: bool) -> None:
+        """Switch the MIG mode of an idle GPU."""
+        self._switched_at[gpu_uuid] = time.monotonic()
+        with self._using(f"GPU {gpu_uuid}", f"switch MIG mode {'on' if on else 'off'}"):
+            mig.set_mode(self._handle(gpu_uuid), on)
+
+    def _settling(self) -> set[str]:
+        """Return the GPUs whose NVLinks may be down because their mode has just changed."""
+        return {uuid for uuid, at in dict(self._switched_at).items() if time.monotonic() - at < SETTLE_S}
 
     def is_usable(self, gpu_uuid: str) -> bool:
         """Return whether a GPU is there and answers."""

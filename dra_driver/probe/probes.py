@@ -34,6 +34,8 @@ class GpuFacts:
         As the vendor's library reports it.
     mig_pending : bool
         MIG mode after the next reset.
+    virtual : bool
+        It is a vGPU.
     """
 
     uuid: str
@@ -41,6 +43,7 @@ class GpuFacts:
     serial: str = ""
     product: str = ""
     mig_pending: bool = False
+    virtual: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -289,4 +292,7 @@ class Detachable(Protocol):
     """Hardware that is in use while the driver watches it."""
 
     def detach(self, gpu_uuids: Collection[str]) -> None:
-        """Hold these GPUs during a reading alone: an administrator is to reset them. All others are held again."""
+        """Hold no GPU between calls while an administrator needs any; hold all again once there is none."""
+
+    def has_events_while_detached(self) -> bool:
+        """Return whether `wait` then still reports XIDs."""

@@ -1,15 +1,11 @@
 """The session with the library, and how long it holds a GPU.
 
-As nvml.h documents it, the start of a session attaches no GPU. The first lookup of a GPU's handle does, and the GPU
-stays
-attached until the process has shut down as many sessions as it started. An attached GPU is in use: it cannot be reset,
-and a
-change of its MIG mode stays pending. Events reach only a set that lives in an open session.
+The start of a session opens every GPU of the node, although nvml.h says otherwise. They stay open until the process has
+shut down as many sessions as it started. An open GPU cannot be reset, and no other program can change its MIG mode.
 
-The driver therefore keeps a session for its events. Where an administrator needs a GPU, a process of its own keeps the
-session with the other GPUs (`event_processes`), and this one has a session during its calls alone. To do without a
-lasting session was rejected: where no persistence daemon runs, the GPU driver would reinitialize each GPU every time,
-which takes seconds, and the XIDs between two readings would be lost.
+Events reach only a set that lives in an open session, so the driver keeps one. While an administrator needs any GPU it
+keeps none, and reads XIDs from `kernel_log`. To do so always was rejected: where no persistence daemon runs, the GPU
+driver would reinitialize each GPU for every reading, which takes seconds.
 """
 
 from __future__ import annotations

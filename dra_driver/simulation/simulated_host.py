@@ -67,5 +67,5 @@ class SimulatedDaemons(mps_daemons.Daemons):
     async def stop(self, name: str, unusable: Collection[str] = ()) -> None:
         pass
 
-    def edits(self, settings: prepared_claims.Mps, milli: int) -> container_edits.Edits:
+    def edits(self, settings: prepared_claims.Mps, milli: int, memory_mib: int = 0) -> container_edits.Edits:
         return container_edits.Edits()

@@ -64,7 +64,7 @@ class SimulatedProbe:
 
     def discover(self) -> probes.Discovered:
         facts = {uuid: probes.GpuFacts(uuid, gpu.index, product=gpu.model.name) for uuid, gpu in self._gpus.items()}
-        return probes.Discovered(self._machine, RELEASE, facts)
+        return probes.Discovered(replace(self._machine, gpus=tuple(self._gpus.values())), RELEASE, facts)
 
     def reading(self, gpu_uuid: str) -> probes.Reading:
         gpu = self._gpus.get(gpu_uuid)
@@ -81,6 +81,12 @@ class SimulatedProbe:
 
     def is_usable(self, gpu_uuid: str) -> bool:
         return gpu_uuid in self._gpus
+
+    def mig_mode(self, gpu_uuid: str) -> tuple[bool, bool]:
+        return self._gpus[gpu_uuid].mig_enabled, self._gpus[gpu_uuid].mig_enabled
+
+    def set_mig_mode(self, gpu_uuid: str, on: bool) -> None:
+        self._gpus[gpu_uuid] = replace(self._gpus[gpu_uuid], mig_enabled=on)
 
     def instances(self, gpu_uuid: str) -> Sequence[mig_hardware.Instance]:
         with self._lock:

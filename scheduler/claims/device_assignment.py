@@ -21,6 +21,7 @@ from scheduler.claims.selectors import cel, cel_device
 from scheduler.model import claims, devices, nodes, reasons
 from scheduler.objects import node_devices
 from scheduler.placement.feasibility import matchings
+from scheduler.snapshot import snapshots
 
 
 @dataclass(slots=True, eq=False)
@@ -203,6 +204,8 @@ def _dealt(
         if need.kind == "gpu" and need.milli != grant.milli:
             problem = f"{need.milli} milli of each GPU are needed, and the plan has {grant.milli}"
             raise needs.RequestError(need.where, problem, passing=True)
+        if need.kind == "gpu" and isinstance(grant, snapshots.Grant) and need.sharing != grant.sharing:
+            raise needs.RequestError(need.where, "the plan has another sharing mode", passing=True)
     free: dict[str, list[str]] = {}
     for accelerator in machine.accelerators:
         if accelerator.device_name not in granted.taken:
@@ -290,7 +293,8 @@ def _row(
             need.where, f"{name} of node {own.topology.name} can only be allocated whole", passing=True
         )
     amounts = tuple(sorted(consumed.items()))
-    return claims.Allocation(own.driver_of(name), own.topology.name, name, need.request, share_id, amounts)
+    driver, sharing = own.driver_of(name), need.sharing if share_id else None
+    return claims.Allocation(driver, own.topology.name, name, need.request, share_id, amounts, sharing=sharing)
 
 
 def _consumed(need: needs.Need, device: device_catalog.PublishedDevice) -> Iterator[tuple[str, int]]:

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.claims import constraints, device_catalog, needs
+from scheduler.claims import constraints, device_catalog, needs, request_configs
 from scheduler.model import devices, node_constraints, requests
 from scheduler.objects import claims, resource_slices
 from scheduler.placement.feasibility import matchings
@@ -42,8 +42,17 @@ class Layout:
 
     @property
     def milli(self) -> int:
-        """Return the milli-GPUs that the pod uses on its most heavily used GPU."""
-        return max(map(_milli, self.loads))
+        """Return the milli-GPUs that the pod uses on its most heavily used GPU.
+
+        A grant has one sharing mode, so a pod with several keeps its GPUs to itself.
+        """
+        mixed = len({load[0].sharing for load in self.loads}) > 1
+        return devices.WHOLE_GPU_MILLI if mixed else max(map(_milli, self.loads))
+
+    @property
+    def sharing(self) -> str:
+        """Return the sharing mode that other pods on its GPUs must have."""
+        return self.loads[0][0].sharing if self.milli < devices.WHOLE_GPU_MILLI else ""
 
     @property
     def parts(self) -> tuple[requests.GpuPart, ...]:
@@ -73,6 +82,7 @@ def of(
         layout = _spread(specs, gpus, count, catalog)
         if layout is not None and (differ or not kept or layout.milli < kept[-1].milli):
             kept.append(layout)
+    kept = _preparable(kept)
     kept.sort(key=lambda layout: len(layout.loads) * layout.milli)
     if not (rules and kept):
         return tuple(kept)
@@ -81,6 +91,20 @@ def of(
     # If none fits, keep one anyway, so that the pod waits for a suitable node or falls back to its next alternative.
     chosen = list(able) or [(kept[0], next(_ways(kept[0], rules, catalog)))]
     return tuple(_narrowed(layout, way, catalog) for layout, way in chosen)
+
+
+def _preparable(layouts: list[Layout]) -> list[Layout]:
+    """Return the layouts that the driver accepts, or raise `RequestError` if it refuses all."""
+    accepted, refusal = [], None
+    for layout in layouts:
+        try:
+            request_configs.check_daemons(layout.loads)
+            accepted.append(layout)
+        except needs.RequestError as error:
+            refusal = error
+    if refusal and not accepted:
+        raise refusal
+    return accepted
 
 
 def closed_on(load: Load, node: str) -> set[str]:
@@ -200,6 +224,8 @@ def _spread(
 def _may_join(specs: Mapping[str, claims.Spec], need: needs.Need, load: Load, catalog: device_catalog.Catalog) -> bool:
     """Return whether capacity, selectors and constraints let `need` share a GPU with the requests in `load`."""
     if _milli(load) + need.milli > devices.WHOLE_GPU_MILLI or not _have_a_model((need, *load)):
+        return False
+    if need.sharing != load[0].sharing:
         return False
     for rule in specs[need.claim].constraints:
         concerned = [each for each in (need, *load) if constraints.concerns(rule, each.request)]

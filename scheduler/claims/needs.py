@@ -3,13 +3,13 @@
 import itertools
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
 from scheduler.claims import device_catalog, request_policies
 from scheduler.model import devices, node_constraints, quantities
 from scheduler.model.claims import DRIVER, MAX_RESULTS, MILLI, Partition
-from scheduler.objects import claims, device_classes
+from scheduler.objects import claims, device_classes, sharing_configs
 
 Classes = Mapping[str, device_classes.DeviceClass]
 
@@ -63,6 +63,8 @@ class Need:
         non-matching GPUs of a matching model, in the format of `node_constraints.gpus_of`.
     sized : bool
         Whether the request itself specifies how much of each device it needs.
+    config : Config or None
+        The configuration that Muster's driver will apply to its devices.
     """
 
     claim: str
@@ -76,6 +78,12 @@ class Need:
     wanted: device_catalog.DeviceFilter
     closed: tuple[str, ...] = ()
     sized: bool = True
+    config: sharing_configs.Config | None = field(default=None, hash=False)
+
+    @property
+    def sharing(self) -> str:
+        """Return the sharing mode if the request is for shares, otherwise ""."""
+        return sharing_configs.mode_of(self.config) if self.milli < devices.WHOLE_GPU_MILLI else ""
 
     @property
     def rows(self) -> int:

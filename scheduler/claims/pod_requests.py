@@ -18,11 +18,12 @@ from scheduler.claims import (
     needs,
     passthrough_requests,
     plugin_requests,
+    request_configs,
 )
 from scheduler.claims.needs import RequestError
 from scheduler.model import devices, levels, names, node_constraints, requests
 from scheduler.model.claims import Partition
-from scheduler.objects import device_classes, extended_claims, node_selection, pods
+from scheduler.objects import device_classes, extended_claims, node_selection, pods, sharing_configs
 from scheduler.objects.claims import Claim, Request, Spec, read_spec
 
 Key = tuple[str, str]
@@ -149,6 +150,8 @@ def _device_requests(
             rules = constraints.of(planned, wanted, catalog)
             together = _together(wanted) if constraints.on_one_gpu(planned, wanted) else wanted
             layouts = gpu_layouts.of(planned, [*together, *by_class], catalog)
+            if not layouts:
+                request_configs.check_daemons((need,) for need in wanted if need.config for _ in range(need.rows))
             merged += [_laid_out(where, together, rules, layout) for layout in layouts]
             merged += [] if layouts else [_merged(where, [*together, *by_class], rules)]
         except RequestError:
@@ -221,6 +224,7 @@ def choices(
     """
     able = {name: constraints.with_attributes(name, spec, classes, catalog) for name, spec in specs.items()}
     each = [request for name, spec in able.items() for request in needs.choices_of(name, spec, classes, catalog)]
+    each = [tuple(request_configs.applied(need, specs[need.claim], classes, catalog) for need in ways) for ways in each]
     of_gpus = [place for place, ways in enumerate(each) if any(need.kind in ("gpu", "mig") for need in ways)]
     for place in of_gpus:
         each[place] = needs.as_published(each[place], catalog, only=len(of_gpus) == 1)
@@ -284,7 +288,9 @@ def _of_resources(
         if not count:
             continue
         if own is not None:
-            devices_of.append(needs.of_exact("", Request(resource, own.name, count=count), classes, catalog))
+            request = Request(resource, own.name, count=count)
+            need = needs.of_exact("", request, classes, catalog)
+            devices_of.append(request_configs.applied(need, Spec((request,)), classes, catalog))
         else:
             counted.append((resource, count))
     return devices_of, counted
@@ -322,6 +328,7 @@ def _laid_out(
         gpu_milli=layout.milli,
         gpu_models=tuple(sorted(models)),
         gpu_parts=parts,
+        sharing=layout.sharing,
         nodes=replace(rest.nodes, closed=tuple(sorted(closed))),
         device_constraints=rules,
     )
@@ -354,6 +361,8 @@ def _merged(where: str, wanted: list[needs.Need], rules: tuple[requests.DeviceCo
     return requests.PodRequest(
         gpus=count,
         gpu_milli=milli,
+        sharing=gpus[0].sharing if gpus else "",
+        no_mig_mode=any(sharing_configs.interval_of(need.config) for need in gpus),
         mig=profile if kind == "mig" else "",
         nics=sum(need.count for need in wanted if need.kind == "nic"),
         gpu_models=models or (),

@@ -543,6 +543,7 @@ def grant(machine: nodes.NodeTopology, held: AllocatedHolding) -> snapshots.Gran
         0,
         mask=held.mask,
         milli=held.milli,
+        sharing=held.sharing,
         partitions=held.partitions,
         order=held.gpus,
         nic_mask=held.nic_mask,

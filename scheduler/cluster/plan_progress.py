@@ -128,6 +128,6 @@ def _advances(before: claims.Claim, after: claims.Claim) -> bool:
 
     The devices of an already allocated claim, and their binding status, must be unchanged.
     """
-    same_devices = (before.rows, before.unattached) == (after.rows, after.unattached)
+    same_devices = (before.rows, before.unattached, before.refusal) == (after.rows, after.unattached, after.refusal)
     stays = before.uid == after.uid and not after.deleting and set(before.reserved) <= set(after.reserved)
     return stays and (before.rows is None or same_devices)

@@ -667,7 +667,7 @@ def is_free(free: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> bool
         bulk.take_all(free.copy(), grants)
     except snapshots.InvariantError:
         return False
-    return True
+    return not any(map(free.mixes_modes, grants))
 
 
 def in_the_way(

@@ -176,6 +176,21 @@ class Eviction(Enum):
     Remedy: None is needed if a controller recreates the pod. Find out what deleted the claim.
     """
 
+    CLAIM_REFUSED = (
+        "ClaimRefused",
+        EvictionRule(
+            "the driver refuses one of its claims",
+            pod_condition="the node's driver refuses a claim of this pod, so it can't start; its replacement avoids the node",
+            pods_message="the driver keeps refusing a claim of a bound pod; {given_up}",
+            in_metric=False,
+            uses_budget=False,
+        ),
+    )
+    """Muster's driver has refused to prepare a claim of a bound pod for `--bind-s`. Its replacement avoids the node.
+
+    Remedy: Correct what the pod's Event `FailedPrepareDynamicResources` names.
+    """
+
     STALE_SUBGROUP = (
         "SubgroupBelowMinimum",
         EvictionRule(

@@ -472,6 +472,7 @@ def _possible(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshot
         row,
         mask=sum(1 << gpu for gpu in held),
         milli=milli if gpus else 0,
+        sharing=wanted.sharing if gpus else "",
         order=gpus if wanted.order and gpus else (),
         partitions=partitions,
         cpu_milli=max(0, min(wanted.cpu_milli, int(snapshot.cpu_free[row]))),

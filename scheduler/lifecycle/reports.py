@@ -65,6 +65,7 @@ class Topic(Enum):
     NODES_GONE = auto()
     DRIVER_GONE = auto()
     CLAIM_REPLACED = auto()
+    CLAIM_REFUSED = auto()
     UNHEALTHY = auto()
     UNHEALTHY_WHILE_SHORT = auto()
     SOME_STALLED = auto()

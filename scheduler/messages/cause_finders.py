@@ -11,6 +11,7 @@ from scheduler.messages import (
     device_holders,
     empty_domains,
     eviction_advice,
+    gpu_modes,
     operator_advice,
     plugin_messages,
     pod_rule_advice,
@@ -34,6 +35,7 @@ REMEDIES: tuple[waits.Finder, ...] = (
     silent_nodes.without_devices,
     operator_advice.assignment,
     small_domains.too_small,
+    gpu_modes.in_mig_mode,
 )
 """Finders for constraints that narrow a gang's nodes or enlarge its request, for waiting and rejected gangs."""
 
@@ -55,6 +57,7 @@ WAITING: tuple[waits.Finder, ...] = (
     device_holders.published_twice,
     device_holders.own_pods,
     share_advice.rounded_up,
+    gpu_modes.shared_otherwise,
     empty_domains.counted,
     reservation_advice.not_reserved,
     unavailable_nodes.reserved,

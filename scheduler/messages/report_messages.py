@@ -9,6 +9,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import unknown_schedulers
 from scheduler.lifecycle.phases import inherited_claims
 from scheduler.lifecycle.reports import Report, Topic
+from scheduler.lifecycle.views import refused_claims
 from scheduler.lifecycle.views.binding import scheduler_signs, unbound_pods
 from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.messages import (
@@ -217,6 +218,13 @@ def driver_gone(ctx: Context, report: Report) -> str:
 
 def claim_without_devices(_: Context, report: Report) -> str:
     return claim_replaced(report.pods)
+
+
+def claim_refused(ctx: Context, report: Report) -> str:
+    pod, remedy = report.pods[0], "the kubelet keeps trying until that is fixed or the pod is deleted"
+    if refused_claims.to_replace(ctx, report.gang):
+        remedy = f"the pod is replaced if that lasts for {ctx.patience.bind_s:.0f} s"
+    return f"pod {pod.name} can't start, because the driver on {pod.node} refuses {report.detail}; {remedy}"
 
 
 def no_sandbox(_: Context, report: Report) -> str:

@@ -19,6 +19,12 @@ DRIVER = "gpu.muster.dev"
 MILLI = "milli"
 """The name of the consumable capacity by which GPUs are shared. A whole GPU has 1000."""
 
+PREPARED = "Prepared"
+"""The type of the condition in a claim's ``status.devices`` by which Muster's driver reports a prepare."""
+
+REFUSED, INVALID_CONFIG = "Refused", "InvalidConfig"
+"""The reasons of a failed prepare: another node may accept the claim, or none will."""
+
 MAX_RESULTS = 32
 """The maximum number of devices in one claim (AllocationResultsMaxSize of resource.k8s.io/v1)."""
 
@@ -42,6 +48,8 @@ class Allocation:
         The consumed capacity of a shareable device, in whole units.
     fractions : tuple of (str, Fraction)
         The fractional remainder of `consumed`, for example of another driver's CPU cores.
+    sharing : str or None
+        The sharing mode of a share, which follows from the claim's configuration. None if that is not known.
     """
 
     driver: str
@@ -51,6 +59,7 @@ class Allocation:
     share_id: str = ""
     consumed: tuple[tuple[str, int], ...] = ()
     fractions: tuple[tuple[str, Fraction], ...] = ()
+    sharing: str | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +114,8 @@ class AllocatedHolding:
     """The devices that a pod holds on one node, reconstructed from its claims' allocations.
 
     `accelerators` has the indexes of non-GPU accelerators. `shares` has the thousandths held of each of `gpus`, and
-    `milli` is the largest of them. Empty `shares` means `milli` of each GPU.
+    `milli` is the largest of them. Empty `shares` means `milli` of each GPU. `sharing` is the mode of
+    the shares; several modes make one that no request has.
     """
 
     gpus: tuple[int, ...] = ()
@@ -114,6 +124,7 @@ class AllocatedHolding:
     nic_mask: int = 0
     accelerators: tuple[int, ...] = ()
     shares: tuple[int, ...] = field(default=(), compare=False)
+    sharing: str = field(default="", compare=False)
 
     @property
     def by_gpu(self) -> dict[int, int]:
@@ -149,8 +160,10 @@ def held(machine: nodes.NodeTopology, rows: Sequence[Allocation]) -> AllocatedHo
             case Accelerator() as accelerator:
                 accelerators.append(accelerator.index)
     shares = tuple(gpus.values())
+    modes = {row.sharing for row in rows if row.sharing is not None}
+    sharing = " and ".join(sorted(modes)) if 0 < max(shares, default=0) < WHOLE_GPU_MILLI else ""
     return AllocatedHolding(
-        tuple(gpus), max(shares, default=0), tuple(partitions), nic_mask, tuple(accelerators), shares
+        tuple(gpus), max(shares, default=0), tuple(partitions), nic_mask, tuple(accelerators), shares, sharing
     )
 
 

@@ -90,7 +90,7 @@ class MigProfile:
         return tuple(sorted(self.starts, key=lambda start: (-(start // 2), start)))
 
 
-VOLTA, AMPERE = 7, 8
+VOLTA, AMPERE, HOPPER = 7, 8, 9
 """The major CUDA compute capability of each GPU generation."""
 
 
@@ -142,6 +142,11 @@ class GpuModel:
     def precedes(self, generation: int) -> bool:
         """Return whether the model is older than a GPU generation such as `AMPERE`. False if its generation is unknown."""
         return bool(self.compute_capability) and int(self.compute_capability.partition(".")[0]) < generation
+
+    @property
+    def has_volatile_mig_mode(self) -> bool:
+        """Whether MIG mode changes without a reset of the GPU and ends with a reboot, as it does from Hopper on."""
+        return bool(self.compute_capability) and not self.precedes(HOPPER)
 
     @property
     def slices_per_bit(self) -> int:
@@ -207,7 +212,7 @@ class Gpu:
     fabric_id : str
         ``clusterUUID.cliqueId`` of a multi-node NVLink fabric, "" without one.
     mig_enabled : bool
-        Only GPUs in MIG mode may be cut into partitions.
+        May be cut into partitions: it is in MIG mode, or `mig_on_demand` is set too.
     shareable : bool
         May be given out in milli-shares (consumable capacity).
     device_name : str
@@ -215,6 +220,8 @@ class Gpu:
         when other GPUs disappeared.
     addressing_mode : str
         ``HMM``, ``ATS`` or ``None``; "" when unknown.
+    mig_on_demand : bool
+        Its driver switches MIG mode on for a partition, and off for the whole GPU or a share.
     """
 
     index: int
@@ -229,6 +236,7 @@ class Gpu:
     shareable: bool = True
     device_name: str = ""
     addressing_mode: str = ""
+    mig_on_demand: bool = False
 
     @property
     def name(self) -> str:
@@ -236,9 +244,14 @@ class Gpu:
         return self.device_name or f"gpu-{self.index}"
 
     @property
+    def stays_in_mig_mode(self) -> bool:
+        """Whether even a claim for the whole GPU gets a MIG device, which has no NVLink, peer access or time slices."""
+        return self.mig_enabled and not self.mig_on_demand
+
+    @property
     def divisible(self) -> bool:
         """Whether several claims can share the GPU. A GPU in MIG mode is partitioned instead."""
-        return self.shareable and not self.mig_enabled
+        return self.shareable and not self.stays_in_mig_mode
 
     def partition_name(self, profile: MigProfile, start: int) -> str:
         """Device name of the MIG partition that starts at a memory slice.

@@ -117,7 +117,7 @@ def domain(machine: nodes.NodeTopology, labels: Mapping[str, str], key: str) -> 
     """Return a node's value for the topology label `key`, or "". For the NVLink clique, the GPUs' own fabric ID wins."""
     if key != CLIQUE:
         return labels.get(key, "")
-    fabrics = {gpu.fabric_id for gpu in machine.gpus}
+    fabrics = {gpu.fabric_id for gpu in machine.gpus if gpu.fabric_id or not gpu.stays_in_mig_mode}
     fabric = fabrics.pop() if len(fabrics) == 1 else ""
     fabric = fabric or labels.get(key, "")
     return "" if fabric.startswith(NO_CLUSTER) else fabric

@@ -237,6 +237,10 @@ class PodRequest:
         tried, as older decision logs need.
     gpu_parts : tuple of GpuPart
         A breakdown of all `gpus` into distinct GPUs, if the pod has shares of several or they have different criteria.
+    sharing : str
+        The sharing mode of its shares, or "" for default time slices. Only shares of one mode can be on a GPU.
+    no_mig_mode : bool
+        Whether even a single whole GPU must not stay in MIG mode; see `mig_modes`.
 
     Raises
     ------
@@ -260,6 +264,8 @@ class PodRequest:
     alternatives: "tuple[PodRequest, ...]" = ()
     mixes: bool = False
     gpu_parts: tuple[GpuPart, ...] = ()
+    sharing: str = ""
+    no_mig_mode: bool = False
 
     def __post_init__(self) -> None:
         for field in ("cpu_milli", "memory_mib", "gpus", "nics"):

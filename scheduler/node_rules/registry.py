@@ -16,6 +16,7 @@ from scheduler.node_rules import (
     label_rules,
     local_disks,
     member_affinity,
+    mig_mode,
     node_declared_features,
     node_name,
     node_volume_limits,
@@ -47,6 +48,7 @@ RULES: tuple[framework.NodeRule, ...] = (
     local_disks.LocalDisks(),
     node_volume_limits.NodeVolumeLimits(),
     shared_devices.SharedDevices(),
+    mig_mode.MigMode(),
     served_pools.ServedPools(),
     node_name.NodeName(),  # Must be last, because it discards the other rules' node constraints.
 )

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import claims, names, quantities
-from scheduler.objects import attachments, node_selection, pods
+from scheduler.objects import attachments, node_selection, pods, sharing_configs
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +50,14 @@ class Spec:
 
 
 @dataclass(frozen=True, slots=True)
+class Refusal:
+    """The driver's message about a failed prepare. `of_node` means that another node may accept the claim."""
+
+    message: str
+    of_node: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Claim:
     """A parsed ResourceClaim.
 
@@ -69,6 +77,8 @@ class Claim:
         Allocated devices whose binding conditions are not met.
     uuids : str
         The value of `names.PLANNED_GPUS` in the allocation, or "".
+    refusal : Refusal or None
+        Why the last attempt of Muster's driver to prepare the claim failed.
     """
 
     namespace: str
@@ -87,6 +97,7 @@ class Claim:
     unattached: tuple[attachments.Attachment, ...] = ()
     reach: node_selection.Terms = ()
     uuids: str = ""
+    refusal: Refusal | None = None
 
     @property
     def key(self) -> str:
@@ -121,7 +132,16 @@ def read(item: JsonObject) -> Claim:
         annotations=metadata.get("annotations"),
         unattached=attachments.pending(status),
         uuids="" if allocation is None else _uuids(allocation),
+        refusal=None if allocation is None else _refusal(status),
     )
+
+
+def _refusal(status: JsonObject) -> Refusal | None:
+    for device in status.get("devices") or ():
+        for condition in device.get("conditions") or () if device.get("driver") == claims.DRIVER else ():
+            if (condition.get("type"), condition.get("status")) == (claims.PREPARED, "False"):
+                return Refusal(condition.get("message", ""), condition.get("reason") == claims.REFUSED)
+    return None
 
 
 def _uuids(allocation: JsonObject) -> str:
@@ -175,10 +195,22 @@ def _exact(name: str, item: JsonObject) -> Request:
 
 def _rows(allocation: JsonObject) -> tuple[claims.Allocation, ...]:
     results = (allocation.get("devices") or {}).get("results") or ()
-    return tuple(_row(result) for result in results if not result.get("adminAccess"))
+    return tuple(_row(result, allocation) for result in results if not result.get("adminAccess"))
 
 
-def _row(result: JsonObject) -> claims.Allocation:
+def _sharing(result: JsonObject, allocation: JsonObject) -> str | None:
+    """Return the sharing mode of a GPU that Muster's driver can share, and None for any other device."""
+    if not result.get("shareID") or result["driver"] != claims.DRIVER:
+        return None
+    rows, request = (("", row) for row in allocation["devices"].get("config") or ()), result["request"]
+    try:
+        given = sharing_configs.entries(rows, request)
+        return sharing_configs.mode_of(sharing_configs.effective(request, "", given, (sharing_configs.GpuConfig,)))
+    except sharing_configs.ConfigError:
+        return ""  # the driver refuses the claim, which therefore sets nothing
+
+
+def _row(result: JsonObject, allocation: JsonObject) -> claims.Allocation:
     amounts = sorted((key, quantities.parse(text)) for key, text in (result.get("consumedCapacity") or {}).items())
     return claims.Allocation(
         driver=result["driver"],
@@ -188,6 +220,7 @@ def _row(result: JsonObject) -> claims.Allocation:
         share_id=result.get("shareID") or "",
         consumed=tuple((key, int(amount)) for key, amount in amounts),
         fractions=tuple((key, amount % 1) for key, amount in amounts if amount.denominator > 1),
+        sharing=_sharing(result, allocation),
     )
 
 

@@ -59,11 +59,11 @@ def grants(
             parts = _share(snapshot, pod, node, count, rule, gpu)
         case requests.RequestKind.MIG:
             return _partitioned(snapshot, pod, node, count, rule)
-    milli = pod.gpu_milli if pod.gpus else 0
+    milli, sharing = pod.gpu_milli if pod.gpus else 0, pod.request.sharing
     nics = _nics(snapshot, pod, node, [mask for mask, _ in parts]) if pod.nics else None
     cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
     return [
-        snapshots.Grant(node, mask, milli, cpu, memory, (), order, nics[i] if nics else 0, more, 1, rest)
+        snapshots.Grant(node, mask, milli, cpu, memory, (), order, nics[i] if nics else 0, more, 1, rest, sharing)
         for i, (mask, order) in enumerate(parts)
     ]
 
@@ -167,7 +167,7 @@ def _share(
     gpu: int,
 ) -> list[tuple[int, tuple[int, ...]]]:
     """Choose a GPU for each of `count` pods that request a fraction of one. The preselected `gpu` is only for the first."""
-    free: list[int] = snapshot.gpu_free[node].tolist()
+    free: list[int] = snapshot.free_for(pod.request.sharing, node).tolist()
     suits = [g for g in range(len(free)) if int(pod.eligible[node]) >> g & 1]
     parts: list[tuple[int, tuple[int, ...]]] = []
     for _ in range(count):
@@ -198,7 +198,11 @@ def _matched(
 
     Where the selectors allow it, the pods get the same GPUs as a request without parts would.
     """
-    shape, free, eligible = _shape(snapshot, node), snapshot.gpu_free[node].tolist(), int(pod.eligible[node])
+    shape, free, eligible = (
+        _shape(snapshot, node),
+        snapshot.free_for(pod.request.sharing, node).tolist(),
+        int(pod.eligible[node]),
+    )
     liked = [g for g in range(len(free)) if eligible >> g & 1 and free[g] >= pod.gpu_milli]
     whole = pod.kind is requests.RequestKind.WHOLE and rule != "first-fit"
     if whole and len(liked) >= pod.gpus * count:
@@ -269,6 +273,7 @@ def _agreeing(
             nic_mask=nics,
             accelerators=pod.request.accelerators,
             resources=pod.request.resources,
+            sharing=pod.request.sharing,
         )
         work.take(grant)
         given.append(grant)

@@ -230,7 +230,9 @@ class Scoring:
             mask |= free & -free
             free &= free - 1
         milli = wanted.gpu_milli if mask else 0
-        return snapshots.Grant(chosen.node, mask, milli, wanted.cpu_milli, wanted.memory_mib)
+        return snapshots.Grant(
+            chosen.node, mask, milli, wanted.cpu_milli, wanted.memory_mib, sharing=wanted.request.sharing
+        )
 
     def costs(
         self, snapshot: snapshots.Snapshot, wanted: demands.Demand, nodes: NDArray[np.int64]

@@ -102,6 +102,9 @@ def carry_over(before: snapshots.Snapshot, fleet: topologies.Topology, source: N
         if used[old].any():
             after.resources_used[name] = np.zeros(len(source), dtype=np.int64)
             after.resources_used[name][new] = used[old]
+    for mode, held in before.shared.items():
+        after.shared[mode] = np.zeros_like(after.gpu_free)
+        after.shared[mode][new, :width] = held[old, :width]
     after.free_in[:] = fleet.tree.sums(np.bitwise_count(after.free_mask).astype(np.int64))
     after.version = before.version + 1
     return after
@@ -134,7 +137,7 @@ def _plain(grants: Sequence[snapshots.Grant]) -> bool:
 
 
 def _is_plain(grant: snapshots.Grant) -> bool:
-    counted = grant.partitions or grant.accelerators or grant.resources
+    counted = grant.partitions or grant.accelerators or grant.resources or grant.sharing
     return grant.milli in (0, snapshots.FULL) and not counted and grant.pods == 1
 
 

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model import devices, requests
-from scheduler.snapshot import device_groups, node_masks, topologies
+from scheduler.model import devices, gangs, mig_modes, requests
+from scheduler.snapshot import device_groups, fleet_caches, node_masks, topologies
 
 ALL_GPUS = 0xFFFF_FFFF
 """The mask that allows every device. It is used for pods without GPUs, and for nodes with no excluded NIC."""
@@ -99,6 +99,17 @@ def compile_demand(fleet: topologies.Topology, pod: requests.PodRequest) -> Dema
     )
 
 
+@fleet_caches.per_fleet(1)
+def has_mig_mode(fleet: topologies.Topology) -> bool:
+    """Return whether any GPU of the cluster stays in MIG mode."""
+    return any(gpu.stays_in_mig_mode for shape in fleet.shapes for gpu in shape.machine.gpus)
+
+
+def with_mig_rule(fleet: topologies.Topology, gang: gangs.Gang) -> gangs.Gang:
+    """Return a gang as it is to be submitted: restricted by `mig_modes`, if that matters in this cluster."""
+    return mig_modes.restricted(gang) if has_mig_mode(fleet) else gang
+
+
 def _suiting(fleet: topologies.Topology, part: requests.GpuPart) -> NDArray[np.uint32]:
     """Return, for each node, the mask of the GPUs that match one part of a pod's GPU request."""
     single = requests.PodRequest(
@@ -138,7 +149,9 @@ def _compile(gpus: tuple[devices.Gpu, ...], pod: requests.PodRequest) -> tuple[i
         return ALL_GPUS, ()
     suitable = [gpu for gpu in gpus if not pod.gpu_models or gpu.model.name in pod.gpu_models]
     if pod.kind is requests.RequestKind.SHARE:
-        suitable = [gpu for gpu in suitable if gpu.shareable and not gpu.mig_enabled]
+        suitable = [gpu for gpu in suitable if gpu.divisible]
+    if mig_modes.is_excluded_for(pod):
+        suitable = [gpu for gpu in suitable if not gpu.stays_in_mig_mode]
     if pod.kind is not requests.RequestKind.MIG:
         return sum(1 << gpu.index for gpu in suitable), ()
     placements = [(gpu, masks) for gpu in suitable if gpu.mig_enabled and (masks := tuple(gpu.model.layouts(pod.mig)))]

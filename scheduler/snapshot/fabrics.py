@@ -10,5 +10,5 @@ from scheduler.snapshot import fleet_caches, topologies
 def fabric_numbers(fleet: topologies.Topology) -> NDArray[np.int64]:
     """Return the NVLink fabric of each node, numbered in order of appearance; -1 for a node that reports none."""
     numbers: dict[str, int] = {}
-    ids = [machine.gpus[0].fabric_id if machine.gpus else "" for machine in fleet.nodes]
+    ids = [next((gpu.fabric_id for gpu in machine.gpus if gpu.fabric_id), "") for machine in fleet.nodes]
     return np.array([numbers.setdefault(each, len(numbers)) if each else -1 for each in ids], dtype=np.int64)

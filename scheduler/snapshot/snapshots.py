@@ -43,6 +43,8 @@ class Grant:
         Pod slots: 1, or 0 for extra resources of a pod that is counted elsewhere.
     resources : tuple of (str, int)
         Other countable node resources, such as extended resources.
+    sharing : str
+        The sharing mode of its shares, as in `PodRequest`.
     """
 
     node: int
@@ -56,6 +58,7 @@ class Grant:
     accelerators: tuple[tuple[str, int], ...] = ()
     pods: int = 1
     resources: tuple[tuple[str, int], ...] = ()
+    sharing: str = ""
 
     @property
     def gpus(self) -> tuple[int, ...]:
@@ -77,13 +80,13 @@ class Grant:
         copy.node, copy.mask, copy.milli, copy.partitions = node, self.mask, self.milli, self.partitions
         copy.cpu_milli, copy.memory_mib, copy.pods = self.cpu_milli, self.memory_mib, self.pods
         copy.order, copy.nic_mask = self.order, self.nic_mask
-        copy.accelerators, copy.resources = self.accelerators, self.resources
+        copy.accelerators, copy.resources, copy.sharing = self.accelerators, self.resources, self.sharing
         copy.__class__ = Grant
         return cast(Grant, copy)
 
     def __str__(self) -> str:
-        """Format the pod's allocation as decision logs have since 0.1.0, omitting `resources` if it is empty."""
-        return repr(self).replace(", resources=()", "")
+        """Format the pod's allocation as decision logs have since 0.1.0, omitting newer fields that are empty."""
+        return repr(self).replace(", resources=()", "").replace(", sharing=''", "")
 
 
 class _UnfrozenGrant:
@@ -121,6 +124,8 @@ class Snapshot:
         Incremented by every change.
     resources_used : dict of name to ndarray of int64, shape (N,)
         The allocated amounts of other resources. A resource that was never allocated has no entry.
+    shared : dict of sharing mode to ndarray of int32, shape (N, G)
+        The thousandths that shares of each mode hold. The default mode has no entry.
     """
 
     topology: topologies.Topology
@@ -139,6 +144,7 @@ class Snapshot:
     changed: NDArray[np.int64]
     version: int = 0
     resources_used: dict[str, NDArray[np.int64]] = field(default_factory=dict)
+    shared: dict[str, NDArray[np.int32]] = field(default_factory=dict)
 
     def copy(self) -> "Snapshot":
         """Return an independent copy; the topology is shared."""
@@ -159,7 +165,27 @@ class Snapshot:
             self.changed.copy(),
             self.version,
             {name: used.copy() for name, used in self.resources_used.items()},
+            {mode: held.copy() for mode, held in self.shared.items()},
         )
+
+    def free_for(self, sharing: str, nodes: int | slice | NDArray[np.int64] = slice(None)) -> NDArray[np.int32]:
+        """Return `gpu_free` of some nodes as a share of one mode sees it: 0 where a GPU has shares of another mode."""
+        free: NDArray[np.int32] = self.gpu_free[nodes]
+        return np.where(self.held_otherwise(sharing, nodes), 0, free) if sharing or self.shared else free
+
+    def held_otherwise(self, sharing: str, nodes: int | slice | NDArray[np.int64]) -> NDArray[np.int32]:
+        """Return the thousandths of each GPU that must be freed before a share of one mode can be on it."""
+        used: NDArray[np.int32] = FULL - self.gpu_free[nodes]
+        if not sharing:
+            return sum((held[nodes] for held in self.shared.values()), np.zeros_like(used))
+        return used - self.shared[sharing][nodes] if sharing in self.shared else used
+
+    def mixes_modes(self, grant: Grant) -> bool:
+        """Return whether a grant is a share of a GPU with shares of another mode.
+
+        `take` accepts that, because other schedulers and earlier releases allocate such claims.
+        """
+        return 0 < grant.milli < FULL and bool(self.held_otherwise(grant.sharing, grant.node)[list(grant.gpus)].any())
 
     def resource_free(self, name: str) -> NDArray[np.int64]:
         """Return each node's free amount of a resource other than CPU, memory, pod slots and devices."""
@@ -330,6 +356,10 @@ class Snapshot:
         if grant.milli:
             for g in grant.gpus:
                 self.gpu_free[n, g] += sign * grant.milli
+        if grant.sharing:
+            if grant.sharing not in self.shared:
+                self.shared[grant.sharing] = np.zeros_like(self.gpu_free)
+            self.shared[grant.sharing][n, list(grant.gpus)] -= sign * grant.milli
         for gpu, slices in grant.partitions:
             self.slices_used[n, gpu] ^= np.uint16(slices)
             self.gpu_free[n, gpu] = 0 if self.slices_used[n, gpu] else FULL
@@ -418,6 +448,9 @@ def compare(snapshot: Snapshot, other: Snapshot) -> None:
     for name in sorted(snapshot.resources_used.keys() | other.resources_used.keys()):
         if not np.array_equal(snapshot.resource_free(name), other.resource_free(name)):
             raise InvariantError(f"free {name} is not what the gangs' grants leave")
+    for mode in sorted(snapshot.shared.keys() | other.shared.keys()):
+        if np.any(snapshot.shared.get(mode, 0) != other.shared.get(mode, 0)):
+            raise InvariantError(f"the shares with {mode} are not those of the gangs' grants")
 
 
 _ARRAYS = (

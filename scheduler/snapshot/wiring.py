@@ -150,7 +150,7 @@ def _nic_mbps(nics: tuple[devices.Nic, ...]) -> tuple[int, ...]:
 def identity(machine: nodes.NodeTopology) -> tuple[object, ...]:
     """Return a hashable key that is equal exactly for nodes with the same GPUs, NICs and interconnect layout."""
     places = _numbers(d for group in (machine.gpus, machine.nics) for d in group)
-    gpus = tuple((g.model, g.numa, g.mig_enabled, g.shareable) for g in machine.gpus)
+    gpus = tuple((g.model, g.numa, g.mig_enabled, g.mig_on_demand, g.shareable) for g in machine.gpus)
     nics = tuple((nic.gbps, nic.numa, nic.rdma, nic.link_layer, nic.link_down, nic.driver) for nic in machine.nics)
     paired = (_by_address(machine.gpus), _by_address(machine.nics)) if machine.has_rails else ()
     links = tuple(sorted((min(x.a, x.b), max(x.a, x.b), x.links, x.gbps) for x in machine.nvlinks))

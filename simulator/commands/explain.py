@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from scheduler.common import lazy_imports
+from scheduler.snapshot import demands
 from simulator.commands import console, inputs
 
 with lazy_imports.deferred():
@@ -64,7 +65,8 @@ def command(given: inputs.Arguments, job: str, name: str, seed: int, as_json: bo
         console.refuse(f"--job: the trace {made.trace.name} has no job {job!r}{hint}")
     driven, decisions = watch(made.replay, job)
     snapshot = before(driven, job)
-    story = explanations.explain(snapshot, made.trace.gang(int(row[0])), driven.scored)
+    gang = demands.with_mig_rule(snapshot.topology, made.trace.gang(int(row[0])))
+    story = explanations.explain(snapshot, gang, driven.scored)
     submitted = float(made.trace.submit_s[int(row[0])])
     if as_json:
         console.put_json(as_dict(story, decisions, submitted))

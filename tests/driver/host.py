@@ -46,6 +46,7 @@ if [ "$1" = -f ]; then
   fi
   echo "$CUDA_VISIBLE_DEVICES" >> "{folder}/mps.started"
   echo "$@" >> "{folder}/mps.options"
+  echo "Starting control daemon"
   [ ! -e "{folder}/mps.broken" ] || {{ rm "$lock" "$control.$$"; exit 1; }}
   ln "$control.$$" "$control"
   rm "$control.$$"

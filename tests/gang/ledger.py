@@ -20,7 +20,9 @@ TOLERANT = node_constraints.NodeConstraints(tolerations=(node_constraints.Tolera
 
 
 def takes(node: NodeTopology, pod: requests.PodRequest) -> bool:
-    """Return whether a node takes a pod that says one of these."""
+    """Return whether a node takes a pod that says one of these. GPUs in MIG mode do not work together."""
+    if pod.gpus > 1 and not pod.mig and any(gpu.mig_enabled for gpu in node.gpus):
+        return False
     return (pod.nodes != IN_POOL_A or ("pool", "a") in node.labels) and (pod.nodes == TOLERANT or not node.taints)
 
 

@@ -27,6 +27,8 @@ DRIVER, CUDA = library.RELEASES[library.BRANCH]
 XID, MIG_CONFIG = 8, 0x100
 FABRIC_COMPLETED = 3
 WHOLE = 0xFFFFFFFF
+KERNEL_LOG = "kmsg"
+"""Beside the state; `link_kernel_log` makes it a host's /dev/kmsg."""
 
 
 def render(machine: nodes.NodeTopology, folder: Path, minors: Sequence[int] = range(nodes.MAX_GPUS)) -> Path:
@@ -139,6 +141,28 @@ def event(path: Path, gpu: int, kind: int, data: int, gpu_instance: int = WHOLE)
         place = nvml.event[nvml.events % state.MAX_EVENTS]
         place.gpu, place.type, place.data, place.gi, place.ci = gpu, kind, data, gpu_instance, gpu_instance
         nvml.events += 1
+        if kind == XID and path.with_name(KERNEL_LOG).exists():
+            row, part = nvml.gpu[gpu], "" if gpu_instance == WHOLE else f" GPU-I:{gpu_instance:02d}"
+            slot = f"{row.domain:04x}:{row.bus:02x}:{row.device:02x}"
+            with path.with_name(KERNEL_LOG).open("a") as log:
+                log.write(f"4,{nvml.events},0,-;NVRM: Xid (PCI:{slot}{part}): {data}, pid=7, name=python\n")
+
+
+def link_kernel_log(path: Path, root: Path) -> None:
+    """Let the XIDs of a machine appear in the kernel's log of a host."""
+    path.with_name(KERNEL_LOG).touch()
+    link = root / "dev/kmsg"
+    link.parent.mkdir(parents=True, exist_ok=True)
+    link.unlink(missing_ok=True)
+    link.symlink_to(path.with_name(KERNEL_LOG))
+
+
+def reboot(path: Path) -> None:
+    """End all MIG instances, and from Hopper on MIG mode too."""
+    with state.changed(path) as nvml:
+        for row in nvml.gpu[: nvml.gpus]:
+            ctypes.memset(row.instance, 0, ctypes.sizeof(row.instance))
+            row.mig_current = row.mig_pending = row.mig_pending and row.architecture < ARCHITECTURES["Hopper"]
 
 
 def xid(path: Path, gpu: int, number: int) -> None:

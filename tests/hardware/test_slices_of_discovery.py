@@ -53,8 +53,9 @@ def test_a_reader_of_the_slices_sees_what_was_discovered(
     assert [gpu.uuid for gpu in discovered_node.gpus] == [gpu.uuid for gpu in whole.gpus if gpu.index not in lost]
     published = node_slices.encode(discovered_node, 1, form)
     api_limits.check_pool(published, minor)
+    offered = tuple(replace(gpu, fabric_id="") if gpu.mig_enabled else gpu for gpu in discovered_node.gpus)
     assert node_slices.decode(published) == replace(
-        discovered_node, cpu_milli=0, memory_mib=0, labels=(), max_pods=1001
+        discovered_node, gpus=offered, cpu_milli=0, memory_mib=0, labels=(), max_pods=1001
     )
 
 

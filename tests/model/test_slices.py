@@ -36,6 +36,13 @@ def devices_only(machine: nodes.NodeTopology) -> nodes.NodeTopology:
     return replace(machine, cpu_milli=0, memory_mib=0, labels=(), max_pods=1001)
 
 
+def as_published(machine: nodes.NodeTopology) -> nodes.NodeTopology:
+    """Drop the NVLinks and the fabric of GPUs in MIG mode."""
+    gpus = tuple(replace(gpu, fabric_id="") if gpu.mig_enabled else gpu for gpu in machine.gpus)
+    links = tuple(link for link in machine.nvlinks if not (gpus[link.a].mig_enabled or gpus[link.b].mig_enabled))
+    return replace(machine, gpus=gpus, nvlinks=links)
+
+
 def wire(objects: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Send objects through JSON, last one first, as a list call may return them."""
     sent: list[dict[str, Any]] = json.loads(json.dumps(objects))
@@ -48,7 +55,7 @@ def test_every_known_machine_survives_the_round_trip(kind: str, minor: int, form
     for machine in (catalog.build(kind, "n"), cut(catalog.build(kind, "n"))):
         objects = node_slices.encode(machine, 3, form)
         api_limits.check_pool(objects, minor)
-        assert node_slices.decode(wire(objects)) == devices_only(machine)
+        assert node_slices.decode(wire(objects)) == as_published(devices_only(machine))
 
 
 @settings(max_examples=100, deadline=None)
@@ -59,7 +66,7 @@ def test_any_machine_survives_the_round_trip(
     minor, form = version
     objects = node_slices.encode(machine, generation, form)
     api_limits.check_pool(objects, minor)
-    assert node_slices.decode(wire(objects)) == machine
+    assert node_slices.decode(wire(objects)) == as_published(machine)
 
 
 @given(strategies.topologies())
@@ -133,7 +140,7 @@ def test_partitions_come_before_whole_gpus_and_small_ones_at_the_end_of_a_gpu_fi
     listed = [d for d in entries(cut(catalog.build("gb200-nvl72", "n"))) if "consumesCounters" in d]
     types = [d["attributes"]["type"]["string"] for d in listed]
     assert types == sorted(types, reverse=True)
-    smallest = [d for d in listed if d["attributes"].get("profile") == {"string": "1g.24gb"}]
+    smallest = [d for d in listed if d["attributes"].get("profile") == {"string": "1g.23gb"}]
     starts = [
         d["attributes"]["start"]["int"] for d in smallest if d["attributes"]["parentUUID"] == {"string": "GPU-n-0"}
     ]

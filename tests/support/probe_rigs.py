@@ -74,6 +74,7 @@ def rig(
         monkeypatch.setenv("MUSTER_NVML_STATE", str(path))
         path_of_library = library.load(branch, monkeypatch)
         root = host_files(kind) if whole.nics else tmp_path / "empty"
+        machine.link_kernel_log(path, root)
         made.append(nvml.NvmlProbe(roots.Root(root), whole.name, path_of_library))
         return Rig(made[-1], path, whole)
 

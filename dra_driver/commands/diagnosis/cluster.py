@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 import aiohttp
 
-from dra_driver import config, ownership_observer
+from dra_driver import config, ownership_facts, ownership_observer
 from dra_driver.commands.diagnosis import hardware, ownership_checks, runtime_configs, slices
 from dra_driver.commands.diagnosis.findings import Finding, Verdict
 from dra_driver.publish import server
@@ -25,15 +25,16 @@ UNREACHABLE = (access.KubeconfigError, errors.ApiError, TimeoutError, OSError, a
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The findings, and what the Node says of its container runtime."""
+    """The findings, what the Node says of its container runtime, and the drivers that publish its devices."""
 
     findings: tuple[Finding, ...]
     runtime: runtime_configs.Reported
+    publishers: frozenset[str] = frozenset()
 
 
 async def check(config: config.Config, survey: hardware.Survey | None) -> Report:
     """Ask the API server; `survey` is None if the devices are not known."""
-    runtime = runtime_configs.Reported()
+    runtime, publishers = runtime_configs.Reported(), frozenset[str]()
     try:
         async with asyncio.timeout(ANSWER_S) as limit, await client.Client.connect(config.kubeconfig) as api:
             version = (await api.get("/version"))["gitVersion"]
@@ -44,9 +45,12 @@ async def check(config: config.Config, survey: hardware.Survey | None) -> Report
             if survey is not None:
                 findings.append(await slices.check(config, survey.discovered, api))
             findings += await _ownership(config, api, survey)
+            if survey is not None and any(gpu.fabric_id for gpu in survey.discovered.topology.gpus):
+                items, _ = await api.list(server.PATH, fieldSelector=f"spec.nodeName={config.node_name}")
+                publishers = frozenset(filter(None, map(ownership_facts.publisher, items)))
     except UNREACHABLE as error:
         findings = [_unreachable(error), *([slices.check_offline(config, survey.discovered)] if survey else [])]
-    return Report(tuple(findings), runtime)
+    return Report(tuple(findings), runtime, publishers)
 
 
 def _runtime(node: JsonObject) -> runtime_configs.Reported:

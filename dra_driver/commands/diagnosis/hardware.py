@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent import futures
 from dataclasses import dataclass, field
 
@@ -15,6 +15,7 @@ from dra_driver.commands.diagnosis import nvidia
 from dra_driver.commands.diagnosis.findings import Finding, Verdict
 from dra_driver.containers import host_files
 from dra_driver.device_sharing import mig_instances
+from dra_driver.devices import on_demand
 from dra_driver.probe import host, probes, roots, sysfs
 from scheduler.model import nodes, reasons
 
@@ -31,7 +32,7 @@ def survey(config: config.Config) -> Survey | Finding:
     """Ask the hardware; the finding says why `run` would find no device."""
     try:
         with contextlib.closing(backends.of(config).probe()) as probe:
-            discovered = probe.discover()
+            discovered = on_demand.marked(probe.discover()) if config.mig_on_demand else probe.discover()
             return Survey(discovered, asyncio.run(_foreign(config, probe, discovered.topology)))
     except (mig_instances.HardwareError, OSError, ValueError) as error:
         state, named, _ = str(error).partition(f": {host.REPAIR}")
@@ -54,7 +55,7 @@ async def _foreign(
     return foreign
 
 
-def check(config: config.Config, surveyed: Survey | Finding) -> Iterator[Finding]:
+def check(config: config.Config, surveyed: Survey | Finding, publishers: Collection[str] = ()) -> Iterator[Finding]:
     """Check the result of `survey`, and what containers need for its devices."""
     if isinstance(surveyed, Finding):
         yield surveyed
@@ -77,6 +78,7 @@ def check(config: config.Config, surveyed: Survey | Finding) -> Iterator[Finding
         if nic.link_down:
             state = f"NIC {nic.name} at {nic.pci_bus_id} has no link, and is not offered"
             yield Finding("link", Verdict.WARN, state, "if it is meant to be used, check its cable and its switch")
+    yield from _mig_modes(config, discovered)
     yield from _accelerators(config, machine)
     if config.simulate:
         state = "the devices are simulated, so pods can't compute on them"
@@ -84,7 +86,19 @@ def check(config: config.Config, surveyed: Survey | Finding) -> Iterator[Finding
             "simulation", Verdict.WARN, state, "to end the trial, delete those pods and unset driver.simulate"
         )
     elif machine.gpus:
-        yield from nvidia.gpu_driver(config, machine, discovered.driver_release)
+        yield from nvidia.gpu_driver(config, machine, discovered.driver_release, publishers)
+
+
+def _mig_modes(config: config.Config, discovered: probes.Discovered) -> Iterator[Finding]:
+    gpus = discovered.topology.gpus
+    if switched := ", ".join(gpu.name for gpu in gpus if gpu.mig_on_demand):
+        yield Finding("mig mode", Verdict.OK, f"switched on demand on {switched}")
+    if config.mig_on_demand and (other := next((gpu for gpu in gpus if not gpu.mig_on_demand), None)):
+        state = f"not switched on demand on {other.name}: {on_demand.obstacle(other, discovered)}"
+        yield Finding("mig mode", Verdict.WARN, state, "set the mode with nvidia-smi where you need partitions")
+    if volatile := ", ".join(gpu.name for gpu in gpus if gpu.stays_in_mig_mode and gpu.model.has_volatile_mig_mode):
+        state = f"a reboot ends it on {volatile}, unless prepared claims need it"
+        yield Finding("mig mode", Verdict.WARN, state, "set --mig-on-demand, or enable the mode at each boot")
 
 
 def _accelerators(config: config.Config, machine: nodes.NodeTopology) -> Iterator[Finding]:

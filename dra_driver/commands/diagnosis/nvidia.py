@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import asyncio
+from collections.abc import Collection, Iterator
 
 from dra_driver import config, driver_roots
 from dra_driver.commands.diagnosis.findings import Finding, Verdict
 from dra_driver.containers import driver_libraries, gpudirect_files, host_files
+from dra_driver.device_sharing import driver_programs, imex_daemons
 from dra_driver.probe import roots, sysfs
 from scheduler.model import nodes
 
@@ -20,7 +22,9 @@ FABRIC_MANAGER = "nv-fabricmanage"
 """As the kernel cuts the name of the process."""
 
 
-def gpu_driver(config: config.Config, machine: nodes.NodeTopology, release: str) -> Iterator[Finding]:
+def gpu_driver(
+    config: config.Config, machine: nodes.NodeTopology, release: str, publishers: Collection[str] = ()
+) -> Iterator[Finding]:
     """Look at what containers with GPUs need of the GPU driver; `release` is "" if the driver doesn't answer."""
     files = host_files.HostFiles(config.root, config.host_root, config.driver_root)
     driver = files.driver
@@ -33,7 +37,7 @@ def gpu_driver(config: config.Config, machine: nodes.NodeTopology, release: str)
         state = f"{config.root / 'proc/devices'} has no nvidia-caps: MIG devices can't be allocated"
         yield Finding("mig", Verdict.FAIL, state, "load the nvidia module of a driver with MIG support")
     if any(gpu.fabric_id for gpu in machine.gpus):
-        yield _imex(config, files)
+        yield _imex(config, files, publishers)
     if any(nic.rdma for nic in machine.nics):
         yield _gpudirect(files)
 
@@ -137,10 +141,15 @@ def _fabric_manager(root: roots.Root) -> Iterator[Finding]:
     )
 
 
-def _imex(config: config.Config, files: host_files.HostFiles) -> Finding:
+def _imex(config: config.Config, files: host_files.HostFiles, publishers: Collection[str]) -> Finding:
     if files.major("nvidia-caps-imex-channels") is None:
         state = f"{config.root / 'proc/devices'} has no nvidia-caps-imex-channels: pods share no memory between nodes"
         return Finding("imex", Verdict.WARN, state, "install a GPU driver with IMEX support")
-    if config.gives_imex_channel():
-        return Finding("imex", Verdict.OK, "containers get channel 0; nvidia-imex must run on each node of the domain")
-    return Finding("imex", Verdict.OK, "channels come from NVIDIA's compute-domain driver, by claims of its own")
+    if config.imex_channel == "never":
+        return Finding("imex", Verdict.OK, "containers get no channel, because of --imex-channel=never")
+    if not config.gives_imex_channel(publishers):
+        return Finding("imex", Verdict.OK, "channels come from NVIDIA's compute-domain driver, by claims of its own")
+    programs = driver_programs.of_host(config.root, config.host_root, config.driver_root)
+    if problem := asyncio.run(imex_daemons.problem(config.root, programs)):
+        return Finding("imex", Verdict.FAIL, f"{problem}: the claims of gangs are refused", imex_daemons.REMEDY)
+    return Finding("imex", Verdict.OK, "nvidia-imex runs, and containers get channel 0")

@@ -1,4 +1,4 @@
-"""Evicts bound pods whose driver or claim is gone: the kubelet would retry forever."""
+"""Evicts bound pods whose driver or claim is gone, or whose claim is refused: the kubelet would retry forever."""
 
 import dataclasses
 
@@ -8,15 +8,29 @@ from scheduler.lifecycle.actions import Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import driverless_pods
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import held_devices
+from scheduler.lifecycle.views import held_devices, refused_claims
+from scheduler.lifecycle.views.binding import refused_nodes
 from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.workloads import observed_gangs
 
 TIMER = "unstartable"
+REFUSED_TIMER = "claim refused"
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     yield from evict_after_timeout(ctx, gang, ctx.patience.bind_s, now)
+    yield from _replace_refused(ctx, gang, now)
+
+
+def _replace_refused(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    refused = refused_claims.to_replace(ctx, gang)
+    due = gang.since(REFUSED_TIMER, bool(refused), now) + ctx.patience.bind_s
+    if now < due:
+        yield WakeAt(gang, due)
+        return
+    gang.since(REFUSED_TIMER, False, now)
+    ctx.refused.learn(gang, [pod.uid for pod in refused], now, refused_nodes.REJECTED_S, faulty=True)
+    yield actions.request_eviction(gang, effects.Eviction.CLAIM_REFUSED, only=refused)
 
 
 def evict_after_timeout(ctx: Context, gang: TrackedGang, patience_s: float, now: float) -> Step[None]:

@@ -8,7 +8,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import pending_followers
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import faulty_pods
+from scheduler.lifecycle.views import faulty_pods, refused_claims
 from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.model.activities import Activity
 from scheduler.objects import pods
@@ -43,6 +43,8 @@ def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:
         return Report(gang, Topic.DRIVER_GONE, stuck)
     if lost := without_devices(ctx, gang):
         return Report(gang, Topic.CLAIM_REPLACED, lost)
+    if refusals := refused_claims.of(ctx, gang):
+        return Report(gang, Topic.CLAIM_REFUSED, [pod for pod, _ in refusals], detail=refusals[0][1].message)
     if unhealthy := faulty_pods.report(ctx, gang):
         return unhealthy
     if stalled := [pod for pod in bound if pod.stalled]:

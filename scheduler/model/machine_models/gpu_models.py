@@ -151,7 +151,7 @@ GB200_186 = devices.GpuModel(
     "Blackwell",
     189_471,
     7,
-    seven("1g.24gb 1g.47gb 2g.47gb 3g.95gb 4g.95gb 7g.189gb", _eighths(189_471)),
+    seven("1g.23gb 1g.47gb 2g.47gb 3g.93gb 4g.93gb 7g.186gb", _eighths(189_471)),
     brand="Nvidia",
     compute_capability="10.0.0",
 )

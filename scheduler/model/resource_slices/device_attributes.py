@@ -14,7 +14,7 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from scheduler.model import claims, devices, nodes, quantities
+from scheduler.model import claims, devices, mig_modes, nodes, quantities
 from scheduler.model.resource_slices import device_order, fields, nvlink_peers
 
 PCI_BUS_ID = re.compile(r"[0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-9a-f]")
@@ -64,6 +64,7 @@ class Facts:
 
 def facts(machine: nodes.NodeTopology, *, lists: bool, shares: bool) -> Facts:
     """Compute a node's NVLink islands and pairs, as the context for building its device entries."""
+    machine = mig_modes.with_usable_links(machine)
     island = {gpu: members[0] for members in machine.islands() for gpu in members}
     pair = {gpu: members[0] for members in device_order.pairs(machine) for gpu in members}
     return Facts(machine, island, pair, lists, shares)
@@ -86,8 +87,8 @@ def gpu_entry(known: Facts, gpu: devices.Gpu) -> Entry:
         "type": _text("gpu"),
         "uuid": _text(gpu.uuid),
         "shareable": {"bool": gpu.shareable},
-        "migEnabled": {"bool": gpu.mig_enabled},
-        "nvlinkDomain": _text(gpu.fabric_id),
+        "migEnabled": {"bool": gpu.stays_in_mig_mode},
+        "nvlinkDomain": _text("" if gpu.stays_in_mig_mode else gpu.fabric_id),
         "nvlinkIsland": _number(known.island.get(gpu.index, -1)),
         "nvlinkPair": _number(known.pair.get(gpu.index, -1)),
         **{

@@ -77,6 +77,7 @@ def _gpu(
         uuid=entry.text("uuid") if whole else entry.text("parentUUID"),
         **muster_reader.position(entry),
         mig_enabled=bool(parts),
+        mig_on_demand=bool(parts) and whole is not None,  # it offers both only where it switches the mode
         shareable=whole is not None and whole.multiple,
         device_name="" if minor == index else f"gpu-{minor}",
     )

@@ -30,6 +30,8 @@ class NodeHeadroom:
         The free amounts of those resources, and the amounts that one pod needs.
     most : int
         The pods that fit if all candidates are evicted. This covers constraints not counted here, such as taints.
+    other_modes : ndarray of int64, shape (H, G), optional
+        The part of `milli` whose sharing mode differs from the pod's.
     """
 
     snapshot: snapshots.Snapshot
@@ -42,6 +44,7 @@ class NodeHeadroom:
     free: Ints
     each: Ints
     most: int
+    other_modes: Ints | None = None
 
     def pods(self, sets: Ints) -> Ints:
         """Return an upper bound on the pods that fit after evicting each set. A row of `sets` has 1 for each victim."""
@@ -56,6 +59,9 @@ class NodeHeadroom:
         cut = snapshot.slices_used[row].astype(np.int64)
         used = cut - sets @ self.slices
         free = np.where((cut > 0) & (used == 0), snapshots.FULL, snapshot.gpu_free[row] + sets @ self.milli)
+        if pod.kind is requests.RequestKind.SHARE and self.other_modes is not None:
+            in_the_way = snapshot.held_otherwise(pod.request.sharing, row) > sets @ self.other_modes
+            free = np.where(in_the_way & (free < snapshots.FULL), 0, free)
         if pod.parts:
             fit = device_capacity.parts_that_fit(free // pod.gpu_milli, pod, slice(row, row + 1))
             return np.minimum(fit.astype(np.int64), self.most)
@@ -101,16 +107,28 @@ def _headroom(
     each = np.array([1, pod.cpu_milli, pod.memory_mib, pod.nics, *(amount for _, amount in pod.request.resources)])
     free = [snapshot.pods_free[row], snapshot.cpu_free[row], snapshot.memory_free[row]]
     free += [int(snapshot.nic_mask[row]).bit_count(), *(snapshot.resource_free(name)[row] for name in names)]
-    milli, slices = np.zeros((2, len(there), snapshot.topology.width), dtype=np.int64)
+    milli, other_modes, slices = np.zeros((3, len(there), snapshot.topology.width), dtype=np.int64)
     amounts = np.zeros((len(there), len(each)), dtype=np.int64)
     for place, grants in enumerate(there.values()):
         for grant in grants:
             milli[place, list(grant.gpus)] += grant.milli
+            if grant.sharing != pod.request.sharing:
+                other_modes[place, list(grant.gpus)] += grant.milli
             for gpu, mask in grant.partitions:
                 slices[place, gpu] |= mask
             more = (dict(grant.resources).get(name, 0) for name in names)
             amounts[place] += (grant.pods, grant.cpu_milli, grant.memory_mib, grant.nic_mask.bit_count(), *more)
     asked, turns = each > 0, np.array(list(there))
     return NodeHeadroom(
-        snapshot, pod, row, turns, milli, slices, amounts[:, asked], np.array(free)[asked], each[asked], most
+        snapshot,
+        pod,
+        row,
+        turns,
+        milli,
+        slices,
+        amounts[:, asked],
+        np.array(free)[asked],
+        each[asked],
+        most,
+        other_modes,
     )

@@ -24,7 +24,7 @@ ALL = slice(None)
 def devices_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
     """Return how many pods fit on each node of `part`, considering only GPUs. Unschedulable nodes may be counted."""
     if pod.parts:
-        return parts_that_fit(snapshot.gpu_free[part] // np.int32(pod.gpu_milli), pod, part)
+        return parts_that_fit(snapshot.free_for(pod.request.sharing, part) // np.int32(pod.gpu_milli), pod, part)
     match pod.kind:
         case requests.RequestKind.CPU:
             return np.full(len(snapshot.up[part]), UNLIMITED, dtype=np.int32)
@@ -32,7 +32,7 @@ def devices_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Pa
             free = np.bitwise_count(snapshot.free_mask[part] & pod.eligible[part])
             return np.asarray(whole_sets(free, pod.gpus), dtype=np.int32)
         case requests.RequestKind.SHARE:
-            shares = snapshot.gpu_free[part] // np.int32(pod.gpu_milli)
+            shares = snapshot.free_for(pod.request.sharing, part) // np.int32(pod.gpu_milli)
             if not _all_eligible(snapshot.topology, pod, part):
                 shares *= usable_gpus(pod, snapshot.topology.width, part)
             return np.asarray(shares.sum(axis=1, dtype=np.int32))

@@ -129,7 +129,7 @@ def _devices_free(snapshot: snapshots.Snapshot, pod: demands.Demand) -> NDArray[
         case requests.RequestKind.WHOLE:
             return np.asarray(np.bitwise_count(snapshot.free_mask & pod.eligible), dtype=np.int64)
         case requests.RequestKind.SHARE:
-            milli = snapshot.gpu_free * device_capacity.usable_gpus(pod, snapshot.topology.width)
+            milli = snapshot.free_for(pod.request.sharing) * device_capacity.usable_gpus(pod, snapshot.topology.width)
             return np.asarray(milli.sum(axis=1, dtype=np.int64))
         case _:
             return device_capacity.partitions_that_fit(snapshot, pod).astype(np.int64)

@@ -32,10 +32,15 @@ def feasible(s: snapshots.Snapshot, w: demands.Demand, nodes: NDArray[np.int64])
         case requests.RequestKind.WHOLE:
             ok &= np.bitwise_count(s.free_mask[nodes] & w.eligible[nodes]) >= w.gpus
         case requests.RequestKind.SHARE:
-            ok &= (usable(w, nodes, s.gpu_free.shape[1]) & (s.gpu_free[nodes] >= w.gpu_milli)).any(axis=1)
+            ok &= fits_share(s, w, nodes).any(axis=1)
         case requests.RequestKind.MIG:
             ok &= _partitions(s, w, nodes) >= w.gpus
     return np.asarray(ok)
+
+
+def fits_share(s: snapshots.Snapshot, w: demands.Demand, nodes: NDArray[np.int64]) -> NDArray[np.bool_]:
+    """Return which GPUs of `nodes` can take the pod's share, shape (n, G)."""
+    return usable(w, nodes, s.gpu_free.shape[1]) & (s.free_for(w.request.sharing, nodes) >= w.gpu_milli)
 
 
 def usable(w: demands.Demand, nodes: NDArray[np.int64], width: int) -> NDArray[np.bool_]:

@@ -36,7 +36,7 @@ def first_fit(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes:
     """Prefer the first node, and for a share its first GPU that fits, as DRA's structured allocator does."""
     if w.kind is not requests.RequestKind.SHARE:
         return nodes.astype(np.int64), np.full(len(nodes), -1, dtype=np.int8)
-    enough = feasible.usable(w, nodes, s.gpu_free.shape[1]) & (s.gpu_free[nodes] >= w.gpu_milli)
+    enough = feasible.fits_share(s, w, nodes)
     return nodes.astype(np.int64), enough.argmax(axis=1).astype(np.int8)
 
 

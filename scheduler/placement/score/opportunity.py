@@ -140,12 +140,11 @@ def _share(
     t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, free: Ints, cpu: Ints, nodes: Ints
 ) -> published.Costs:
     """Return the cost and index of each node's best GPU for a fractional request. Ties go to the lowest index."""
-    width = free.shape[1]
     left = np.maximum(free - w.gpu_milli, 0)
     value = t.prices.residual
     per_gpu = t.weights["value"] * (value[free] - value[left]) + t.weights["gpu_left"] * 1000 * left
     per_gpu += _fragmentation(t, free, cpu, fragmentation.states_after_share(free, w.gpu_milli), w, nodes)
-    enough = feasible.usable(w, nodes, width) & (free >= w.gpu_milli)
+    enough = feasible.fits_share(s, w, nodes)
     per_gpu = np.where(enough, per_gpu, np.iinfo(np.int64).max // 4)
     gpu = per_gpu.argmin(axis=1)
     return per_gpu[np.arange(len(nodes)), gpu], gpu.astype(np.int8)

@@ -24,7 +24,7 @@ def best_fit_gpu(s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> NDArr
     if w.kind is not requests.RequestKind.SHARE:
         return np.full(len(nodes), -1, dtype=np.int8)
     free = s.gpu_free[nodes].astype(np.int64)
-    enough = feasible.usable(w, nodes, free.shape[1]) & (free >= w.gpu_milli)
+    enough = feasible.fits_share(s, w, nodes)
     return np.asarray(np.where(enough, free, 1 << 30).argmin(axis=1), dtype=np.int8)
 
 
@@ -89,7 +89,7 @@ def fgd(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints)
         return -t.sigmoid(-growth), np.full(len(nodes), -1, dtype=np.int8)
     after = fragmentation.states_after_share(free, w.gpu_milli)
     growth = t.popular.growth(free, cpu, after, cpu - w.cpu_milli, nodes)
-    enough = feasible.usable(w, nodes, free.shape[1]) & (free >= w.gpu_milli)
+    enough = feasible.fits_share(s, w, nodes)
     score = np.where(enough, t.sigmoid(-growth), -1)
     gpu = score.argmax(axis=1)
     return -score[np.arange(len(nodes)), gpu], gpu.astype(np.int8)
@@ -104,7 +104,7 @@ def random(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: In
     if w.kind is not requests.RequestKind.SHARE:
         return cost.astype(np.int64), np.full(len(nodes), -1, dtype=np.int8)
     width = s.gpu_free.shape[1]
-    enough = feasible.usable(w, nodes, width) & (s.gpu_free[nodes] >= w.gpu_milli)
+    enough = feasible.fits_share(s, w, nodes)
     order = tables.mix(t.seed + 1, s.version, nodes[:, None] * width + np.arange(width)) >> np.uint64(1)
     gpu = np.where(enough, order.astype(np.int64), np.iinfo(np.int64).max).argmin(axis=1)
     return cost.astype(np.int64), gpu.astype(np.int8)

@@ -69,7 +69,7 @@ def given(
             free = s.free_mask[nodes] & w.eligible[nodes]
         case requests.RequestKind.SHARE:
             width = s.gpu_free.shape[1]
-            fitting = feasible.usable(w, nodes, width) & (s.gpu_free[nodes] >= w.gpu_milli)
+            fitting = feasible.fits_share(s, w, nodes)
             free = (fitting << np.arange(width, dtype=np.uint32)).sum(axis=1, dtype=np.uint32)
         case _:
             return np.asarray(w.eligible[nodes])

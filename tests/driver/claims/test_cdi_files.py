@@ -136,7 +136,8 @@ async def test_shares_of_one_gpu_reach_one_mps_daemon_within_their_part(make_nod
     devices, _ = await spec_of(node, objects.share("gpu-0", "a", 250), configs=[objects.config(MPS)])
     assert "CUDA_MPS_ACTIVE_THREAD_PERCENTAGE=25" in devices["_gpus"]["env"]
     assert "/tmp/nvidia-mps" in [m["containerPath"] for m in devices["_gpus"]["mounts"]]
-    assert "set_default_device_pinned_mem_limit 0 8192M" in node.mps
+    assert "CUDA_MPS_PINNED_DEVICE_MEM_LIMIT=0=8192M" in devices["_gpus"]["env"]
+    assert "set_default" not in node.mps, "the daemon serves other claims too"
     assert (node.root / "mps.log").read_text().splitlines()[-1] == "quit"
     uuid = node.machine.gpus[0].uuid
     assert (node.root / "mps.started").read_text() == f"{uuid}\n"

@@ -3,6 +3,7 @@
 import pytest
 
 from dra_driver.claims import allocated_claims, device_configs
+from scheduler.objects import sharing_configs
 from tests.driver import objects
 
 PLACE = "status.allocation.devices.config[0]"
@@ -18,8 +19,8 @@ def given_config(
 def test_time_slicing_is_decoded() -> None:
     sharing = {"strategy": "TimeSlicing", "timeSlicingConfig": {"interval": "Long"}}
     config = device_configs.decode(given_config(objects.gpu_config(sharing=sharing)))
-    assert isinstance(config, device_configs.GpuConfig)
-    assert device_configs.interval(config.sharing.time_slicing) == 3
+    assert isinstance(config, sharing_configs.GpuConfig)
+    assert sharing_configs.interval(config.sharing.time_slicing) == 3
 
 
 def test_mps_is_decoded() -> None:
@@ -29,7 +30,7 @@ def test_mps_is_decoded() -> None:
         "pinnedDeviceMemoryLimits": {"GPU-1": "512Mi"},
     }
     config = device_configs.decode(given_config(objects.mig_config(sharing={"strategy": "MPS", "mpsConfig": mps})))
-    assert isinstance(config, device_configs.MigDeviceConfig)
+    assert isinstance(config, sharing_configs.MigDeviceConfig)
     assert config.sharing.mps.pinned_device_memory_limits == {"GPU-1": "512Mi"}
 
 
@@ -39,7 +40,7 @@ def test_mps_is_decoded() -> None:
         ({}, r"parameters\.apiVersion: None is not known; use 'gpu.muster.dev/v1alpha1'"),
         ({"apiVersion": "gpu.muster.dev/v2"}, r"parameters\.apiVersion: 'gpu.muster.dev/v2' is not known"),
         (
-            {"apiVersion": device_configs.API_VERSION, "kind": "Gpu"},
+            {"apiVersion": sharing_configs.API_VERSION, "kind": "Gpu"},
             r"\.kind: 'Gpu' is not known; use one of GpuConfig, MigDev",
         ),
         (objects.gpu_config(sharng={}), r"parameters\.sharng: Extra inputs are not permitted"),
@@ -86,7 +87,7 @@ def test_what_is_wrong_is_named_with_its_place(parameters: dict, message: str) -
     assert str(raised.value).startswith(f"{PLACE}.opaque.parameters")
 
 
-def decoded(*configs: tuple[dict, tuple[str, ...]]) -> list[tuple[allocated_claims.Opaque, device_configs.Config]]:
+def decoded(*configs: tuple[dict, tuple[str, ...]]) -> list[tuple[allocated_claims.Opaque, sharing_configs.Config]]:
     given = [given_config(parameters, requests=requests) for parameters, requests in configs]
     return [(config, device_configs.decode(config)) for config in given]
 
@@ -98,15 +99,15 @@ SLICES = objects.gpu_config(sharing={"strategy": "TimeSlicing"})
 @pytest.mark.parametrize("requests", [(), ("gpus",), ("gpus/pair",)])
 def test_the_last_that_fits_holds(requests: tuple[str, ...]) -> None:
     config = device_configs.effective(
-        RESULT, decoded((SLICES, ()), (MPS, requests), (SLICES, ("other",))), device_configs.GpuConfig
+        RESULT, decoded((SLICES, ()), (MPS, requests), (SLICES, ("other",))), sharing_configs.GpuConfig
     )
     assert config.sharing.strategy == "MPS"
 
 
 def test_a_config_for_all_is_passed_over_by_other_kinds_of_devices() -> None:
     configs = decoded((SLICES, ()), (objects.mig_config(sharing={"strategy": "MPS"}), ()))
-    assert device_configs.effective(RESULT, configs, device_configs.GpuConfig).sharing.strategy == "TimeSlicing"
-    assert device_configs.effective(RESULT, [], device_configs.GpuConfig) is None
+    assert device_configs.effective(RESULT, configs, sharing_configs.GpuConfig).sharing.strategy == "TimeSlicing"
+    assert device_configs.effective(RESULT, [], sharing_configs.GpuConfig) is None
 
 
 def test_a_config_that_names_a_request_of_another_kind_is_an_error() -> None:
@@ -115,7 +116,7 @@ def test_a_config_that_names_a_request_of_another_kind_is_an_error() -> None:
         device_configs.OpaqueError,
         match="MigDeviceConfig is for request 'gpus/pair', whose device gpu-0 takes GpuConfig",
     ):
-        device_configs.effective(RESULT, configs, device_configs.GpuConfig)
+        device_configs.effective(RESULT, configs, sharing_configs.GpuConfig)
 
 
 def test_configs_of_classes_come_before_those_of_the_claim() -> None:

@@ -163,6 +163,8 @@ class Driver(RuleBasedStateMachine):
 
     def rivals(self, uid: str, status: str) -> bool:
         """Return whether a claim cannot be prepared because of others of a status (with the surely prepared ones)."""
+        if "gpu-7" in self.asked[uid] and len(self.asked[uid]) > 1:  # in MIG mode, so it works with no other GPU
+            return True
         others = [o for o, s in self.status.items() if o != uid and s in (status, PREPARED)]
         if any(clash(self.asked[uid], self.asked[o]) for o in others):
             return True

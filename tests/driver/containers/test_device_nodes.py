@@ -131,7 +131,10 @@ def test_channels_are_left_to_the_compute_domain_driver_if_it_is_there(tmp_path:
 
     assert gives() and not gives(imex_channel="never")
     (tmp_path / config.COMPUTE_DOMAINS).mkdir()
-    assert not gives() and gives(imex_channel="always")
+    assert gives(), "the folder outlasts its driver"
+    for choice, given in (("auto", False), ("always", True)):
+        settings = config.Config(node_name="node-a", plugins=tmp_path, imex_channel=choice)
+        assert settings.gives_imex_channel({config.COMPUTE_DOMAINS}) is given
 
 
 @pytest.mark.external

@@ -241,3 +241,22 @@ def test_a_link_never_leaves_the_root(tmp_path: Path) -> None:
     (tmp_path / "root").mkdir()
     (tmp_path / "root/out").symlink_to("../../../etc/passwd")
     assert driver_roots.resolve(tmp_path / "root", "out") == tmp_path / "root/etc/passwd"
+
+
+def test_a_container_gets_the_links_and_hooks_of_nvidias_toolkit(tmp_path: Path) -> None:
+    folder = tmp_path / "usr/lib64"
+    folder.mkdir(parents=True)
+    linked = {"libnvidia-ml.so", "libnvcuvid.so", "libnvidia-encode.so", "libnvidia-future.so"}
+    for name in (*linked, "libcuda.so", "libnvidia-opticalflow.so", "libnvidia-cfg.so"):
+        (folder / f"{name}.{layouts.RELEASE}").touch()
+        (folder / f"{name}.1").symlink_to(f"{name}.{layouts.RELEASE}")
+    for name in linked:
+        (folder / name).symlink_to(f"{name}.1")
+    glx = ["-shared", "-Wl,-soname,libGLX_nvidia.so.0", "-o", folder / f"libGLX_nvidia.so.{layouts.RELEASE}"]
+    subprocess.run([*library.compiler(), *glx, "-x", "c", "/dev/null"], check=True)
+    (tmp_path / "usr/bin").mkdir()
+    (tmp_path / host_files.HOOK_PROGRAM).write_text("update-ldcache update-application-profile")
+    common = host_files.HostFiles(tmp_path).common(layouts.RELEASE)
+    names = {Path(mount.container_path).name for mount in common.mounts}
+    assert {name for name in names if name.endswith(".so")} == linked | {"libcuda.so", "libnvidia-opticalflow.so"}
+    assert "libGLX_indirect.so.0" in names and common.hooks[-1].args[1:] == ("update-application-profile",)

@@ -32,6 +32,7 @@ def root(hosts: layouts.Build, tmp_path: Path) -> Path:
         "Character devices:\n195 nvidia\n238 nvidia-caps\n239 nvidia-caps-imex-channels\n"
     )
     (root / HOOK).write_text("#!/bin/sh\n# update-ldcache enable-cuda-compat disable-device-node-modification\n")
+    host.with_files(root, {"proc/77/comm": "nvidia-imex\n"})
     for name in ("gdrdrv", "nvidia-fs0"):
         (root / "dev" / name).touch()
     return root

@@ -46,7 +46,7 @@ async def test_an_mps_daemon_goes_on_under_the_new_instance_which_starts_it_agai
     old, new = node.instance(OLD), node.instance(NEW)
     await old.start()
     async with node.kubelet() as calls:
-        running = node.claims.add(objects.claim(1, objects.share("gpu-0", "a", 250), configs=[objects.config(MPS)]))
+        running = node.claims.add(objects.claim(1, "gpu-0", configs=[objects.config(MPS)]))
         assert (await calls.prepare(running))[running.uid].error == ""
         await new.start()
         await calls.scan()

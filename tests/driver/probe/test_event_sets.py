@@ -104,7 +104,7 @@ def test_an_event_of_no_gpu_that_is_known_is_dropped_and_told(
     probe: nvml.NvmlProbe, path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert probe.wait(0) == []
-    probe._events._source._uuids.clear()
+    probe._events._uuids.clear()
     machine.xid(path, 4, 79)
     assert probe.wait(0.1) == []
     assert "an event of no GPU that is known" in capsys.readouterr().out

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import signal
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -95,11 +94,11 @@ async def test_the_gpus_that_are_reset_with_another_are_let_go_too(rig: Callable
     work.cancel()
 
 
-async def test_the_other_gpus_are_held_and_lose_no_event_while_one_waits(
+async def test_the_other_gpus_lose_no_event_while_one_waits(
     rig: Callable[..., Rig],  # noqa: F811
     tmp_path: Path,
 ) -> None:
-    """Where nothing else holds a GPU, its driver would start it anew each time."""
+    """All GPUs are closed then, so the XIDs come from the kernel's log."""
     node, seen = rig("dgx-a100", 580), set()
 
     def wait(timeout_s: float) -> Sequence[probes.Event]:
@@ -117,10 +116,7 @@ async def test_the_other_gpus_are_held_and_lose_no_event_while_one_waits(
     for number in numbers:
         machine.xid(node.path, 5, number)
         await asyncio.sleep(0.005)  # over several readings
-        assert machine.clients(node.path, 5)
     await until(lambda: seen.issuperset(numbers))
-    for pid in set(machine.clients(node.path, 5)) - {os.getpid()}:  # as if the node had no memory left
-        os.kill(pid, signal.SIGKILL)
     await events_reach(watching, node, 5, 79)
     assert faults(watching)["2"] == ["recovery-action"]
     work.cancel()
@@ -217,15 +213,52 @@ def test_neither_calls_that_hang_nor_errors_keep_events(rig: Callable[..., Rig])
     node.probe.discover()
     node.probe.detach({node.machine.gpus[2].uuid})
     with sessions.used():  # as a reading that does not come back
-        while node.probe._events.whole:
-            assert not node.probe.wait(0.1)
+        assert not node.probe.wait(0.1)
         machine.xid(node.path, 5, 79)
         assert [event.data for event in node.probe.wait(5)] == [79]
     node.probe.detach(())
     machine.rule(node.path, "nvmlEventSetCreate", code=999, times=1)
     with pytest.raises(mig_instances.HardwareError):
         node.probe.wait(1)
-    while not node.probe._events.whole:
-        assert not node.probe.wait(0.1)
+    assert not node.probe.wait(0.1)
     machine.xid(node.path, 2, 31)
     assert [event.data for event in node.probe.wait(5)] == [31]
+
+
+async def test_during_a_release_nothing_opens_a_gpu(
+    rig: Callable[..., Rig],  # noqa: F811
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    node, published = rig("dgx-a100", 580), []
+    watching, asked = watched(node, tmp_path), releases.Releases(tmp_path / releases.FOLDER)
+    watching.add_listener(lambda _, by_name: published.append(by_name))
+    asked.add(releases.Release(node.machine.gpus[3].uuid, time.time() + 3600))
+    await watching.start()
+    node.probe.wait(0)
+    assert published[-1]["gpu-3"] == [releases.RELEASED]
+    with monkeypatch.context() as patch:
+        patch.setattr(sessions, "begin", lambda: pytest.fail("NVML was opened"))
+        for _ in range(2 * watcher.SELDOM):
+            await watching.poll()
+        machine.event(node.path, 5, machine.XID, 94, gpu_instance=9)
+        assert node.probe.wait(0) == [probes.Event(node.machine.gpus[5].uuid, "xid", 94, 9)]
+        machine.reset(node.path, 3)
+    asked.add(releases.Release(node.machine.gpus[3].uuid, 0))
+    await watching.start()
+    node.probe.wait(0)
+    assert not published[-1].get("gpu-3") and machine.clients(node.path, 3)
+
+
+async def test_without_the_kernels_log_only_a_release_closes_the_gpus(rig: Callable[..., Rig], tmp_path: Path) -> None:  # noqa: F811
+    node = rig("dgx-a100", 580)
+    node.path.with_name(machine.KERNEL_LOG).unlink()
+    machine.change(node.path, 2, recovery=1)
+    watching = watched(node, tmp_path)
+    await watching.start()
+    node.probe.wait(0)
+    assert machine.clients(node.path, 2)
+    releases.Releases(tmp_path / releases.FOLDER).add(releases.Release(node.machine.gpus[2].uuid, time.time() + 3600))
+    await watching.poll()
+    node.probe.wait(0)
+    machine.reset(node.path, 2)

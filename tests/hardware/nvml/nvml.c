@@ -23,7 +23,8 @@ typedef unsigned int u32;
 typedef unsigned long long u64;
 
 static State_t *S;
-static int file = -1, references;
+static int file = -1, references, unattached;
+enum { NO_ATTACH = 2 };
 /* Handles are addresses in these tables: GPUs first, then the MIG devices of each. */
 static char devices[MAX_GPUS * (1 + MAX_INSTANCES)], gis[MAX_GPUS * MAX_INSTANCES], cis[MAX_GPUS * MAX_INSTANCES];
 typedef struct { uint64_t seen; u64 mask[MAX_GPUS]; } Set;
@@ -68,7 +69,7 @@ static int text(char *out, u32 size, const char *from) {
   return OK;
 }
 
-/* This process among the clients: a GPU is attached from the first lookup of its handle until the session ends. */
+/* This process among the clients: as with the real library, all GPUs are attached as long as a session lasts. */
 static Client_t *client(void) {
   u32 own = getpid();
   for (int i = 0; i < MAX_CLIENTS; i++) if (S->client[i].pid == own) return &S->client[i];
@@ -101,9 +102,10 @@ static int begin(void) {
   return failed;
 }
 int nvmlInitWithFlags(u32 flags) {
-  (void)flags;
   pthread_mutex_lock(&sessions);
   int result = references ? OK : begin();
+  if (result == OK && !references) unattached = flags & NO_ATTACH;
+  for (u32 i = 0; result == OK && !unattached && i < S->gpus; i++) attach(i);
   references += result == OK;
   pthread_mutex_unlock(&sessions);
   return result;
@@ -135,19 +137,17 @@ int nvmlSystemGetDriverVersion(char *out, u32 size) { SYSTEM; return text(out, s
 int nvmlSystemGetCudaDriverVersion(int *out) { SYSTEM; *out = ours() ? S->cuda : CUDA; return OK; }
 int nvmlSystemGetCudaDriverVersion_v2(int *out) { SYSTEM; *out = ours() ? S->cuda : CUDA; return OK; }
 int nvmlSystemGetNVMLVersion(char *out, u32 size) { SYSTEM; return text(out, size, DRIVER); }
-int nvmlDeviceGetCount_v2(u32 *out) { SYSTEM; *out = S->gpus; return OK; }
+int nvmlDeviceGetCount_v2(u32 *out) { SYSTEM; *out = unattached ? 0 : S->gpus; return OK; }
 /* By index only the target has to answer; other lookups begin all GPUs on their way, and fail where any is lost. */
 int nvmlDeviceGetHandleByIndex_v2(u32 i, void **out) {
   TRY(ruled(__func__, i));
-  if (i >= S->gpus) return INVALID;
+  if (unattached || i >= S->gpus) return INVALID;
   if (S->gpu[i].lost) return LOST;
-  attach(i);
   *out = &devices[i];
   return OK;
 }
 static int search_all(void) {
   for (u32 i = 0; i < S->gpus; i++) if (S->gpu[i].lost) return LOST;
-  for (u32 i = 0; i < S->gpus; i++) attach(i);
   return OK;
 }
 int nvmlDeviceGetHandleByUUID(const char *uuid, void **out) {

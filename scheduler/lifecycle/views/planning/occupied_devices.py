@@ -43,7 +43,7 @@ def _claims(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
             for key, claim in cache.claim_index.on_pool.get(node, {}).items()
             if claim.uid not in own
         ]
-        crowding = _crowding(cache, allocations, there)
+        crowding = _crowding(cache, allocations, there) | _in_other_modes(allocations, there)
         for holder in there:
             if holder.key in crowding or overlap(mine, _held(_rows(holder), machine.topology)):
                 others.append(holder)
@@ -71,6 +71,13 @@ def _crowding(cache: caches.ClusterCache, wanted: list[claims.Allocation], there
                 unplanned.add(holder.key)
         crowding |= ending if sum(taken[key] for key in ending) >= excess else ending | unplanned
     return crowding
+
+
+def _in_other_modes(wanted: list[claims.Allocation], there: list[Holder]) -> set[mirror.Key]:
+    """Return the claims that share a GPU of the `wanted` shares in another mode."""
+    modes = {row.device: row.sharing for row in wanted if row.sharing is not None}
+    shares = ((holder, row) for holder in there for row in _rows(holder) if row.device in modes)
+    return {holder.key for holder, row in shares if row.sharing not in (None, modes[row.device])}
 
 
 def _rows(holder: Holder) -> tuple[claims.Allocation, ...]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import os
+import subprocess
 import sys
 import tempfile
 from collections.abc import AsyncIterator
@@ -65,7 +67,11 @@ class Node:
             *(sys.executable, "-c", "from dra_driver import cli; cli.main()", "doctor", "--json"),
             *(f"--{name}={value}" for name, value in options.items()),
             *more,
-            env={"MUSTER_NODE_NAME": "node-a", "MUSTER_NVML_STATE": str(self.folder / "nvml.state")},
+            env={
+                "PATH": os.environ["PATH"],
+                "MUSTER_NODE_NAME": "node-a",
+                "MUSTER_NVML_STATE": str(self.folder / "nvml.state"),
+            },
             stdout=asyncio.subprocess.PIPE,
         )
         out, _ = await process.communicate()
@@ -197,3 +203,53 @@ def test_the_device_nodes_of_each_accelerator_are_tried(tmp_path: Path) -> None:
     _, good, bad = hardware.check(config.Config(node_name="node-a", root=tmp_path), hardware.Survey(discovered))
     assert good.verdict is Verdict.OK and good.found.endswith("0000:10:00.0: /dev/accel/accel0")
     assert bad.verdict is Verdict.FAIL and "0000:11:00.0" in bad.found
+
+
+CUDA = """
+#include <stdlib.h>
+int cuInit(void) { return 0; }
+int cuCtxCreate_v2(void) { return 0; }
+int cuMemAlloc_v2(void *out, size_t bytes) {
+  static size_t used;
+  return ENFORCES && (used += bytes >> 20) > atol(getenv("CUDA_MPS_PINNED_DEVICE_MEM_LIMIT") + 2) ? 2 : 0;
+}
+"""
+TRIALS = ("time slices", "mps limit", "mig mode on", "partition", "mig mode off", "nvlinks")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("failing", [(), ("mps limit", "partition")])
+async def test_the_trials_report_what_a_gpu_does_and_undo_it(node: Node, failing: tuple[str, ...]) -> None:
+    root, state = node.folder / "root", node.folder / "nvml.state"
+    for name, text in (("nvidia-smi", host.SMI), ("nvidia-cuda-mps-control", host.MPS)):
+        (root / "usr/bin" / name).write_text(text.format(folder=root))
+        (root / "usr/bin" / name).chmod(0o755)
+    for path in root.rglob("libcuda.so.1"):
+        path.unlink()
+    options = ["-shared", "-fPIC", f"-DENFORCES={int(not failing)}", "-o", root / "usr/lib64/libcuda.so.1"]
+    await asyncio.to_thread(
+        subprocess.run, [*library.compiler(), *options, "-x", "c", "-"], input=CUDA.encode(), check=True
+    )
+    if failing:
+        machine.rule(state, "nvmlGpuInstanceCreateComputeInstance", code=23)
+    code, findings = await node.doctor("--change-gpu=gpu-3", f"--host-root={root}")
+    assert tuple(what for what in TRIALS if findings[what]["verdict"] != "ok") == failing, findings
+    assert code == bool(failing)
+    with machine.state.changed(state) as mock:
+        assert not (mock.gpu[3].mig_current or mock.gpu[3].mig_pending)
+    assert (root / "smi.log").read_text().endswith("-c DEFAULT\n") and (root / "mps.log").read_text().endswith("quit\n")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("option", "refusal"),
+    [("--verify", ""), ("--change-gpu=gpu-3", "processes run"), ("--change-gpu=3", "is called 3")],
+)
+async def test_no_gpu_changes_unasked_or_on_a_busy_node(node: Node, option: str, refusal: str) -> None:
+    state = node.folder / "nvml.state"
+    machine.change(state, 5, processes=1)
+    before = state.read_bytes()
+    code, findings = await node.doctor(option)
+    assert state.read_bytes() == before and findings.keys().isdisjoint(TRIALS)
+    assert findings["mig profiles"]["verdict"] == "ok" and code == bool(refusal)
+    assert not refusal or refusal in findings["trials"]["found"]

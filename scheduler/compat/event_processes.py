@@ -1,9 +1,4 @@
-"""Events of some GPUs through a process of its own, whose session attaches no other GPU: an administrator can reset those.
-
-This process then has a session during its calls alone. To end its session after each reading of a GPU that waits for a
-reset was rejected: the events of all other GPUs were lost for that moment, and GPUs that nothing else held were
-reinitialized.
-"""
+"""Events of some GPUs through a process of its own. The driver no longer uses it: NVML opens all GPUs in any process."""
 
 from __future__ import annotations
 

@@ -1,0 +1,67 @@
+"""Switches the MIG mode of GPUs: on demand, and for prepared claims after a reboot.
+
+Nothing is recorded. The mode that a GPU needs follows from its claims and is compared with the hardware each time, so
+a kill at any step loses nothing. All methods block, and are called under the lock of the GPU.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from dra_driver import faultpoint
+from dra_driver.claim_lifecycle import mig_owner
+from dra_driver.claims import checkpoints, preparation, prepared_claims
+from dra_driver.device_sharing import mig_hardware
+from scheduler.model import devices, nodes
+
+
+def needed(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> Iterator[tuple[devices.Gpu, bool]]:
+    """Yield the GPUs of a claim that may be in the wrong mode, and whether the claim needs MIG mode on each."""
+    modes = {held.gpu_uuid: held.partition is not None for held in entry.devices if not held.admin_access}
+    for gpu in machine.gpus:
+        if gpu.uuid in modes and (modes[gpu.uuid] or gpu.mig_on_demand):
+            yield gpu, modes[gpu.uuid]
+
+
+class ModeOwner:
+    """The MIG modes of one node. Hardware that cannot switch counts as being in the right mode."""
+
+    def __init__(self, hardware: mig_hardware.Hardware, store: checkpoints.Store) -> None:
+        self._hardware, self._store = hardware, store
+        self._modes = hardware if isinstance(hardware, mig_hardware.Switchable) else None
+
+    def differs(self, gpu: devices.Gpu, on: bool) -> bool:
+        """Return whether a GPU is in another mode. A pending one is the administrator's, unless on demand."""
+        now, pending = self._modes.mig_mode(gpu.uuid) if self._modes else (on, on)
+        return now != on or (gpu.mig_on_demand and pending != on)
+
+    def switch_for(self, entry: prepared_claims.Claim, gpu: devices.Gpu, on: bool) -> None:
+        """Give a GPU the mode that a claim needs; raises `DeviceError` or `HardwareError`."""
+        checkpoint = self._store.read()
+        preparation.refuse_conflicts(entry, checkpoint)
+        if not gpu.mig_on_demand and not (gpu.model.has_volatile_mig_mode and entry.uid in checkpoint.claims):
+            raise preparation.DeviceError(
+                f"{gpu.name} is no longer in MIG mode; enable it with nvidia-smi -i {gpu.uuid} -mig 1"
+            )
+        if checkpoint.rebuilding and not entry.rebuilt:
+            raise preparation.DeviceError(f"{gpu.name} keeps its MIG mode until the lost checkpoint is rebuilt")
+        if not on and (instances := self._hardware.instances(gpu.uuid)):
+            raise preparation.DeviceError(
+                f"{gpu.name} can't leave MIG mode, because it has {instances[0]}; {mig_owner.FOREIGN_REMEDY}"
+            )
+        self._switch(gpu, on)
+
+    def switch_off_if_idle(self, gpu: devices.Gpu) -> bool:
+        """End the MIG mode of an unused on-demand GPU, which hides its NVLinks; return whether it was switched."""
+        held = (each for entry in self._store.read().claims.values() for each in entry.devices)
+        if not gpu.mig_on_demand or any(each.gpu_uuid == gpu.uuid and not each.admin_access for each in held):
+            return False
+        if not self.differs(gpu, False) or self._hardware.instances(gpu.uuid):
+            return False
+        self._switch(gpu, False)
+        return True
+
+    def _switch(self, gpu: devices.Gpu, on: bool) -> None:
+        assert self._modes is not None
+        self._modes.set_mig_mode(gpu.uuid, on)
+        faultpoint.reach("mig-mode-switched")
