@@ -45,7 +45,13 @@ def test_a_log_opens_whole_and_keeps_the_invariants(folder: Path, term: str) -> 
     assert not list(ledger.check(log))
 
 
-CHANGED = {
+CHANGED_FOR_ALL = {
+    # The starving g31 keeps its reservation of n01 when the topology changes, so g69 does not start there.
+    "events-bandwidth4": (76, "nothing", 11),
+    # The start of the head g12 is no longer predicted on nodes that are booked then, and g82 does not delay it.
+    "events-backfill": (94, "Start g82 on n30[0,1]", 7),
+}
+CHANGED = CHANGED_FOR_ALL | {
     # The optional pod of g50 no longer borrows the node for which g20 waits within its quota.
     "events-fifo5": (51, "Start g50 on n10[2]; Start g20 on n01[0,1,2,3]", 3),
     # g35 is within its quota, so it preempts the borrower g21 instead of shrinking g0 of its own tenant.
@@ -58,10 +64,17 @@ CHANGED = {
     "events-tenants": (39, "Evict g13 (QuotaReclaimed); Start g38 on n10[0,1,2,3]; Start g37 on n11[0,1] n11[2,3]", 16),
 }
 """The logs that today's rules decide otherwise: the first such event, the end of today's decision, and the number of
-decisions that differ from there on. All of them have quotas.
+decisions that differ from there on.
 """
 
-CHANGED_SINCE_FOURTH: dict[str, tuple[int, str, int]] = {}
+CHANGED_SINCE_FOURTH = CHANGED_FOR_ALL | {
+    # The limit for backfill on n20, which is reserved for g51, no longer moves later, so g101 does not start there.
+    "events-calendar": (106, "nothing", 3),
+    # g46 starves later, so no quota is reserved for it, and g95 starts in its turn before g79.
+    "events-notices": (98, "Start g95 on n11[0,1] n11[2,3]", 4),
+    # Lower priorities stop overtaking g23 after four times its run time, so g94 may not use its quota.
+    "events-quotas7": (95, "nothing", 3),
+}
 """The same for the logs of 0.3.0."""
 
 
