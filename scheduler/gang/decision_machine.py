@@ -22,7 +22,7 @@ from scheduler.gang import (
 from scheduler.gang.handlers import cluster_events, gang_events, gang_repairs, gang_starts, notice_periods
 from scheduler.gang.parts import outboxes
 from scheduler.gang.queries import exclusions, gang_times, placing
-from scheduler.gang.reservations import calendars, nominal_quotas, reserved_nodes
+from scheduler.gang.reservations import calendars, idle_budget, nominal_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs, reasons
 
@@ -66,7 +66,7 @@ class Machine(machine_state.MachineState):
         self.outbox = outboxes.Outbox(events.describe(event))
         self.now = now
         self.capacity.assumed.end()
-        reserved_nodes.charge(self, now)
+        idle_budget.charge(self, now)
         free_gpus = calendars.before_event(self)
         freed = gang_events.expire(self, now)
         freed |= self._note(event, now)
@@ -111,7 +111,7 @@ class Machine(machine_state.MachineState):
         for entry in heads:
             times += entry.deadline, self.queue.deadline_of(entry)
             if entry.deadline <= self.now:
-                times.append(reserved_nodes.postponed_until(self, entry))
+                times.append(idle_budget.postponed_until(self, entry))
         return min((time for time in times if time > after), default=math.inf)
 
     def lacks_pods(self, name: str) -> bool:

@@ -80,6 +80,7 @@ class ForeignPods:
     _tainted: set[str] = field(default_factory=set)
     _rows: dict[str, int] = field(default_factory=dict)
     members: dict[str, str] = field(default_factory=dict)
+    _on_gpus: set[str] = field(default_factory=set)
 
     def __len__(self) -> int:
         return len(self._by_holder)
@@ -88,7 +89,7 @@ class ForeignPods:
         by_node = {node: dict(holders) for node, holders in self._by_node.items()}
         marks = set(self.short), dict(self._by_holder), by_node, set(self.ending), set(self.waiting)
         more = self._yields.copy(), dict(self.profiles), set(self._tainted), self._rows, dict(self.members)
-        return ForeignPods(*marks, *more)
+        return ForeignPods(*marks, *more, set(self._on_gpus))
 
     @property
     def least(self) -> float:
@@ -118,6 +119,8 @@ class ForeignPods:
         self._by_holder[holder] = pod
         if taints:
             self._tainted.add(holder)
+        elif wanted.mask:
+            self._on_gpus.add(holder)
         if waits is not None:
             self.waiting.add(holder)
         if self.waiting and not self.waiting.isdisjoint(self._by_node[node]):
@@ -284,6 +287,7 @@ class ForeignPods:
     def drop(self, snapshot: snapshots.Snapshot, holder: str) -> bool:
         """Remove a non-gang pod, claim or device taint and free its resources in the snapshot; return whether it had any."""
         taken, pod = self.taken(holder), self._by_holder.pop(holder, None)
+        self._on_gpus.discard(holder)
         self.ending.discard(holder)
         self.waiting.discard(holder)
         self.profiles.pop(holder, None)
@@ -313,6 +317,10 @@ class ForeignPods:
         """Return the bitmask of a node's GPUs that are used outside Muster's gangs or, unless `in_use`, are tainted."""
         holders = (each for each in self._by_node.get(node, ()) if not (in_use and each in self._tainted))
         return functools.reduce(operator.or_, (grant.mask for grant in self._all_taken(holders)), 0)
+
+    def running_on_gpus(self) -> set[str]:
+        """Return the pods and claims that use GPUs, and are neither terminating nor merely nominated."""
+        return {each for each in self._on_gpus - self.ending - self.waiting if not each.startswith(f"{STUCK}/")}
 
     def with_gpus(self, node: str) -> list[tuple[str, ForeignPod]]:
         """Return the holders that use or block GPUs of a node, with their names."""
@@ -383,9 +391,7 @@ class ForeignPods:
 
         These are the resources of terminating pods. A gang that keeps its order also waits for running pods with GPUs.
         """
-        running = self._by_holder.items() if gang.keeps_order else ()
-        with_gpus = (holder for holder, pod in running if pod.wanted.gpu_milli and not pod.taints)
-        holders = self.ending.union(holder for holder in with_gpus if not holder.startswith(f"{STUCK}/"))
+        holders = self.ending | self.running_on_gpus() if gang.keeps_order else self.ending
         return list(self._all_taken(sorted(holders)))
 
     def _in_turn(self, node: str) -> list[str]:

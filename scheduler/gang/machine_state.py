@@ -302,7 +302,7 @@ class MachineState:
         if not self.config.rules.by_deadline:
             return 0.0, 0
         own_s, submitted = self._estimate_s(gang), self.records.submitted(gang.name, now)
-        lasts_s = deadlines.NO_END_S if gang.serves else deadlines.step_s(own_s or self.runs.expected_s(gang))
+        lasts_s = gang_times.backfill_s(self, gang, own_s)
         return deadlines.deadline(submitted, gang, own_s, self.config), lasts_s
 
     def _estimate_s(self, gang: gangs.Gang) -> float:
@@ -343,7 +343,7 @@ class MachineState:
         if not confirmed and self.config.reservation_s:
             holding = replace(holding, expires=holding.since + self.config.reservation_s)
         if holding.expires == math.inf:
-            self.drains.end(holding.number)
+            self.drains.end(holding.number, holding.gang.tenant)
         self._book(holding)
         if holding.gang.notice_s:
             self.notices.check(holding.gang.name)
@@ -353,7 +353,7 @@ class MachineState:
         """Make a gang's start final. Until then, a start that fails continues the gang's reservation."""
         self.held.confirm(name)
         if name in self.held:
-            self.drains.end(self.held[name].number)
+            self.drains.end(self.held[name].number, self.held[name].gang.tenant)
 
     def _book(self, holding: holdings.Holding, held: cluster_models.Held | None = None) -> None:
         if self.ledger.tree.fair:

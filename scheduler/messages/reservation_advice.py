@@ -3,14 +3,14 @@
 import math
 from collections.abc import Iterator
 
-from scheduler.gang.reservations import endless_gangs, reserved_capacity, reserved_nodes
+from scheduler.gang.reservations import endless_gangs, idle_budget, reserved_capacity
 from scheduler.messages import calendar_messages, waits, wording
 from scheduler.model import reasons
 from scheduler.model.causes import Cause
 
 wording.define(
     NoProspect=lambda gangs: (
-        "nothing is reserved for it, because it needs capacity of services or other gangs with no end in sight: "
+        "nothing is reserved for it, because it needs capacity of services or other workloads with no end in sight: "
         f"{reasons.some(gangs, reserved_capacity.NAMED)}; stop or move these, let it preempt them, or add capacity"
     ),
     ReservationDebt=lambda until, percent: (
@@ -27,9 +27,9 @@ def not_reserved(wait: waits.Wait) -> Iterator[Cause]:
         return
     if blockers := endless_gangs.EndlessGangs(machine).blockers_of_reservation(entry):
         yield Cause.of("NoProspect", gangs=blockers)
-    elif entry.deadline <= machine.now and reserved_nodes.lacks_capacity(machine, entry):
+    elif entry.deadline <= machine.now < (until := idle_budget.postponed_until(machine, entry)):
         # While another reservation lasts, its debt is not known yet.
-        until, starving = reserved_nodes.postponed_until(machine, entry), machine.reservations.starving
-        if until > machine.now and not (starving and machine.drains.has_begun(starving.key[-1])):
+        debtor = "" if machine.ledger.allows(entry.gang) else entry.gang.tenant
+        if all(tenant != debtor for _, tenant in idle_budget.idle_gpus(machine)):
             minute = 60 * math.ceil((wait.epoch_s + until) / 60)
             yield Cause.of("ReservationDebt", until=minute, percent=machine.config.reservation_idle_percent)

@@ -113,7 +113,7 @@ def test_nodes_that_are_kept_no_more_are_used_at_once():
 
 def test_who_asks_hears_of_no_nodes_that_are_kept_no_more():
     machine = core(mode="quick")
-    submit(machine, 0, gang("runs", 5, expected_s=9 * HOUR), gang("due", 6, expected_s=10.0))
+    submit(machine, 0, gang("runs", 5, expected_s=9 * HOUR), gang("due", 6, 3, expected_s=10.0))
     submit(machine, HOUR, gang("waits", 2, expected_s=90 * HOUR))
     [free] = set(NAMES) - set(nodes_of(machine.held["runs"].placement, machine))
     machine.handle(events.DeviceFailed(free, 0), HOUR + 1)
@@ -279,7 +279,7 @@ def test_nobody_uses_up_the_quota_for_which_a_gang_of_its_tenant_is_due(
 ):
     """By plain sums, at every start: both have quota, or the later gang ends before the earlier one could start."""
     patience_s = {"fifo": 0.0, "quick": 100.0}.get(mode, 10.0)
-    machine, now, coming = core(mode=mode, quotas=OWN, patience_s=patience_s), 0.0, []
+    machine, now, coming = core(mode=mode, quotas=OWN, patience_s=patience_s, reservation_idle_percent=100), 0.0, []
     for number, (gap, pods, lasts_s) in enumerate(arrivals):
         now += gap
         # No two gangs end in the same instant: the machine would hear of one first, and take the other for overdue.

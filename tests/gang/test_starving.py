@@ -4,11 +4,12 @@ import pytest
 
 from scheduler.forecast import futures
 from scheduler.gang import decision_machine, events, queue_config
-from scheduler.gang.reservations import reserved_nodes
+from scheduler.gang.reservations import idle_budget
 from scheduler.model.advance_reservations import AdvanceReservation
+from scheduler.service.metrics import reservations as metrics
 from tests.gang.time_model import AgingDays
 from tests.placement import fleets
-from tests.support.small_core import NAMES, compiled, core, gang
+from tests.support.small_core import NAMES, compiled, core, gang, gpus
 
 pytestmark = pytest.mark.regression
 
@@ -106,7 +107,7 @@ def test_a_start_that_is_not_confirmed_does_not_end_the_reservation():
 
 def test_no_reservation_begins_until_the_debt_is_paid():
     days = in_debt()
-    assert reserved_nodes.debt_gpu_s(days.machine, 2000) == pytest.approx(900 * 20 - 1900 * 1.2)
+    assert idle_budget.debt_gpu_s(days.machine, 2000) == pytest.approx(900 * 20 - 1900 * 1.2)
     days.until(PAID_AT - 1)
     days.job("before", 1, DAY)
     days.until(PAID_AT + 1)
@@ -122,7 +123,53 @@ def test_debt_lets_no_lower_priority_overtake_and_does_not_grow_by_that():
     days.job("equal", 1, 2 * DAY)
     assert days.waiting == {"second", "lower"}
     days.until(PAID_AT - 1)
-    assert reserved_nodes.debt_gpu_s(days.machine, days.now) == pytest.approx(1.2)
+    assert idle_budget.debt_gpu_s(days.machine, days.now) == pytest.approx(1.2)
+
+
+def test_reserved_quota_has_the_same_budget():
+    days = in_debt(quotas=(queue_config.Quota("default", 24),))
+    days.job("lower", 1, 2 * DAY, priority=-1)
+    days.until(PAID_AT - 1)
+    days.job("before", 1, 2 * DAY)
+    days.until(PAID_AT + 1)
+    days.job("after", 1, 2 * DAY)
+    assert days.waiting == {"second", "lower", "after"}
+
+
+def test_debt_postpones_no_service():
+    days = in_debt()
+    days.submit(gang("chat", 6, serves=True))
+    days.until(2200)
+    assert days.reserved_for() == "chat"
+
+
+def test_the_metric_names_blockers_while_debt_postpones_the_gang():
+    days = in_debt()
+    days.submit(gang("chat", 1, serves=True))
+    _, blocked = metrics.families(days.machine, days.now)
+    assert [each.labels for each in blocked.samples] == [{"tenant": "default", "gang": "second", "blockers": "chat"}]
+
+
+@pytest.mark.parametrize(
+    ("fields", "starts"), [({}, False), ({"expected_s": HOUR}, True), ({"time_limit_s": HOUR}, True)]
+)
+def test_a_standalone_pod_backfills_only_by_a_run_time_of_its_own(fields, starts):
+    days = AgingDays(core(mode="quick", patience_s=100.0))
+    days.job("runs", 1, DAY)
+    days.job("all", 6, HOUR)
+    days.until(200)
+    days.submit(gang("notebook", 1, 1, template="Pod/notebook", **fields))
+    assert ("notebook" in days.running) == starts
+
+
+def test_no_quota_is_reserved_behind_an_unmanaged_pod():
+    days = AgingDays(core(mode="quick", patience_s=100.0, quotas=(queue_config.Quota("default", 24),)))
+    days.send(events.Occupied("pod/other", NAMES[0], gpus(1)))
+    days.job("runs", 1, DAY)
+    days.job("all", 6, HOUR)
+    days.until(200)
+    days.job("small", 1, 2 * DAY)
+    assert days.waiting == {"all"} and days.blockers("all") == ("unmanaged pods on r0n0",)
 
 
 def test_a_forecast_counts_the_debt():
@@ -150,7 +197,7 @@ def test_the_cluster_is_the_nodes_that_a_gang_can_use():
     days.job("runs", 1, 1000.0, gpus=8)
     days.job("first", 2, HOUR, gpus=8)
     days.until(1000)
-    assert reserved_nodes.debt_gpu_s(days.machine, 1000) == pytest.approx(900 * (8 - 0.05 * 16))
+    assert idle_budget.debt_gpu_s(days.machine, 1000) == pytest.approx(900 * (8 - 0.05 * 16))
     days.job("half", 1, HOUR, gpus=8)
     days.job("elsewhere", 1, DAY, cpu=32_000)
     days.job("other-pool", 4, HOUR, cpu=32_000)

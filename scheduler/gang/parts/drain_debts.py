@@ -1,4 +1,4 @@
-"""What the node reservations of starving gangs have cost, and which of them have begun.
+"""What the reservations of starving gangs have cost, and which of them have begun.
 
 A reservation's debt grows by the free GPUs on its nodes, and falls by a share of the GPUs that its gang can use. No
 other reservation begins on those nodes until it is paid, so in the long run that share bounds the idle time.
@@ -11,6 +11,9 @@ from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
+
+Key = tuple[int, str]
+"""A gang's submission number, and its tenant for a reservation of quota or "" for one of nodes."""
 
 
 class Usable(NamedTuple):
@@ -36,6 +39,8 @@ class Drain:
         The earliest start that was ever predicted. None once the gang has started or lost its prospect.
     debt_gpu_s, at : float
         The debt, and the time at which it had that value.
+    tenant : str
+        Set if it reserves quota. It then has no nodes, and `backfill_until` only says whether it has ended.
     """
 
     number: int
@@ -44,6 +49,11 @@ class Drain:
     backfill_until: float | None
     debt_gpu_s: float
     at: float
+    tenant: str = ""
+
+    @property
+    def key(self) -> Key:
+        return self.number, self.tenant
 
     def settled(self, idle_gpus: int, percent: float, now: float) -> "Drain":
         """Return the record at `now`, if that many GPUs have been idle for it since `at`."""
@@ -62,9 +72,9 @@ class Drain:
 
 @dataclass(slots=True, eq=False)
 class DrainDebts:
-    """The reservations that have begun or are not paid for, by submission number."""
+    """The reservations that have begun or are not paid for."""
 
-    _drains: dict[int, Drain] = field(default_factory=dict)
+    _drains: dict[Key, Drain] = field(default_factory=dict)
 
     def __iter__(self) -> Iterator[Drain]:
         return iter(self._drains.values())
@@ -73,10 +83,17 @@ class DrainDebts:
         return DrainDebts(dict(self._drains))
 
     def restore(self, known: Iterable[Drain]) -> None:
-        self._drains = {each.number: each for each in known} | self._drains
+        self._drains = {each.key: each for each in known} | self._drains
 
-    def has_begun(self, number: int) -> bool:
-        return number in self._drains and self._drains[number].backfill_until is not None
+    def has_begun(self, number: int, tenant: str = "") -> bool:
+        drain = self._drains.get((number, tenant))
+        return drain is not None and drain.backfill_until is not None
+
+    def quota_paid_at(self, tenant: str, percent: float) -> float:
+        """Return from when a reservation of a tenant's quota may begin."""
+        return max(
+            (each.paid_at(percent) for each in self if each.debt_gpu_s and each.tenant == tenant), default=-math.inf
+        )
 
     def paid_at(self, usable: Usable, row: Mapping[str, int], percent: float) -> float:
         """Return from when a reservation may begin for a gang that can use these nodes. `row` has each node's index."""
@@ -89,20 +106,24 @@ class DrainDebts:
 
     def reserve(self, new: Drain, percent: float) -> float:
         """Begin a reservation, or continue it with new nodes and a new prediction; return the limit for backfill."""
-        before = self._drains.get(new.number, new).settled(0, percent, new.at)
+        before = self._drains.get(new.key, new).settled(0, percent, new.at)
         until = min(time for time in (before.backfill_until, new.backfill_until) if time is not None)
         nodes = tuple(sorted({*before.nodes, *new.nodes}))
-        self._drains[new.number] = replace(new, nodes=nodes, backfill_until=until, debt_gpu_s=before.debt_gpu_s)
+        self._drains[new.key] = replace(new, nodes=nodes, backfill_until=until, debt_gpu_s=before.debt_gpu_s)
         return until
 
-    def charge(self, number: int, idle_gpus: int, percent: float, now: float) -> None:
-        self._drains[number] = self._drains[number].settled(idle_gpus, percent, now)
+    def charge(self, key: Key, idle_gpus: int, percent: float, now: float) -> None:
+        self._drains[key] = self._drains[key].settled(idle_gpus, percent, now)
 
-    def end(self, number: int) -> None:
-        """End a gang's reservation, if it has one. The debt stays."""
-        if number in self._drains:
-            self._drains[number] = replace(self._drains[number], backfill_until=None)
+    def end(self, number: int, tenant: str) -> None:
+        """End a gang's reservations, if it has any. The debts stay."""
+        for key in self._drains.keys() & {(number, ""), (number, tenant)}:
+            self._drains[key] = replace(self._drains[key], backfill_until=None)
 
     def forget_paid(self, waiting: Container[int], percent: float, now: float) -> None:
-        """Drop the records without debt, except those of the `waiting` gangs."""
-        self._drains = {each.number: each for each in self if each.number in waiting or each.paid_at(percent) > now}
+        """Drop the records without debt, except those that continue for the `waiting` gangs."""
+        self._drains = {
+            each.key: each
+            for each in self
+            if (each.number in waiting and self.has_begun(*each.key)) or each.paid_at(percent) > now
+        }

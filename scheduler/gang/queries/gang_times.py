@@ -39,6 +39,16 @@ def known_run_s(state: state_views.StateView, gang: gangs.Gang) -> float:
     return max([1.0, *(state.runs.nearest(gang) or [math.inf])])
 
 
+def backfill_s(state: state_views.StateView, gang: gangs.Gang, own_s: float) -> int:
+    """Return the rounded run time by which a waiting gang may backfill. `own_s` is its own estimate, or 0.
+
+    A standalone pod may be a notebook, of which the run times of other gangs say nothing.
+    """
+    if gang.serves or gang.resident or (gang.template.startswith(run_limits.OF_POD) and not own_s):
+        return deadlines.step_s(min(limits(state, gang).limit_s, deadlines.NO_END_S))
+    return deadlines.step_s(own_s or state.runs.expected_s(gang))
+
+
 def expected_end(state: state_views.StateView, holding: holdings.Holding, now: float = 0.0) -> float:
     """Estimate when a running gang will finish, from the run times of similar gangs and its time limit."""
     now = max(state.now, now)

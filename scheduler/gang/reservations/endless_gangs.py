@@ -8,8 +8,9 @@ from functools import cached_property
 
 from scheduler.gang import holdings, queues, quotas, run_limits, state_views
 from scheduler.gang.constraints import pool_replicas
-from scheduler.gang.queries import gang_times
+from scheduler.gang.queries import exclusions, gang_times
 from scheduler.gang.reservations import followed_gangs, node_choice
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs
 
 FRESH_S = 60.0
@@ -50,8 +51,15 @@ class EndlessGangs:
         return self._hidden.union(each.gang.name for each in self._held if not self._yields(each, gang))
 
     def blockers(self, entry: queues.Waiting) -> tuple[str, ...]:
-        """Return gangs that would have to go for a waiting gang to start, but stay. Empty if it depends on none."""
-        if not (staying := self.staying(entry.gang)):
+        """Return gangs that would have to go for a waiting gang to start, but stay. Empty if it depends on none.
+
+        Unmanaged pods count too, since nothing is known of their ends. One that comes onto reserved nodes may be brief,
+        so it counts only once those are chosen again.
+        """
+        staying = self.staying(entry.gang)
+        if not (entry.gang.keeps_order or entry.gang.name in self.state.reservations.of(Purpose.STARVING)):
+            staying |= self._unmanaged
+        if not staying:
             return ()
         known = entry.shape.outlook
         if known is None or known.staying != staying or known.until <= self.state.now:
@@ -78,6 +86,12 @@ class EndlessGangs:
     def _hidden(self) -> frozenset[str]:
         hidden = self.state.records.hidden.items()
         return frozenset(name for name, each in hidden if self._is_endless(each.gang, each.started_at))
+
+    @cached_property
+    def _unmanaged(self) -> set[str]:
+        return self.state.foreign.running_on_gpus().difference(
+            *(each.holders for each in self.state.records.hidden.values())
+        )
 
     @cached_property
     def _warm(self) -> frozenset[str]:
@@ -145,13 +159,17 @@ class EndlessGangs:
         """Return the staying gangs whose capacity a gang needs, preferring the nodes that have few of them."""
         state, running = self.state, list(node_choice.running(self.state))
         own = {other.name: grants for other, grants in running if other.name in staying}
+        own |= {name: (grant,) for name in sorted(staying & self._unmanaged) if (grant := state.foreign.taken(name))}
         freed = [grant for other, grants in running if other.name not in staying for grant in grants]
         count = Counter(grant.node for grants in own.values() for grant in grants)
         order = sorted(own, key=lambda name: min((count[grant.node], grant.node) for grant in own[name]))
+        gang = gangs.closed_to(gang, exclusions.against(state, gang).nodes)
         if gang.minimum == gang.size:
             gang = followed_gangs.with_followers(gang, state.scoring.topology)
         # The gangs are made to end one in each second, so the time of the start counts those that had to.
         ends = [(turn, own[name]) for turn, name in enumerate(order, 1)]
         nodes, gone = node_choice.earliest(state.search.on(state.capacity.open_soon(gang, freed)), gang, ends, 0)
         ended = order[: int(gone)] if nodes else []
-        return [name for name in ended if not nodes.isdisjoint(state.capacity.nodes_of(own[name]))]
+        there = ((name, node) for name in ended for node in nodes.intersection(state.capacity.nodes_of(own[name])))
+        # The machine knows such pods only by their UIDs.
+        return list({f"unmanaged pods on {node}" if name in self._unmanaged else name for name, node in there})

@@ -2,7 +2,7 @@
 
 Mode ``quick`` reserves the nodes on which the gang can start soonest, and moves it to the front of its priority until it
 starts. Gangs may backfill if they finish before the earliest start that was ever predicted: a limit that followed the
-predictions would admit gangs that overrun in turn. `drain_debts` bounds the cost. The other modes have no run times,
+predictions would admit gangs that overrun in turn. `idle_budget` bounds the cost. The other modes have no run times,
 and choose the nodes with the fewest GPUs in use.
 
 When a predicted start passes, the nodes are chosen again, and kept for at least as long as the start is overdue by then.
@@ -16,12 +16,9 @@ import heapq
 import math
 from collections.abc import Iterator
 
-import numpy as np
-
 from scheduler.gang import machine_state, queues, state_views
-from scheduler.gang.parts import drain_debts
 from scheduler.gang.queries import exclusions, gang_times, placing, queue_order
-from scheduler.gang.reservations import endless_gangs, followed_gangs, node_choice
+from scheduler.gang.reservations import endless_gangs, followed_gangs, idle_budget, node_choice
 from scheduler.gang.reservations.reserved_capacity import AHEAD_OF_ALL, Purpose, Reservation
 from scheduler.model import gangs
 from scheduler.placement import engine
@@ -37,7 +34,7 @@ def update(state: machine_state.MachineState, now: float) -> None:
     for entry in state.queue.at_front():
         if endless.blockers(entry) or _is_outranked(state, entry, endless):
             entry.reserved_since, entry.outranked_at = math.inf, -math.inf
-            state.drains.end(entry.number)
+            state.drains.end(entry.number, entry.gang.tenant)
             state.queue.move(entry, at_front=False, is_large=entry.is_large)
     if _is_current(state, now, endless):
         return
@@ -94,15 +91,13 @@ def _reserve(
     endless: endless_gangs.EndlessGangs,
 ) -> None:
     """Reserve nodes on which a gang is expected to start at the time `start`."""
-    gang, now, percent = entry.gang, state.now, state.config.reservation_idle_percent
-    against_equals = _excludes_equals(state, entry, now)
+    gang, now = entry.gang, state.now
+    against_equals = idle_budget.excludes_equals(state, entry, now)
     if against_equals:
         entry.reserved_since = min(entry.reserved_since, now)
-    if against_equals and _is_budgeted(state, gang):
+    if against_equals and idle_budget.applies_to(state, gang):
         state.queue.move(entry, at_front=True, is_large=entry.is_large)
-        state.drains.forget_paid({each.number for each in state.queue.at_front()}, percent, now)
-        drain = drain_debts.Drain(entry.number, tuple(nodes), state.usable(gang).gpus, start, 0.0, now)
-        limit = state.drains.reserve(drain, percent)
+        limit = idle_budget.drain_nodes(state, entry, nodes, start)
     else:
         limit = entry.backfill_until = min(entry.backfill_until, start)
     key = queue_order.standing(state, gang, entry.key) if against_equals else entry.behind_equals
@@ -113,52 +108,6 @@ def _reserve(
     )
     if entry.shape.count > 1:
         entry.shape.blocked = False  # The rejection may have been that of an identical gang, with fewer rights.
-
-
-def charge(state: machine_state.MachineState, now: float) -> None:
-    """Add to the debt what has been idle since the last event. Call it before an event changes anything."""
-    for number, idle_gpus in _idle_gpus(state).items():
-        state.drains.charge(number, idle_gpus, state.config.reservation_idle_percent, now)
-
-
-def drains_at(state: state_views.StateView, now: float) -> tuple[drain_debts.Drain, ...]:
-    """Return the records of reservations, with what has been idle since the last event."""
-    idle, percent = _idle_gpus(state), state.config.reservation_idle_percent
-    return tuple(
-        each.settled(idle[each.number], percent, now) if each.number in idle else each for each in state.drains
-    )
-
-
-def debt_gpu_s(state: state_views.StateView, now: float) -> float:
-    """Return the idle GPU time of reservations that is not paid for yet."""
-    return sum(each.settled(0, state.config.reservation_idle_percent, now).debt_gpu_s for each in drains_at(state, now))
-
-
-def _idle_gpus(state: state_views.StateView) -> dict[int, int]:
-    """Return the free GPUs of the reservation that adds debt, if there is one, by its gang's submission number."""
-    reserved, free = state.reservations.starving, state.snapshot
-    if reserved is None or not state.drains.has_begun(number := reserved.key[-1]):
-        return {}
-    rows = [free.topology.row[node] for node in reserved.nodes if node in free.topology.row]
-    return {number: int((np.bitwise_count(free.free_mask[rows]) * free.up[rows]).sum())}
-
-
-def postponed_until(state: state_views.StateView, entry: queues.Waiting) -> float:
-    """Return until when debt keeps a reservation for a waiting gang from beginning, or -inf."""
-    if entry.at_front or not (any(state.drains) and _is_budgeted(state, entry.gang)):
-        return -math.inf
-    return state.drains.paid_at(
-        state.usable(entry.gang), state.scoring.topology.row, state.config.reservation_idle_percent
-    )
-
-
-def _is_budgeted(state: state_views.StateView, gang: gangs.Gang) -> bool:
-    """Return whether a gang's reservation adds debt and waits for it. Kueue's order holds at any cost."""
-    return state.config.rules.by_deadline and not gang.keeps_order
-
-
-def _excludes_equals(state: state_views.StateView, entry: queues.Waiting, now: float) -> bool:
-    return entry.at_front or max(entry.deadline, postponed_until(state, entry)) <= now
 
 
 def release(state: machine_state.MachineState) -> None:
@@ -182,7 +131,7 @@ def _is_current(state: state_views.StateView, now: float, endless: endless_gangs
         return False
     if not state.config.rules.by_deadline:
         return True
-    against_equals = _excludes_equals(state, entry, now)
+    against_equals = idle_budget.excludes_equals(state, entry, now)
     key = queue_order.standing(state, entry.gang, entry.key) if against_equals else entry.behind_equals
     return reserved.key == key and next(_starving(state, now, endless), None) is entry
 
@@ -223,7 +172,9 @@ def _starving(
         if same in seen or endless_gangs.was_idle(state, gang):
             return False
         seen.add(same)
-        if now < entry.shape.reserve_after or not (gang.priority > lowest or _excludes_equals(state, entry, now)):
+        if now < entry.shape.reserve_after or not (
+            gang.priority > lowest or idle_budget.excludes_equals(state, entry, now)
+        ):
             return False
         return lacks_capacity(state, entry) and not (_waits_for_calendar(state, gang) or endless.blockers(entry))
 

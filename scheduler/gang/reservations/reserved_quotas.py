@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from scheduler.gang import machine_state, queues, state_views
 from scheduler.gang.queries import exclusions, gang_times
-from scheduler.gang.reservations import endless_gangs, followed_gangs
+from scheduler.gang.reservations import endless_gangs, followed_gangs, idle_budget
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.gang.tenants import tenant_trees
 from scheduler.model import gangs
@@ -22,11 +22,20 @@ Ends = Callable[[str], list[tuple[float, gangs.Gang]]]
 
 def update(state: machine_state.MachineState) -> None:
     """Replace the reservations of quota with those that are needed now."""
+    before = state.reservations.of(Purpose.QUOTA)
     state.reservations.reset(Purpose.QUOTA, needed(state, remembers=True))
+    for entry in filter(None, map(state.queue.waiting.get, before)):
+        is_over = not (entry.at_front or entry.gang.name in state.reservations.of(Purpose.QUOTA))
+        if is_over and endless_gangs.EndlessGangs(state).blockers(entry):
+            state.drains.end(entry.number, entry.gang.tenant)
     for name, each in state.reservations.of(Purpose.QUOTA).items():
         entry = state.queue.waiting[name]
         if each.key == entry.key:
             entry.reserved_since = min(entry.reserved_since, state.now)
+            begun = state.drains.has_begun(entry.number, entry.gang.tenant)
+            begins = not begun and idle_budget.applies_to(state, entry.gang) and not state.ledger.allows(entry.gang)
+            if begins or (begun and name not in before):
+                idle_budget.drain_quota(state, entry)
         if each.needed_at > -math.inf:
             entry.quota_backfill_until = min(entry.quota_backfill_until, each.needed_at)
 
@@ -48,11 +57,12 @@ def needed(state: state_views.StateView, remembers: bool = False) -> dict[str, R
             and is_past_deadline(state, entry)
         ):
             late.setdefault(shape.tenant, []).append(entry)
-    endless = endless_gangs.EndlessGangs(state, remembers)
+    endless, lowest = endless_gangs.EndlessGangs(state, remembers), state.queue.lowest_priority()
 
     def with_prospect(entries: list[queues.Waiting]) -> Iterator[queues.Waiting]:
         for each in sorted(entries, key=lambda each: each.key):
-            if fifo or (_fits_alone(state, each, remembers) and not endless.blockers(each)):
+            applies = each.gang.priority > lowest or idle_budget.excludes_equals(state, each, state.now)
+            if fifo or (applies and _fits_alone(state, each, remembers) and not endless.blockers(each)):
                 yield each
 
     chosen = (entry for entries in late.values() for entry in _first(state, with_prospect(entries)))
@@ -127,7 +137,8 @@ def _reservation(state: state_views.StateView, entry: queues.Waiting, ends: Ends
     else:
         needed_at = before if before < math.inf else _free_at(state, entry, ends)
     quota, borrows = entry.shape.least_milli, state.ledger.exceeds_own(gang)
-    key = entry.behind_equals if entry.is_between_deadlines(state.now) else entry.key
+    against_equals = state.config.rules.is_strict or idle_budget.excludes_equals(state, entry, state.now)
+    key = entry.key if against_equals else entry.behind_equals
     return Reservation(Purpose.QUOTA, gang, key, quota=quota, borrows=borrows, needed_at=needed_at, review_at=review_at)
 
 

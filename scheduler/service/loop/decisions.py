@@ -93,7 +93,7 @@ class Decisions(context.Context):
             return queued_s
         if queued_s == math.inf:
             queued_s = queue_places.by_age_s(created)
-        if self.machine.drains.has_begun(round(queued_s * queue_places.MICROS)):
+        if any(self.machine.drains.has_begun(round(queued_s * queue_places.MICROS), of) for of in ("", asked.tenant)):
             return -math.inf
         lasts_s = transitions.expected_s(self, workload, now) if workload else self.places.lasts_s(key)
         deadline_s = deadlines.starves_at(queued_s, asked, lasts_s, config)

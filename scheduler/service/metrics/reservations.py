@@ -1,12 +1,12 @@
 """Gauges for the cost of reservations, and for the gangs that get none."""
 
-import itertools
+import heapq
 from collections.abc import Iterator
 
 from prometheus_client import metrics_core
 
-from scheduler.gang import state_views
-from scheduler.gang.reservations import endless_gangs, reserved_capacity, reserved_nodes
+from scheduler.gang import queues, state_views
+from scheduler.gang.reservations import endless_gangs, idle_budget, reserved_capacity
 from scheduler.model import reasons
 from scheduler.service.metrics import gauges
 
@@ -19,21 +19,25 @@ def families(machine: state_views.StateView, now: float) -> Iterator[metrics_cor
         "muster_reservation_debt_gpu_seconds",
         "GPU time that reservations for starving gangs have left idle beyond --reservation-idle-percent. No new "
         "reservation begins on those nodes until it is 0.",
-        reserved_nodes.debt_gpu_s(machine, now),
+        idle_budget.debt_gpu_s(machine, now),
     )
     yield gauges.gauge(
         "muster_blocked_gang",
         "1 for a waiting gang that gets no reservation, because it needs capacity of the blockers, which have no end. "
         f"It shows one of identical gangs, and at most {GANGS}.",
         ("tenant", "gang", "blockers"),
-        itertools.islice(_blocked(machine), GANGS),
+        _blocked(machine),
     )
 
 
 def _blocked(machine: state_views.StateView) -> Iterator[tuple[str, str, str, int]]:
-    """Check again the gangs that a scheduling pass has found blocked. A search for every gang would be too slow."""
+    """Check the gangs that a scheduling pass has found blocked, and then the oldest. All of them would take too long."""
     endless = endless_gangs.EndlessGangs(machine)
-    shapes = (shape for shape in machine.queue.shapes.values() if shape.outlook and shape.outlook.blockers)
-    for entry in filter(None, (endless_gangs.first_active(machine, shape) for shape in shapes)):
+    heads = filter(None, (endless_gangs.first_active(machine, shape) for shape in machine.queue.shapes.values()))
+
+    def order(entry: queues.Waiting) -> tuple[bool, float]:
+        return not (entry.shape.outlook and entry.shape.outlook.blockers), entry.first_deadline
+
+    for entry in heapq.nsmallest(GANGS, heads, key=order):
         if blockers := endless.blockers_of_reservation(entry):
             yield entry.gang.tenant, entry.gang.name, reasons.some(blockers, reserved_capacity.NAMED), 1

@@ -6,7 +6,7 @@ import msgspec
 import structlog
 
 from scheduler.gang.parts import drain_debts
-from scheduler.gang.reservations import reserved_nodes
+from scheduler.gang.reservations import idle_budget
 from scheduler.service.loop import control_loop
 from scheduler.service.replica import run_time_records
 from scheduler.writer import fenced_client
@@ -32,7 +32,7 @@ async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_lo
     while True:
         await asyncio.sleep(CHECK_S)
         now = loop.clock()
-        drains = reserved_nodes.drains_at(loop.machine, now)
+        drains = idle_budget.drains_at(loop.machine, now)
         if drains == written or (_limits(drains) == _limits(tried) and now < again_at):
             continue
         tried, again_at = drains, now + run_time_records.REST_S
@@ -44,5 +44,5 @@ async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_lo
             log.warning("debts of reservations not written", key=KEY, problem=str(error))
 
 
-def _limits(drains: Drains) -> dict[int, float | None]:
-    return {each.number: each.backfill_until for each in drains}
+def _limits(drains: Drains) -> dict[drain_debts.Key, float | None]:
+    return {each.key: each.backfill_until for each in drains}
