@@ -406,7 +406,7 @@ class ClusterCache:
         if first.has_devices or last.has_devices:
             self.claim_index.unsettle(change.key[0], (ref.claim for pod in moved.values() for ref in pod.claims))
             self._stall(change)
-        if last.has_devices:
+        if last.has_devices or names.GATE in last.gates:
             self.look_for(last.nodes)
 
     def _refresh_nodes(self, changed: Iterable[str]) -> None:
@@ -481,6 +481,9 @@ class ClusterCache:
         for volume, there in ((change.before, False), (change.after, True)):
             if isinstance(volume, volumes.Volume) and volume.meant_for:
                 pod_sets.enter(self.meant, volume.meant_for, change.key, there)
+        if change.kind == "volumeclaims":  # see `promised_node`
+            for pod in self.indexed.of(self.indexed.queued.intersection(self.mounting.get(change.key, ()))):
+                self.pending.requeue_pod(pod)
         if change.kind != "csistoragecapacities":
             self.mounted.touch_all()
 
@@ -492,11 +495,11 @@ class ClusterCache:
                 self.plans.pod_deleted(change.before)
         if change.after is not None:
             self.by_uid[change.after.uid] = change.key
-            if self.plans.assumed and change.after.node:
+            if change.after.uid in self.plans.assumed and _is_answered(change.before, change.after):
                 self.plans.assume(change.after.uid, "")
 
     def assume(self, uid: str, node: str) -> None:
-        """Count an unbound pod on the node to which Muster is binding it, or with "" stop doing so."""
+        """Count an unbound pod on the node where Muster binds or expects it, or with "" stop doing so."""
         if (pod := self.pod_of(uid)) is not None and not pod.node:
             self.plans.assume(uid, node)
             if uid not in self.plans.planned:
@@ -561,6 +564,18 @@ class ClusterCache:
     def node_of(self, pod: pods.Pod) -> str:
         """Return the node that a pod is bound to, restricted to by node affinity, or planned for, or "" if there is none yet."""
         return pod.node or pod.pinned or self.plans.planned.get(pod.uid) or self.plans.assumed.get(pod.uid, "")
+
+    def promised_node(self, pod: pods.Pod) -> str:
+        """Return the node that another scheduler has chosen for a pod that it has not bound yet, or "".
+
+        Before Kubernetes 1.35, only the claim shows it while a volume is provisioned.
+        """
+        if pod.node or pod.gates or pod.nominated or pod.claims:
+            return pod.nominated
+        own = (self.store["volumeclaims"].get((pod.namespace, volume.claim)) for volume in pod.volumes)
+        return next(
+            (claim.selected for claim in own if claim and claim.selected and not (claim.volume and claim.bound)), ""
+        )
 
     def pod(self, key: mirror.Key) -> pods.Pod | None:
         pod: pods.Pod | None = self.store["pods"].get(key)
@@ -651,6 +666,12 @@ def _memoized(answers: dict[Hashable, Any], question: Hashable, find: Callable[[
     if question not in answers:
         answers[question] = find()
     return cast(Answer, answers[question])
+
+
+def _is_answered(before: pods.Pod | None, after: pods.Pod) -> bool:
+    """Return whether a pod is bound, or kube-scheduler has just nominated or refused it."""
+    refused = before is not None and after.unbound not in ("", before.unbound)
+    return bool(after.node) or (not after.gates and (refused or bool(after.nominated)))
 
 
 def _has_terms(pod: pods.Pod) -> bool:

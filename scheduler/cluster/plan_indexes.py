@@ -37,7 +37,10 @@ class PlanIndex:
     thought_away : frozenset of str
         UIDs of pods whose volumes are ignored while their preemption is simulated.
     assumed : dict of pod UID to node
-        The pods that Muster is binding, until the mirror shows them bound or the binding fails.
+        The pods that Muster is binding, until the mirror shows them bound or the binding fails. Also a gang's
+        pods without devices, from their ungating until kube-scheduler answers.
+    set_aside : dict of pod UID to node
+        Gated pods without devices whose gang has a placement. They count on these nodes until they are `assumed`.
     """
 
     listener: Callable[[str, str, Iterable[str]], None]
@@ -50,6 +53,7 @@ class PlanIndex:
     kept_volumes: dict[mirror.Key, tuple[str, float]] = field(default_factory=dict)
     thought_away: frozenset[str] = frozenset()
     assumed: dict[str, str] = field(default_factory=dict)
+    set_aside: dict[str, str] = field(default_factory=dict)
 
     def add(self, plan: plans.Plan, key: str) -> None:
         """Index the pods and claims of a plan as belonging to the gang `key`."""
@@ -73,15 +77,23 @@ class PlanIndex:
 
     def assume(self, uid: str, node: str) -> None:
         """Record the node to which a pod is being bound, or with "" that it no longer is."""
+        self.set_aside.pop(uid, None)
         if node:
             self.assumed[uid] = node
         else:
             self.assumed.pop(uid, None)
 
+    def reserve_node(self, uid: str, node: str) -> None:
+        """Set capacity aside for a gated pod, or with "" stop doing so."""
+        if node:
+            self.set_aside[uid] = node
+        else:
+            self.set_aside.pop(uid, None)
+
     def pod_deleted(self, pod: pods.Pod) -> None:
         """Stop waiting for a deleted pod, and remember it if it was planned and its kubelet rejected it."""
         self.leaving.pop(pod.uid, None)
-        self.assumed.pop(pod.uid, None)
+        self.assume(pod.uid, "")
         if pod.rejected:
             self.rejected_gone = {uid for uid in (*self.rejected_gone, pod.uid) if uid in self.holders}
 

@@ -7,8 +7,9 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Literal
 
 from scheduler.gang import effects, holdings, protections, queue_config, quotas, run_limits, shared_budgets
-from scheduler.gang.constraints import blocking_gangs, pool_replicas, separate_roles, spread_placement
+from scheduler.gang.constraints import blocking_gangs, mixed_gangs, pool_replicas, separate_roles, spread_placement
 from scheduler.gang.parts import eviction_notices
+from scheduler.gang.reservations import followed_gangs
 from scheduler.gang.tenants import accounts, borrowers, tenant_trees
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
@@ -638,7 +639,8 @@ def lessened(
         asked = {name, *(each.whole.gang.name for each in able)}
         if name in chosen or not (victim.broken or len(able) >= MOST_SHRUNK or holders.shared.excess(asked)):
             able.append(elastic)
-    return spare_pods.lessen(search, gang, plan, able[::-1], holders.lacking(weaker)) if able else plan
+    less = spare_pods.lessen(search, gang, plan, able[::-1], holders.lacking(weaker)) if able else plan
+    return plan if _strands_companions(search, gang, less) else less
 
 
 def borrowing(
@@ -658,7 +660,15 @@ def borrowing(
         allowed = own.quota and own.gang.tenant == gang.tenant and ledger.allows_more(gang.tenant, need + own.quota)
         if allowed and is_free(victim_search.without(search.snapshot, rest), plan.placement.grants):
             victims, need = rest, need + own.quota
-    return replace(plan, victims=tuple(victims), cost=sum(victim.price for victim in victims))
+    less = replace(plan, victims=tuple(victims), cost=sum(victim.price for victim in victims))
+    return plan if _strands_companions(search, gang, less) else less
+
+
+def _strands_companions(search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
+    """Return whether the gang's pods without devices would have no nodes after a preemption."""
+    if gang.companions is None:
+        return False
+    return not mixed_gangs.leaves_nodes(victim_search.without(search.snapshot, plan.victims), gang, plan.placement)
 
 
 def is_free(free: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> bool:
@@ -703,8 +713,10 @@ def is_uneven(
     search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption | reasons.Rejection, holders: Holders
 ) -> bool:
     """Return whether the placement in a preemption plan violates the gang's spread or pod (anti-)affinity constraints."""
-    if isinstance(plan, reasons.Rejection) or not gang.has_pod_rules:
+    if isinstance(plan, reasons.Rejection) or not (gang.has_pod_rules or gang.companions):
         return False
+    if _strands_companions(search, gang, plan):
+        return True
     return separate_roles.is_broken(search.snapshot.topology, gang, plan.placement, _staying(plan.victims, holders))
 
 
@@ -719,13 +731,16 @@ def preempt_evenly(
 
     The gang is first placed as if all candidates were gone. Victims are then chosen on exactly those nodes.
     """
-    free = search.snapshot
-    answer = separate_roles.place(search.on(victim_search.without(free, weaker)), gang, _staying(weaker, holders))
+    free, emptied = search.snapshot, victim_search.without(search.snapshot, weaker)
+    answer = separate_roles.place(search.on(emptied), gang, _staying(weaker, holders))
     if isinstance(answer, reasons.Rejection):
         return answer
     bound = spread_placement.bound_to(free.topology, gang, answer)
-    plan = preemption.preempt(free, bound, search.score, weaker, search.tiers, trials)
-    plan = preemption.with_quota(search, bound, weaker, plan, holders.lacking(weaker))
+    whole = mixed_gangs.with_roles(free, emptied, bound, answer)
+    plan = preemption.preempt(free, whole, search.score, weaker, search.tiers, trials)
+    plan = preemption.with_quota(search, whole, weaker, plan, holders.lacking(weaker))
+    if whole is not bound and isinstance(plan, preemption.Preemption):
+        plan = replace(plan, placement=followed_gangs.leaders(bound, plan.placement, search.score, search.tiers))
     return reasons.Rejection(gang.name, reasons.Reason.SPREAD) if is_uneven(search, gang, plan, holders) else plan
 
 
@@ -762,7 +777,14 @@ def find_moves(search: searches.Search, gang: gangs.Gang, holders: Holders) -> d
         and not holders.broken.get(holding.gang.name)
     ]
     plan = defragmentation.find_moves(search, gang, able, MOST_MOVED, TRIALS)
-    return plan if isinstance(plan, defragmentation.Defragmentation) and plan.moves else None
+    if not (isinstance(plan, defragmentation.Defragmentation) and plan.moves):
+        return None
+    if gang.companions is None:
+        return plan
+    free = victim_search.without(search.snapshot, [move.running for move in plan.moves])
+    for move in plan.moves:
+        free = mixed_gangs.without(free, move.placement)
+    return plan if mixed_gangs.assign(free, gang, plan.placement) else None
 
 
 def _guaranteed_against(gang: gangs.Gang, holders: Holders) -> set[str]:

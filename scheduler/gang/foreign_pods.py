@@ -203,7 +203,8 @@ class ForeignPods:
     def yielding(self, tolerations: Sequence[node_constraints.Toleration], priority: int) -> set[str]:
         """Return the names of the tolerated device taints and lower-priority nominated pods, whose resources a gang may use.
 
-        kube-scheduler likewise only counts nominated pods of equal or higher priority.
+        kube-scheduler likewise only counts nominated pods of equal or higher priority. It also nominates the pods that
+        it is already binding, so a gang that it does not check again must pass the lowest `priority`.
         """
         wanted = node_constraints.NodeConstraints(tolerations=tuple(tolerations))
         tainted = self._tainted if tolerations else ()
@@ -249,7 +250,7 @@ class ForeignPods:
         if node not in self.short:
             return frozenset()
         there = {holder: self._by_holder[holder] for holder in self._by_node.get(node, ())}
-        gone = self.ending | self.yielding((), gang.kube_priority)
+        gone = self.ending | self.yielding((), gang.kube_preempts_below)
         gone |= self.preemptible((node,), gang.kube_preempts_below) if gang.preempts else set()
         staying = {holder: pod for holder, pod in there.items() if holder not in gone and counts(holder)}
         free = {name: snapshot.resource_free(name) for name, _ in grant.resources}

@@ -169,7 +169,7 @@ class MachineState:
 
     def best_bandwidth(self, gang: gangs.Gang) -> int:
         """Return the cached `awaited_bandwidths.of_gang` in MB/s, or 0 if unknown."""
-        if gang.label_rules:
+        if gang.label_rules or gang.ties:
             return 0
         asks = gang.roles, gang.constraint, gang.min_member, gang.within, self.scoring.for_gang(gang)
         if asks not in self._best:

@@ -29,6 +29,7 @@ ShapeKey = tuple[
     bool,
     tuple[gangs.LabelRule, ...],
     tuple[gangs.RolesApart, ...],
+    gangs.Companions | None,
     object,
     object,
 ]
@@ -480,6 +481,7 @@ class Queue:
             gang.separate_gpus,
             gang.label_rules,
             gang.roles_apart,
+            gang.companions,
             self.by_tenant and _borrowing_terms(gang),
             (lasts_s, *_run_time(gang)) if self.by_run_time else lasts_s,
         )

@@ -13,6 +13,7 @@ from scheduler.gang import effects, events
 from scheduler.lifecycle.reports import Report
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model.causes import Cause
+from scheduler.model.node_constraints import Requirement
 from scheduler.objects.node_selection import Terms
 from scheduler.objects.pods import Pod
 from scheduler.workloads import observed_gangs, plans
@@ -64,6 +65,7 @@ class Task(enum.Enum):
     STOP_TRACKING = "end its timeline"
     MARK_COMPLETE = "note that all its pods exist, which ends a reservation for Kueue"
     CANCEL_WRITE = "stop waiting for the devices of a plan of which nothing is written"
+    DRY_RUN = "find out whether the API server would let each of its roles start"
     RESUME_WRITE = "write the rest of its plan"
     ABANDON_PLAN = "deallocate the claims of its pods, if all are still gated"
     FREE_CLAIMS = "deallocate the claims that are reserved for no pod"
@@ -162,10 +164,22 @@ class GiveUp:
 
 @dataclass(slots=True)
 class Ungate:
-    """Remove the scheduling gate of a pod that needs no plan, and steer the pod away from the `avoided` nodes."""
+    """Remove the scheduling gate of a pod that needs no plan, and steer the pod away from the `avoided` nodes.
+
+    Its node must meet the `required` terms. Until its scheduler answers, it counts on the `expected` node, if any.
+    """
 
     pod: Pod
     avoided: tuple[str, ...] = ()
+    required: tuple[Requirement, ...] = ()
+    expected: str = ""
+
+
+@dataclass(slots=True)
+class SetAside:
+    """Count gated pods without devices on their planned nodes, so that other gangs leave them that capacity. "" frees it."""
+
+    nodes: Sequence[tuple[Pod, str]]
 
 
 @dataclass(slots=True)
@@ -174,6 +188,14 @@ class Bind:
 
     pod: Pod
     node: str
+
+
+@dataclass(slots=True)
+class SelectNode:
+    """Have the volume of a PersistentVolumeClaim provisioned for the node of a bound pod."""
+
+    pod: Pod
+    claim: str
 
 
 @dataclass(slots=True)
@@ -242,7 +264,9 @@ Action = (
     | Notify
     | GiveUp
     | Ungate
+    | SetAside
     | Bind
+    | SelectNode
     | Unplan
     | AnnotateTerms
     | Annotate

@@ -94,6 +94,7 @@ class Context:
         self.refused = refused_nodes.RefusedNodes(self.cache, wall_clock=self.wall_clock)
         self.reported_gates: set[str] = set()  # UIDs of pods on which a `holds.PodHold` was already reported
         self.unbound_causes: dict[str, Cause] = {}  # by UID, what `unplanned_pods` last reported on a pod
+        self.nodeless: set[str] = set()  # UIDs of the pods outside gangs for which `unplanned_pods` found no node
         self._answered_at = -math.inf
         self._answers: dict[Hashable, Any] = {}
         self.services = service_records.ServiceRecords()
@@ -104,6 +105,7 @@ class Context:
         """Free the memory of expired pauses, node exclusions and queue positions, and of ended gangs' subscriptions."""
         self.replaced = set(filter(self.cache.pod_of, self.replaced))
         self.unbound_causes = {uid: why for uid, why in self.unbound_causes.items() if uid in self.cache.by_uid}
+        self.nodeless = set(filter(self.cache.pod_of, self.nodeless))
         self.conflicts.expire(now)
         self.yielding.expire(now)
         self.refused.expire(now)

@@ -62,6 +62,10 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
         gang.refused(ctx.view.may_come(gang.workload, ctx.compiled), now)
     gated = [pod for pod in gang.pods if pod.gates == (names.GATE,) and not pod.deleting]
     gated = [pod for pod in gated if pod.has_devices or not pod.binds_directly]  # see `unplanned_pods` for the others
+    refusal = gang.status.about.refusal
+    if refusal is not None and gang.placement is None and gang.workload.complete:
+        companions = (each.pod for each in gang.workload.companions if each.pod.gates)
+        gated += (pod for pod in companions if pod.unbound or refusal.fact("Companions", "count"))
     planned = gang.planned
     unplanned = [pod for pod in gated if pod.uid not in planned]
     if gang.key in ctx.writes.late:  # terminating pods still have its devices, and it would take those of a new node

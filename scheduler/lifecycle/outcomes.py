@@ -24,7 +24,7 @@ from scheduler.lifecycle.views import held_devices
 from scheduler.lifecycle.views.binding import refused_nodes
 from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.lifecycle.views.planning import plan_members, write_checks
-from scheduler.model import names, reasons
+from scheduler.model import reasons
 from scheduler.model.causes import Cause
 from scheduler.workloads import interfaces, plans, replacements
 
@@ -156,7 +156,7 @@ def _start(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 def _is_start_deferred(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a gang has to be reconciled before its first plan is written."""
-    if any(names.GATE in pod.gates for pod in ctx.view.companions(gang.workload)):
+    if any(not pod.node for pod in ctx.view.companions(gang.workload)):
         return True  # pods without devices go first: kube-scheduler may have no capacity for them
     if gang.workload.share is not None:
         return True  # it starts only with other gangs of its group

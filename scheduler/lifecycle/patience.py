@@ -40,6 +40,12 @@ RENEW_S = 30.0
 LOOK_S = 1.0
 """The polling interval for brief waits, such as for a gang that momentarily has no pods."""
 
+LABELS_S = 0.1
+"""The wait for the next turn of the loop, which reads the node labels that a pod is the first to select."""
+
+BACKOFF_S = 15.0
+"""The time within which kube-scheduler binds a pod for which capacity was freed. It backs off for up to 10 s."""
+
 BIND_S, INCOMPLETE_S, RESPAWN_S = 300.0, 30.0, 120.0
 """The defaults of `Patience`."""
 

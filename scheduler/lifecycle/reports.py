@@ -72,6 +72,7 @@ class Topic(Enum):
     ALL_STALLED = auto()
     NO_SANDBOX = auto()
     COMPANIONS_REFUSED = auto()
+    NO_VOLUME = auto()
     FOLLOWERS_RESERVED = auto()
     FOLLOWERS_MISSING = auto()
     IDLE = auto()

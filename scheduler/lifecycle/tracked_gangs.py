@@ -135,6 +135,13 @@ class Status:
     inactivity: tuple[activities.Activity, float] | None = None
 
 
+@dataclass(slots=True)
+class DryRun:
+    """A trial of a gang's start. `problem` is None until the API server has answered, and "" if it would accept."""
+
+    problem: str | None = None
+
+
 @dataclass(slots=True, eq=False)
 class TrackedGang:
     """The mutable state that the control loop keeps for one gang.
@@ -197,6 +204,10 @@ class TrackedGang:
         When a step first saw that the current write waits unusually long for other pods to free their devices.
     spared : bool
         Whether the gang's eviction is being cancelled. It is then adopted again, with a new record.
+    victims_seen_at : float
+        When a pod that was preempted for the gang was last seen, before the gang had a plan.
+    dry_run : DryRun or None
+        The trial for the current placement, before its pods without devices start.
     _verdict : State
         Why the gang has neither a plan nor a placement: `NEW`, `WAITING` or `REJECTED`.
     _ungating : bool
@@ -239,6 +250,8 @@ class TrackedGang:
     backs_off: bool = field(default=False, init=False)
     late_since: float | None = field(default=None, init=False)
     spared: bool = field(default=False, init=False)
+    victims_seen_at: float = field(default=-math.inf, init=False)
+    dry_run: DryRun | None = field(default=None, init=False)
     _verdict: State = State.NEW
     _ungating: bool = False
     _timers: dict[str, float] = field(default_factory=dict)
@@ -422,6 +435,7 @@ class TrackedGang:
         self.placement = placement
         self.decision = decision
         self.because = because
+        self.dry_run = None
         self.invalid = False
         self.unwritten = False
         self._end_scale_up()

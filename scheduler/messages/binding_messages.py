@@ -15,6 +15,10 @@ def awaited(pod: str, node: str, cause: Cause) -> str:
     return f"pod {pod} is bound to node {node} when {wording.describe([cause])}"
 
 
+def no_volume(pod: str, node: str, claim: str) -> str:
+    return f"pod {pod} can't start on node {node}: {wording.describe([Cause.of('ProvisioningFailed', claim=claim)])}"
+
+
 def failed(error: str) -> str:
     return f"the pod was not bound, and is tried again: {error}"
 
@@ -43,6 +47,7 @@ wording.define(
     TerminationAwaited=lambda count: (
         f"{reasons.counted(count, 'pod in its way has', 'pods in its way have')} terminated"
     ),
+    CompetitorAwaited="another scheduler has had its turn with a pending pod that fits there too",
     PodAwaits="waiting for {what}",
     PodRefused="{problem}",
     NoNodeFits=_no_node,

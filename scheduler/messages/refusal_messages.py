@@ -131,6 +131,20 @@ def _label_rule(label: str, rule: gangs.LabelRule) -> str:
     return f"the podAntiAffinity of its {who} needs capacity on nodes with more values of {label}"
 
 
+def _companions(count: int, cpu_milli: int, memory_mib: int, selector: str, rules: Sequence[tuple[str, str]]) -> str:
+    kinds = {"near": "podAffinity or shared volume", "apart": "podAntiAffinity", "even": "topology spread"}
+    tied = " and the ".join(f"{kinds[kind]} over {label}" for kind, label in rules)
+    return (
+        f"its pods with devices fit, but not together with its {counted(count, 'pod')} without devices: "
+        f"{cpu_milli}m of CPU and {memory_mib} MiB of memory{selector and f' on nodes with {selector}'}"
+        + (
+            f", under the {tied}; free or add such capacity, or relax the rule"
+            if tied
+            else "; free or add such capacity"
+        )
+    )
+
+
 def _gpus(milli: int) -> str:
     return f"{milli / devices.WHOLE_GPU_MILLI:g}"
 
@@ -215,6 +229,7 @@ wording.define(
     DisksTaken="they lack {disks}",
     DisksElsewhere="the nodes that fit its pods lack {disks}",
     LabelRule=_label_rule,
+    Companions=_companions,
     RolesApart=lambda rules: "; ".join(
         f"its roles {' and '.join(each.roles)} may not share one {each.level}" for each in rules
     ),

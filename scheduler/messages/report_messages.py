@@ -13,6 +13,7 @@ from scheduler.lifecycle.views import refused_claims
 from scheduler.lifecycle.views.binding import scheduler_signs, unbound_pods
 from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.messages import (
+    binding_messages,
     gang_messages,
     kueue_messages,
     missing_pod_messages,
@@ -229,6 +230,10 @@ def claim_refused(ctx: Context, report: Report) -> str:
 
 def no_sandbox(_: Context, report: Report) -> str:
     return gang_messages.without_sandbox(report.pods, patience.SANDBOX_S)
+
+
+def no_volume(_: Context, report: Report) -> str:
+    return binding_messages.no_volume(report.pods[0].name, report.pods[0].node, report.detail)
 
 
 def companions_refused(_: Context, report: Report) -> str:

@@ -65,6 +65,8 @@ wording.define(
     LatePod="its {role}",
     SchedulerUnknown=lambda scheduler: f"its scheduler; {unknown_scheduler(scheduler)}",
     MembersUnplaced="nodes for its pods without devices",
+    MemberUnbound="{by} to bind pod {pod}, which needs no devices; see the Events of that pod",
+    MemberBlocked="pod {pod}, which needs no devices and can't start yet: {what}",
     MemberRefused="capacity for pod {pod}, which needs no devices; {by} says: {refusal}",
     MemberBeyondEvictions=lambda pod, refusal, by: (
         f"capacity for pod {pod}, which needs no devices; preemption would not help"
@@ -97,6 +99,7 @@ wording.define(
     PodBoundElsewhere="pod {pod} runs on {node} without devices of this gang; delete it",
     PodStranded="pod {pod} was ungated for {node}, where it can't start any more; delete it",
     PlacementOutdated="its placement depends on a pod that was planned since",
+    CompanionsDisplaced="its placement leaves no nodes for its pods without devices",
     ReservedNodeChanged="the labels or taints of node {node} have changed",
     ReservedNodeClosed="node {node} {state}",
     VolumeNeeded="{gang} needs its volume",

@@ -270,6 +270,47 @@ def in_runs(domains: Iterable[str]) -> tuple[Place, ...]:
 
 
 @dataclass(frozen=True, slots=True)
+class Tie:
+    """A required rule of the pods of `role` about the pods of the roles `others`, over the node label `label`.
+
+    Attributes
+    ----------
+    kind : str
+        ``near``: each pod shares its value with one of the others. ``apart``: with none. ``even``: topology spread.
+    spread : Balance or None
+        For ``even``, the constraint. Its `there` has every eligible value of the label.
+    """
+
+    kind: Literal["near", "apart", "even"]
+    role: str
+    label: str
+    others: tuple[str, ...]
+    spread: Balance | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Companions:
+    """A gang's pending pods without devices. They need nodes, but have no rank, and its topology level does not apply.
+
+    Attributes
+    ----------
+    ties : tuple of Tie
+        All rules within the gang that involve one of these `roles`.
+    separable : bool
+        Whether the gang is placed without them if they fit nowhere even alone. Their scheduler then gets them, so that
+        it can preempt for them or have a node added.
+    """
+
+    roles: tuple[Role, ...]
+    ties: tuple[Tie, ...] = ()
+    separable: bool = False
+
+    @property
+    def size(self) -> int:
+        return sum(role.count for role in self.roles)
+
+
+@dataclass(frozen=True, slots=True)
 class Gang:
     """A set of pods that start together or not at all.
 
@@ -340,6 +381,8 @@ class Gang:
     keeps_order : bool
         Whether Kueue has already decided its turn. Its starvation deadline is then its submission, and no gang
         backfills on the nodes that are reserved for it.
+    companions : Companions or None
+        Its pods without devices that have no node yet. They are not compared: a placement stays valid as they are bound.
 
     Raises
     ------
@@ -383,6 +426,7 @@ class Gang:
     keeps_order: bool = field(default=False, compare=False)
     notice_s: float = 0.0
     binds_directly: bool = False
+    companions: Companions | None = field(default=None, compare=False)
 
     def __post_init__(self) -> None:
         for problem in _problems(self):
@@ -416,9 +460,14 @@ class Gang:
         return tuple(roles for roles in each if len(roles) > 1)
 
     @property
+    def ties(self) -> tuple[Tie, ...]:
+        """The rules that involve its pending pods without devices."""
+        return self.companions.ties if self.companions else ()
+
+    @property
     def has_pod_rules(self) -> bool:
         """Whether the gang has spread, affinity or anti-affinity rules between pods, which the engine does not enforce."""
-        return bool(self.balances or self.roles_apart or self.label_rules)
+        return bool(self.balances or self.roles_apart or self.label_rules or self.ties)
 
     @property
     def kube_priority(self) -> int:
@@ -495,7 +544,7 @@ def is_plain(gang: Gang) -> bool:
     role = gang.roles[0]
     pod = role.request
     bound = (role.segment, role.spread, role.places, role.followers, pod.caps, pod.alternatives, pod.gpu_parts)
-    others = (gang.apart, gang.balances, gang.roles_apart, gang.within, gang.alike, gang.label_rules)
+    others = (gang.apart, gang.balances, gang.roles_apart, gang.within, gang.alike, gang.label_rules, gang.ties)
     return len(gang.roles) == 1 and gang.minimum == gang.size and not any((*bound, *others))
 
 

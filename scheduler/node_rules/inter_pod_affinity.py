@@ -238,8 +238,11 @@ def _own(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[Requirement]:
 
 
 def _taken(term: Term, gang: Gang, cache: caches.ClusterCache) -> There:
-    """Return the topology values at which other gangs have pods that match the term, each with those gangs."""
-    others = functools.partial(_selected_pods, (term,), gang, cache)
+    """Return the topology values of the matching pods outside the plan of `gang`, each with their gangs."""
+
+    def others() -> Iterator[pods.Pod]:
+        return _placed(cache.indexed.selected(term.pods), gang, cache, with_companions=True)
+
     return cache.once(("taken", term, gang), lambda: _values(term.topology, others(), cache))
 
 
@@ -301,7 +304,7 @@ def _of_others(terms: Iterable[Term], gang: Gang, cache: caches.ClusterCache) ->
         rule, _ = _exclusive(term, cache.pod(min(keys)))
         apart.setdefault((term.topology, rule), set()).update(keys)
     for (topology, rule), keys in apart.items():
-        there = _values(topology, _placed(cache.indexed.of(keys), gang, cache), cache)
+        there = _values(topology, _placed(cache.indexed.of(keys), gang, cache, with_companions=True), cache)
         if there:
             where = "there" if topology == levels.HOSTNAME else f"on any node with the same {topology}"
             whose = f"the {rule} that runs" if rule else "the podAntiAffinity of running pods"
@@ -318,18 +321,21 @@ def _selected_pods(terms: tuple[Term, ...], gang: Gang, cache: caches.ClusterCac
     return cache.once(("meant", terms, gang), find)
 
 
-def _placed(others: Iterable[pods.Pod], gang: Gang, cache: caches.ClusterCache) -> Iterator[pods.Pod]:
+def _placed(
+    others: Iterable[pods.Pod], gang: Gang, cache: caches.ClusterCache, with_companions: bool = False
+) -> Iterator[pods.Pod]:
     """Yield the pods that have a node and either belong to another gang than `gang` or are terminating.
 
     Pods being evicted for `gang` are skipped, because its plan is written only once they are gone. Pods on a deleted
-    Node are skipped too, as in kube-scheduler.
+    Node are skipped too, as in kube-scheduler. `with_companions` adds the gang's own bound pods without devices.
     """
     for other in others:
         if other.finished or not cache.node_of(other) or cache.live.is_absent(cache.node_of(other)):
             continue
         if gang is not None and cache.plans.leaving.get(other.uid) == gang:
             continue
-        if other.deleting or gang is None or cache.gang_of(other) != gang:
+        is_companion = with_companions and other.node and not other.has_devices
+        if is_companion or other.deleting or gang is None or cache.gang_of(other) != gang:
             yield other
 
 

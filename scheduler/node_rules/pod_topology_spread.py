@@ -213,6 +213,18 @@ def by_value(
     return counts
 
 
+def with_counts(
+    rule: gangs.Balance,
+    term: pod_spreading.AffinityTerm,
+    pod: pods.Pod,
+    context: framework.Context,
+    own: Container[str],
+) -> gangs.Balance:
+    """Return a pod's spread constraint with its eligible nodes, and with the result of `by_value`."""
+    there = by_value(rule, term, pod, context.cache, context.compiled, own)
+    return replace(rule, there=tuple(sorted(there.items())), counted=(_nodes(pod, rule, context.cache),))
+
+
 def _filled(
     rule: gangs.Balance,
     term: pod_spreading.AffinityTerm | None,

@@ -35,7 +35,7 @@ class SharedVolumes(framework.NodeRule):
                 continue
             if problem := _for_one_pod(claim, [member.pod for member in members], cache):
                 return replace(seen, gang=None, problem=problem)
-            roles, keys = {member.role for member in members}, _keys(seen.identity.namespace, claim, cache)
+            roles, keys = {member.role for member in members}, topology_keys(seen.identity.namespace, claim, cache)
             if level := _level(keys, compiled):
                 gang = framework.in_one_domain(gang, roles, level, tree)
             for key in keys:
@@ -62,7 +62,7 @@ def beside(pod: pods.Pod, claim: str, cache: caches.ClusterCache) -> volumes.Ter
     nodes = (cache.live.node(cache.node_of(other)) for other in cache.sharing(pod, claim))
     node = next((node for node in nodes if node is not None), None)
     labels = {} if node is None else dict(node.labels)
-    keys = [key for key in _keys(pod.namespace, claim, cache) if key in labels] if labels else []
+    keys = [key for key in topology_keys(pod.namespace, claim, cache) if key in labels] if labels else []
     cache.look_for(node_constraints.NodeConstraints(tuple(node_constraints.Requirement(key, "Exists") for key in keys)))
     return (tuple(node_constraints.Requirement(key, "In", (labels[key],)) for key in keys),) if keys else ()
 
@@ -75,7 +75,7 @@ def _level(keys: list[str], compiled: fleet.Compiled) -> str:
     return levels.get(max((index for index in levels if index is not None), default=None), "")
 
 
-def _keys(namespace: str, name: str, cache: caches.ClusterCache) -> list[str]:
+def topology_keys(namespace: str, name: str, cache: caches.ClusterCache) -> list[str]:
     """Predict the topology keys of an unbound claim's volume. Return [] if it is bound or will be usable anywhere."""
     claim: volumes.VolumeClaim | None = cache.store["volumeclaims"].get((namespace, name))
     if claim is None or claim.volume:

@@ -112,7 +112,7 @@ class Pod:
     node : str
         The node that the pod is bound to.
     nominated : str
-        The ``nominatedNodeName`` of an unbound pod.
+        The ``nominatedNodeName`` of an unbound pod, unless Muster has written it.
     pinned : str
         The single node that the pod's affinity allows through ``matchFields metadata.name``. For a `loose` pod, the
         node for which it was ungated.
@@ -352,7 +352,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         owner=controller(metadata),
         gates=tuple(gate["name"] for gate in spec.get("schedulingGates") or ()),
         node=spec.get("nodeName") or "",
-        nominated="" if spec.get("nodeName") else status.get("nominatedNodeName") or "",
+        nominated="" if spec.get("nodeName") or awaits_binding(spec) else status.get("nominatedNodeName") or "",
         pinned=_pinned(spec) or _loose_node(metadata, spec),
         phase=status.get("phase") or "Pending",
         deleting="deletionTimestamp" in metadata,

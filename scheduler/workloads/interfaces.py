@@ -90,6 +90,10 @@ class Operator:
         """Return whether a pod runs after the rest of its workload, and is therefore standalone regardless of its labels."""
         return False
 
+    def creates_peers(self, pod: pods.Pod) -> bool:
+        """Return whether the pod is known to create the other pods of its gang, so that it must not wait for them."""
+        return False
+
     def is_irreplaceable(self, pod: pods.Pod) -> bool:
         """Return whether losing this pod ends its job or loses the job's state, even though the pod has a controller."""
         return False

@@ -151,6 +151,8 @@ class ObservedGang:
         The exception behind `waiting_for` or `problem`, if any. Code branches on its type and fields.
     held : Cause or None
         The reason why a life cycle hold blocks the gang, used instead of `waiting_for`.
+    companions : tuple of Member
+        The pods of `Gang.companions`, which have no rank.
     """
 
     identity: Identity
@@ -170,6 +172,7 @@ class ObservedGang:
     is_part: bool = False
     error: ValueError | None = field(default=None, compare=False, repr=False)
     held: Cause | None = None
+    companions: tuple[Member, ...] = ()
 
     @property
     def lone(self) -> bool:

@@ -69,8 +69,8 @@ class Role:
 def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless | None = None) -> tuple[Role, ...]:
     """Build a gang's roles in rank order, omitting roles whose pods have all finished.
 
-    Roles without devices, such as drivers and launchers, are omitted too, because kube-scheduler places them. They are
-    retained if the gang has no other roles.
+    Roles without devices, such as drivers and launchers, are omitted too, because they have no rank: see
+    `gangs.Companions`. They are retained if the gang has no other roles.
 
     Raises
     ------

@@ -165,6 +165,12 @@ class FencedClient:
     async def bind(self, pod_path: str, binding: Mapping[str, Any]) -> None:
         await self._write(lambda: self.api.create(f"{pod_path}/binding", binding), self._binding_gate)
 
+    async def dry_bind(self, pod_path: str, binding: Mapping[str, Any]) -> None:
+        await self._ask(lambda: self.api.create(f"{pod_path}/binding", binding, dryRun="All"))
+
+    async def dry_patch(self, path: str, change: Any) -> None:
+        await self._ask(lambda: self.api.patch(path, change, client.MERGE, dryRun="All"))
+
     async def replace(self, path: str, item: Mapping[str, Any]) -> Any:
         """Replace an object at its resourceVersion. A retry after a lost response fails with a conflict."""
         return await self._write(lambda: self.api.replace(path, item))

@@ -24,6 +24,7 @@ from scheduler.workloads import observed_gangs, plans
 from scheduler.writer import (
     allocation_status,
     claim_writer,
+    dry_runs,
     fenced_client,
     gang_placement,
     observers,
@@ -150,6 +151,11 @@ class PlanWriter:
             defer(item)
         else:
             await self.report_running(item)
+
+    async def dry_run(self, gang: observed_gangs.Identity, planned: Iterable[plans.PlannedPod]) -> None:
+        """Raise `dry_runs.Denied` if the API server would let only some of the pods start."""
+        found = ((pod, each) for each in planned if (pod := self.seen((gang.namespace, each.name))) is not None)
+        await dry_runs.check(self.fenced, gang.name, found, self.binds_labels)
 
     async def start_lone(self, new: plans.Plan, claim: Claim | None) -> None:
         """Allocate a standalone pod's claim, if it has one, and ungate the pod. No GangPlacement is written.

@@ -3,10 +3,12 @@
 Until such a pod is bound it is read as gated, so all earlier steps are those of gated pods. A Binding carries the plan's
 annotations and the pod's resourceVersion. It thus replaces the patch that ungates a pod, and is fenced in the same way.
 Volumes are provisioned before anything of a plan is written, so that a gang is not bound in part while one is missing.
+`spare_nodes` has the exception.
 """
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -16,6 +18,7 @@ from scheduler.common.apiserver import errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.phases import bindings
+from scheduler.lifecycle.views.binding import spare_nodes
 from scheduler.lifecycle.views.binding.node_filters import Misfit, NodeFilters
 from scheduler.messages import binding_messages
 from scheduler.model import names
@@ -58,12 +61,25 @@ class PodBinder:
     async def prepare(self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]]) -> None:
         """Have the pods' volumes provisioned, and wait for them and for terminating pods. A long wait is reported.
 
+        Another scheduler does not see a Binding that is under way, so its pending pods get the first turn on a node
+        that can't hold all.
+
         Raises
         ------
         Unbindable, ApiError, Refused
         """
+        nominated: list[Target] = []
+        try:
+            await self._prepare(planned, report, nominated)
+        except (*errors.FAILED, fenced_client.Refused):
+            await self.api.all(self._nominate(pod, None) for pod, _ in nominated)
+            raise
+
+    async def _prepare(
+        self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]], nominated: list[Target]
+    ) -> None:
         loop = asyncio.get_running_loop()
-        began, selected = loop.time(), set[str]()
+        began, selected, yields_until = loop.time(), set[str](), math.inf
         while targets := self._targets(planned):
             self._check_complete(planned)
             waited_s, misfits = loop.time() - began, self._misfits(targets)
@@ -74,15 +90,35 @@ class PodBinder:
                 (pod, Cause.of("TerminationAwaited", count=len(each.terminating))) for pod, each in misfits.items()
             ]
             unbound = {name: (pod, place) for pod, place in targets for name in self._unbound_claims(pod)}
-            waits += [(place, Cause.of("VolumeAwaited", claim=name)) for name, (_, place) in unbound.items()]
+            if unbound and not self._binds_early(targets, unbound):
+                waits += [(place, Cause.of("VolumeAwaited", claim=name)) for name, (_, place) in unbound.items()]
+            yields_until = math.inf if waits else min(yields_until, loop.time() + patience.BACKOFF_S)
+            if not waits and loop.time() < yields_until:
+                node = NodeFilters(self.cache, {place.uid: place.node for _, place in targets}).contested_node()
+                waits = [(place, Cause("CompetitorAwaited")) for _, place in targets if place.node == node]
             if not waits:
                 return
+            if unbound and not nominated:
+                nominated += targets
+                await self.api.all(self._nominate(pod, place.node) for pod, place in targets)
             await self.api.all(self._provision(name, each, name in selected, overdue) for name, each in unbound.items())
             selected.update(unbound)
             if waited_s >= patience.REPORT_S:
                 place, cause = waits[0]
                 await report(binding_messages.awaited(place.name, place.node, cause))
             await asyncio.sleep(POLL_S)
+
+    def _binds_early(self, targets: Sequence[Target], unbound: Iterable[str]) -> bool:
+        """Return whether the pods of a plan have to hold their nodes while their `unbound` claims are provisioned."""
+        first, claims = targets[0][0], self.cache.store["volumeclaims"]
+        under_way = all((claim := claims.get((first.namespace, name))) and claim.selected for name in unbound)
+        return under_way and first.uid in self.cache.plans.planned and not spare_nodes.exist(self.cache, targets)
+
+    async def _nominate(self, pod: pods.Pod, node: str | None) -> None:
+        """Show autoscalers and people the chosen node, or with None withdraw it. The start does not depend on this."""
+        path = paths.of("v1", "pods", pod.namespace, pod.name, "status")
+        with contextlib.suppress(*errors.FAILED):
+            await self.api.patch(path, {"metadata": {"uid": pod.uid}, "status": {"nominatedNodeName": node}})
 
     def check(self, planned: Iterable[PlannedPod]) -> None:
         """Raise `Unbindable` unless all the pods fit on their nodes now."""
@@ -153,14 +189,18 @@ class PodBinder:
             seen.volume or seen.selected or binding_limits.has_reserved_volume(pod.namespace, name, self.cache)
         ):
             return
-        path = paths.of("v1", "persistentvolumeclaims", pod.namespace, name)
+        await self.select_node(pod.namespace, name, place.node, failure if was_selected else None)
+
+    async def select_node(self, namespace: str, name: str, node: str, instead: Unbindable | None = None) -> None:
+        """Write the node for which a claim's volume is provisioned, or raise `instead`, unless it has a node or volume."""
+        path = paths.of("v1", "persistentvolumeclaims", namespace, name)
         for _ in range(fenced_client.TRIES):
             claim = volumes.read_claim(item := await self.api.get(path))
             if claim.volume or claim.selected:
                 return
-            if was_selected:
-                raise failure
-            version, notes = item["metadata"]["resourceVersion"], {volumes.SELECTED_NODE: place.node}
+            if instead is not None:
+                raise instead
+            version, notes = item["metadata"]["resourceVersion"], {volumes.SELECTED_NODE: node}
             with contextlib.suppress(errors.Conflict):
                 await self.api.patch(path, {"metadata": {"resourceVersion": version, "annotations": notes}})
                 return

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.model import names, node_constraints
 from scheduler.objects import node_selection, pods
 from scheduler.workloads import consolidation, plans
 
@@ -114,13 +114,21 @@ def hint(spec: JsonDict, terms: node_selection.Terms) -> None:
 
 def node(spec: JsonDict, name: str) -> None:
     """Narrow a pod spec's required node affinity to the node `name` in place. The API allows that while the pod is gated."""
+    require(spec, (node_constraints.Requirement(node_constraints.NAME, "In", (name,), field=True),))
+
+
+def require(spec: JsonDict, wanted: Sequence[node_constraints.Requirement]) -> None:
+    """Add requirements to each term of a gated pod's required node affinity in place."""
+    added: JsonDict = {}
+    for each in wanted:
+        parts = [[value] for value in each.values] if each.field else [list(each.values)]  # a field takes one value
+        entries = added.setdefault("matchFields" if each.field else "matchExpressions", [])
+        entries += ({"key": each.key, "operator": each.operator, "values": values} for values in parts)
     affinity = spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})
     required = affinity.setdefault("requiredDuringSchedulingIgnoredDuringExecution", {})
-    terms = required.get("nodeSelectorTerms") or ()
-    field = {"key": "metadata.name", "operator": "In", "values": [name]}
     # An empty term matches no node. An addition would widen it, which the API refuses.
     narrowed = [
-        {**term, "matchFields": [*(term.get("matchFields") or ()), field]} if any(term.values()) else term
-        for term in terms
+        term | {kind: [*(term.get(kind) or ()), *more] for kind, more in added.items()} if any(term.values()) else term
+        for term in required.get("nodeSelectorTerms") or ()
     ]
-    required["nodeSelectorTerms"] = narrowed or [{"matchFields": [field]}]
+    required["nodeSelectorTerms"] = narrowed or [added]

@@ -8,7 +8,7 @@ from scheduler.cluster import mirror
 from scheduler.common import faultpoint
 from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.model import names, node_constraints
 from scheduler.objects import node_selection, pods
 from scheduler.workloads import plans
 from scheduler.writer import fenced_client, pod_patch
@@ -43,8 +43,10 @@ class PodWriter:
         """
         await self.api.all(self._ungate(whole, pod) for pod in planned)
 
-    async def let_go(self, pod: pods.Pod, avoided: tuple[str, ...] = ()) -> None:
-        """Ungate a pod without tying it to a node, with a preference against the `avoided` nodes.
+    async def let_go(
+        self, pod: pods.Pod, avoided: tuple[str, ...] = (), required: tuple[node_constraints.Requirement, ...] = ()
+    ) -> None:
+        """Ungate a pod with the `required` node affinity, and a preference against the `avoided` nodes.
 
         Deleted pods are ignored.
 
@@ -58,6 +60,8 @@ class PodWriter:
             was_gated = pod_patch.gated(item)
             if was_gated and avoided:
                 pod_patch.avoid(item["spec"], avoided)
+            if was_gated and required:
+                pod_patch.require(item["spec"], required)
             pod_patch.ungate(item)
             return was_gated
 

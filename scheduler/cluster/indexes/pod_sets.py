@@ -22,6 +22,8 @@ class PodSets:
     ----------
     waiting : set of key
         Unbound pods that can still be scheduled.
+    queued : set of key
+        The `waiting` pods without a gate, which another scheduler may bind at any moment.
     of_daemons : dict of UID to list of key
         The pods of each DaemonSet, sorted.
     unbound_daemons : set of key
@@ -38,6 +40,7 @@ class PodSets:
     _by_node: Sets = field(default_factory=dict)
     _by_label: dict[str, Sets] = field(default_factory=dict)
     _readable: Container[str] | None = None
+    queued: set[mirror.Key] = field(default_factory=set)
 
     def for_question(self, readable: Container[str] | None) -> "PodSets":
         """Return a copy for what-if queries whose selectors match only pods in the `readable` namespaces (None for all).
@@ -59,6 +62,7 @@ class PodSets:
                     enter(self._by_label[label], value, key, there)
             if not (pod.node or pod.gone):
                 (self.waiting.add if there else self.waiting.discard)(key)
+                (self.queued.add if there and not pod.gates else self.queued.discard)(key)
             if pod.owner.kind == "DaemonSet":
                 self._enter_daemon(pod.owner.uid, key, there)
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 import numpy as np
 
 from scheduler.gang import holdings
-from scheduler.gang.constraints import label_values, spread_placement
+from scheduler.gang.constraints import label_values, mixed_gangs, spread_placement
 from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
@@ -32,6 +32,8 @@ def place(
     much is free, but may find a worse placement.
     """
     others = list(held)
+    if gang.companions:
+        return mixed_gangs.place(search, gang, lambda free, way: place(free, way, others, quick))
     if gang.label_rules:
         return label_values.place(
             search, gang, lambda free, way: place(free, replace(way, label_rules=()), others, quick)
@@ -45,7 +47,7 @@ def place(
 
 def place_later(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
     """Place a gang for a future start, applying only the rules among its own pods, since other pods will have changed."""
-    if not gang.roles_apart:
+    if not (gang.roles_apart or gang.companions):
         return label_values.place(search, gang)
     return place(search, replace(gang, balances=()), (), quick=True)
 

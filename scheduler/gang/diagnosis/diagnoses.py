@@ -96,6 +96,8 @@ def diagnose(machine: decision_machine.MachineView, refusal: Rejection) -> Rejec
     """Refine a waiting gang's rejection with the precise reason and causes that block it."""
     entry = machine.queue.waiting.get(refusal.gang)
     steps = OF_TOPOLOGY if refusal.reason in BY_LEADERS else OF_CAPACITY
+    if refusal.fact("Companions", "count"):  # The steps look only at the pods with devices, which fit.
+        return refusal
     if _lacks_disks(refusal):
         level = entry.gang.constraint.required if entry else ""
         refusal = replace(refusal, reason=Reason.RESOURCE, level=level)

@@ -29,10 +29,10 @@ def change(state: machine_state.MachineState, event: events.GangChanged, now: fl
         has_estimate = state.records.of(gang.name).lasts_s is not None
         if has_estimate and entry.gang.expected_s != gang.expected_s:  # The user changed the estimate.
             state.records.set_estimate(gang.name, state.runs.own_s(gang))
-        if entry.gang != gang:
+        if differs := (entry.gang, entry.gang.companions) != (gang, gang.companions):
             state.queue.remove(gang.name)
             state.admit(gang, entry.number, entry.since)
-        return returns or entry.gang != gang
+        return returns or differs
     state.records.update_back_off(gang)
     if gang.name not in state.held:
         return False

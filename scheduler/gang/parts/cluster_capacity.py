@@ -67,8 +67,13 @@ class ClusterCapacity:
 
         The grants in `given_back` count as free too.
         """
-        gone = (self.foreign.ending - but) | self._yielding(gang)
-        return self._entered(gang, self._without(gone, given_back))
+        return self.open_without(gang, self.foreign.ending - but, given_back)
+
+    def open_without(
+        self, gang: gangs.Gang, gone: Set[str], given_back: Sequence[snapshots.Grant]
+    ) -> snapshots.Snapshot:
+        """Return the capacity that a gang could use without the non-gang pods in `gone` and the grants in `given_back`."""
+        return self._entered(gang, self._without(gone | self._yielding(gang), given_back))
 
     def access(self, gang: gangs.Gang) -> object:
         """Return a key that is equal for gangs to which the same capacity is open."""
@@ -102,7 +107,7 @@ class ClusterCapacity:
 
     def _yielding(self, gang: gangs.Gang) -> set[str]:
         """Return the non-gang pods and device taints that do not block the gang, because it outranks or tolerates them."""
-        yielding = self.foreign.yielding(tolerated_by_all(gang), gang.kube_priority)
+        yielding = self.foreign.yielding(tolerated_by_all(gang), gang.kube_preempts_below)
         yielding |= self.foreign.of_other_profiles(gang)
         return yielding | self.assumed.gone if gang.name == self.assumed.preemptor else yielding
 
@@ -126,7 +131,7 @@ class ClusterCapacity:
         """
         gone: set[str] = set()
         if gang.preempts and self.foreign.least < gang.kube_preempts_below:
-            need = 0 if everywhere else min(role.request.total_gpu_milli for role in gang.roles)
+            need = 0 if everywhere or gang.companions else min(role.request.total_gpu_milli for role in gang.roles)
             rows = np.flatnonzero(self.snapshot.up & (self.snapshot.gpu_free.sum(axis=1) >= need))
             fleet = self.snapshot.topology.nodes
             gone = self.foreign.preemptible((fleet[row].name for row in rows), gang.kube_priority)

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.gang import backfill, state_views
-from scheduler.gang.constraints import label_values, separate_roles
+from scheduler.gang.constraints import label_values, mixed_gangs, separate_roles
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import preemption, victim_search
@@ -46,7 +46,7 @@ def earliest(
         bulk.release_all(free, [grant for end, grants in ends if end <= time for grant in grants])
         return separate_roles.place_later(search.on(free), gang)
 
-    if gang.label_rules or gang.roles_apart:  # The engine ignores the rules among a gang's pods.
+    if gang.label_rules or gang.roles_apart or gang.companions:  # The engine ignores the rules among a gang's pods.
         times = [*sorted({end for end, _ in ends if end < math.inf}), math.inf]
         first = bisect.bisect(times[:-1], False, key=lambda time: isinstance(place(time), placements.Placement))
         time = times[first]
@@ -78,6 +78,10 @@ def least_used(
         answer = label_values.place(search.on(victim_search.without(search.snapshot, victims)), gang)
     if gang.roles_apart and isinstance(answer, placements.Placement):
         answer = separate_roles.parted(search.on(victim_search.without(search.snapshot, victims)), gang, answer)
+    if gang.companions and isinstance(answer, placements.Placement):
+        emptied = victim_search.without(search.snapshot, victims)
+        if not mixed_gangs.leaves_nodes(emptied, gang, answer):
+            answer = separate_roles.place_later(search.on(emptied), gang)
     return _names(search, answer) if isinstance(answer, placements.Placement) else frozenset()
 
 

@@ -56,6 +56,7 @@ HOLDS: tuple[Hold, ...] = (
     _before_start(hold_until_devices_are_distinct),
     _before_start(unknown_schedulers.hold_until_scheduler_answers),
     _before_start(unplaced_members.hold_for_late_pod),
+    _before_start(unplaced_members.plan_with_gang),
     _before_start(unplaced_members.hold_while_member_would_preempt),
     _before_start(unplaced_members.hold_until_members_fit),
     group_minimum.hold_until_group_minimum,

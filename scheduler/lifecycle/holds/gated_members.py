@@ -1,11 +1,17 @@
-"""Ungates members without devices, such as an MPI launcher, once their gang has capacity or needs them to run first."""
+"""Ungates the members without devices that `companion_starts` does not: those that run before or after their gang's start."""
 
-from scheduler.lifecycle import patience
-from scheduler.lifecycle.actions import Condition, SetCondition, Step, Ungate, WakeAt
+from collections import Counter
+from dataclasses import replace
+
+from scheduler.lifecycle import node_shortages, patience
+from scheduler.lifecycle.actions import Condition, SetAside, SetCondition, Step, Ungate, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.holds import outranked_gangs
+from scheduler.lifecycle.holds import outranked_gangs, unplaced_members
+from scheduler.lifecycle.tracked_gangs import State, TrackedGang
+from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.model import names
 from scheduler.model.causes import Cause
+from scheduler.node_rules import inter_pod_affinity, shared_volumes
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, operators, well_known
 from scheduler.workloads.observed_gangs import ObservedGang
@@ -28,19 +34,56 @@ def ungate(ctx: Context, identity: observed_gangs.Identity, now: float) -> Step[
     gated = list(filter(is_gated, living))
     if not gated:
         return
-    if not (identity.key in ctx.machine.held or any(pod.place for pod in living)):
-        gang = ctx.registry.gangs.get(identity.key)
-        workload = gang.workload if gang is not None and gang.workload.members else None
-        if workload is not None and _can_wait(workload) and not _needs_them_first(workload):
+    if identity.key not in ctx.machine.held:
+        yield from free_nodes(ctx, identity.key)
+    elif any(pod.uid in ctx.cache.plans.set_aside for pod in gated):
+        yield WakeAt(identity, now + patience.BEHIND_S)  # a placement can expire without a reconciliation
+    gang = ctx.registry.gangs.get(identity.key)
+    workload = gang.workload if gang is not None and gang.workload.members else None
+    if gang is not None and gang.plan is not None:
+        gated = [pod for pod in gated if _may_follow(gang, pod)]
+    elif not any(pod.place and (pod.has_devices or workload is None) for pod in living):
+        if gang and workload and _can_wait(workload, living) and not (yield from _needs_them_first(ctx, gang, now)):
             return
         # This member may create the other pods, as a Spark driver does, so it waits only while new pods still arrive.
-        left_s = ctx.seconds_until(pods.newest_created(living), patience.BEHIND_S)
+        left_s = ctx.seconds_until(pods.newest_created(living), _forming_s(ctx, identity, gated))
         if left_s > 0 and _is_forming(ctx, identity, workload, living):
             yield WakeAt(identity, now + min(left_s, patience.BEHIND_S))
             return
-        gated = yield from _not_held(ctx, identity, gated, now)
+        if identity.key not in ctx.machine.held and not any(pod.place for pod in living):
+            gated = yield from _not_held(ctx, identity, gated, now)
     for pod in gated:
-        yield from _ungate_unless_it_preempts(ctx, identity.key, pod, now)
+        expected = ctx.cache.plans.set_aside.get(pod.uid, "")
+        action = Ungate(pod, () if expected else too_full(ctx, identity.key, pod), expected=expected)
+        yield from ungate_unless_it_preempts(ctx, identity.key, action, now)
+
+
+def free_nodes(ctx: Context, key: str) -> Step[None]:
+    """Give back the capacity that is set aside for a gang's members, which would be in the way of its next placement."""
+    if own := [(pod, "") for pod in ctx.members(key) if pod.uid in ctx.cache.plans.set_aside]:
+        yield SetAside(own)
+
+
+def _forming_s(ctx: Context, identity: observed_gangs.Identity, gated: list[pods.Pod]) -> float:
+    """Return how long members wait for their gang's next pod: longer if their nodes would decide where it can go."""
+
+    def decides(pod: pods.Pod) -> bool:
+        has_new_volume = any(shared_volumes.topology_keys(pod.namespace, each.claim, ctx.cache) for each in pod.volumes)
+        may_wait = not pod.binds_directly or operators.of(identity).awaits_devices(identity, pod, (), ctx.objects)
+        creates_peers = any(each.creates_peers(pod) for each in operators.registry().all)
+        return bool(pod.affinity or pod.spread or has_new_volume) and may_wait and not creates_peers
+
+    return patience.INCOMPLETE_S if any(decides(pod) for pod in gated) else patience.BEHIND_S
+
+
+def _may_follow(gang: TrackedGang, member: pods.Pod) -> bool:
+    """Return whether a member can no longer take what the planned pods of its gang need, or they may be waiting for it."""
+    if gang.under_way:
+        return True
+    planned = gang.planned
+    unbound = (pod for pod in gang.pods if pod.uid in planned and not (pod.node or pod.gone))
+    answered = all(pod.nominated or scheduler_signs.is_refused(pod) for pod in unbound)
+    return gang.state is State.RUNNING and (answered or not unplaced_members.gets_own_answer(member))
 
 
 def _not_held(
@@ -60,19 +103,19 @@ def _not_held(
     return free
 
 
-def _ungate_unless_it_preempts(ctx: Context, key: str, member: pods.Pod, now: float) -> Step[None]:
+def ungate_unless_it_preempts(ctx: Context, key: str, action: Ungate, now: float) -> Step[None]:
     """Ungate a member, unless kube-scheduler would preempt a higher-priority gang for it; autoscalers see it meanwhile."""
-    gang = ctx.registry.gangs.get(key)
+    gang, member = ctx.registry.gangs.get(key), action.pod
     asked = gang.workload.gang if gang is not None else None
     if not (gang and asked and (held := outranked_gangs.hold_member(ctx, gang, asked, member, now))):
-        yield Ungate(member, _too_full(ctx, key, member))
+        yield action if unplaced_members.gets_own_answer(member) else replace(action, expected="")
         return
     yield WakeAt(gang, held.recheck_at)
     if not member.unbound and not ctx.cache.pending.fleet_changed:
         yield SetCondition([member], Condition.NO_NODE, cause=Cause.of("PodHeld", causes=(held.cause,)))
 
 
-def _too_full(ctx: Context, key: str, member: pods.Pod) -> tuple[str, ...]:
+def too_full(ctx: Context, key: str, member: pods.Pod) -> tuple[str, ...]:
     """Return the nodes reserved for gang `key` that lack spare CPU or memory for `member` besides the reserved pods."""
     if key not in ctx.machine.held:
         return ()
@@ -86,12 +129,18 @@ def _too_full(ctx: Context, key: str, member: pods.Pod) -> tuple[str, ...]:
     return tuple(available.topology.nodes[row].name for row in full[:MOST_AVOIDED])
 
 
-def _can_wait(workload: ObservedGang) -> bool:
+def _can_wait(workload: ObservedGang, living: list[pods.Pod]) -> bool:
     """Return whether members without devices can stay gated because the gang does not need them in order to form.
 
     That is so if all its pods exist, or if it is a group below its minimum whose device pods are created by another
-    controller.
+    controller. Pods that may be tied to each other wait for a common plan as soon as one with devices exists.
     """
+    if workload.held is not None and workload.gang is not None:
+        return bool(workload.gang.ties) or not workload.unbindable
+    claims = Counter(volume.claim for pod in living for volume in pod.volumes)
+    tied = any(pod.affinity or pod.spread for pod in living) or max(claims.values(), default=0) > 1
+    if tied and any(each.pod.has_devices for each in workload.members) and not (workload.problem or workload.within):
+        return True
     if not (workload.missing or workload.problem) and any(KUEUE_GATES & {*each.pod.gates} for each in workload.members):
         return True
     others_made = operators.of(workload.identity).gates_members and any(
@@ -100,9 +149,15 @@ def _can_wait(workload: ObservedGang) -> bool:
     return workload.complete or (others_made and bool(workload.missing))
 
 
-def _needs_them_first(workload: ObservedGang) -> bool:
-    """Return whether a device pod has required pod affinity, so that members without devices may have to be bound first."""
-    return any(member.pod.has_required_affinity for member in workload.members)
+def _needs_them_first(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
+    """Return whether the gang requests nodes, which no autoscaler adds before the target of its pod affinity is bound."""
+    if gang.lacks_nodes_since is None or not gang.scale_up.expected:
+        return False
+    if all(inter_pod_affinity.beside(pod, pod, ctx.cache) for pod in gang.pods if pod.has_required_affinity):
+        return False
+    if now < (due := gang.lacks_nodes_since + node_shortages.SHOW_S):
+        yield WakeAt(gang, due)
+    return now >= due
 
 
 def _is_forming(

@@ -4,8 +4,8 @@ from scheduler.gang import events
 from scheduler.lifecycle import adoptions, patience, tracked_gangs, transitions
 from scheduler.lifecycle.actions import Decide, Step
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.holds import unplaced_members
-from scheduler.lifecycle.phases import gang_ends, running_gangs
+from scheduler.lifecycle.holds import gated_members, unplaced_members
+from scheduler.lifecycle.phases import companion_starts, gang_ends, running_gangs
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.services import bypassing_pods, vacancies
 from scheduler.lifecycle.tracked_gangs import TrackedGang
@@ -22,6 +22,7 @@ def step_new(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
             gang.complete_at = ctx.wall_clock()
             yield Report(gang, Topic.UNREAD_ANNOTATIONS)
         yield from _submit(ctx, gang, now)
+        yield from companion_starts.set_aside(ctx, gang)
 
 
 def _submit(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
@@ -56,7 +57,7 @@ def step_reserved(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         yield from gang_ends.report_reserved(ctx, gang, obstacle, now)
     elif unplaced_members.is_in_the_way(ctx, gang):
         yield from transitions.place_again(ctx, gang, now)
-    elif gang.placement is not None:
+    elif gang.placement is not None and (yield from companion_starts.start(ctx, gang, now)):
         yield from transitions.write(ctx, gang, now)
     yield from running_gangs.monitor(ctx, gang, now)
 
@@ -68,6 +69,7 @@ def _exchange_reservation(ctx: Context, gang: TrackedGang, now: float) -> Step[N
     """
     asked = gang.workload.gang
     assert asked is not None
+    yield from gated_members.free_nodes(ctx, gang.key)
     yield Decide(events.GangChanged(asked))
     holding = ctx.holding(gang)
     if gang.plan is None and holding is not None and holding.gang != asked:

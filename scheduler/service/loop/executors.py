@@ -22,12 +22,13 @@ from scheduler.messages import (
     gang_messages,
     reservation_answer,
 )
-from scheduler.model import names
+from scheduler.model import names, node_constraints
 from scheduler.objects import pods
 from scheduler.workloads import identities, plans
 from scheduler.writer import (
     background_writes,
     devices_free,
+    dry_runs,
     event_recorder,
     evictors,
     fenced_client,
@@ -169,6 +170,24 @@ class Executor:
         task.add_done_callback(lambda task: self.unbegun.pop(task, None))
         self._write_by(gang, task)
 
+    def dry_run(self, gang: tracked_gangs.TrackedGang, node: str) -> None:
+        """Try the start of all roles of a gang, with and without devices, on a `node` of its placement; then reconcile it."""
+        workload = gang.workload
+        trial = gang.dry_run = tracked_gangs.DryRun()
+        members = (*workload.members, *workload.companions)
+        planned = [plans.PlannedPod(each.rank, each.role, each.pod.name, each.pod.uid, node) for each in members]
+
+        async def run() -> None:
+            try:
+                await self.writer.dry_run(workload.identity, planned)
+                trial.problem = ""
+            except plan_writer.FAILED as error:
+                trial.problem = fenced_client.in_words(error)
+            self.cache.gangs.mark(identities.base(workload.identity).key)
+            self.cache.pending.wake.set()
+
+        self.tasks.later(f"try {gang.key}", run())
+
     def arrived(self, gang: tracked_gangs.TrackedGang) -> None:
         """End the gang's Kueue reservation, if it has one, and notify the admission check that its pods exist."""
         if reserver := gang.end_reservation():
@@ -276,7 +295,13 @@ class Executor:
 
     # Pods.
 
-    def let_go(self, pod: pods.Pod, avoided: tuple[str, ...] = ()) -> None:
+    def let_go(
+        self,
+        pod: pods.Pod,
+        avoided: tuple[str, ...] = (),
+        required: tuple[node_constraints.Requirement, ...] = (),
+        expected: str = "",
+    ) -> None:
         """Ungate a pod that needs no plan, and reconcile its gang again after a delay if that fails.
 
         An admission policy may deny all updates of the pod. No status covers such a pod, so it gets an Event.
@@ -284,12 +309,15 @@ class Executor:
 
         async def ungate() -> None:
             try:
-                await self.writer.pods.let_go(pod, avoided)
+                await self.writer.pods.let_go(pod, avoided, required)
             except plan_writer.FAILED as error:
+                self.cache.assume(pod.uid, "")
                 await self._try_later(pod, event_messages.still_gated(fenced_client.in_words(error)))
                 raise
 
-        if pod.uid not in self._still_gated:
+        if pod.uid not in self._still_gated and pod.uid not in self.cache.plans.assumed:
+            if expected or pod.uid in self.cache.plans.set_aside:
+                self.cache.assume(pod.uid, expected)
             self.tasks.later(f"release {pod.key}", ungate())
 
     def bind(self, pod: pods.Pod, node: str) -> None:
@@ -317,6 +345,9 @@ class Executor:
         if pod.uid not in self._still_gated:
             self.cache.assume(pod.uid, node)
             self.tasks.later(f"bind {pod.key}", write())
+
+    def select_node(self, pod: pods.Pod, claim: str) -> None:
+        self.tasks.later(f"provision {pod.key}", self.writer.binder.select_node(pod.namespace, claim, pod.node))
 
     async def _try_later(self, pod: pods.Pod, why: str) -> None:
         self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_NOT_BOUND, why)
@@ -373,6 +404,8 @@ class Executor:
             with self.observer.stage(gang.key, "write"):
                 with self.observer.stage(gang.key, "free"):
                     await self._free(gang, new, before, overdue)
+                    if before is None and gang.dry_run != tracked_gangs.DryRun(""):
+                        await self.writer.dry_run(new.identity, new.pods)
                     await devices_free.claim_plugin_devices(self.cache, new)
                     await self.writer.binder.prepare([pod for pod in new.pods if pod.uid not in ran], report)
                 self.unbegun.pop(asyncio.current_task(), None)
@@ -384,7 +417,7 @@ class Executor:
         except pod_binder.Unbindable as error:
             problem, stands, avoid = str(error), before, error.avoid
         except (devices_free.Taken, fenced_client.Refused) as error:
-            problem, stands = str(error), before
+            problem, stands, ungate_refused = str(error), before, isinstance(error, dry_runs.Denied)
         except (TimeoutError, OSError, aiohttp.ClientError, errors.ApiError) as error:
             problem = fenced_client.in_words(error)
             stands = before

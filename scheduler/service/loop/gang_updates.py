@@ -235,6 +235,6 @@ def _turn(members: list[pods.Pod], queued_s: float, objects: outlines.Objects) -
     runs = any(pod.node and pod.has_devices and not (pod.gone or pod.deleting) for pod in members)
     if queued_s == math.inf and (created := pods.newest_created(members)):
         queued_s = queue_places.by_age_s(created)
-    asking = [pod for pod in members if pod.has_devices]
+    asking = [pod for pod in members if pod.has_devices] or [pod for pod in members if pod.binds_directly]
     given = batch_pod_groups.priority(asking, objects)
     return not runs, -(min((pod.priority for pod in asking), default=0) if given is None else given), queued_s

@@ -79,8 +79,12 @@ class Interpreter:
                 self.perform(actions.request_eviction(cause.gang, effects.Eviction.NOT_BOUND, detail, only), now)
             case actions.Ungate():
                 self._ungate(action, now)
+            case actions.SetAside():
+                self._set_aside(action, now)
             case actions.Bind(pod, node):
                 executor.bind(pod, node)
+            case actions.SelectNode(pod, claim):
+                executor.select_node(pod, claim)
             case actions.Unplan(pod):
                 executor.unplan(pod)
             case actions.AnnotateTerms(pod, terms):
@@ -92,12 +96,17 @@ class Interpreter:
             case _:
                 assert_never(action)
 
+    def _set_aside(self, action: actions.SetAside, now: float) -> None:
+        for pod, node in action.nodes:
+            self.ctx.cache.plans.reserve_node(pod.uid, node)
+            self.ctx.cache.pending.requeue_pod(pod)
+        self.count_foreign_usage(now)
+
     def _ungate(self, action: actions.Ungate, now: float) -> None:
         if not action.pod.binds_directly:
-            self.executor.let_go(action.pod, action.avoided)
+            self.executor.let_go(action.pod, action.avoided, action.required, action.expected)
             return
-        failed = dict(self.executor.failed_nodes.get(action.pod.uid) or {})
-        for each in unplanned_pods.bind(self.ctx, action.pod, action.avoided, failed, now):
+        for each in unplanned_pods.bind(self.ctx, action, self.executor.failed_nodes, now):
             self.perform(each, now)
 
     def _do(self, task: Task, gang: TrackedGang, now: float) -> None:
@@ -116,6 +125,9 @@ class Interpreter:
                 executor.observer.ended(gang.key)
             case Task.CANCEL_WRITE:
                 executor.stop_waiting(gang)
+            case Task.DRY_RUN:
+                assert gang.placement is not None
+                executor.dry_run(gang, self.ctx.compiled.topology.nodes[gang.placement.grants[0].node].name)
             case Task.RESUME_WRITE:
                 assert gang.plan is not None
                 executor.go_on(gang, gang.plan)

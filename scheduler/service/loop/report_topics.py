@@ -84,6 +84,7 @@ ROWS: dict[Topic, Row] = {
     Topic.ALL_STALLED: Row(report_channels.NOT_STARTED, report_messages.stalled),
     Topic.CLAIM_REFUSED: Row(report_channels.INCOMPLETE, report_messages.claim_refused),
     Topic.NO_SANDBOX: Row(report_channels.INCOMPLETE, report_messages.no_sandbox),
+    Topic.NO_VOLUME: Row(report_channels.NOT_BOUND, report_messages.no_volume),
     Topic.COMPANIONS_REFUSED: Row(report_channels.NOT_BOUND, report_messages.companions_refused),
     Topic.FOLLOWERS_RESERVED: Row(report_channels.FOLLOWED, report_messages.followers_reserved),
     Topic.FOLLOWERS_MISSING: Row(report_channels.INCOMPLETE, report_messages.followers_missing),

@@ -166,8 +166,11 @@ class UsageUpdates:
         """Yield the events that update, in the decision machine, the resource usage of a pod outside Muster's plans."""
         identity = self.cache.gangs.gang_of((pod.namespace, pod.name))
         gang = identity.key if identity is not None and identity.kind != "Pod" else ""
-        if node := self.cache.plans.assumed.get(pod.uid):
+        plans = self.cache.plans
+        if not pod.node and (node := plans.assumed.get(pod.uid) or plans.set_aside.get(pod.uid)):
             pod = replace(pod, node=node)
+        elif pod.volumes and (node := self.cache.promised_node(pod)):
+            pod = replace(pod, nominated=node)
         yield from self.foreign.pod(registry.with_resources(pod, self.cache), ours, self.cache.live, gang)
         if pod.uid in self.core.victims:  # before the next event has a gang look for victims
             yield from self.foreign.ends((pod.uid,), self._leaves, now)

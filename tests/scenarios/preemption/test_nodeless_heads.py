@@ -158,8 +158,9 @@ def test_a_gang_keeps_its_gpus_while_its_large_head_is_being_bound(tmp_path, mon
         pod(cluster, "x-0", 2, 8, 20)
         await asyncio.sleep(0.01)
         pod(cluster, "z-0", 1, 8, 20, priority=10)
-        while is_gated(cluster, "x-head"):
-            await asyncio.sleep(0.05)
+        async with asyncio.timeout(10):
+            while is_gated(cluster, "x-head"):
+                await asyncio.sleep(0.05)
         await asyncio.sleep(0.2)
         cluster.server.objects.bind(
             cluster.target("pods", "x-head", "binding"), {"target": {"kind": "Node", "name": other}}, "test"

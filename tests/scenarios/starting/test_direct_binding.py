@@ -45,7 +45,7 @@ def pod_requests(monkeypatch):
 
     async def noted(self, method, path, *more):
         if "/pods/" in path:
-            sent.append(f"{method} {path.partition('/pods/')[2]}")
+            sent.append(f"{method} {path.partition('/pods/')[2]}" + " (dry run)" * ({"dryRun": "All"} in more))
         return await send(self, method, path, *more)
 
     monkeypatch.setattr(client.Client, "_send", noted)
@@ -172,7 +172,12 @@ async def test_no_gpu_is_taken_while_the_launcher_has_no_node(cluster, pod_reque
     add(cluster, "g-launcher", 2, 0, nodeSelector={"pool": "cpu"})
     add(cluster, "g-0", 2)
     await asyncio.sleep(60)
-    assert pod_requests == ["PATCH g-launcher/status"] and scheduled(cluster, "g-launcher")["reason"] == "Unschedulable"
+    assert sorted(pod_requests) == [
+        "PATCH g-launcher/status",
+        "POST g-0/binding (dry run)",
+        "POST g-launcher/binding (dry run)",
+    ]
+    assert scheduled(cluster, "g-launcher")["reason"] == "Unschedulable"
     assert "Muster says: no schedulable node with pool=cpu" in message(cluster, "gang-g")
     cluster.patch("nodes", nodes(cluster)[1], {"metadata": {"labels": {"pool": "cpu"}}})
     await asyncio.sleep(10)
@@ -272,7 +277,7 @@ async def test_a_new_volume_is_provisioned_where_a_bound_one_is(cluster, gpus):
     [bound] = (await volumes.disk(cluster, "old", nodes(cluster)[2], key=HOSTNAME))["volumes"]
     add(cluster, "one", gpus=gpus, volumes=[bound | {"name": "old"}, *volumes.claim(cluster, "new")])
     await asyncio.sleep(7)
-    assert not node_of(cluster, "one")
+    assert bool(node_of(cluster, "one")) == bool(gpus), "a planned pod holds its only possible node"
     provision(cluster, "new")
     await asyncio.sleep(2)
     assert node_of(cluster, "one") == nodes(cluster)[2]

@@ -97,9 +97,12 @@ async def test_a_gang_frees_capacity_for_its_head_too(tmp_path: Path) -> None:
         await home.bound(*(f"low-{i}" for i in range(4)))
         worker = live.pod("w", "ray", 2)
         worker["spec"]["priority"] = 10
-        await home.create(head(priority=10))
+        await home.create(await filling(home, head(priority=10)))
         await home.refuse("head", FULL)
         await home.create(worker)
+        await home.only("head", "w")
+        assert await is_gated(home, "w")
+        await bind(home, "head", (await nodes(home))[3])
         await home.bound("w")
 
 
@@ -132,6 +135,13 @@ def gated_head(size=2, **spec):
 
 async def is_gated(home, name):
     return bool((await home.pods())[name]["spec"].get("schedulingGates"))
+
+
+async def filling(home, pod):
+    """Return the pod with a request for all CPUs of a node."""
+    [first, *_] = (await home.api.list("/api/v1/nodes"))[0]
+    pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = first["status"]["allocatable"]["cpu"]
+    return pod
 
 
 async def fill(home):
@@ -171,18 +181,14 @@ async def test_a_head_waits_for_capacity_for_its_workers_and_then_goes_first(tmp
 async def test_workers_go_elsewhere_when_their_head_fills_their_node(tmp_path: Path) -> None:
     async with live.cluster(tmp_path) as home:
         await home.start()
-        [first, *_] = (await home.api.list("/api/v1/nodes"))[0]
-        large = gated_head()
-        large["spec"]["containers"][0]["resources"]["requests"]["cpu"] = first["status"]["allocatable"]["cpu"]
-        await home.create(large, live.pod("w", "ray", 2))
+        await home.create(await filling(home, gated_head()), live.pod("w", "ray", 2))
         await asyncio.sleep(0.5)
         loop = home.scheduler.loop
         [grant] = loop.machine.held["default/gang-ray"].placement.grants
         kept = loop.machine.snapshot.topology.nodes[grant.node].name
-        wishes = (await home.pods())["head"]["spec"]["affinity"]["nodeAffinity"]
-        [wish] = wishes.pop("preferredDuringSchedulingIgnoredDuringExecution")
-        assert wish["preference"] == {"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": [kept]}]}
-        assert not wishes
+        term = {"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": [kept]}]}
+        required = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}
+        assert (await home.pods())["head"]["spec"]["affinity"] == {"nodeAffinity": required}
         await bind(home, "head", kept)
         await home.bound("w")
         assert (await home.pods())["w"]["spec"]["nodeName"] != kept
@@ -193,9 +199,7 @@ async def test_a_head_on_the_only_node_of_its_worker_is_named_and_its_end_starts
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await home.start()
         [only] = (await home.api.list("/api/v1/nodes"))[0]
-        large = gated_head()
-        large["spec"]["containers"][0]["resources"]["requests"]["cpu"] = only["status"]["allocatable"]["cpu"]
-        await home.create(large, live.pod("w", "ray", 2))
+        await home.create(await filling(home, head()), live.pod("w", "ray", 2))
         await asyncio.sleep(0.5)
         await bind(home, "head", only["metadata"]["name"])
         await home.until(status(home, "gang-ray", "its own pod head uses CPU and memory on"))
@@ -218,14 +222,16 @@ async def test_a_head_that_its_gang_needs_first_does_not_wait(tmp_path: Path, ot
         elif others == "without-devices":
             await home.create(driver("w", "ray", 2))
         await asyncio.sleep(patience.BEHIND_S + 1 if others == "made-by-it" else 0.5)
-        assert not await is_gated(home, "head")
+        assert await is_gated(home, "head") == (others == "beside-it"), (
+            "an affinity is planned, and needs no head start"
+        )
 
 
 @clocks.virtual
 async def test_a_gate_that_a_policy_protects_is_tried_again_after_pauses(tmp_path: Path, monkeypatch) -> None:
     tries, original = [], pod_writer.PodWriter.let_go
 
-    async def refuse(self, pod, avoided):
+    async def refuse(self, pod, *_):
         tries.append(pod.name)
         await asyncio.sleep(0.1)
         raise errors.ApiError(403, "Forbidden", "label team is missing")

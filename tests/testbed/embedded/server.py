@@ -126,6 +126,8 @@ class Server:
                 return 200, pages.listed(self.store, target, params)
             case "POST", False, _:
                 return 201, act.create(target, body, manager, trial=params.get("dryRun") == "All")
+            case ("POST", True, "binding") | ("PATCH", True, "") if params.get("dryRun") == "All":
+                return 200, act.get(target)  # there is no admission here that could deny it
             case "POST", True, "binding":
                 return 201, act.bind(target, body or {}, manager)
             case "POST", True, "eviction":

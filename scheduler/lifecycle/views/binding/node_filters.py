@@ -3,6 +3,7 @@
 They read the API objects, and not the decision machine, which already counts terminating pods as gone. They repeat
 NodeUnschedulable, TaintToleration, NodeAffinity, NodeResourcesFit, NodePorts, InterPodAffinity, and the node affinity
 of volumes. Topology spread and the limits of volumes are evaluated only when the node is chosen.
+A pod to which another scheduler has promised a node counts there, whatever its priority.
 """
 
 from collections import Counter
@@ -10,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from scheduler.cluster import caches
+from scheduler.cluster import caches, ownership
 from scheduler.model import requests
 from scheduler.model.causes import Cause
 from scheduler.node_rules import inter_pod_affinity, volume_binding
@@ -38,15 +39,23 @@ class Misfit(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class NodeFilters:
-    """One evaluation, during which the cache must not change. `together` has the nodes of the pods being bound, by UID."""
+    """One evaluation, during which the cache must not change. `together` has the nodes of the pods being bound, by UID.
+
+    Without `assumes`, the pods that Muster is binding do not count, which is how other schedulers see the nodes.
+    """
 
     cache: caches.ClusterCache
     together: Mapping[str, str] = field(default_factory=dict)
+    assumes: bool = True
     _coming: dict[str, list[pods.Pod]] = field(default_factory=dict)
     _domains: dict[object, Domains] = field(default_factory=dict)
+    _nodes: dict[str, str] = field(default_factory=dict)
+    _settled: dict[object, set[str | None]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        for uid, node in {**self.cache.plans.assumed, **self.together}.items():
+        promised = {pod.uid: node for pod in self._queued() if (node := self.cache.promised_node(pod))}
+        self._nodes = {**promised, **(self.cache.plans.assumed if self.assumes else {}), **self.together}
+        for uid, node in self._nodes.items():
             if (pod := self.cache.pod_of(uid)) is not None and not (pod.node or pod.gone):
                 self._coming.setdefault(node, []).append(pod)
 
@@ -63,8 +72,32 @@ class NodeFilters:
         found = (*self._shortages(pod, node), *self._anti_affinity(pod, name), *self._affinity(pod, name))
         return min(found, key=lambda each: bool(each.terminating), default=None)
 
-    def _shortages(self, pod: pods.Pod, node: nodes.Node) -> Iterator[Misfit]:
-        there = (*self.cache.indexed.on_node(node.name), *self._coming.get(node.name, ()))
+    def contested_node(self) -> str:
+        """Return a node of `together` that would overflow if another scheduler bound its pending pods now, or ""."""
+        cache, alike = self.cache, dict[object, list[pods.Pod]]()
+        for pod in self._queued():
+            if not (pod.uid in self._nodes or pod.uid in cache.plans.planned) and self._is_schedulable(pod):
+                alike.setdefault((pod.nodes, pod.affinity, pod.mounts, *_requests([pod]).items()), []).append(pod)
+        if not alike:
+            return ""
+        theirs = NodeFilters(cache, assumes=False)
+        for node in filter(None, map(cache.live.node, sorted(set(self.together.values())))):
+            able = [pod for some in alike.values() if not theirs.misfit(some[0], node.name) for pod in some]
+            own = (pod for pod in self._coming.get(node.name, ()) if able and pod.uid in self.together)
+            if any(any(self._shortages(pod, node, able)) for pod in own):
+                return node.name
+        return ""
+
+    def _queued(self) -> Iterator[pods.Pod]:
+        return map(self.cache.store["pods"].__getitem__, self.cache.indexed.queued)
+
+    def _is_schedulable(self, pod: pods.Pod) -> bool:
+        """Return False for a pod that lacks a PersistentVolumeClaim, or waits for Muster to allocate its devices."""
+        has_claims = all((pod.namespace, each.claim) in self.cache.store["volumeclaims"] for each in pod.volumes)
+        return has_claims and ownership.has_foreign_claims(pod, self.cache)
+
+    def _shortages(self, pod: pods.Pod, node: nodes.Node, more: Iterable[pods.Pod] = ()) -> Iterator[Misfit]:
+        there = (*self.cache.indexed.on_node(node.name), *self._coming.get(node.name, ()), *more)
         others = [other for other in there if other.uid != pod.uid and not other.finished]
         allocatable = {"cpu": node.cpu_milli, "memory": node.memory_mib, "pods": node.max_pods}
         allocatable.update((*node.extended, *node.resources))
@@ -91,15 +124,27 @@ class NodeFilters:
                     yield Misfit(Cause("AntiAffinityUnmet"), leaving, repeats=True)
 
     def _affinity(self, pod: pods.Pod, node: str) -> Iterator[Misfit]:
-        """A pod that matches its own terms may go anywhere while it is the first."""
+        """A pod that matches its own terms may go anywhere while no match is bound. Unbound ones can't vouch for it."""
         terms = tuple(term for term in pod.affinity if not term.apart)
         for term in terms:
             domains = self._matching(term.topology, terms)
             near = domains.get(inter_pod_affinity.label_value(term.topology, node, self.cache), ())
-            is_first = all(other.uid == pod.uid for some in domains.values() for other in some)
-            may_begin = is_first and inter_pod_affinity.beside(pod, pod, self.cache)
-            if not may_begin and all(other.uid == pod.uid for other in near):
+            if inter_pod_affinity.beside(pod, pod, self.cache):
+                if (term.topology, terms) not in self._settled:
+                    earlier = (
+                        value for value, some in domains.items() if any(self._is_earlier(each, pod) for each in some)
+                    )
+                    self._settled[term.topology, terms] = set(earlier)
+                settled = self._settled[term.topology, terms]
+                is_met = inter_pod_affinity.label_value(term.topology, node, self.cache) in settled or not settled
+            else:
+                is_met = bool(near)
+            if not is_met:
                 yield Misfit(Cause("AffinityUnmet"))
+
+    def _is_earlier(self, other: pods.Pod, pod: pods.Pod) -> bool:
+        """Return whether a placed pod has its node regardless of the pods with an affinity that are bound now."""
+        return other.uid != pod.uid and (other.uid not in self.together or not other.has_required_affinity)
 
     def _matching(self, topology: str, terms: tuple[AffinityTerm, ...]) -> Domains:
         """Return the placed pods that match all `terms`, by their node's value of the label `topology`."""
@@ -112,7 +157,7 @@ class NodeFilters:
     def _by_domain(self, topology: str, some: Iterable[pods.Pod]) -> Domains:
         domains: Domains = {}
         for pod in some:
-            node = pod.place or self.together.get(pod.uid) or self.cache.plans.assumed.get(pod.uid)
+            node = pod.place or self._nodes.get(pod.uid)
             if node and not (pod.gone or self.cache.live.is_absent(node)):
                 domains.setdefault(inter_pod_affinity.label_value(topology, node, self.cache), []).append(pod)
         domains.pop(None, None)

@@ -20,6 +20,9 @@ class Spark(interfaces.Operator):
         counts_gpus = applications.MIN_GPUS in (group.spec.get("minResources") or ())
         return applications.are_executors(workload) or (has_driver and counts_gpus)
 
+    def creates_peers(self, pod: pods.Pod) -> bool:
+        return applications.is_driver(pod)
+
     def is_executor(self, pod: pods.Pod) -> bool:
         return pod.labels.get(applications.ROLE) == "executor"
 
