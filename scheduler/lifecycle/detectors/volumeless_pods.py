@@ -8,7 +8,7 @@ from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.eviction import retry_limits
 
-TIMER, RETRY = "no volume", "provisioning failed"
+TIMER, RETRY = "volumeless", "unselected"
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:

@@ -160,7 +160,7 @@ def _until_answered(
     assumed = (pod for pod in ctx.view.companions(workload) if pod.uid in ctx.cache.plans.assumed)
     pending = [*assumed, *(pod for pod in unplaced if not pod.gates and _lacks_answer(pod))]
     awaited = list(filter(gets_own_answer, pending))
-    deadline = gang.since("members unbound", bool(awaited), now) + ctx.patience.bind_s
+    deadline = gang.since("companions", bool(awaited), now) + ctx.patience.bind_s
     if awaited:
         why = Cause.of("MemberUnbound", pod=awaited[0].name, by=scheduler_signs.binder_of(awaited[0]))
         return holds.wait(workload, why, deadline if now < deadline else math.inf, release=now >= deadline)
