@@ -305,6 +305,9 @@ class ForeignPods:
         self.settle(snapshot, pod.node)
         return taken is not None
 
+    def taken_by(self, holders: Iterable[str]) -> tuple[snapshots.Grant, ...]:
+        return tuple(filter(None, map(self.taken, holders)))
+
     def taken(self, holder: str) -> snapshots.Grant | None:
         """Return the resources that currently count as used by a non-gang pod, claim or device taint, or None."""
         pod = self._by_holder.get(holder)

@@ -361,16 +361,13 @@ class MachineState:
             self.ledger.on_models[holding.gang.name] = held
         self.ledger.book(holding.counted(), +1, self.now, self.ledger.on_models.get(holding.gang.name, ()))
 
-    def foreign_grants(self, name: str) -> tuple[snapshots.Grant, ...]:
-        """Return what the pods of a hidden gang take as foreign pods, or () if no such gang has this name."""
-        hidden = self.records.hidden.get(name)
-        return tuple(filter(None, map(self.foreign.taken, hidden.holders))) if hidden else ()
-
     def book_hidden(self, gang: gangs.Gang, held: cluster_models.Held | None = None) -> None:
         """Charge quota for a hidden gang, also by GPU model as far as its devices are published."""
         if self.ledger.tree.fair:
-            held = cluster_models.held(self.scoring.topology, self.foreign_grants(gang.name)) if held is None else held
-            self.ledger.on_models[gang.name] = held
+            grants = self.foreign.taken_by(self.records.hidden_holders(gang.name))
+            self.ledger.on_models[gang.name] = (
+                cluster_models.held(self.scoring.topology, grants) if held is None else held
+            )
         self.ledger.book(gang, +1, self.now, self.ledger.on_models.get(gang.name, ()))
 
     def forget_hidden(self, name: str) -> bool:

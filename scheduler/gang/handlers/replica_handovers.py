@@ -32,7 +32,8 @@ def hand_over(state: machine_state.MachineState, event: events.GangSubmitted, ol
     number, since = state.records.take_number(event.queued_us), now - event.waited_s
     if inherits and before is not None:
         number, since = before.number, state.records.submitted(name, since)
-    grants = state.held[name].placement.grants if name in state.held else state.foreign_grants(name)
+    holders = state.records.hidden_holders(name)
+    grants = state.held[name].placement.grants if name in state.held else state.foreign.taken_by(holders)
     # Reservations treat it as they treat a running gang that replaces its pods.
     as_running = replace(placing.asked(state, replace(gang, name=name), gone=(name,)), name=gang.name)
 

@@ -170,6 +170,10 @@ class GangMemory:
         hidden = self.of(name).hidden
         return hidden.gang if hidden else None
 
+    def hidden_holders(self, name: str) -> Collection[str]:
+        hidden = self.hidden.get(name)
+        return hidden.holders if hidden else ()
+
     def set_hidden(self, name: str, hidden: Hidden | None) -> None:
         self._set(name, "hidden", hidden)
 

@@ -46,5 +46,5 @@ def peers(state: state_views.StateView, gang: gangs.Gang) -> list[pool_replicas.
     found = [(each.gang, each.placement.nodes) for each in state.held if is_peer(each.gang)]
     for hidden in state.records.hidden.values():
         if is_peer(hidden.gang):
-            found.append((hidden.gang, tuple(grant.node for grant in state.foreign_grants(hidden.gang.name))))
+            found.append((hidden.gang, tuple(grant.node for grant in state.foreign.taken_by(hidden.holders))))
     return [pool_replicas.Peer(other.replica, nodes) for other, nodes in found if other.replica and nodes]
