@@ -41,6 +41,8 @@ HARDWARE_THREADS = 64
 """More than GPUs, so that one whose calls hang holds up no other."""
 
 
+LINKS_S = 0.5
+
 UNDO_S = 20.0
 """For giving a partition back, and for a GPU to say whether it can be used; after that it counts as hanging."""
 
@@ -353,10 +355,13 @@ class ClaimOwner:
                 await self.clean(gpu.uuid)
                 await self.in_thread(self._modes.switch_for, entry, gpu, on)
                 self._note_mode(gpu, f"{'on' if on else 'off'} for {entry.reference}")
-            if not gpu.mig_enabled:  # restored, so its partitions are not published yet
+            if gpu.mig_enabled != on and not gpu.mig_on_demand:  # restored, and still published in the other mode
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(self.parts.rediscover(), UNDO_S)
                 machine = self.parts.machine.current()
+        for gpu in mode_owner.linked(entry, machine):
+            while entry.phase is prepared_claims.Phase.STARTED and await self.in_thread(self._modes.awaits_links, gpu):
+                await asyncio.sleep(LINKS_S)
         return machine
 
     async def switch_off_if_idle(self, gpu: devices.Gpu) -> None:

@@ -19,8 +19,15 @@ def needed(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> Iterato
     """Yield the GPUs of a claim that may be in the wrong mode, and whether the claim needs MIG mode on each."""
     modes = {held.gpu_uuid: held.partition is not None for held in entry.devices if not held.admin_access}
     for gpu in machine.gpus:
-        if gpu.uuid in modes and (modes[gpu.uuid] or gpu.mig_on_demand):
+        if gpu.uuid in modes and (modes[gpu.uuid] or gpu.mig_enabled):
             yield gpu, modes[gpu.uuid]
+
+
+def linked(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> list[devices.Gpu]:
+    """Return the on-demand GPUs of a claim that need their NVLinks: to switches, or to another GPU of the claim."""
+    whole = {gpu.index: gpu for gpu, on in needed(entry, machine) if gpu.mig_on_demand and not on}
+    paired = {end for link in machine.nvlinks if link.a in whole and link.b in whole for end in (link.a, link.b)}
+    return [gpu for gpu in whole.values() if machine.nvswitches or gpu.fabric_id or gpu.index in paired]
 
 
 class ModeOwner:
@@ -35,13 +42,17 @@ class ModeOwner:
         now, pending = self._modes.mig_mode(gpu.uuid) if self._modes else (on, on)
         return now != on or (gpu.mig_on_demand and pending != on)
 
+    def awaits_links(self, gpu: devices.Gpu) -> bool:
+        """Return whether NCCL would still find a GPU without its NVLinks."""
+        return self._modes is not None and self._modes.awaits_links(gpu.uuid)
+
     def switch_for(self, entry: prepared_claims.Claim, gpu: devices.Gpu, on: bool) -> None:
         """Give a GPU the mode that a claim needs; raises `DeviceError` or `HardwareError`."""
         checkpoint = self._store.read()
         preparation.refuse_conflicts(entry, checkpoint)
         if not gpu.mig_on_demand and not (gpu.model.has_volatile_mig_mode and entry.uid in checkpoint.claims):
             raise preparation.DeviceError(
-                f"{gpu.name} is no longer in MIG mode; enable it with nvidia-smi -i {gpu.uuid} -mig 1"
+                f"{gpu.name} is {'no longer' if on else 'now'} in MIG mode; run nvidia-smi -i {gpu.uuid} -mig {on:d}"
             )
         if checkpoint.rebuilding and not entry.rebuilt:
             raise preparation.DeviceError(f"{gpu.name} keeps its MIG mode until the lost checkpoint is rebuilt")

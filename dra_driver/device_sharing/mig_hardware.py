@@ -69,3 +69,6 @@ class Switchable(Protocol):
 
     def set_mig_mode(self, gpu_uuid: str, on: bool) -> None:
         """Switch the mode now, or fail and leave nothing pending. A GPU with processes is not switched."""
+
+    def awaits_links(self, gpu_uuid: str) -> bool:
+        """Return whether a GPU's NVLinks have yet to return from MIG mode; false again after a bounded time."""

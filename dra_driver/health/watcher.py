@@ -183,7 +183,9 @@ class HealthWatcher:
         waiting = {uuid for uuid, seen in idle.items() if self._waits(seen)}
         if waiting and not self._probe.has_events_while_detached():
             waiting = set()  # a GPU can wait for days, in which faults of the others would go unnoticed
-        now = frozenset(reset_groups.with_peers(self._machine, idle.keys() & released))
+        # Once one GPU is released there are no readings, which could show that another has become idle.
+        able = self.readings if self.released else idle
+        now = frozenset(reset_groups.with_peers(self._machine, able.keys() & released))
         if now != self.released:
             self.released, self._notified, self._polls = now, None, 0
         self._detached = bool(waiting or now)

@@ -112,6 +112,10 @@ class LateProbe:
         with self._using() as probe:
             _switchable(probe, gpu_uuid).set_mig_mode(gpu_uuid, on)
 
+    def awaits_links(self, gpu_uuid: str) -> bool:
+        with self._using() as probe:
+            return _switchable(probe, gpu_uuid).awaits_links(gpu_uuid)
+
     def remember(self, bus_ids: Collection[str]) -> None:
         """Pass it on to hardware that was reached: without it there was no discovery."""
         if isinstance(probe := self._probe, probes.Remembering):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import math
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
@@ -29,7 +30,7 @@ from dra_driver.probe import (
     sessions,
     sysfs,
 )
-from dra_driver.probe.nvlinks import neighbours
+from dra_driver.probe.nvlinks import fabrics, neighbours
 from scheduler.model import devices
 
 T = TypeVar("T")
@@ -63,6 +64,7 @@ class NvmlProbe:
         self._events = event_sets.EventSet(None, log.error)
         self._detached = False
         self._log: kernel_log.KernelLog | None = None
+        self._opened_at = time.monotonic()
         self._switched_at: dict[str, float] = {}
         self._before: dict[str, devices.Gpu] = {}
         self._numbers: dict[str, int] = {}
@@ -276,9 +278,25 @@ class NvmlProbe:
 
     def set_mig_mode(self, gpu_uuid: str, on: bool) -> None:
         """Switch the MIG mode of an idle GPU."""
+        switched_at = self._switched_at.get(gpu_uuid, -math.inf)
         self._switched_at[gpu_uuid] = time.monotonic()
-        with self._using(f"GPU {gpu_uuid}", f"switch MIG mode {'on' if on else 'off'}"):
-            mig.set_mode(self._handle(gpu_uuid), on)
+        try:
+            with self._using(f"GPU {gpu_uuid}", f"switch MIG mode {'on' if on else 'off'}"):
+                mig.set_mode(self._handle(gpu_uuid), on)
+            switched_at = time.monotonic()
+        finally:
+            self._switched_at[gpu_uuid] = switched_at
+        self._events.here(())  # the GPU may have been initialized again, so its events are registered anew
+
+    def awaits_links(self, gpu_uuid: str) -> bool:
+        """Return whether NVLinks or fabric are down within `SETTLE_S` of a switch, perhaps by the process before."""
+        if gpu_uuid not in self._settling() and time.monotonic() - self._opened_at >= SETTLE_S:
+            return False
+        with self._using(f"GPU {gpu_uuid}", "read NVLinks"):
+            handle = self._handle(gpu_uuid)
+            fabric = fabrics.read(calls.Answers(handle))
+            inactive = calls.optional(lambda: gpus.states(handle)[1], frozenset[int]())
+            return bool(inactive) or (fabric is not None and 0 < fabric.state < fabrics.COMPLETED)
 
     def _settling(self) -> set[str]:
         """Return the GPUs whose NVLinks may be down because their mode has just changed."""

@@ -88,6 +88,9 @@ class SimulatedProbe:
     def set_mig_mode(self, gpu_uuid: str, on: bool) -> None:
         self._gpus[gpu_uuid] = replace(self._gpus[gpu_uuid], mig_enabled=on)
 
+    def awaits_links(self, gpu_uuid: str) -> bool:
+        return False
+
     def instances(self, gpu_uuid: str) -> Sequence[mig_hardware.Instance]:
         with self._lock:
             return [instance for instance in self._instances.values() if instance.gpu_uuid == gpu_uuid]

@@ -17,7 +17,7 @@ def applied(need: needs.Need, spec: claims.Spec, classes: needs.Classes, catalog
         return need
     of_class = {"source": "FromClass", "requests": [need.request]}
     rows = [(f"DeviceClass {own.name}: spec.config[{i}]", {**row, **of_class}) for i, row in enumerate(own.config)]
-    rows += [(f"spec.devices.config[{i}]", row) for i, row in enumerate(spec.config)]
+    rows += [(f"spec.devices.config[{i}]", dict(row)) for i, row in enumerate(spec.config)]
     matches = zip(catalog.shapes, catalog.match(need.wanted).devices, strict=True)
     suiting = [shape.devices[name] for shape, names in matches for name in sorted(names)]
     served = [device for device in suiting if device.seen.driver == DRIVER]

@@ -1,5 +1,6 @@
 """The driver switches MIG mode only where it may, and restores it after a reboot."""
 
+import asyncio
 import itertools
 import os
 from pathlib import Path
@@ -87,3 +88,31 @@ async def test_the_links_of_a_gpu_that_is_found_in_mig_mode_are_learned(tmp_path
         await node.recovery.sweep()
         await node.inventory.refresh()
         assert node.inventory.published.nvlinks
+
+
+@pytest.mark.parametrize("late", ["link", "fabric", "broken link"])
+@clocks.virtual
+async def test_a_whole_gpu_waits_for_its_links_but_not_for_ever(tmp_path: Path, late: str) -> None:
+    async with sites.node(tmp_path, on_demand=True) as node:
+        await node.prepare(objects.claim(1, PART))
+        await node.unprepare(objects.uid(1))
+        await asyncio.sleep(100)
+        machine.link(node.state, 0, 3, late == "fabric")
+        machine.change(node.state, 0, fabric_state=2 if late == "fabric" else machine.FABRIC_COMPLETED)
+        preparing = asyncio.create_task(node.prepare(objects.claim(2, "gpu-0", "gpu-1")))
+        await asyncio.sleep(10)
+        assert not preparing.done()
+        machine.link(node.state, 0, 3, late != "broken link")
+        machine.change(node.state, 0, fabric_state=machine.FABRIC_COMPLETED)
+        await asyncio.wait_for(preparing, 90 if late == "broken link" else 20)
+
+
+@clocks.virtual
+async def test_a_prepared_whole_gpu_leaves_a_mode_that_a_boot_script_set(tmp_path: Path) -> None:
+    async with sites.node(tmp_path) as node:
+        await node.prepare(objects.claim(1, "gpu-0"))
+        for uuid in node.uuids:
+            node.probe.set_mig_mode(uuid, True)
+        await node.owner.close()
+        await node.start()
+        assert node.modes() == [gpu.mig_enabled for gpu in node.inventory.published.gpus] == [False, True]
