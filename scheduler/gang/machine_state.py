@@ -259,6 +259,7 @@ class MachineState:
         for hidden in self.records.hidden.values():
             self.book_hidden(hidden.gang, before.on_models.get(hidden.gang.name))
         before.shares.update_all(self.ledger.use, self.now)
+        self.queue.forget_prospects()
         self.queue.regroup(bool(self.ledger.quotas))
 
     def _follow_cluster(self) -> None:

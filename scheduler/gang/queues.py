@@ -368,7 +368,7 @@ class Queue:
             shape.last_answer = shape.last_question = -1, None
 
     def forget_prospects(self) -> None:
-        """Drop what is cached about the future of the waiting gangs, because other nodes or GPUs are usable now."""
+        """Drop what is cached about the future of the waiting gangs, after a change of nodes, GPUs or quotas."""
         for shape in self.shapes.values():
             shape.outlook, shape.reserve_after, shape.fits_alone = None, -math.inf, (True, -math.inf)
 

@@ -106,6 +106,27 @@ def test_a_foreign_pod_ends_a_reservation_beside_a_service():
     assert days.waiting == {"large"}
 
 
+def test_backfill_counts_the_followers_of_the_head():
+    days = cluster(3, "easy")
+    days.job("runs", 1, HOUR)
+    days.submit(led("head", 1))
+    days.job("long", 1, DAY)
+    days.until(HOUR)
+    assert days.waiting == {"long"}
+
+
+def test_a_lower_quota_takes_the_prospect_away_at_once():
+    days = cluster(3, quotas=(queue_config.Quota("default", 9),))
+    days.submit(gang("chat", 1, 1, serves=True))
+    days.job("runs", 1, DAY)
+    days.job("large", 2, HOUR)
+    days.until(200)
+    days.job("small", 1, 2 * DAY, gpus=1)
+    assert "small" in days.waiting
+    days.send(events.QuotasChanged((queue_config.Quota("default", 8),)))
+    assert days.waiting == {"large"}
+
+
 def test_a_failed_gpu_ends_a_reservation_that_needs_it():
     days = cluster(2)
     days.job("runs", 1, DAY)

@@ -76,7 +76,7 @@ def shadow(state: state_views.StateView, head: queues.Waiting) -> backfill.Shado
     at = state.now
     while True:
         reserved = exclusions.against(state, head.gang, head.key, at=at)
-        gang = gangs.closed_to(head.gang, reserved.nodes)
+        gang = followed_gangs.with_followers(gangs.closed_to(head.gang, reserved.nodes), state.scoring.topology)
         ahead = backfill.shadow(state.snapshot, gang, ends, state.scoring, state.tiers)
         later = min([ahead.time, *(each.until for each in reserved.reservations)])
         if not at < later < math.inf or exclusions.against(state, head.gang, head.key, at=later) == reserved:

@@ -75,9 +75,9 @@ def _fits_alone(state: state_views.StateView, entry: queues.Waiting, remembers: 
     fits, until = entry.shape.fits_alone
     if until <= state.now:
         fleet, booked = state.scoring.topology, exclusions.against(state, entry.gang).nodes
-        idle = state.capacity.idle_for(entry.gang) or (node_capacity.empty_fleet(fleet) if booked else None)
+        idle = state.capacity.idle_for(entry.gang) or node_capacity.empty_fleet(fleet)
         gang = followed_gangs.with_followers(gangs.closed_to(entry.gang, booked), fleet)
-        fits = idle is None or engine.fits(idle, gang, state.scoring, state.tiers)
+        fits = engine.fits(idle, gang, state.scoring, state.tiers)
         if remembers:
             entry.shape.fits_alone = fits, state.now + endless_gangs.FRESH_S
     return fits
