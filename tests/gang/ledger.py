@@ -1,13 +1,15 @@
 """What a decision machine's effects add up to, in plain dictionaries: a second opinion that shares no code with it."""
 
 import functools
+import math
 import operator
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from scheduler.gang import effects, queue_config
+from scheduler.gang.reservations.reserved_capacity import Reservation
 from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.model.nodes import NodeTopology
 from scheduler.placement import placements
@@ -37,6 +39,14 @@ class Pod(NamedTuple):
     nics: int = 0
 
 
+class Tenant(NamedTuple):
+    """A Tenant object, in GPUs. A parent's `nominal` includes its children's."""
+
+    nominal: int
+    borrow: float = math.inf
+    parent: str = ""
+
+
 @dataclass
 class Ledger:
     """The fleet by name, and where every gang is: waiting, running, resting, or gone for a reason."""
@@ -52,6 +62,24 @@ class Ledger:
     reserved_until: dict[str, float] = field(default_factory=dict)
     requested: dict[str, tuple[effects.Eviction, tuple[str, ...] | None]] = field(default_factory=dict)
     decisions: int = 0
+    tenants: dict[str, Tenant] = field(default_factory=dict)
+    submitted_at: dict[str, float] = field(default_factory=dict)
+    started_at: dict[str, float] = field(default_factory=dict)
+    notices: set[str] = field(default_factory=set)
+    moving: dict[str, int] = field(default_factory=dict)
+    first_seen: dict[object, float] = field(default_factory=dict)
+
+    def submit(self, gang: gangs.Gang, now: float) -> None:
+        self.known[gang.name], self.state[gang.name], self.submitted_at[gang.name] = gang, "waiting", now
+
+    def waiting(self) -> list[str]:
+        return [name for name, where in self.state.items() if where == "waiting"]
+
+    def note_reservations(self, every: Iterable[Reservation], now: float) -> None:
+        self.first_seen = {_identity(each): min(now, self.reserved_since(each)) for each in every}
+
+    def reserved_since(self, reserved: Reservation) -> float:
+        return self.first_seen.get(_identity(reserved), math.inf)
 
     def apply(self, fleet: topologies.Topology, effect: effects.Effect, now: float, reservation: float) -> None:
         """Take note of an effect; anything that may never be is an assertion."""
@@ -61,8 +89,10 @@ class Ledger:
                 assert self.state[name] == "waiting"
                 self.decisions += 1
                 assert decision == self.decisions
-                self._check_quota(gang, len(found.grants))
+                # A move is no new use of quota.
+                assert self.allows(gang.tenant, milli(gang, len(found.grants)) - self.moving.pop(name, 0))
                 self.start(fleet, gang, found)
+                self.started_at[name] = now
                 if reservation:
                     self.reserved_until[name] = now + reservation
             case effects.Refill(gang, found, ranks, decision, _, keeps):
@@ -73,7 +103,7 @@ class Ledger:
                     assert not ranks
                     self.pods[name] = [self.pods[name][rank] for rank in keeps]
                 else:
-                    self._check_quota(gang, len(found.grants))
+                    assert self.allows(gang.tenant, milli(gang, len(found.grants)) - milli(gang, len(self.pods[name])))
                     self.refill(fleet, gang, found, ranks)
                 self.known[name] = gang
                 self.reserved_until.pop(name, None)
@@ -82,9 +112,9 @@ class Ledger:
             case effects.Evict(reason=reason, requested=True):
                 assert self.state[name] == "running" and self.requested.pop(name) == (reason, None)
                 self.leave(name, "resting")
-            case effects.Evict(gang, _, reason, _):
+            case effects.Evict(gang, _, reason, _, by=by):
                 assert self.state[name] == "running"
-                self._check_eviction(fleet, gang, reason)
+                self._check_eviction(gang, reason, by)
                 self.leave(name, "waiting")
             case effects.Expire():
                 assert self.state[name] == "running" and self.reserved_until[name] <= now
@@ -92,6 +122,11 @@ class Ledger:
             case effects.Reject(_, refused, _):
                 assert self.state[name] == "waiting" and refused.permanent
                 self.state[name] = "rejected"
+            case effects.Notice():
+                assert self.state[name] == "running" and effect.left_s <= effect.gang.notice_s
+                self.notices.add(name)
+            case effects.NoticeWithdrawn():
+                self.notices.remove(name)
             case effects.Wait():
                 assert self.state[name] == "waiting"
 
@@ -138,6 +173,7 @@ class Ledger:
         """Take a gang out of its devices, if it has any."""
         self.pods.pop(name, None)
         self.reserved_until.pop(name, None)
+        self.notices.discard(name)
         self.state[name] = to
 
     def _check_roles(self, gang: gangs.Gang, pods: Sequence[Pod]) -> None:
@@ -171,19 +207,42 @@ class Ledger:
         assert len(held.gpus) == pod.gpus and held.milli == (pod.gpu_milli if pod.gpus else 0)
         assert all(gpu < len(node.gpus) and (held.node, gpu) not in self.failed for gpu in held.gpus)
 
-    def _check_quota(self, gang: gangs.Gang, pods: int) -> None:
-        """S5: the first pods are within the tenant's own share, or borrowed from what the others leave idle."""
-        need = milli(gang, pods) - milli(gang, len(self.pods.get(gang.name, ())))
-        if not self.quotas or need <= 0:
-            return
-        mine = self.quotas.get(gang.tenant, queue_config.Quota(gang.tenant, 0))
-        used = self.used()
-        after = used[gang.tenant] + need
-        if after > mine.nominal * 1000:
-            assert after <= (mine.nominal + mine.borrow) * 1000
-            assert sum(used.values()) + need <= 1000 * sum(quota.nominal for quota in self.quotas.values())
+    @property
+    def has_quotas(self) -> bool:
+        return bool(self.quotas or self.tenants)
 
-    def _check_eviction(self, fleet: topologies.Topology, gang: gangs.Gang, reason: effects.Eviction) -> None:
+    def lineage(self, tenant: str) -> list[str]:
+        parent = self.tenants[tenant].parent if tenant in self.tenants else ""
+        return [tenant, *(self.lineage(parent) if parent else ())]
+
+    def spare(self, tenant: str) -> int:
+        """Return the GPU milli of a nominal quota that the tenant and its children leave unused; negative if they borrow."""
+        used = sum(milli for name, milli in self.used().items() if tenant in self.lineage(name))
+        return (self.tenants or self.quotas).get(tenant, Tenant(0)).nominal * 1000 - used
+
+    def need(self, gang: gangs.Gang) -> int:
+        """Return the GPU milli for the minimum and the later stages of a waiting gang, or for the growth of a running one."""
+        if gang.name in self.pods:
+            return milli(gang, gang.size) - milli(gang, len(self.pods[gang.name]))
+        return milli(gang, least(gang)) + sum(1000 * role.count * role.request.gpus for role in gang.later_roles)
+
+    def guarantor(self, gang: gangs.Gang) -> str:
+        """Return the nearest tenant whose unused nominal quota holds a gang, or "" if it has to borrow from all."""
+        named = (name for name in self.lineage(gang.tenant) if name in (self.tenants or self.quotas))
+        return next((name for name in named if self.need(gang) <= self.spare(name)), "")
+
+    def allows(self, tenant: str, need: int) -> bool:
+        """S5: more GPU milli are within the tenant's own share, or borrowed within the limits."""
+        if not self.has_quotas or need <= 0:
+            return True
+        if self.tenants:
+            named = (name for name in self.lineage(tenant) if name in self.tenants)
+            return all(need <= self.spare(name) + self.tenants[name].borrow * 1000 for name in named)
+        borrow = self.quotas[tenant].borrow if tenant in self.quotas else 0
+        idle = 1000 * sum(quota.nominal for quota in self.quotas.values()) - self.used().total()
+        return need <= self.spare(tenant) or need <= min(idle, self.spare(tenant) + borrow * 1000)
+
+    def _check_eviction(self, gang: gangs.Gang, reason: effects.Eviction, by: effects.Claimant | None) -> None:
         """S5: nobody leaves without the cause that is given."""
         nodes = {node for node, *_ in self.pods[gang.name]}
         match reason:
@@ -194,14 +253,12 @@ class Ledger:
                 assert held & self.failed
             case effects.Eviction.PREEMPTED:
                 assert gang.preemptible
-                assert any(
-                    self.known[name].priority > gang.priority
-                    for name, where in self.state.items()
-                    if where == "waiting"
-                )
-            case effects.Eviction.RECLAIMED:
-                quota = self.quotas.get(gang.tenant, queue_config.Quota(gang.tenant, 0))
-                assert self.used()[gang.tenant] > quota.nominal * 1000
+                assert self.known[by.gang].priority > gang.priority
+            case effects.Eviction.RECLAIMED | effects.Eviction.FAIR_SHARE:
+                assert self.spare(gang.tenant) < 0
+            case effects.Eviction.MOVED:
+                assert gang.preemptible
+                self.moving[gang.name] = milli(gang, len(self.pods[gang.name]))
             case effects.Eviction.NODE_REMOVED:
                 assert any(
                     pod.node not in self.nodes or any(gpu >= len(self.nodes[pod.node].gpus) for gpu in _touched(pod))
@@ -246,11 +303,7 @@ class Ledger:
 
     def over_quota(self, gang: gangs.Gang) -> bool:
         """Return whether the quotas alone hold a gang back: they don't allow its minimum, or all pods of one that runs."""
-        try:
-            self._check_quota(gang, gang.size if gang.name in self.pods else least(gang))
-        except AssertionError:
-            return True
-        return False
+        return not self.allows(gang.tenant, self.need(gang))
 
     def true_reason(self, refused: reasons.Rejection) -> bool:
         """Re-check the count that a refusal gives, where it is one of GPUs over the whole fleet."""
@@ -265,6 +318,10 @@ class Ledger:
         if gang.minimum < gang.size or any(role.request.kind is not requests.RequestKind.WHOLE for role in asked):
             return True
         return sum(role.count * role.request.gpus for role in asked) - whole == refused.missing
+
+
+def _identity(reserved: Reservation) -> object:
+    return reserved.purpose, reserved.owner.name, reserved.key
 
 
 def _touched(pod: Pod) -> set[int]:

@@ -1,25 +1,33 @@
 """The decision machine under any order of events, watched by a model in plain dictionaries.
 
-S1-S7, S9 and S11 of the invariants in docs/architecture.md, recomputed from effects alone.
+It checks S1 to S7, S9 and S11 to S14 of docs/architecture.md, with all features of the queue drawn together.
 """
 
+import math
 import pickle
 from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
-from hypothesis import HealthCheck, settings, strategies
+import pytest
+from hypothesis import settings, strategies
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from scheduler.gang import decision_machine, effects, events, queue_config, queues
+from scheduler.gang import effects, events, queue_config, queues
 from scheduler.gang.queries import exclusions, queue_order
+from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs, nodes, reasons, requests
+from scheduler.model.advance_reservations import AdvanceReservation
 from scheduler.model.machine_models import gpu_models
 from scheduler.placement import engine, placements, scoring_policies, scorings
 from scheduler.snapshot import snapshots, topologies
 from simulator import oracle
-from tests.gang import ledger
+from tests.gang import ledger, progress_model, watched_cluster
+from tests.gang.tenants import teams
+from tests.gang.watched_cluster import LONGEST_S
 from tests.placement import fleets
+
+pytestmark = pytest.mark.proof
 
 PODS = {
     "whole": requests.PodRequest(gpus=1, cpu_milli=1000),
@@ -39,10 +47,39 @@ PODS = {
 SEGMENTS = (None, None, None, gangs.Segment(2, "rack"), gangs.Segment(2, "node"))
 SPREADS = (None, None, None, gangs.Spread("rack", 2), gangs.Spread("node", 1))
 ALIVE = ("waiting", "running", "resting")
+QUEUE = 4
+"""Further waiting gangs are cancelled before new ones come. A long queue costs time, and shows nothing new."""
 PICK = strategies.integers(0, 31)
 RACKS = strategies.lists(
     strategies.lists(strategies.sampled_from((0, 2, 4, 4, 8)), min_size=1, max_size=3), min_size=1, max_size=4
 )
+
+
+def among(*values: Any) -> strategies.SearchStrategy[Any]:
+    return strategies.sampled_from(values)
+
+
+TENANT = among("ml", "ml", "ml", "web", "web", "guest")
+LIMIT = among(math.inf, math.inf, 0, 4)
+TENANTS = strategies.tuples(among(4, 8, 16), LIMIT, among(0, 4, 8), LIMIT, among(None, None, math.inf, 0))
+STREAMS = strategies.builds(
+    progress_model.Stream,
+    among(1, 2),
+    among(60.0, 60.0, 0.0),
+    among("", "", "ml", "web", "guest"),
+    among(0, 0, 0, 1, -1),
+)
+FOLLOWERS = {
+    "in its rack": gangs.Followers("rack", 1),
+    "later stage": gangs.Followers("", 2, roles=(gangs.Role("later", 2, PODS["pair"]),)),
+}
+
+
+def tenants(ml: int, ml_limit: float, web: int, web_limit: float, shared: float | None) -> dict[str, ledger.Tenant]:
+    """Return two teams, which are in one department if that has a `shared` borrowing limit."""
+    parent = "" if shared is None else "lab"
+    both = {"ml": ledger.Tenant(ml, ml_limit, parent), "web": ledger.Tenant(web, web_limit, parent)}
+    return both | ({parent: ledger.Tenant(ml + web, shared)} if parent else {})
 
 
 def fleet(racks: list[list[int]]) -> tuple[topologies.Topology, dict[str, tuple[str, str]]]:
@@ -65,30 +102,49 @@ def node(name: str, gpus: int, place: int) -> nodes.NodeTopology:
 
 @strategies.composite
 def wishes(draw: strategies.DrawFn) -> dict[str, Any]:
-    """Draw roles and constraints in words, short enough to read in a failing example."""
-    kinds = draw(strategies.lists(strategies.sampled_from(sorted(PODS)), min_size=1, max_size=2, unique=True))
-    pods = {kind: draw(strategies.sampled_from((1, 1, 2, 2, 4))) for kind in kinds}
-    return {
+    """Draw a gang in words, short enough to read in a failing example. Most are plain, so that they compete."""
+    kind = draw(among("job", "job", "job", "elastic", "service", "leader", "odd", "odd"))
+    wish = {
+        "pods": {draw(among("whole", "pair", "node", "node")): draw(among(1, 1, 2, 3))},
+        "required": draw(among("", "", "", "rack")),
+        "priority": draw(among(0, 0, 0, 1, 2)),
+        "tenant": draw(TENANT),
+        "preemptible": draw(among(True, True, False)),
+        "notice_s": draw(among(0.0, 0.0, 120.0)),
+    }
+    if kind == "service":
+        return wish | {"pods": {draw(among("whole", "whole", "node")): 1}, "serves": True}
+    wish |= {"expected_s": draw(among(0.0, 5.0, 60.0, 3600.0)), "lasts_s": draw(among(LONGEST_S, 5000.0, 600.0))}
+    if kind == "job":
+        return wish | {"time_limit_s": draw(among(0.0, 0.0, wish["lasts_s"] + 1))}
+    if kind == "elastic":
+        return wish | {"pods": dict.fromkeys(wish["pods"], 4), "min_member": 1}
+    if kind == "leader":
+        return wish | {"pods": {"pair": 1}, "required": "", "followers": draw(among(*FOLLOWERS))}
+    kinds = draw(strategies.lists(among(*sorted(PODS)), min_size=1, max_size=2, unique=True))
+    pods = {kind: draw(among(1, 1, 2, 2, 4)) for kind in kinds}
+    return wish | {
         "pods": pods,
-        "required": draw(strategies.sampled_from(("", "", "", "rack", "block", "node"))),
-        "preferred": draw(strategies.sampled_from(("", "rack"))),
-        "min_member": draw(strategies.sampled_from((0, 0, 1, sum(pods.values())))),
-        "priority": draw(strategies.integers(0, 2)),
-        "tenant": draw(strategies.sampled_from(("ml", "ml", "ml", "web", "web", "web", "guest"))),
-        "preemptible": draw(strategies.sampled_from((True, True, False))),
-        "expected_s": draw(strategies.sampled_from((0.0, 5.0, 50.0))),
-        "segment": draw(strategies.sampled_from(SEGMENTS)),
-        "spread": draw(strategies.sampled_from(SPREADS)),
+        "required": draw(among("", "", "", "rack", "block", "node")),
+        "preferred": draw(among("", "rack")),
+        "min_member": draw(among(0, 0, 1, sum(pods.values()))),
+        "segment": draw(among(*SEGMENTS)),
+        "spread": draw(among(*SPREADS)),
     }
 
 
 def gang(name: str, pods: dict[str, int], required: str = "", preferred: str = "", **fields: Any) -> gangs.Gang:
     """Build the gang that a wish describes; only roles of whole segments have segments."""
     segment, spread = fields.pop("segment", None), fields.pop("spread", None)
+    followers = FOLLOWERS.get(fields.pop("followers", None))
     roles = tuple(
-        gangs.Role(kind, count, PODS[kind], segment=segment if count % 2 == 0 else None, spread=spread)
+        gangs.Role(
+            kind, count, PODS[kind], segment=segment if count % 2 == 0 else None, spread=spread, followers=followers
+        )
         for kind, count in pods.items()
     )
+    if fields.get("serves"):
+        fields["replica"] = gangs.Replica("", service=name)
     return gangs.Gang(name, roles, constraint=gangs.TopologyConstraint(required, preferred), **fields)
 
 
@@ -96,34 +152,46 @@ class Fleet(RuleBasedStateMachine):
     """Events in any order, also twice, too late, and about nobody."""
 
     @initialize(
-        racks=RACKS,
+        racks=among([[4, 4]], [[4, 4], [4, 4]], [[8, 4], [4]]) | RACKS,
         queue=strategies.fixed_dictionaries(
             {
-                "mode": strategies.sampled_from(("fifo", "skip", "easy", "quick")),
-                "preempt": strategies.booleans(),
-                "reservation_s": strategies.sampled_from((0.0, 0.0, 3.0)),
-                "patience_s": strategies.sampled_from((0.0, 5.0)),
+                "mode": among("quick", "quick", "quick", "skip", "easy", "fifo"),
+                "preempt": among(False, False, True),
+                "defragment": among(False, False, True),
+                "reservation_s": among(0.0, 0.0, 0.0, 0.0, 3.0),
+                "patience_s": among(5.0, 5.0, 0.0),
+                "reservation_idle_percent": among(50.0, 20.0),
             }
         ),
-        quotas=strategies.sampled_from((None, None, None, (4, 4), (8, 16))),
+        quotas=among(None, None, None, (4, 4), (8, 16)) | TENANTS,
         rules=strategies.tuples(
             strategies.sampled_from(("best-fit", "fgd", "first-fit", "opportunity-cost")),
             strategies.sampled_from(fleets.DOMAINS),
         ),
-        crowd=strategies.lists(wishes(), min_size=4, max_size=12),
+        crowd=strategies.lists(wishes(), min_size=3, max_size=8),
+        stream=STREAMS,
     )
-    def start(self, racks: Any, queue: Any, quotas: Any, rules: Any, crowd: Any) -> None:
-        self.racks, self.now, self.book = racks, 0.0, ledger.Ledger()
+    def start(self, racks: Any, queue: Any, quotas: Any, rules: Any, crowd: Any, stream: Any) -> None:
+        self.racks, self.book, self.stream = racks, ledger.Ledger(), stream
+        self.bookings: dict[str, AdvanceReservation] = {}
+        self.followed_up: set[object] = set()
         pods, domains = rules
         spec = scoring_policies.Spec(
             pods=scoring_policies.PodScoring(rule=pods), gangs=scoring_policies.GangScoring(domains=domains)
         )
         self.policy = scoring_policies.ScoringPolicy(metadata=scoring_policies.Metadata(name="test"), spec=spec)
-        given = () if quotas is None else (queue_config.Quota("ml", *quotas), queue_config.Quota("web", quotas[0]))
+        in_file = quotas is not None and len(quotas) == 2
+        given = (queue_config.Quota("ml", *quotas), queue_config.Quota("web", quotas[0])) if in_file else ()
         self.book.quotas = {quota.tenant: quota for quota in given}
         config = queue_config.QueueConfig(quotas=given, easy_depth=20, **queue)
-        self.core = decision_machine.Machine(self.compiled(racks), config)
+        self.cluster = watched_cluster.Cluster(watched_cluster.Machine(self.compiled(racks), config), self.book)
+        if quotas and not in_file:
+            self.change_tenants(quotas)
         self.submit(crowd)
+
+    @property
+    def core(self) -> watched_cluster.Machine:
+        return self.cluster.core
 
     def compiled(self, racks: list[list[int]]) -> scorings.Scoring:
         built, paths = fleet(racks)
@@ -132,16 +200,43 @@ class Fleet(RuleBasedStateMachine):
         return scorings.compile_scoring(self.policy, built)
 
     def tell(self, event: events.Event) -> list[Any]:
-        answer = self.core.handle(event, self.now)
-        for effect in answer:
-            self.book.apply(self.core.snapshot.topology, effect, self.now, self.core.config.reservation_s)
+        answer = self.cluster.tell(event)
+        self.cluster.fire_timers()
         return answer
 
-    @rule(crowd=strategies.lists(wishes(), min_size=1, max_size=4))
-    def submit(self, crowd: list[dict[str, Any]]) -> None:
-        for wish in crowd:
-            name = f"g{len(self.book.known)}"
-            self.offer(gang(name, **wish))
+    @rule(crowd=strategies.lists(wishes(), min_size=1, max_size=3), after_s=among(200, 0, 2000))
+    def submit(self, crowd: list[dict[str, Any]], after_s: float = 0) -> None:
+        self.cluster.wait(after_s)
+        for name in self.book.waiting()[QUEUE:]:
+            self.cluster.end(name)
+        for wish in map(dict, crowd):
+            lasts_s = wish.pop("lasts_s", LONGEST_S)
+            self.offer(gang(f"g{len(self.book.known)}", **wish), lasts_s)
+
+    @rule(pick=PICK)
+    def submit_followers(self, pick: int) -> None:
+        leaders = [self.book.known[name] for name in self.book.pods if self.book.known[name].roles[0].followers]
+        if leaders:
+            leader = leaders[pick % len(leaders)]
+            rack = "" if leader.later_roles else "/".join(self.book.paths[self.book.pods[leader.name][0].node])
+            roles = leader.later_roles or (replace(leader.roles[0], followers=None),)
+            self.offer(replace(leader, name=f"{leader.name}.0", roles=roles, within=rack, parents=(leader.name,)))
+
+    @rule(pick=PICK)
+    def replace_replica(self, pick: int) -> None:
+        """A service keeps its GPUs when a replica is recreated, whoever waits for them."""
+        book = self.book
+        replicas = [book.known[name] for name in (*book.pods, *book.waiting()) if book.known[name].serves]
+        if not replicas:
+            return
+        old = replicas[pick % len(replicas)]
+        new = replace(old, name=f"g{len(book.known)}")
+        others = replace(book, pods={name: pods for name, pods in book.pods.items() if name != old.name})
+        is_up = old.name in book.pods and not any(book.down[pod.node] for pod in book.pods[old.name])
+        keeps = is_up and not others.over_quota(new)
+        answer = self.cluster.replace_replica(old.name, new)
+        assert not keeps or (isinstance(answer[0], effects.Start) and answer[0].gang.name == new.name)
+        self.cluster.fire_timers()
 
     @rule(rack=strategies.integers(0, 3), more=strategies.integers(0, 1))
     def submit_rack(self, rack: int, more: int) -> None:
@@ -157,12 +252,12 @@ class Fleet(RuleBasedStateMachine):
         if names:
             self.offer(self.book.known[names[pick % len(names)]])
 
-    def offer(self, gang: gangs.Gang) -> None:
+    def offer(self, gang: gangs.Gang, lasts_s: float = LONGEST_S) -> None:
         if self.book.state.get(gang.name) in ALIVE:
             assert not self.tell_nothing(events.GangSubmitted(gang))
             return
-        self.book.known[gang.name], self.book.state[gang.name] = gang, "waiting"
-        answer = self.tell(events.GangSubmitted(gang))
+        answer = self.cluster.submit(gang, self.cluster.lasts_s.get(gang.name, lasts_s))
+        self.cluster.fire_timers()
         replies = [effect for effect in answer if effect.gang.name == gang.name]
         assert replies, "a gang that was submitted starts, waits or is rejected, and is told which"
 
@@ -178,23 +273,23 @@ class Fleet(RuleBasedStateMachine):
         if was is None:
             assert not self.tell_nothing(events.GangFinished(name))
             return
-        self.book.leave(name, "finished" if was == "running" else "cancelled")
-        self.tell(events.GangFinished(name) if was == "running" else events.GangCancelled(name))
+        self.cluster.end(name)
+        self.cluster.fire_timers()
 
     @rule(pick=PICK, more=strategies.integers(1, 3))
     def grow(self, pick: int, more: int) -> None:
-        """A gang that started with some of its pods asks for others."""
+        """A gang that started with some of its pods asks for others, or a plain gang is scaled up."""
         name = self.gang(pick, "running")
         has, wanted = len(self.book.pods.get(name, ())), self.book.known.get(name)
+        if wanted is not None and has == wanted.size and gangs.is_plain(replace(wanted, min_member=0)):
+            wanted = replace(wanted, roles=(replace(wanted.roles[0], count=has + 1),))
         if wanted is None or has == wanted.size:
             return
         part = gangs.first(wanted, min(wanted.size, has + more))
-        stays = (*range(has), *(-1 for _ in range(part.size - has)))
-        for effect in self.core.handle(events.GangChanged(part, stays), self.now):
-            if isinstance(effect, effects.Wait) and effect.gang.name == name:
-                assert self.book.over_quota(part) == (effect.rejection.reason is reasons.Reason.QUOTA)
-            else:
-                self.book.apply(self.core.snapshot.topology, effect, self.now, self.core.config.reservation_s)
+        stays, over_quota = (*range(has), *(-1 for _ in range(part.size - has))), self.book.over_quota(part)
+        for effect in self.tell(events.GangChanged(part, stays)):
+            if isinstance(effect, effects.Wait) and effect.gang is part:
+                assert over_quota == (effect.rejection.reason is reasons.Reason.QUOTA)
 
     @rule(pick=PICK)
     def repeat_the_end(self, pick: int) -> None:
@@ -205,8 +300,7 @@ class Fleet(RuleBasedStateMachine):
     @rule(pick=PICK)
     def bound(self, pick: int) -> None:
         name = self.gang(pick)
-        self.book.reserved_until.pop(name, None)
-        assert not self.tell(events.Bound(name))
+        assert not self.cluster.bind(name)
 
     @rule(pick=PICK)
     def bind_failed(self, pick: int) -> None:
@@ -228,22 +322,28 @@ class Fleet(RuleBasedStateMachine):
         self.tell(event)
         assert not self.book.requested
 
-    @rule(seconds=strategies.integers(1, 70))
+    @rule(seconds=among(70, 1, 4, 200, 2000, 5000))
     def wait(self, seconds: int) -> None:
-        """Let time pass, but never past a tick that is due."""
-        target = self.now + seconds
-        while (due := self.core.next_tick()) <= target:
-            assert due > self.now
-            self.now = due
-            self.wake()
-            self.tell(events.Tick())
-        self.now = target
+        self.cluster.wait(seconds)
         assert not self.tell_nothing(events.Tick())
 
-    def wake(self) -> None:
-        for name, (until, _, _) in self.core.records.back_offs.items():
-            if until <= self.now:
-                self.book.state[name] = "waiting"
+    @rule(pick=PICK)
+    def write_checkpoint(self, pick: int) -> None:
+        noticed = sorted(self.book.notices)
+        self.tell(events.CheckpointWritten(noticed[pick % len(noticed)] if noticed else self.gang(pick)))
+
+    @rule(
+        name=among("first", "second"),
+        in_s=among(0, 100, 3000),
+        for_s=among(LONGEST_S, 500),
+        terms=among({"domains": ("r0",)}, {"domains": ("n00",)}, {"tenant": "ml", "gpus": 4}, None),
+    )
+    def book_nodes(self, name: str, in_s: float, for_s: float, terms: dict[str, Any] | None) -> None:
+        self.bookings.pop(name, None)
+        if terms:
+            start = self.cluster.now + in_s
+            self.bookings[name] = AdvanceReservation(name, start, start + for_s, drain_s=1000, **terms)
+        self.tell(events.CalendarChanged(tuple(self.bookings.values())))
 
     def node(self, index: int) -> str:
         """Return a node, every other time one that holds something."""
@@ -264,6 +364,12 @@ class Fleet(RuleBasedStateMachine):
         node = self.node(index)
         self.book.down[node].discard("failed")
         self.tell(events.NodeRepaired(node))
+
+    @rule(index=PICK, fires=strategies.booleans())
+    def signal(self, index: int, fires: bool) -> None:
+        """A health signal only changes the order of choices, so the models need not know of it."""
+        signals, repaired = (("Xid",), ()) if fires else ((), ("Xid",))
+        assert not self.tell_nothing(events.NodeSignalsChanged(self.node(index), signals, repaired))
 
     @rule(index=PICK, on=strategies.booleans())
     def cordon(self, index: int, on: bool) -> None:
@@ -309,10 +415,20 @@ class Fleet(RuleBasedStateMachine):
         self.book.quotas = {quota.tenant: quota for quota in given}
         self.tell(events.QuotasChanged(given))
 
+    @precondition(lambda self: self.book.tenants)
+    @rule(quotas=TENANTS)
+    def change_tenants(self, quotas: Any) -> None:
+        self.book.tenants = tenants(*quotas)
+        given = (
+            teams.tenant(name, teams.quota(nominal, borrow=None if borrow == math.inf else borrow), parent=parent)
+            for name, (nominal, borrow, parent) in self.book.tenants.items()
+        )
+        self.tell(events.TenantsChanged(tuple(given)))
+
     @rule()
     def restart(self) -> None:
         """A machine that was written down and read back goes on as the one it was."""
-        self.core = pickle.loads(pickle.dumps(self.core))
+        self.cluster.core = pickle.loads(pickle.dumps(self.core))
 
     def tell_nothing(self, event: events.Event) -> list[Any]:
         """S9: an event that says nothing new has no effect and changes nothing."""
@@ -350,11 +466,26 @@ class Fleet(RuleBasedStateMachine):
         assert used == {tenant: milli for tenant, milli in self.book.used().items() if milli}
 
     @invariant()
+    def idle_gpus_are_explained(self) -> None:
+        """S13."""
+        for name in self.book.waiting():
+            progress_model.check_explained(self.cluster, self.book.known[name])
+
+    @invariant()
+    def reservations_end_in_a_start(self) -> None:
+        """S14. After each step, the future of one new reservation is played."""
+        every = {(each.purpose, each.owner.name): each for each in progress_model.for_waiting_gangs(self.cluster)}
+        for each in every.values():
+            progress_model.check_prospect(self.cluster, each)
+        if new := next((key for key in every if key not in self.followed_up), None):
+            self.followed_up.add(new)
+            progress_model.check_start(self.cluster, every[new], self.stream)
+
+    @invariant()
     def who_waits_has_to(self) -> None:
         """S7, S11: a reason for everybody, and true: by quota, by the engine and, for whole gangs, by the solver."""
         blocked = False
         for entry in queue_order.in_turn(self.core, self.core.queue.in_order()):
-            ahead = [other.gang for other in self.core.queue.in_order() if other.key < entry.key]
             waiting_gang = entry.gang
             why = self.core.why(waiting_gang.name)
             assert why is not None and why.gang == waiting_gang.name
@@ -363,24 +494,26 @@ class Fleet(RuleBasedStateMachine):
                 continue
             assert not self.book.over_quota(waiting_gang)
             if why.reason is reasons.Reason.QUEUED:
-                kept = any(self.leaves_quota(waiting_gang, other) for other in ahead)
-                assert kept or (blocked and self.core.config.mode != "skip")
+                if owner := why.fact("BehindQuota", "gang"):
+                    assert self.leaves_quota(waiting_gang, self.book.known[owner])
+                else:
+                    assert blocked and self.core.config.mode in ("fifo", "easy")
                 continue
             kept = self.kept_from(entry)
-            asked = gangs.closed_to(waiting_gang, kept) if kept else waiting_gang
-            answer = engine.place(self.core.snapshot, asked, self.core.scoring, self.core.tiers)
+            whole = followed_gangs.with_followers(waiting_gang, self.core.snapshot.topology)
+            answer = engine.place(self.core.snapshot, gangs.closed_to(whole, kept), self.core.scoring, self.core.tiers)
             assert not isinstance(answer, placements.Placement)
-            before = (
-                engine.place(self.core.snapshot, waiting_gang, self.core.scoring, self.core.tiers) if kept else answer
-            )
+            before = engine.place(self.core.snapshot, whole, self.core.scoring, self.core.tiers) if kept else answer
             reasons_now = [now for now in (answer, before) if isinstance(now, reasons.Rejection)]
             assert (why.reason, why.missing, why.nearest) in [
                 (now.reason, now.missing, now.nearest) for now in reasons_now
             ]
-            assert kept or self.book.true_reason(why), str(why)
+            alone = whole is waiting_gang and not whole.within
+            assert kept or not alone or self.book.true_reason(why), str(why)
             request = waiting_gang.roles[0].request
             if (
                 not blocked
+                and alone
                 and len(waiting_gang.roles) == 1
                 and waiting_gang.minimum == waiting_gang.size
                 and not (request.mig or request.nics)
@@ -389,13 +522,13 @@ class Fleet(RuleBasedStateMachine):
             blocked = True
 
     def leaves_quota(self, gang: gangs.Gang, earlier: gangs.Gang) -> bool:
-        """Return whether quota can be kept from a gang for an earlier one: of its tenant, or one that can only borrow."""
-        mine = self.book.quotas.get(earlier.tenant)
-        borrows = mine is not None and ledger.milli(earlier, ledger.least(earlier)) > mine.nominal * 1000
-        return bool(self.book.quotas) and (gang.tenant == earlier.tenant or borrows)
+        """Return whether quota can be kept from a gang for another: one of its tenant, or under a limit that they share."""
+        shares = self.book.quotas or self.book.lineage(gang.tenant)[-1] == self.book.lineage(earlier.tenant)[-1]
+        borrows = self.book.guarantor(gang) != gang.tenant
+        return self.book.has_quotas and (gang.tenant == earlier.tenant or bool(shares and borrows))
 
     def kept_from(self, entry: queues.Waiting) -> frozenset[str]:
-        """Return the nodes that are kept for a gang that has waited too long, or waits within its quota."""
+        """Return the nodes that the machine keeps from a gang. S13 checks that it may."""
         return exclusions.against(self.core, entry.gang, entry.key).nodes
 
     def open_to(self, request: requests.PodRequest, kept: Collection[str]) -> snapshots.Snapshot:
@@ -408,6 +541,4 @@ class Fleet(RuleBasedStateMachine):
 
 
 TestFleet = Fleet.TestCase
-TestFleet.settings = settings(
-    max_examples=40, stateful_step_count=30, deadline=None, suppress_health_check=[HealthCheck.too_slow]
-)
+TestFleet.settings = settings(max_examples=settings().max_examples * 2 // 5, stateful_step_count=30)

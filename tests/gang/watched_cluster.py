@@ -1,0 +1,138 @@
+"""Drives a decision machine in virtual time as the control loop does, and checks each effect against the models."""
+
+import copy
+import math
+from dataclasses import dataclass, field, replace
+
+from scheduler.gang import decision_machine, effects, events
+from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.model import gangs
+from tests.gang import ledger, reservation_model
+
+LONGEST_S = 4 * 3600.0
+"""No job runs for longer, whatever it declares."""
+
+
+@dataclass(slots=True, eq=False)
+class Machine(decision_machine.Machine):
+    """Records the reservations that were in force at each decision, because one pass can make and end several."""
+
+    in_force: dict[int, list[Reservation]] = field(default_factory=dict)
+
+    def count_decision(self) -> None:
+        decision_machine.Machine.count_decision(self)
+        self.in_force[self.decisions] = list(self.reservations)
+
+
+@dataclass
+class Cluster:
+    core: Machine
+    book: ledger.Ledger
+    now: float = 0.0
+    aged_at: float = 0.0
+    lasts_s: dict[str, float] = field(default_factory=dict)
+    """The true run times. A gang that is evicted begins again."""
+    binds: bool = False
+    """Whether every start is confirmed at once."""
+
+    def copy(self) -> "Cluster":
+        frozen = {id(each): each for each in (*self.book.known.values(), *self.book.nodes.values())}
+        return replace(self, core=self.core.copy(), book=copy.deepcopy(self.book, frozen), lasts_s=dict(self.lasts_s))
+
+    def submit(self, gang: gangs.Gang, lasts_s: float) -> list[effects.Effect]:
+        self.book.submit(gang, self.now)
+        self.lasts_s[gang.name] = math.inf if gang.serves else lasts_s
+        return self.tell(events.GangSubmitted(gang))
+
+    def replace_replica(self, old: str, gang: gangs.Gang) -> list[effects.Effect]:
+        """Recreate a replica of a service. It inherits its position and, unless they are booked, its nodes."""
+        own = frozenset(pod.node for pod in self.book.pods.get(old, ()))
+        self.book.leave(old, "cancelled")
+        self.book.submit(gang, self.book.submitted_at[old])
+        self.lasts_s[gang.name] = math.inf
+        return self.tell(events.GangSubmitted(gang, instead_of=old), inherited=own)
+
+    def end(self, name: str) -> None:
+        runs = name in self.book.pods
+        self.book.leave(name, "finished" if runs else "cancelled")
+        self.tell(events.GangFinished(name) if runs else events.GangCancelled(name))
+
+    def bind(self, name: str) -> list[effects.Effect]:
+        self.book.reserved_until.pop(name, None)
+        return self.tell(events.Bound(name))
+
+    def tell(self, event: events.Event, inherited: frozenset[str] = frozenset()) -> list[effects.Effect]:
+        answer, core, book = self.core.handle(event, self.now), self.core, self.book
+        grows = event.gang.name if isinstance(event, events.GangChanged) else None
+        moved_for: dict[str, str] = {}
+        against: dict[str, list[Reservation]] = {}
+        for effect in answer:
+            name = effect.gang.name
+            match effect:
+                case effects.Evict(reason=effects.Eviction.MOVED, requested=False, by=by):
+                    moved_for[name] = by.gang
+                case effects.Start():
+                    against[name] = self._against_start(effect)
+                    if inherited and name == event.gang.name:
+                        against[name] = [_without(each, inherited, self.now) for each in against[name]]
+                    if name in moved_for:  # It may go wherever the gang may for which it moves.
+                        theirs = against[moved_for.pop(name)]
+                        against[name] = [
+                            *(each for each in against[name] if each.purpose is Purpose.CALENDAR),
+                            *(each for each in theirs if each.purpose is not Purpose.CALENDAR),
+                        ]
+                    self._check_nodes(effect, range(len(effect.placement.grants)), against[name])
+                case effects.Refill(gang) if name == grows:
+                    every = core.in_force.pop(effect.decision)
+                    denied = [each for each in every if reservation_model.forbids_growth(book, each, gang, self.now)]
+                    self._check_nodes(effect, effect.ranks, denied)
+                case effects.Wait() if name == grows and name in book.pods:
+                    continue
+            book.apply(core.snapshot.topology, effect, self.now, core.config.reservation_s)
+        book.note_reservations(core.reservations, self.now)
+        while self.binds and book.reserved_until:
+            self.bind(next(iter(book.reserved_until)))
+        return answer
+
+    def _against_start(self, start: effects.Start) -> list[Reservation]:
+        every = self.core.in_force.pop(start.decision)
+        return [each for each in every if reservation_model.forbids(self.book, each, start.gang, self.now)]
+
+    def _check_nodes(self, effect: effects.Start | effects.Refill, ranks, against: list[Reservation]) -> None:
+        """S12: no start, growth or move uses nodes that are reserved against its gang."""
+        used = {self.core.snapshot.topology.nodes[effect.placement.grants[rank].node].name for rank in ranks}
+        for each in against:
+            taken = sorted(used & each.nodes)
+            assert not taken, f"S12 {each.purpose}: {effect.gang.name} takes {taken} from {each.owner.name}"
+
+    def wait(self, seconds: float, timers: int = 3) -> None:
+        """Let jobs end and timers fire. Some timers repeat twice a minute, so they fire late, at most `timers` times."""
+        target = self.now + seconds
+        while self.now < target:
+            ends = {name: self.book.started_at[name] + self.lasts_s[name] for name in self.book.pods}
+            due = min(self.core.next_tick(), self.core.ages_at(self.aged_at))
+            self.now = min(target, max(due, self.now + seconds / timers), *ends.values())
+            self.fire_timers()
+            for name in ends:
+                if name in self.book.pods and self.book.started_at[name] + self.lasts_s[name] <= self.now:
+                    self.end(name)
+        self.fire_timers()
+
+    def fire_timers(self) -> None:
+        for _ in range(10):
+            if self.core.next_tick() <= self.now:
+                for name, back_off in self.core.records.back_offs.items():
+                    if back_off.until <= self.now:
+                        self.book.state[name] = "waiting"
+                self.tell(events.Tick())
+            elif self.core.ages_at(self.aged_at) <= self.now:
+                self.aged_at = self.now
+                self.tell(events.QueueAged())
+            else:
+                return
+        raise AssertionError("a timer is still due after it has fired")
+
+
+def _without(reserved: Reservation, own: frozenset[str], now: float) -> Reservation:
+    has_begun = reserved.purpose is Purpose.CALENDAR and reserved.needed_at <= now
+    return reserved if has_begun else replace(reserved, nodes=reserved.nodes - own)
