@@ -25,6 +25,8 @@ class ServiceSpec:
         The number of a StatefulSet's first pod.
     in_order : bool
         Whether a missing replica is created only when the others are ready.
+    exempt : int
+        How many replicas a rollout leaves outdated: those below its partition, or all if it is paused or manual.
     """
 
     api_version: str
@@ -36,6 +38,7 @@ class ServiceSpec:
     rollout_field: str = ""
     first_ordinal: int = 0
     in_order: bool = False
+    exempt: int = 0
 
     @property
     def ordinals(self) -> range:
@@ -60,19 +63,27 @@ def read_deployment(item: JsonObject) -> ServiceSpec:
     if strategy.get("type") == "Recreate":
         return read(item)
     limits = {"maxSurge": "25%", "maxUnavailable": "25%", **(strategy.get("rollingUpdate") or {})}
-    return rolling(read(item), limits, "spec.strategy.rollingUpdate")
+    found = rolling(read(item), limits, "spec.strategy.rollingUpdate")
+    return replace(found, exempt=found.wanted) if (item.get("spec") or {}).get("paused") else found
 
 
 def read_stateful_set(item: JsonObject) -> ServiceSpec:
     spec = item.get("spec") or {}
     first = (spec.get("ordinals") or {}).get("start") or 0
-    return replace(read(item), first_ordinal=first, in_order=spec.get("podManagementPolicy") != "Parallel")
+    found, strategy = read(item), spec.get("updateStrategy") or {}
+    partition = (strategy.get("rollingUpdate") or {}).get("partition") or 0
+    exempt = found.wanted if strategy.get("type") == "OnDelete" else partition
+    return replace(found, first_ordinal=first, in_order=spec.get("podManagementPolicy") != "Parallel", exempt=exempt)
 
 
 def rolling(spec: ServiceSpec, limits: JsonObject, field: str) -> ServiceSpec:
     """Add the limits of a rolling update, which are at `field`, rounded as Kubernetes does."""
-    surge, unavailable = (scaled(limits.get(key), spec.wanted) for key in ("maxSurge", "maxUnavailable"))
-    return replace(spec, surge=math.ceil(surge), unavailable=math.floor(unavailable), rollout_field=field)
+    surge, unavailable, exempt = (
+        scaled(limits.get(key), spec.wanted) for key in ("maxSurge", "maxUnavailable", "partition")
+    )
+    return replace(
+        spec, surge=math.ceil(surge), unavailable=math.floor(unavailable), rollout_field=field, exempt=int(exempt)
+    )
 
 
 def scaled(value: object, replicas: int) -> float:

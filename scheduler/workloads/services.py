@@ -84,12 +84,11 @@ class Service:
 
     @cached_property
     def revision(self) -> str:
-        """The revision that has appeared last, which a rollout is heading for."""
-        began: dict[str, str] = {}
-        for each in sorted(self.replicas, key=lambda each: each.members[0].created):
-            began.setdefault(each.revision, each.members[0].created)
-        pending = {each.revision for each in self.replicas if not each.ready}
-        return max(began, key=lambda revision: (began[revision], revision in pending), default="")
+        """The revision that a rollout or a rollback is heading for: that of the newest replica, preferably an unbound one."""
+        ranked = (
+            (not each.members[0].node, each.members[0].created, not each.ready, each.revision) for each in self.replicas
+        )
+        return max(ranked, default=("",))[-1]
 
     def placed(self, planned: Container[str]) -> list[Replica]:
         return [each for each in self.replicas if each.is_placed(planned)]
@@ -106,9 +105,10 @@ class Service:
         return max(0, self.spec.wanted + min(self.spec.surge, outdated) - len(placed))
 
     def is_rollout_blocked(self, planned: Container[str]) -> bool:
-        """Return whether updated replicas wait while older ones run, and none starts or ends that could change this."""
+        """Return whether updated replicas wait while older ones run, and none starts that could change this."""
         placed = self.placed(planned)
         updated = [each for each in placed if each.revision == self.revision]
-        if self.terminating or len(updated) == len(placed) or not all(each.ready for each in updated):
+        exempt = self.spec.exempt if self.spec else 0
+        if len(placed) - len(updated) <= exempt or not all(each.ready for each in updated):
             return False
         return any(each.revision == self.revision for each in self.waiting(planned))

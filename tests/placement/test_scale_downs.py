@@ -15,10 +15,10 @@ FLEET = fleets.fleet(
 NODES = strategies.lists(strategies.sampled_from(NAMES), min_size=2, max_size=20)
 
 
-def sizes(nodes, spread, shared=()):
+def sizes(nodes, spread, shared=(), partners=()):
     """Return the nodes of the remaining replicas at each size, largest first."""
     replicas = [scale_downs.Candidate(FLEET.row[node], 1, node not in shared) for node in nodes]
-    order = scale_downs.order(snapshots.empty(FLEET), replicas, spread)
+    order = scale_downs.order(snapshots.empty(FLEET), replicas, spread, [FLEET.row[node] for node in partners])
     assert sorted(order) == list(range(len(nodes)))
     return [[nodes[index] for index in order[gone:]] for gone in range(len(nodes))]
 
@@ -39,3 +39,13 @@ def test_without_spread_each_size_takes_the_fewest_nodes(nodes):
 
 def test_replicas_of_whole_nodes_stay_in_three_zones():
     assert [len({node[0] for node in left}) for left in sizes(NAMES, "redundant")] == [3] * 7 + [2, 1]
+
+
+@given(NODES, NODES)
+def test_two_stages_end_in_pairs(prefill, decode):
+    both = sizes(prefill, "redundant", partners=decode), sizes(decode, "redundant", partners=prefill)
+
+    def common_zones(index):
+        return len(set.intersection(*({node[0] for node in each[index]} for each in both)))
+
+    assert [common_zones(-1), common_zones(-2)] == [min(count, common_zones(0)) for count in (1, 2)]

@@ -4,6 +4,8 @@ from collections import defaultdict
 
 from scheduler.cluster import ownership
 from scheduler.cluster.indexes import service_index
+from scheduler.gang.constraints import pool_replicas
+from scheduler.gang.queries import replicas
 from scheduler.lifecycle.context import Context
 from scheduler.model import names
 from scheduler.node_rules import served_pools
@@ -29,9 +31,9 @@ def changes(ctx: Context, service: services.Service) -> list[Change]:
     positive cost that a user sets protects a pod at once.
     """
     every = [pod for each in service.replicas for pod in each.members]
-    if service.spec is None or not all(_is_steered(ctx, pod) for pod in every):
+    if service.spec is None:
         return []
-    if any(map(is_foreign, every)):
+    if any(is_foreign(pod) or not _is_steered(ctx, pod) for pod in every):
         marked = (pod for pod in every if names.ADDED_DELETION_COST in pod.annotations)
         return [(pod, dict.fromkeys(KEYS[1:] if is_foreign(pod) else KEYS)) for pod in marked]
     by_owner = defaultdict(list)  # A ReplicaSet compares only its own pods.
@@ -49,7 +51,18 @@ def _in_order(ctx: Context, service: services.Service, bound: list[pods.Pod]) ->
     candidates = [
         scale_downs.Candidate(snapshot.topology.row[pod.node], _gpus(ctx, pod), alone[pod.node]) for pod in bound
     ]
-    return [bound[index] for index in scale_downs.order(snapshot, candidates, _spread(ctx, bound[0]))]
+    others = [node for each in partners(ctx, service) for node in each.nodes]
+    return [bound[index] for index in scale_downs.order(snapshot, candidates, _spread(ctx, bound[0]), others)]
+
+
+def partners(ctx: Context, service: services.Service) -> list[pool_replicas.Peer]:
+    """Return the replicas of the other stages of a service's pool."""
+    keys = (ctx.cache.plans.holders.get(each.members[0].uid, "") for each in service.replicas)
+    gang = next((ctx.machine.held[key].gang for key in keys if key in ctx.machine.held), None)
+    if gang is None or (own := gang.replica) is None or not (own.pool and own.stage):
+        return []
+    peers = replicas.peers(ctx.machine, gang)
+    return [each for each in peers if each.replica.stage not in ("", own.stage) and each.replica.unit == own.unit]
 
 
 def _is_steered(ctx: Context, pod: pods.Pod) -> bool:

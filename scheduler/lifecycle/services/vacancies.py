@@ -55,7 +55,7 @@ def _has_expired(ctx: Context, vacancy: service_records.Vacancy, members: Sequen
         return False
     service = ctx.cache.services[vacancy.service]
     in_order = service.spec is not None and service.spec.in_order
-    starting = in_order and not all(each.ready for each in service.placed(ctx.cache.plans.planned))
+    starting = in_order and not all(each.ready for each in service.replicas)
     if vacancy.gone_at is None:
         vacancy.gone_at = now
     if vacancy.due_at is None or starting or (service.terminating and not ctx.overdue.any_of(service.terminating)):
@@ -74,7 +74,9 @@ def predecessor(ctx: Context, gang: TrackedGang) -> str:
     for key in ctx.services.vacancies_of(asked.replica.service):
         if old := ctx.registry.gangs.get(key):
             same_stage = bool(identities.parents(old.workload.identity)) == bool(asked.parents)
-            if old is gang or old.last_pod is None or not same_stage or _returns(ctx, old):
+            if old is gang or old.last_pod is None or not same_stage:
+                continue
+            if _returns(ctx, old) and not _waits_for(ctx, old, gang):
                 continue
         members = [old.last_pod, *old.pods] if old and old.last_pod else ctx.services.bypassing[key].values()
         present = [pod for each in members if (pod := ctx.cache.pod_of(each.uid)) and not pod.gone]
@@ -88,3 +90,10 @@ def _returns(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a replica's pods are recreated as the same gang, which then uses its devices itself."""
     identity = gang.workload.identity
     return not gang.renamed if identity.kind == identities.STANDALONE else replacements.is_wanted(identity, ctx.objects)
+
+
+def _waits_for(ctx: Context, ended: TrackedGang, other: TrackedGang) -> bool:
+    """Return whether a StatefulSet recreates a replica that has devices only when the `other` is ready."""
+    spec = ctx.cache.services.spec(ctx.services.vacancies[ended.key].service)
+    is_later = (len(ended.key), ended.key) > (len(other.key), other.key)  # They differ only in their ordinals.
+    return spec is not None and spec.in_order and is_later and ended.key in ctx.machine.held

@@ -47,6 +47,7 @@ class ServiceUpdates:
     _adopted: set[str] = field(default_factory=set)
     _tenants: object = None
     _touched: set[ServiceName] = field(default_factory=set)
+    _unreviewed: set[ServiceName] = field(default_factory=set)
     _nodes: set[str] = field(default_factory=set)
     _due: dict[ServiceName, float] = field(default_factory=dict)
     _blocked: dict[ServiceName, float] = field(default_factory=dict)
@@ -116,6 +117,7 @@ class ServiceUpdates:
         for key, vacancy in core.services.vacancies.items():
             if vacancy.service in touched and key in core.registry.gangs:
                 core.registry.look_at(core.registry.gangs[key], now + patience.LOOK_S)
+        self._unreviewed |= touched
         for name in touched:
             self._schedule(name, now + SETTLE_S)
         for pod in (pod for node in nodes for pod in cache.indexed.on_node(node)):
@@ -124,6 +126,7 @@ class ServiceUpdates:
         writes = 0
         for _, name in sorted((at, name) for name, at in self._due.items() if max(at, self._rest_until) <= now):
             del self._due[name]
+            self._schedule_partners(name, now)
             self._report_rollout(cache.services[name], now)
             for pod, annotations in deletion_costs.changes(core, cache.services[name]):
                 if writes == MOST_WRITES:
@@ -135,6 +138,14 @@ class ServiceUpdates:
 
     def _schedule(self, name: ServiceName, at: float) -> None:
         self._due[name] = min(at, self._due.get(name, math.inf))
+
+    def _schedule_partners(self, name: ServiceName, now: float) -> None:
+        """Have the other stages of a service's pool reviewed, if the service itself has changed."""
+        if name in self._unreviewed:
+            self._unreviewed.remove(name)
+            for each in deletion_costs.partners(self.core, self.core.cache.services[name]):
+                if each.replica.service:
+                    self._schedule(each.replica.service, now + SETTLE_S)
 
     def _report_rollout(self, service: services.Service, now: float) -> None:
         """Record an Event on a service whose rollout has lacked capacity for a while, and repeat it before it expires."""

@@ -86,6 +86,18 @@ def test_recreate_keeps_the_first_gpus_until_the_last_pod_has_ended():
     sites.run(play, "aa")
 
 
+def test_the_first_pod_of_a_stateful_set_gets_the_gpus_of_one_that_has_to_wait_for_it():
+    async def play(site):
+        chat = await site.serve("chat", 2, 8, strategy=STATEFUL)
+        await site.train("train", 1, 8)
+        site.drain(chat.ready()[0]["spec"]["nodeName"])
+        site.cluster.delete("pods", "chat-1")
+        await site.wait(40)
+        assert list(map(name_of, chat.ready())) == ["chat-0"]
+
+    sites.run(play, "aa")
+
+
 def test_a_new_leader_keeps_the_gpus_of_terminating_replicas():
     async def play(site):
         chat = await site.serve("chat", 1, 8, strategy=RECREATE)

@@ -82,6 +82,10 @@ def test_unequal_roles_have_a_pair_in_two_zones(replicas):
         first, second = roles(site, 1, **replicas)
         await site.wait(20)
         assert len(sites.zones(first) & sites.zones(second)) == 2
+        first.scale(1)
+        second.scale(1)
+        await site.wait(2)
+        assert first.nodes() == second.nodes()
 
     sites.run(play, SIX)
 
