@@ -12,7 +12,7 @@ from typing import Self
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import deadlines, queue_config
+from scheduler.gang import machine_state, queue_config, quotas
 from scheduler.model import reasons, requests
 from scheduler.model.gangs import Gang, Role, TopologyConstraint
 from scheduler.placement import awaited_bandwidths, bandwidths, engine, learned_mixes, scorings, searches
@@ -28,9 +28,10 @@ from simulator.trace import jobs
 
 if kernel.AVAILABLE:
     from simulator.kernel import arrays, backfill, gangs, notices, rows, slowdowns, tree
-    from simulator.kernel.quick import queues, replays, states
+    from simulator.kernel.quick import drains, queues, replays, states
     from simulator.kernel.quick.run_times import RunTimes, new_run_times
     from simulator.kernel.replay import (
+        ARRIVED,
         DONE,
         HANDLED,
         HEAP,
@@ -51,6 +52,9 @@ Ints = NDArray[np.int64]
 CHUNK = 1 << 15
 """Events between two looks at the outside: some 0.1 s."""
 
+MODES = ("fifo", "skip", "easy", "quick", "backfill")
+"""The queue modes that have a compiled twin."""
+
 
 def refusal(
     trace: jobs.Trace,
@@ -62,6 +66,8 @@ def refusal(
     """Return why compiled code can't replay this, "" when it can; it can with every model of `times`."""
     if not kernel.AVAILABLE:
         return "numba is not installed (extra 'sim')"
+    if queue.mode not in MODES:
+        return f"it does not know the queue {queue.mode}"
     if queue.quotas or queue.tenants or queue.preempt or queue.defragment or queue.reservation_s:
         return "it knows no quotas, preemption, moves and reservations"
     if queue.limits.soft_limit_s or queue.limits.limit_s:
@@ -95,6 +101,8 @@ def _likes(trace: jobs.Trace) -> tuple[list[Gang], Ints]:
 def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapshot) -> str:
     """Return why a gang is not plain, "" when it is."""
     role = gang.roles[0]
+    if gang.serves or gang.resident or gang.keeps_order or gang.time_limit_s:
+        return "it knows no services, resident gangs, time limits and gangs that Kueue admitted"
     if gang.minimum < gang.size or role.segment or role.spread:
         return "it knows no gangs with a minimum, segments or spread"
     if len(gang.roles) > 1 and not _is_uneven(gang, int(scored.topology.gpus.max())):
@@ -224,23 +232,19 @@ class Compiled:
 
     def _quick_parts(
         self, queue: queue_config.QueueConfig, examples: list[Gang]
-    ) -> tuple["states.Rules", "queues.Queue", "RunTimes", "states.Plans"]:
+    ) -> tuple["states.Rules", "queues.Queue", "RunTimes", "states.Plans", "drains.Drains"]:
         """Return what only the queues that look ahead need, for classes of which these gangs are examples."""
         best = [awaited_bandwidths.of_gang(gang, self.scored, self.tiers) for gang in examples]
         rules, waiting = states.new_rules(queue, examples, best), queues.new_queue(self.jobs.urgency, len(examples))
-        cluster_gpus = self.scored.topology.total_gpus
+        usable = list(map(machine_state.MachineState(self.scored, queue).usable, examples))
         for kind, gang in enumerate(examples):
-            if deadlines.drain_factor(gang, cluster_gpus) > 1:
-                rules.earlier[kind] = deadlines.earlier(gang, queue, cluster_gpus)
-                # The kernel sets this second deadline only for jobs that declare no run time.
-                for job in np.flatnonzero(self.jobs.kind == kind):
-                    submitted, expected_s = float(self.jobs.submit[job]), float(self.trace.expected_s[job])
-                    waiting.priority_due[job] = deadlines.priority_deadline(submitted, gang, queue, expected_s)
+            waiting.large[kind] = 2 * quotas.least_milli(gang) >= usable[kind].gpus * quotas.WHOLE > 0
         return (
             rules,
             waiting,
             new_run_times(self.trace.expected_s.astype(np.float64), *_likes(self.trace)),
             states.new_plans(self.nodes, len(self.trace)),
+            drains.new_drains(usable, self.nodes.order, len(waiting.waiting), queue.reservation_idle_percent),
         )
 
     def advance(self, steps: int = CHUNK) -> bool:
@@ -297,9 +301,19 @@ class Compiled:
         return int(self.run.totals[DONE])
 
     @property
+    def arrived(self) -> int:
+        """Return how many jobs have been submitted."""
+        return int(self.run.totals[ARRIVED])
+
+    @property
     def now(self) -> float:
         """Return the virtual time."""
         return float(self.run.time[NOW])
+
+    @property
+    def reserved_idle_gpu_s(self) -> float:
+        """Return the GPU time that has been idle on nodes which were reserved against jobs of the same priority."""
+        return 0.0 if self.quick is None else float(self.quick[3].time[states.IDLE_GPU_S])
 
     def finish(self, progress: Callable[[int, int, float], None] | None = None) -> outcomes.Outcome:
         """Replay to the end, or until interrupted: then the outcome says that it is partial.

@@ -26,6 +26,7 @@ def queue(
     mode: queue_config.Mode | None = None,
     least_bandwidth: int | None = None,
     patience_s: float | None = None,
+    idle_percent: float | None = None,
 ) -> queue_config.QueueConfig:
     """Return the queue of a policy, with the settings that were given.
 
@@ -37,6 +38,7 @@ def queue(
         base,
         least_bandwidth=base.least_bandwidth if least_bandwidth is None else least_bandwidth,
         patience_s=base.patience_s if patience_s is None else patience_s,
+        reservation_idle_percent=base.reservation_idle_percent if idle_percent is None else idle_percent,
     )
 
 
@@ -48,4 +50,7 @@ def recorded(queues: Mapping[str, queue_config.QueueConfig]) -> dict[str, object
         first, *others = dict.fromkeys(values.values())
         if others or first:
             options[option] = ", ".join(f"{name}: {value}" for name, value in values.items()) if others else first
+    for own in queues.values():  # One flag sets it for all policies.
+        if own.reservation_idle_percent != INSTALLED.reservation_idle_percent:
+            options["reservation_idle_percent"] = own.reservation_idle_percent
     return options

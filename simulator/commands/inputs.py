@@ -74,6 +74,7 @@ class Arguments:
     reservations: Path | None = None
     trace_start: str = ""
     max_notice_s: float = time_limits.MAX_NOTICE_S
+    reservation_idle_percent: float = queue_config.IDLE_PERCENT
 
 
 def options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -97,6 +98,7 @@ def with_options(decorators: Sequence[Any], command: Callable[..., Any]) -> Call
 
 QUEUES = click.Choice(["fifo", "skip", "easy", "quick", "backfill"])
 PERCENT = click.IntRange(0, 100)
+IDLE_PERCENT = click.FloatRange(0.1, 100)
 SECONDS = click.FloatRange(0, 31_536_000)
 DURATION: dict[str, Any] = {"type": time_limits.duration_s, "metavar": "DURATION"}
 LIVE = config.Config.model_fields
@@ -118,7 +120,15 @@ BANDWIDTH_HELP = (
 PATIENCE_HELP = (
     "Maximum wait in seconds before nodes are reserved for a gang. 0 uses the limit of the queue mode, if it has one."
 )
+IDLE_HELP = LIVE["reservation_idle_percent"].description
 
+RESERVATION_IDLE = click.option(
+    "--reservation-idle-percent",
+    type=IDLE_PERCENT,
+    default=queue_config.IDLE_PERCENT,
+    show_default=True,
+    help=IDLE_HELP,
+)
 RECORDED_ON = click.option(
     "--recorded-on",
     type=click.Choice(list(catalog.KINDS)),
@@ -173,6 +183,7 @@ OPTIONS = [
     ),
     click.option("--least-bandwidth", type=PERCENT, show_default=LIVE_BANDWIDTH, help=BANDWIDTH_HELP),
     click.option("--patience", type=SECONDS, help=PATIENCE_HELP),
+    RESERVATION_IDLE,
     click.option(
         "--preempt",
         is_flag=True,
@@ -360,6 +371,7 @@ def read(given: Arguments) -> Inputs:
             tenants=tenants,
             limits=time_limits.TimeLimits(given.min_runtime, given.soft_time_limit, given.time_limit),
             max_notice_s=given.max_notice_s,
+            reservation_idle_percent=given.reservation_idle_percent,
         ),
         broken=settings.broken(given.faults) if given.faults else faults.Faults(),
         runtime=runtimes.by_name(given.runtime, given.recorded_on),

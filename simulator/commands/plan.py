@@ -46,7 +46,12 @@ with lazy_imports.deferred():
 
 DAYS_A_MONTH = 30.44
 
-WORDS = {"load": "load {:g}", "least_bandwidth": "bandwidth {} %", "patience_s": "patience {:g} s"}
+WORDS = {
+    "load": "load {:g}",
+    "least_bandwidth": "bandwidth {} %",
+    "patience_s": "patience {:g} s",
+    "reservation_idle_percent": "idle {:g} %",
+}
 """Names of columns by the field that is different; others are called after the file or the name."""
 
 FITTED = "fitted"
@@ -110,6 +115,14 @@ def runtime_options(default: str) -> Callable[[Callable[..., Any]], Callable[...
     multiple=True,
     type=inputs.SECONDS,
     help=f"{inputs.PATIENCE_HELP} Each value adds a column.",
+)
+@click.option(
+    "--reservation-idle-percent",
+    "idle_percents",
+    multiple=True,
+    type=inputs.IDLE_PERCENT,
+    show_default=f"{inputs.LIVE['reservation_idle_percent'].default:g}",
+    help=f"{inputs.IDLE_HELP} Each value adds a column.",
 )
 @click.option(
     "--policy",
@@ -288,7 +301,11 @@ class Reading:
         windows = tuple(_window(outage, fleet, trace) for outage in chosen("outages", ()))
         policy, mode = policies.load(chosen("policy", policies.DEFAULT)), chosen("queue")
         queue = defaults.queue(
-            policy, defaults.PEER_MODE if mode == FITTED else mode, chosen("least_bandwidth"), chosen("patience_s")
+            policy,
+            defaults.PEER_MODE if mode == FITTED else mode,
+            chosen("least_bandwidth"),
+            chosen("patience_s"),
+            chosen("reservation_idle_percent"),
         )
         target = chosen("target", inputs.LEARNED)
         mix_of = inputs.read_target(target)
@@ -572,6 +589,7 @@ def _spec(trace: str, given: dict[str, Any]) -> plan_documents.PlanSpec:
         "queue": given["queues"],
         "least_bandwidth": given["bandwidths"],
         "patience_s": given["patiences"],
+        "reservation_idle_percent": given["idle_percents"],
         "policy": given["names"],
         "faults": given["broken"],
         "target": given["targets"],

@@ -60,6 +60,7 @@ with lazy_imports.deferred():
     show_default="that of the live scheduler",
     help=f"The current setting. {inputs.PATIENCE_HELP}",
 )
+@inputs.RESERVATION_IDLE
 @click.option(
     "--preempt",
     is_flag=True,
@@ -93,9 +94,8 @@ def command(
     kubectl apply -f tuned/policy.yaml  # or only the policy, without a restart
     """
     measure = goals.measure(words)
-    spec = plan_documents.PlanSpec(
-        trace=trace, fleet=fleet, **{name: given[name] for name in ("quota", "queue", "policy", "preempt", "target")}
-    )
+    shared = ("quota", "queue", "policy", "preempt", "target", "reservation_idle_percent")
+    spec = plan_documents.PlanSpec(trace=trace, fleet=fleet, **{name: given[name] for name in shared})
     case = plan.Reading(spec, given).case("today", spec)
     console.note(case.notes)
     live = config.Config(queue=given["queue"], patience_s=given["patience"])
@@ -150,7 +150,12 @@ def values(best: tunings.Setting) -> dict[str, Any]:
 
 
 def _queue(best: tunings.Setting) -> dict[str, Any]:
-    return {"queue": best.queue.mode, "patience_s": best.patience_s, "least_bandwidth": best.queue.least_bandwidth}
+    return {
+        "queue": best.queue.mode,
+        "patience_s": best.patience_s,
+        "least_bandwidth": best.queue.least_bandwidth,
+        "reservation_idle_percent": best.queue.reservation_idle_percent,
+    }
 
 
 def _policy(best: tunings.Setting) -> dict[str, Any]:

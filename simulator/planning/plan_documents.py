@@ -42,6 +42,8 @@ class Settings(_Frozen):
         Percent of its best bandwidth below which a gang waits for a better place.
     patience_s : float
         The wait after which a gang is past its starvation deadline.
+    reservation_idle_percent : float
+        The share of GPU time that reservations for starving gangs may leave idle.
     queue : str
         A queue mode, or ``fitted`` for the one that fits the recorded starts best.
     target : str
@@ -60,6 +62,7 @@ class Settings(_Frozen):
     faults: str | None = None
     outages: tuple[Outage, ...] = ()
     target: str | None = None
+    reservation_idle_percent: Annotated[float, pydantic.Field(ge=0.1, le=100)] | None = None
 
 
 class Case(Settings):

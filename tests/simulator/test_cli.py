@@ -366,7 +366,15 @@ def test_trace_generate_is_seeded(files: Path) -> None:
 @pytest.mark.parametrize("command", ["plan", "replay", "tune", "compare"])
 def test_commands_that_replay_take_the_same_flags(command: str) -> None:
     _, text, _ = call(command, "--help")
-    queue = ("--queue", "--least-bandwidth", "--patience", "--preempt", "--quota", "--policy")
+    queue = (
+        "--queue",
+        "--least-bandwidth",
+        "--patience",
+        "--reservation-idle-percent",
+        "--preempt",
+        "--quota",
+        "--policy",
+    )
     reading = ("--fleet", "--rack-nodes", "--gpus-per-pod", "--processors-per-gpu", "--columns", "--head")
     missing = [flag for flag in (*queue, *reading, "--runtime", "--recorded-on") if f"{flag} " not in text]
     assert missing == []

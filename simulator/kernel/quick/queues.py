@@ -1,8 +1,7 @@
 """Pending jobs, grouped by shape and ordered by starvation deadline, compiled: twin of ``gang.queues``.
 
 A shape is a class of jobs with a power of two for their expected run times. The jobs of each are a skew heap, which
-needs no
-more memory than two numbers for each job.
+needs no more memory than two numbers for each job.
 """
 
 from typing import NamedTuple
@@ -19,6 +18,12 @@ NOBODY = replay.NOBODY
 POWERS = 64
 """Shapes of a class; the last power of two stands for all that are longer."""
 
+FRONT = -np.inf
+"""The `Queue.due` of a job whose reservation has begun. It was the first of its urgency in its heap, so it stays there."""
+
+UNKNOWN, PROSPECT, NO_PROSPECT = range(3)
+"""The values of `Queue.outlook`."""
+
 
 class Queue(NamedTuple):
     """By job: `urgency` and `due` are its place in the queue, `left` and `right` its children in the heap of its `shape`.
@@ -27,6 +32,9 @@ class Queue(NamedTuple):
     many as `listed` says. `stack` is a buffer.
 
     `priority_due` is ``Waiting.priority_deadline`` by job, and `waiting` counts the jobs of each urgency.
+
+    By class: whether it is `large` and so tried first, its `outlook` beside the jobs that have no end, and when the debts
+    of its nodes are `paid_at`.
     """
 
     urgency: Ints
@@ -42,6 +50,9 @@ class Queue(NamedTuple):
     stack: Ints
     priority_due: NDArray[np.float64] = np.zeros(0)
     waiting: Ints = np.zeros(0, dtype=np.int64)
+    large: NDArray[np.bool_] = np.zeros(0, dtype=np.bool_)
+    outlook: Ints = np.zeros(0, dtype=np.int64)
+    paid_at: NDArray[np.float64] = np.zeros(0)
 
 
 def new_queue(urgency: Ints, classes: int) -> Queue:
@@ -61,6 +72,9 @@ def new_queue(urgency: Ints, classes: int) -> Queue:
         stack=np.zeros(2 * jobs + 1, dtype=np.int64),
         priority_due=np.full(jobs, np.inf),
         waiting=np.zeros(urgency.max(initial=0) + 1, dtype=np.int64),
+        large=np.zeros(classes, dtype=np.bool_),
+        outlook=np.full(classes, UNKNOWN, dtype=np.int64),
+        paid_at=np.full(classes, -np.inf),
     )
 
 
@@ -70,6 +84,24 @@ def is_before(queue, job, other):  # type: ignore[no-untyped-def]
     if other == NOBODY:
         return True
     return (queue.urgency[job], queue.due[job], job) < (queue.urgency[other], queue.due[other], other)
+
+
+@jit.hot
+def is_at_front(queue, job):  # type: ignore[no-untyped-def]
+    """Return whether a job waits and its reservation has begun."""
+    return queue.due[job] == FRONT
+
+
+@jit.hot
+def excludes_equals(queue, job, now):  # type: ignore[no-untyped-def]
+    """Return whether a job may have nodes reserved against jobs of its own urgency."""
+    return is_at_front(queue, job) or max(queue.due[job], queue.paid_at[queue.shape[job] // POWERS]) <= now
+
+
+@jit.hot
+def has_several(queue, shape):  # type: ignore[no-untyped-def]
+    """Return whether a shape that has a job has more."""
+    return queue.left[queue.head[shape]] != NOBODY or queue.right[queue.head[shape]] != NOBODY
 
 
 @jit.inner
@@ -98,6 +130,7 @@ def step_s(queue, job):  # type: ignore[no-untyped-def]
 def remove(queue, job):  # type: ignore[no-untyped-def]
     """Take the first job of a shape out; a shape without jobs is forgotten."""
     shape = queue.shape[job]
+    queue.due[job] = np.inf
     queue.waiting[queue.urgency[job]] -= 1
     queue.head[shape] = _merge(queue, queue.left[job], queue.right[job])
     if queue.head[shape] != NOBODY:
@@ -125,14 +158,14 @@ def first_open(queue, whole, free_gpus):  # type: ignore[no-untyped-def]
     for i in range(queue.listed[0]):
         shape = queue.shapes[i]
         closed = queue.blocked[shape] or (queue.refused[shape] and whole[shape // POWERS] > free_gpus)
-        if not closed and is_before(queue, queue.head[shape], first):
+        if not closed and (first == NOBODY or _rank(queue, queue.head[shape]) < _rank(queue, first)):
             first = queue.head[shape]
     return first
 
 
 @jit.inner
 def first_due(queue, now, urgencies):  # type: ignore[no-untyped-def]
-    """Return the first job that is past its starvation deadline and whose shape did not fit, or `NOBODY`.
+    """Return the first job that may no longer be overtaken, did not fit and may have a prospect, or `NOBODY`.
 
     Within a priority, the jobs that are protected only against waiting jobs of a lower one come last.
     """
@@ -142,7 +175,7 @@ def first_due(queue, now, urgencies):  # type: ignore[no-untyped-def]
         lowest -= 1
     depth = 0
     for i in range(queue.listed[0]):
-        if queue.refused[queue.shapes[i]]:
+        if queue.refused[queue.shapes[i]] and queue.outlook[queue.shapes[i] // POWERS] != NO_PROSPECT:
             queue.stack[depth] = queue.head[queue.shapes[i]]
             depth += 1
     while depth:
@@ -151,7 +184,8 @@ def first_due(queue, now, urgencies):  # type: ignore[no-untyped-def]
         if job == NOBODY or not is_before(queue, job, first):
             continue
         if queue.due[job] <= now:
-            first = job
+            if queue.urgency[job] < lowest or excludes_equals(queue, job, now):
+                first = job
         # Behind a job within its deadline, only a lower-priority job can be past its own.
         elif queue.urgency[job] < lowest:
             if queue.priority_due[job] <= now and (
@@ -164,6 +198,12 @@ def first_due(queue, now, urgencies):  # type: ignore[no-untyped-def]
     if protected != NOBODY and (first == NOBODY or queue.urgency[protected] < queue.urgency[first]):
         return protected
     return first
+
+
+@jit.hot
+def _rank(queue, job):  # type: ignore[no-untyped-def]
+    goes_first = queue.large[queue.shape[job] // POWERS] or is_at_front(queue, job)
+    return queue.urgency[job], np.int64(not goes_first), queue.due[job], job
 
 
 @jit.hot

@@ -1,10 +1,10 @@
-"""The compiled replay of the queue ``quick``: twin of ``scheduling_pass``, ``reserved_nodes``, ``better_placements``."""
+"""The compiled replay of the queue ``quick``: twin of ``scheduling_pass`` and ``better_placements``."""
 
 import numpy as np
 
 from simulator.kernel import jit, replay
-from simulator.kernel.quick import queues, run_times, states
-from simulator.kernel.quick.states import AGAINST_LOWER, JOB, ROWS, SEARCH_AT, UNTIL, WAKES_AT
+from simulator.kernel.quick import drains, queues, reservations, run_times, states
+from simulator.kernel.quick.states import AGAINST_LOWER, ENDLESS_AT, IDLE_GPU_S, JOB, SEARCH_AT, WAKES_AT
 from simulator.kernel.replay import NO_ROOM, NOBODY, NOW
 
 
@@ -18,9 +18,14 @@ def advance(s, steps, slowed):  # type: ignore[no-untyped-def]
         if time[SEARCH_AT] < time[WAKES_AT]:
             time[WAKES_AT] = time[SEARCH_AT]
             replay.wake_at(run, max(time[SEARCH_AT], run.time[NOW]))
+        charges = s.plans.kept[JOB] != NOBODY and not s.plans.kept[AGAINST_LOWER]
+        before, idle_gpus = run.time[NOW], states.reserved_free_gpus(s.plans, s.nodes, s.counts) if charges else 0
         happens, job = replay.happening(run, s.jobs, s.classes, s.nodes, s.pods, s.rule, s.scored, s.fabric, s.counts)
         if happens == replay.NOTHING:
             return False
+        if charges:
+            time[IDLE_GPU_S] += idle_gpus * (run.time[NOW] - before)
+            drains.charge(s.drains, s.queue, s.plans.kept[JOB], idle_gpus, run.time[NOW])
         if _note(s, happens, job):
             _serve(s)
         replay.sample_if_due(run, s.nodes, s.rule)
@@ -37,6 +42,7 @@ def _note(s, happens, job):  # type: ignore[no-untyped-def]
         return s.jobs.state[job] == replay.PENDING
     if happens == replay.END:
         run_times.learn(s.known, job, now - s.jobs.start[job])
+        time[ENDLESS_AT] = min(time[ENDLESS_AT], run_times.endless_at(s.known, s.jobs, job))
     else:
         time[WAKES_AT] = np.inf
         if time[SEARCH_AT] > now:
@@ -51,20 +57,12 @@ def _enqueue(s, job):  # type: ignore[no-untyped-def]
     lasts_s = run_times.expected_s(s.known, job, 0.0)
     if lasts_s == run_times.UNKNOWN:
         lasts_s = s.known.unknown_s
-    queues.add(s.queue, job, s.jobs.kind[job], _deadline(s, job), lasts_s)
-    if not s.known.declared[job]:
-        s.queue.priority_due[job] = s.jobs.submit[job] + s.rules.priority_s[s.jobs.kind[job]]
+    queues.add(s.queue, job, s.jobs.kind[job], states.deadline(s.rules, s.jobs, s.known, job), lasts_s)
+    own_s = s.known.declared[job] or s.known.unknown_s
+    s.queue.priority_due[job] = s.jobs.submit[job] + s.rules.priority_stretch * own_s
     if s.plans.kept[JOB] != NOBODY and not states.is_behind_reservation(s, job):
         # Jobs of this shape may have been refused only because they were behind the job with the reservation.
         s.queue.blocked[s.queue.shape[job]] = False
-
-
-@jit.hot
-def _deadline(s, job):  # type: ignore[no-untyped-def]
-    kind, declared = s.jobs.kind[job], s.known.declared[job]
-    if not declared:
-        return s.jobs.submit[job] + s.rules.undeclared_s[kind]
-    return s.jobs.submit[job] + min(s.rules.longest_s, s.rules.stretch * declared / s.rules.earlier[kind])
 
 
 @jit.hot
@@ -76,7 +74,7 @@ def _unblock(s):  # type: ignore[no-untyped-def]
 def _serve(s):  # type: ignore[no-untyped-def]
     """Start all jobs that may start, and repeat the pass whenever the job with the reservation has started."""
     while True:
-        _keep_for_due(s)
+        reservations.update(s)
         while True:
             job = queues.first_open(s.queue, s.classes.whole, s.counts.free_in[0])
             if job == NOBODY:
@@ -102,6 +100,7 @@ def _try(s, job):  # type: ignore[no-untyped-def]
         return
     queues.remove(s.queue, job)
     replay.start(s.run, s.jobs, s.classes, s.nodes, s.pods, s.rule, s.scored, s.fabric, s.counts, job, speed)
+    s.plans.time[ENDLESS_AT] = min(s.plans.time[ENDLESS_AT], run_times.endless_at(s.known, s.jobs, job))
 
 
 @jit.inner
@@ -111,10 +110,10 @@ def _waits_for_better(s, job, speed):  # type: ignore[no-untyped-def]
     if lasts_s == run_times.UNKNOWN:
         return False
     longer_s = s.rules.communication * lasts_s * (s.rules.best[s.jobs.kind[job]] / max(1, speed) - 1)
-    until = min(_deadline(s, job), s.jobs.submit[job] + longer_s)
+    until = min(states.deadline(s.rules, s.jobs, s.known, job), s.jobs.submit[job] + longer_s)
     if until <= s.run.time[NOW]:
         return False
-    ended = 0
+    ended = np.int64(0)
     for turn in range(states.list_running(s)):
         other = states.running(s, turn)
         if s.plans.ends[other] <= until and run_times.expected_s(s.known, other, 0.0) != run_times.UNKNOWN:
@@ -122,57 +121,8 @@ def _waits_for_better(s, job, speed):  # type: ignore[no-untyped-def]
             s.plans.running[ended] = s.plans.running[turn]
             ended += 1
     better = states.find_allowed(s, job)
-    _hold_again(s, ended)
+    states.hold_again(s, ended)
     if better * s.rules.least_bandwidth <= speed * 100:
         return False
     s.plans.time[SEARCH_AT] = min(s.plans.time[SEARCH_AT], until)
     return True
-
-
-@jit.inner
-def _keep_for_due(s):  # type: ignore[no-untyped-def]
-    """Reserve nodes, until its expected start, for the first job past its starvation deadline that does not fit."""
-    plans, now = s.plans, s.run.time[NOW]
-    job = queues.first_due(s.queue, now, s.run.head.shape[1])
-    against_lower = np.int64(job != NOBODY and now < s.queue.due[job])
-    if plans.kept[JOB] != NOBODY:
-        same = job == plans.kept[JOB] and against_lower == plans.kept[AGAINST_LOWER]
-        if same and now < plans.time[UNTIL] and not _is_in_vain(s, job):
-            return
-        _unblock(s)
-    plans.kept[JOB] = job
-    plans.kept[AGAINST_LOWER] = against_lower
-    if job == NOBODY:
-        return
-    plans.kept[ROWS] = 0
-    plans.time[UNTIL] = now + s.rules.rest_s
-    count = states.list_running(s)
-    ended = 0
-    while ended < count and plans.kept[ROWS] == 0:
-        states.bring_first_end(s, ended, count)
-        other = states.running(s, ended)
-        states.hold(s, other, False)
-        ended += 1
-        if states.find(s, job) != NO_ROOM:
-            plans.time[UNTIL] = plans.ends[other]
-            plans.kept[ROWS] = s.classes.size[s.jobs.kind[job]]
-            for i in range(plans.kept[ROWS]):
-                plans.kept_rows[i] = s.run.slot_row[s.jobs.slot[job] + i]
-    _hold_again(s, ended)
-
-
-@jit.inner
-def _is_in_vain(s, job):  # type: ignore[no-untyped-def]
-    """Return whether a job was refused although all its reserved nodes are empty."""
-    for i in range(s.plans.kept[ROWS]):
-        row = s.plans.kept_rows[i]
-        if s.nodes.pods[row] != s.plans.empty[row]:
-            return False
-    return s.plans.kept[ROWS] > 0 and s.queue.blocked[s.queue.shape[job]]
-
-
-@jit.inner
-def _hold_again(s, count):  # type: ignore[no-untyped-def]
-    """Undo a lookahead: give the first `count` jobs of ``plans.running`` their resources back."""
-    for turn in range(count):
-        states.hold(s, states.running(s, turn), True)

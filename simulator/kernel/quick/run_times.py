@@ -7,6 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import deadlines, run_times
+from scheduler.gang.queries import gang_times
 from scheduler.model import gangs
 from simulator.kernel import jit
 
@@ -22,6 +23,7 @@ class RunTimes(NamedTuple):
 
     `runs` has the latest runs of each kind as a ring, `learned` how many it has had. A job without a declared run time
     or history is assumed to run for `unknown_s`. At most `most` kinds have runs; `latest` numbers the last use of each.
+    A job that has run for `endless_s`, and for what it declared, has no end.
     """
 
     declared: Floats
@@ -32,6 +34,7 @@ class RunTimes(NamedTuple):
     unknown_s: float
     most: int = run_times.KINDS
     latest: Ints = np.zeros(0, dtype=np.int64)
+    endless_s: float = gang_times.ENDLESS_S
 
 
 def new_run_times(declared: Floats, examples: Sequence[gangs.Gang], row: Ints) -> RunTimes:
@@ -47,6 +50,7 @@ def new_run_times(declared: Floats, examples: Sequence[gangs.Gang], row: Ints) -
         unknown_s=deadlines.UNKNOWN_S,
         most=run_times.KINDS,
         latest=np.zeros(len(kinds) + 1, dtype=np.int64),  # the last entry counts all uses
+        endless_s=gang_times.ENDLESS_S,
     )
 
 
@@ -90,10 +94,18 @@ def expected_s(known, job, ran_s):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def expected_end(known, job, started, now):  # type: ignore[no-untyped-def]
-    """Return when a job that runs is expected to end."""
+    """Return when a job that runs is expected to end, or infinity."""
     ran_s = now - started
+    if ran_s >= max(known.endless_s, known.declared[job]):
+        return np.inf
     lasts_s = expected_s(known, job, ran_s)
     return now + max(1.0, known.unknown_s if lasts_s == UNKNOWN else lasts_s - ran_s)
+
+
+@jit.hot
+def endless_at(known, jobs, job):  # type: ignore[no-untyped-def]
+    """Return the time from which a job that still runs is not expected to end."""
+    return jobs.start[job] + max(known.endless_s, known.declared[job])
 
 
 @jit.inner

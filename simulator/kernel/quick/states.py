@@ -11,6 +11,7 @@ from scheduler.gang.reservations import reserved_nodes
 from scheduler.model.gangs import Gang
 from simulator.kernel import arrays, gangs, jit, replay, rows, rules, tree
 from simulator.kernel.quick import queues, run_times
+from simulator.kernel.quick.drains import Drains
 
 Ints = NDArray[np.int64]
 Floats = NDArray[np.float64]
@@ -21,17 +22,20 @@ JOB, ROWS, AGAINST_LOWER = range(3)
 """Indexes into ``Plans.kept``: the job with the reservation, its number of nodes, and whether equals may use them."""
 
 UNTIL, SEARCH_AT, WAKES_AT = range(3)
-"""Indexes into ``Plans.time``: that job's expected start, the end of a wait for more bandwidth, and the next wake-up."""
+"""Indexes into ``Plans.time``: the limit for backfill, the end of a wait for more bandwidth, and the next wake-up."""
+
+CHOSEN_AT, REVIEW_AT, ENDLESS_AT, IDLE_GPU_S = range(3, 7)
+"""Further indexes: when the reserved nodes were chosen and are chosen again, until when the same jobs have no end at
+least, and the idle GPU time that has been charged to reservations.
+"""
 
 
 class Rules(NamedTuple):
     """The queue's settings.
 
-    By class, `earlier` divides the time until the starvation deadline, and `best` is the bandwidth on an empty cluster.
-
-    `undeclared_s` is the time until the deadline of a job that declares no run time, by class, and `priority_s` that
-    until its deadline against lower priorities. Constants of the decision machine are passed too: numba would keep code
-    with their old values.
+    By class, `best` is the bandwidth on an empty cluster, and `undeclared_s` the time until the deadline of a job that
+    declares no run time. `earlier` only keeps its released position. Constants of the decision machine are passed too:
+    numba would keep code with their old values.
     """
 
     stretch: float
@@ -42,13 +46,13 @@ class Rules(NamedTuple):
     earlier: Floats
     best: Ints
     undeclared_s: Floats = np.zeros(0)
-    priority_s: Floats = np.zeros(0)
+    priority_stretch: float = deadlines.PRIORITY_STRETCH
 
 
 class Plans(NamedTuple):
     """The current reservation and its end; `kept_rows` are the nodes.
 
-    `empty` has the free pod slots of each node without jobs.
+    `empty` has the free pod slots of each node without jobs. `backfill_until` is ``Waiting.backfill_until`` by job.
 
     `running` and `ends` are buffers: the jobs that run, and by job its expected end.
     """
@@ -59,6 +63,7 @@ class Plans(NamedTuple):
     empty: Ints
     running: Ints
     ends: Floats
+    backfill_until: Floats = np.zeros(0)
 
 
 class State(NamedTuple):
@@ -78,6 +83,7 @@ class State(NamedTuple):
     queue: queues.Queue
     known: run_times.RunTimes
     plans: Plans
+    drains: Drains | None = None
 
 
 def new_rules(config: queue_config.QueueConfig, examples: Sequence[Gang], best: Sequence[int]) -> Rules:
@@ -89,8 +95,7 @@ def new_rules(config: queue_config.QueueConfig, examples: Sequence[Gang], best: 
         least_bandwidth=config.least_bandwidth,
         communication=better_placements.COMMUNICATION,
         rest_s=reserved_nodes.REST_S,
-        earlier=np.array([deadlines.earlier(gang, config) for gang in examples], dtype=np.float64),
-        priority_s=np.array([deadlines.priority_deadline(0.0, gang, config) for gang in examples], dtype=np.float64),
+        earlier=np.zeros(0),
         best=np.array(best, dtype=np.int64),
         undeclared_s=np.array([deadlines.deadline(0.0, gang, None, config) for gang in examples], dtype=np.float64),
     )
@@ -101,11 +106,29 @@ def new_plans(nodes: arrays.Nodes, jobs: int) -> Plans:
     return Plans(
         kept=np.array([NOBODY, 0, 0], dtype=np.int64),
         kept_rows=np.zeros(len(nodes.pods), dtype=np.int64),
-        time=np.full(3, np.inf),
+        time=np.append(np.full(IDLE_GPU_S, np.inf), 0.0),
         empty=nodes.pods.copy(),
         running=np.zeros(jobs, dtype=np.int64),
         ends=np.zeros(jobs),
+        backfill_until=np.full(jobs, np.inf),
     )
+
+
+@jit.hot
+def deadline(settings, jobs, known, job):  # type: ignore[no-untyped-def]
+    """Return a job's starvation deadline."""
+    if not known.declared[job]:
+        return jobs.submit[job] + settings.undeclared_s[jobs.kind[job]]
+    return jobs.submit[job] + min(settings.longest_s, settings.stretch * known.declared[job])
+
+
+@jit.hot
+def reserved_free_gpus(plans, nodes, counts):  # type: ignore[no-untyped-def]
+    """Return the whole free GPUs of the reserved nodes."""
+    free = 0
+    for i in range(plans.kept[ROWS]):
+        free += counts.free[nodes.order[plans.kept_rows[i]]]
+    return free
 
 
 @jit.inner
@@ -124,6 +147,8 @@ def find_allowed(s, job):  # type: ignore[no-untyped-def]
     in_time = left_s - queues.step_s(s.queue, job) > -0.0005  # the machine rounds to milliseconds
     if kept == NOBODY or in_time or not is_behind_reservation(s, job):
         return find(s, job)
+    if s.classes.whole[s.jobs.kind[job]] > s.counts.free_in[0] - reserved_free_gpus(s.plans, s.nodes, s.counts):
+        return replay.NO_ROOM  # Most tries during a drain end here, which saves scoring its nodes twice.
     p = s.classes.pod[s.jobs.kind[job]]
     twin = p + len(s.pods.cpu)
     widest, widest_unknown = s.pods.best[p], s.pods.best[twin]
@@ -151,6 +176,13 @@ def is_behind_reservation(s, job):  # type: ignore[no-untyped-def]
 def hold(s, job, takes):  # type: ignore[no-untyped-def]
     """Allocate the resources in a job's slots if `takes` is true, otherwise free them."""
     replay.hold(s.run, s.jobs, s.classes, s.nodes, s.pods, s.rule, s.scored, s.fabric, s.counts, job, takes)
+
+
+@jit.inner
+def hold_again(s, count):  # type: ignore[no-untyped-def]
+    """Undo a lookahead: give the first `count` jobs of ``plans.running`` their resources back."""
+    for turn in range(count):
+        hold(s, running(s, turn), True)
 
 
 @jit.inner
