@@ -279,8 +279,6 @@ SECTIONS = {
 
 HEADLINES = {
     "Fewer unallocated GPUs than FGD": ("openb", "learned mix, held-out workloads @ 100"),
-    "Mean wait on tuning traces": ("time", "mean wait, median trace: nothing declared"),
-    "Mean wait on other workloads": ("time", "mean wait, median held-out trace: nothing declared"),
     "Mean wait on mixed fleets": ("time", "mean wait on a mixed fleet beside the best peer"),
     "Interruptions of large gangs": ("health", "interruptions of large gangs: recorded faults"),
     "Median scheduling pass": ("busy", "event with a pass, median"),

@@ -20,7 +20,7 @@ from tests.bench.busy import event_times, statuses
 from tests.bench.cluster import churn, full_clusters, live, node_changes, starts, stock
 from tests.bench.gateway import hooks
 from tests.bench.node import driver
-from tests.bench.queues import lending, mixed_fleets, waits
+from tests.bench.queues import lending, mixed_fleets, steady_waits
 from tests.bench.rivals import contest, contestants, results, rows
 from tests.testbed import versions
 
@@ -72,26 +72,28 @@ def run_health(traces: Path | None, seeds: int, check: bool) -> None:
 
 
 @bench.command("time")
-@click.option("--traces", type=click.Path(path_type=Path), help="Folder with elasticflow/ and gavel-philly/.")
-@click.option("--seeds", default=waits.SEEDS, show_default=True, help="Draws of weeks of each trace at each load.")
-@click.option("--jobs", default=0, show_default=True, help="Jobs of each draw; 0 for as many as the trace has.")
+@click.option("--traces", type=click.Path(path_type=Path), help="Folder with the public traces.")
+@click.option("--seed", default=steady_waits.SEED, show_default=True, help="Draws the jobs of the part waits.")
+@click.option("--seeds", default=mixed_fleets.SEEDS, show_default=True, help="Draws of jobs for each mixed fleet.")
+@click.option("--jobs", default=0, show_default=True, help="Jobs whose starts are forecast; 0 for the whole trace.")
 @click.option(
     "--only",
     type=click.Choice(["capacity", "waits", "fleets", "forecasts"]),
     help="Take one part, and write time-PART.json.",
 )
 @click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
-def run_time(traces: Path | None, seeds: int, jobs: int, only: str | None, check: bool) -> None:
+def run_time(traces: Path | None, seed: int, seeds: int, jobs: int, only: str | None, check: bool) -> None:
     """Take answers about capacity, forecasts of starts, and waits beside those of other schedulers."""
-    made = waits.Bench(traces, seeds, jobs)
+    made = steady_waits.Bench(traces, seed)
     parts = {
         "capacity": room.measurements(),
-        "waits": waits.measurements(made),
-        "fleets": mixed_fleets.measurements(min(seeds, mixed_fleets.SEEDS)),
+        "waits": steady_waits.measurements(made),
+        "fleets": mixed_fleets.measurements(seeds),
         "forecasts": forecasts.measurements(traces, jobs),
     }
     measurements = parts[only] if only else itertools.chain(*parts.values())
-    finish(f"time-{only}" if only else "time", list(progress(figure.take("time", measurements))), check)
+    figures = list(progress(figure.take("time", measurements)))
+    finish(f"time-{only}" if only else "time", figures, check, cells=made.as_json())
 
 
 @bench.command("core")

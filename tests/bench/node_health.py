@@ -19,7 +19,7 @@ from scheduler import policies
 from scheduler.gang import effects
 from scheduler.placement import scorings
 from scheduler.snapshot import topologies
-from simulator import faults, recorded_faults, replay
+from simulator import defaults, faults, recorded_faults, replay
 from simulator.fleet import fleets
 from simulator.trace import jobs
 from tests.bench import figure, inputs
@@ -75,7 +75,7 @@ def replayed(folder: Path, name: str, seed: int, independent: bool, health: bool
             sums["all interruptions"] += 1
             sums["interruptions of large gangs"] += len(effect.placement.nodes) >= LARGE
 
-    outcome = replay.Replay(trace, scoring(), waits.MUSTER.queue, broken=broken, seed=seed, decided=count).run()
+    outcome = replay.Replay(trace, scoring(), defaults.INSTALLED, broken=broken, seed=seed, decided=count).run()
     return sums + Counter({"jobs": len(trace), "hours of waiting": round(outcome.jobs.wait_s.sum() / waits.HOUR)})
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from scheduler import policies
 from scheduler.gang import queue_config, run_times
+from scheduler.gang.queries import gang_times
 from scheduler.model import devices, fabrics, requests
 from scheduler.model.gangs import Gang, Role, TopologyConstraint, single
 from scheduler.model.machine_models import catalog
@@ -23,7 +24,7 @@ from simulator.packing_study import inflation
 from simulator.trace import pods, samples, synthetic
 from simulator.trace.jobs import JobShape, Trace, build
 from simulator.trace.traces import read
-from tests.bench.queues import waits
+from tests.bench.queues import steady_arrivals, waits
 
 pytestmark = [
     pytest.mark.slow,
@@ -206,6 +207,21 @@ def test_the_queue_quick_is_the_same_replay(name: str) -> None:
     assert "waits up to" in said and "excluded for it" in said, "gangs should wait for better places, and nodes be kept"
 
 
+@pytest.mark.parametrize("seed", range(6))
+def test_debts_and_jobs_without_an_end_are_the_same_replay(seed: int, monkeypatch) -> None:
+    """A week lasts 120 s here, so that many jobs lose their end."""
+    fleet, trace = (
+        (wired_fleet(seed), talking_trace(seed, 120)) if seed % 2 else (mixed_fleet(), plain_trace(seed, 120))
+    )
+    trace = with_owners(replace(trace, submit_s=trace.submit_s * (0.25 if seed % 2 else 3)), seed)
+    scored = scorings.compile_scoring(policies.load("muster"), fleet)
+    queue = replace(defaults.INSTALLED, patience_s=40.0, reservation_idle_percent=(2.0, 10.0)[seed // 3 % 2])
+    unbounded = compiled.Compiled(trace, scored, replace(queue, reservation_idle_percent=100.0)).finish()
+    monkeypatch.setattr(gang_times, "ENDLESS_S", 120.0)
+    same_replay(trace, scored, queue, 50)
+    assert (compiled.Compiled(trace, scored, queue).finish().jobs.wait_s != unbounded.jobs.wait_s).any()
+
+
 @pytest.mark.parametrize(
     ("name", "mode", "seed"),
     [("muster", "quick", 1), ("muster", "quick", 3), ("muster", "backfill", 2), ("fgd", "skip", 0)],
@@ -278,32 +294,40 @@ def test_an_odd_job_passes_over_racks_that_have_its_gpus_only_in_sum() -> None:
     assert [line["t"] for line in log if line["effect"] == "Start"][-1] == 20
 
 
+@pytest.mark.parametrize("told", [waits.undeclared, waits.declared])
+def test_a_small_cluster_of_the_benchmark_is_the_same_replay(traces: Path, told) -> None:
+    cell = steady_arrivals.Cell("gavel-philly/2869ce.csv", 32, 80, 0.85)
+    trace = told(steady_arrivals.draw(steady_arrivals.source(traces, cell.source), cell, 1).head(400), 1)
+    scored = scorings.compile_scoring(policies.load("muster"), steady_arrivals.fleet(cell.gpus))
+    same_replay(trace, scored, defaults.INSTALLED, compiled.CHUNK)
+
+
 def test_the_queue_quick_is_the_same_replay_on_a_public_trace(traces: Path) -> None:
     trace = waits.demand(traces / "gavel-philly/2869ce.csv", 0.95, seed=1)
     scored = scorings.compile_scoring(policies.load("muster"), waits.fleet(), targets.from_requests(trace.requests()))
-    same_replay(trace, scored, waits.MUSTER.queue, compiled.CHUNK)
+    same_replay(trace, scored, defaults.INSTALLED, compiled.CHUNK)
 
 
-def test_a_large_job_without_a_run_time_starts_after_two_days_of_a_stream_of_smaller_ones() -> None:
+def test_a_large_job_without_a_run_time_starts_after_a_week_of_a_stream_of_smaller_ones() -> None:
     """Two or three jobs of 32 GPUs run at any time beside a long one, so 128 GPUs are never free by chance."""
     trace = build(
         "stream",
         [pods.training(gpus, pods.PodSize(8)) for gpus in (32, 128, 512)],
-        names=[f"job-{number}" for number in range(60)],
-        submit_s=np.arange(60) * waits.HOUR,
-        duration_s=np.array([99] + [3] * 59) * waits.HOUR,
-        expected_s=np.array([99] + [0] * 59) * waits.HOUR,
-        shape=[2, 0, 1] + [0] * 57,
+        names=[f"job-{number}" for number in range(180)],
+        submit_s=np.arange(180) * waits.HOUR,
+        duration_s=np.array([200] + [3] * 179) * waits.HOUR,
+        expected_s=np.array([200] + [0] * 179) * waits.HOUR,
+        shape=[2, 0, 1] + [0] * 177,
     )
     scored = scorings.compile_scoring(policies.load("muster"), waits.fleet())
-    log = map(json.loads, same_replay(trace, scored, waits.MUSTER.queue, compiled.CHUNK))
+    log = map(json.loads, same_replay(trace, scored, defaults.INSTALLED, compiled.CHUNK))
     starts = {line["gang"]: line["t"] / waits.HOUR for line in log if line["effect"] == "Start"}
-    assert starts["job-2"] == 2 + 48 + 2
+    assert starts["job-2"] == 2 + 168 + 2
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("priority", "start_h"), [(0, 10 + 168 + 22), (1, 40)])
-def test_a_short_job_drains_the_cluster_after_a_week_unless_its_priority_is_higher(priority: int, start_h: int) -> None:
+@pytest.mark.parametrize(("priority", "start_h"), [(0, 60), (1, 40)])
+def test_a_short_job_drains_the_cluster_after_a_day_unless_its_priority_is_higher(priority: int, start_h: int) -> None:
     """Small jobs of 30 hours arrive every 10 hours, so the cluster is never free by chance."""
     large = np.arange(24) == 2
     run_s = np.where(large, 1, 30) * waits.HOUR
@@ -318,9 +342,26 @@ def test_a_short_job_drains_the_cluster_after_a_week_unless_its_priority_is_high
         priority=large * priority,
     )
     scored = scorings.compile_scoring(policies.load("muster"), waits.fleet())
-    log = map(json.loads, same_replay(trace, scored, waits.MUSTER.queue, compiled.CHUNK))
+    log = map(json.loads, same_replay(trace, scored, defaults.INSTALLED, compiled.CHUNK))
     starts = {line["gang"]: line["t"] / waits.HOUR for line in log if line["effect"] == "Start"}
     assert starts["job-2"] == start_h
+
+
+def test_a_stream_of_urgent_jobs_ends_a_reservation_in_the_same_replay() -> None:
+    """The stream would hold the reserved nodes until hour 62, and the last job would wait behind the reservation."""
+    trace = build(
+        "urgent",
+        [pods.training(gpus, pods.PodSize(8)) for gpus in (1, 32)],
+        names=[f"job-{number}" for number in range(62)],
+        submit_s=np.array([*range(60), 0.5, 45.5]) * waits.HOUR,
+        duration_s=np.full(62, 3 * waits.HOUR),
+        expected_s=np.full(62, waits.HOUR),
+        shape=[0] * 60 + [1, 0],
+        priority=[1] * 60 + [0, 0],
+    )
+    scored = scorings.compile_scoring(policies.load("muster"), steady_arrivals.fleet(32))
+    log = map(json.loads, same_replay(trace, scored, defaults.INSTALLED, compiled.CHUNK))
+    assert {line["gang"]: line["t"] / waits.HOUR for line in log if line["effect"] == "Start"}["job-61"] == 45.5
 
 
 def test_a_synthetic_trace_over_racks_is_the_same_replay() -> None:
@@ -344,6 +385,14 @@ def test_a_compiled_replay_in_pieces_is_the_same_replay() -> None:
         pass
     np.testing.assert_array_equal(whole.jobs.start_s, pieces.outcome().jobs.start_s)
     assert whole.series.time_s == pieces.outcome().series.time_s
+
+
+def test_a_new_queue_mode_and_a_service_are_left_to_the_engine(monkeypatch) -> None:
+    monkeypatch.setitem(queue_config.MODES, "new", queue_config.MODES["quick"])
+    trace, scored = plain_trace(0, 20), scorings.compile_scoring(policies.load("muster"), mixed_fleet())
+    assert compiled.refusal(trace, scored, queue_config.QueueConfig("new")) == "it does not know the queue new"
+    services = replace(trace, shapes=tuple(JobShape(replace(each.gang, serves=True)) for each in trace.shapes))
+    assert "no services" in compiled.refusal(services, scored, defaults.INSTALLED)
 
 
 def test_what_is_not_plain_is_refused_with_the_reason() -> None:

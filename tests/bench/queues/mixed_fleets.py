@@ -25,7 +25,7 @@ from tests.bench.queues import waits
 
 FOLDER = Path(__file__).with_name("fleets")
 FLEETS = (demo.FLEET, "generations", "trays", "campus")
-PEERS = tuple(peer.policy for peer in waits.PEERS)
+PEERS = ("kueue-tas-best-fit", "kueue-tas-least-free", "dra-first-fit", "least-allocated")
 SEEDS = 16
 
 Measures = dict[str, float]
