@@ -21,6 +21,9 @@ POWERS = 64
 FRONT = -np.inf
 """The `Queue.due` of a job whose reservation has begun. It was the first of its urgency in its heap, so it stays there."""
 
+STARTED = -1e300
+"""Replaces `FRONT` when that job starts. It is still before all others, whom its nodes exclude until the round ends."""
+
 UNKNOWN, PROSPECT, NO_PROSPECT = range(3)
 """The values of `Queue.outlook`."""
 
@@ -130,7 +133,7 @@ def step_s(queue, job):  # type: ignore[no-untyped-def]
 def remove(queue, job):  # type: ignore[no-untyped-def]
     """Take the first job of a shape out; a shape without jobs is forgotten."""
     shape = queue.shape[job]
-    queue.due[job] = np.inf
+    queue.due[job] = max(queue.due[job], STARTED)
     queue.waiting[queue.urgency[job]] -= 1
     queue.head[shape] = _merge(queue, queue.left[job], queue.right[job])
     if queue.head[shape] != NOBODY:
