@@ -41,7 +41,9 @@ def test_backfill_that_overruns_does_not_prolong_a_drain_forever() -> None:
 def test_a_larger_idle_share_lets_the_next_drain_begin_sooner() -> None:
     default, unbounded = waits_h(), waits_h("--reservation-idle-percent=100")
     assert default["large"] == unbounded["large"] == unbounded["next"] < default["next"] - 24
-    assert json.loads(Path("out/result.json").read_text())["provenance"]["config"]["reservation_idle_percent"] == 100
+    assert (
+        json.loads(Path("out/result.json").read_text())["provenance"]["config"]["reservation_idle_percent"] == "100.0"
+    )
 
     flags = ("--reservation-idle-percent=5", "--reservation-idle-percent=100", "--draws=0", "--workers=1", "--json")
     cases = json.loads(command_line.call("plan", "jobs.csv", "--fleet=fleet.yaml", *flags)[1])["cases"]
