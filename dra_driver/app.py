@@ -18,11 +18,11 @@ from dra_driver.claim_lifecycle import claim_owner, claims_api, lasting_conditio
 from dra_driver.claims import checkpoints, locks
 from dra_driver.containers import cdi_files, contents, device_metadata
 from dra_driver.device_sharing import mig_instances
-from dra_driver.devices import inventories, known_devices, on_demand
+from dra_driver.devices import inventories, known_devices
 from dra_driver.health import clearing, kept, source, taints, watcher
 from dra_driver.kubelet import health_stream, instances, plugin, sockets
 from dra_driver.metrics import driver_metrics, users, work
-from dra_driver.probe import probes
+from dra_driver.probe import on_demand, probes
 from dra_driver.publish import publish_locks
 from scheduler.common.apiserver import access, client
 from scheduler.common.telemetry import logs

@@ -198,4 +198,6 @@ def release(gpu: str, minutes: float, **values: Any) -> None:
 @settings
 def doctor_command(as_json: bool, verify: bool, change_gpu: str, **values: Any) -> None:
     """Check that the driver can work on this node. Exits with 1 if it can't."""
+    if change_gpu:
+        app.set_up_logs("error")  # away from the report
     doctor.run(configured(values, "this-node"), as_json, verify=verify, change_gpu=change_gpu)

@@ -13,7 +13,7 @@ import rich.console
 import rich.table
 import rich.text
 
-from dra_driver import app, config
+from dra_driver import config
 from dra_driver.commands.diagnosis import assumptions, cluster, folders, hardware, runtimes, trials
 from dra_driver.commands.diagnosis.findings import Finding, Verdict
 
@@ -24,7 +24,6 @@ def run(config: config.Config, as_json: bool, *, verify: bool = False, change_gp
     if verify or change_gpu:
         findings += assumptions.check(config)
     if change_gpu:
-        app.set_up_logs("error")  # away from the report
         findings += trials.run(config, change_gpu)
     if as_json:
         click.echo(

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import re
 from pathlib import Path
 
 from dra_driver.device_sharing import driver_programs
-from dra_driver.probe import roots
 
 DAEMON, CONTROL = "nvidia-imex", "nvidia-imex-ctl"
 SOCKET = "etc/nvidia-imex/imex_ctrl.sock"
@@ -25,7 +25,7 @@ async def problem(root: Path, programs: driver_programs.Programs) -> str:
     control = programs.smi.with_name(CONTROL)
     socket = (root if programs.root == driver_programs.TOP else driver_programs.TOP) / SOCKET
     if not all(os.path.lexists(programs.root / path.relative_to(driver_programs.TOP)) for path in (control, socket)):
-        return "" if await asyncio.to_thread(_runs, roots.Root(root)) else f"{DAEMON} is not running"
+        return "" if await asyncio.to_thread(_runs, root) else f"{DAEMON} is not running"
     try:
         answer = await driver_programs.run(programs.command(control, "-q", f"--u={socket}"), env=programs.environment)
     except driver_programs.SharingError as error:
@@ -33,6 +33,9 @@ async def problem(root: Path, programs: driver_programs.Programs) -> str:
     return "" if _READY.search(answer) else f"{DAEMON} is not ready: {answer}"
 
 
-def _runs(root: roots.Root) -> bool:
-    processes = (name for name in roots.names(root.at("proc")) if name.isdecimal())
-    return any(roots.text(root.at("proc", name, "comm")).strip() == DAEMON for name in processes)
+def _runs(root: Path) -> bool:
+    for process in (root / "proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):  # it has ended meanwhile
+            if (process / "comm").read_bytes().strip() == DAEMON.encode():
+                return True
+    return False

@@ -15,8 +15,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 
 from dra_driver.device_sharing import mig_hardware, mig_instances
-from dra_driver.devices import on_demand
-from dra_driver.probe import probes
+from dra_driver.probe import on_demand, probes
 
 MISFIT_S = 60.0
 """How long a library may not fit the kernel's driver before a new process is to try."""

@@ -15,8 +15,7 @@ from dra_driver.commands.diagnosis import nvidia
 from dra_driver.commands.diagnosis.findings import Finding, Verdict
 from dra_driver.containers import host_files
 from dra_driver.device_sharing import mig_instances
-from dra_driver.devices import on_demand
-from dra_driver.probe import host, probes, roots, sysfs
+from dra_driver.probe import host, on_demand, probes, roots, sysfs
 from scheduler.model import nodes, reasons
 
 

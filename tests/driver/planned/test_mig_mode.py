@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dra_driver.claim_lifecycle import claim_owner
-from dra_driver.devices import on_demand
+from dra_driver.probe import on_demand
 from tests.driver import objects
 from tests.driver.planned import sites
 from tests.hardware import machine, state
