@@ -83,7 +83,7 @@ class Waiting:
     reserved_since : float
         When nodes or quota were first reserved for it against its own priority.
     outranked_at : float
-        When its reserved nodes were first held only by gangs that had the right to overtake it.
+        When its reserved nodes or quota were first held only by gangs that had the right to overtake it.
     """
 
     gang: gangs.Gang

@@ -89,6 +89,7 @@ class SchedulingPass:
         """
         state, before = self.state, set()
         gang_starts.reserve_for_missing_pods(state, self.now)
+        reserved_quotas.give_up_overtaken(state)
         self._reserve()
         self._serve()
         while self._is_open_again():

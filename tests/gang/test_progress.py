@@ -57,9 +57,17 @@ def test_later_gangs_with_a_lower_share_respect_a_reservation(nodes, limit):
     assert "large" not in days.waiting
 
 
-@pytest.mark.parametrize("right", [{"priority": 1}, {"tenant": "owner"}], ids=["priority", "nominal quota"])
-def test_a_reservation_that_is_overtaken_again_and_again_is_given_up_and_paid_for(right):
-    days = cluster(3, tenants=(tenant("owner", quota(5)),) if "tenant" in right else ())
+@pytest.mark.parametrize(
+    ("right", "tenants"),
+    [
+        ({"priority": 1}, ()),
+        ({"tenant": "owner"}, (tenant("owner", quota(5)),)),
+        ({"priority": 1}, (tenant("default", quota(12, borrow=0)),)),
+    ],
+    ids=["priority", "nominal quota", "priority within a quota"],
+)
+def test_a_reservation_that_is_overtaken_again_and_again_is_given_up_and_paid_for(right, tenants):
+    days = cluster(3, tenants=tenants)
     arrive(days, 1, **right)
     days.job("large", 3, HOUR)
     arrive(days, 2, **right)

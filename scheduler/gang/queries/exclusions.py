@@ -113,7 +113,7 @@ def _entirely_on(state: state_views.StateView, reserved: Iterable[Reservation]) 
 def allow_moves(state: state_views.StateView, entry: queues.Waiting, moves: Iterable[defragmentation.Move]) -> bool:
     """Return whether the gangs that would move for a waiting gang avoid all reserved nodes.
 
-    They take nodes in that gang's turn, and do not end with it. The calendar treats each as a gang that starts anew.
+    They take nodes in that gang's turn, and do not end with it. The calendar treats each as a gang that starts again.
     """
     in_turn = against(state, entry.gang, entry.key, lasts_s=0).reservations
     closed = {node for each in in_turn if each.purpose is not Purpose.CALENDAR for node in each.nodes}

@@ -5,10 +5,11 @@ second turn for its nodes: it would lose the quota while it waits for that.
 """
 
 import math
+from collections.abc import Iterable
 
 import numpy as np
 
-from scheduler.gang import machine_state, queues, quotas, state_views
+from scheduler.gang import holdings, machine_state, queues, quotas, state_views
 from scheduler.gang.parts import drain_debts
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs
@@ -57,6 +58,36 @@ def _record(state: machine_state.MachineState, drain: drain_debts.Drain) -> floa
     if not state.drains.has_begun(*drain.key):
         state.drains.forget_paid({each.number for each in state.queue.waiting.values()}, percent, state.now)
     return state.drains.reserve(drain, percent)
+
+
+def note_overtakers(
+    state: machine_state.MachineState, entry: queues.Waiting, holders: Iterable[holdings.Holding], needed_at: float
+) -> bool:
+    """Note when only jobs with the right to overtake hold what is reserved; return whether others have followed them.
+
+    One urgent job is worth waiting for. A succession of them may never end, so the reservation has to, and is paid for.
+    """
+    ledger, gang, since = state.ledger, entry.gang, max(needed_at, entry.outranked_at)
+    if state.now <= since:
+        return False
+
+    def outranks(other: gangs.Gang) -> bool:
+        borrows = ledger.quotas and not ledger.entitled(gang)
+        theirs = set(state.lineage(other.tenant)).difference(state.lineage(gang.tenant)) if borrows else ()
+        return other.priority > gang.priority or any(ledger.tree[name].limit().nominal for name in theirs)
+
+    overtook = (each.started_at > since and outranks(each.gang) for each in holders if not each.gang.serves)
+    if not (next(overtook, False) and all(overtook)):
+        return False
+    before, entry.outranked_at = entry.outranked_at, state.now
+    return before > -math.inf
+
+
+def give_up(state: machine_state.MachineState, entry: queues.Waiting) -> None:
+    """End the reservations that have begun for a gang, so that its next one waits for their debt."""
+    entry.reserved_since, entry.outranked_at = math.inf, -math.inf
+    state.drains.end(entry.number, entry.gang.tenant)
+    state.queue.move(entry, at_front=False, is_large=entry.is_large)
 
 
 def charge(state: machine_state.MachineState, now: float) -> None:

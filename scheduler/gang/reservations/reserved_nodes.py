@@ -33,9 +33,7 @@ def update(state: machine_state.MachineState, now: float) -> None:
     endless = endless_gangs.EndlessGangs(state, remembers=True)
     for entry in state.queue.at_front():
         if endless.blockers(entry) or _is_outranked(state, entry, endless):
-            entry.reserved_since, entry.outranked_at = math.inf, -math.inf
-            state.drains.end(entry.number, entry.gang.tenant)
-            state.queue.move(entry, at_front=False, is_large=entry.is_large)
+            idle_budget.give_up(state, entry)
     if _is_current(state, now, endless):
         return
     for entry in _starving(state, now, endless):
@@ -51,26 +49,12 @@ def update(state: machine_state.MachineState, now: float) -> None:
 def _is_outranked(
     state: machine_state.MachineState, entry: queues.Waiting, endless: endless_gangs.EndlessGangs
 ) -> bool:
-    """Note when only gangs with the right to overtake hold a gang's reserved nodes; return whether others have followed.
-
-    One urgent job is worth waiting for. A succession of them may never end, so the reservation does, and is paid for.
-    """
-    reserved, ledger, gang = state.reservations.of(Purpose.STARVING).get(entry.gang.name), state.ledger, entry.gang
-    if reserved is None or state.now <= (since := max(reserved.needed_at, entry.outranked_at)):
+    if (reserved := state.reservations.of(Purpose.STARVING).get(entry.gang.name)) is None:
         return False
-    row, staying = state.scoring.topology.row, endless.staying(gang)
+    row, staying = state.scoring.topology.row, endless.staying(entry.gang)
     there = (each for node in reserved.nodes if node in row for each in state.held.on_node(row[node]))
-    holders = [each for each in there if not (each.gang.serves or each.gang.name in staying)]
-    borrows = bool(ledger.quotas) and not ledger.entitled(gang)
-
-    def outranks(other: gangs.Gang) -> bool:
-        theirs = set(state.lineage(other.tenant)).difference(state.lineage(gang.tenant)) if borrows else ()
-        return other.priority > gang.priority or any(ledger.tree[name].limit().nominal for name in theirs)
-
-    if not (holders and all(each.started_at > since and outranks(each.gang) for each in holders)):
-        return False
-    before, entry.outranked_at = entry.outranked_at, state.now
-    return before > -math.inf
+    holders = (each for each in there if each.gang.name not in staying)
+    return idle_budget.note_overtakers(state, entry, holders, reserved.needed_at)
 
 
 def after_loss(state: machine_state.MachineState) -> None:

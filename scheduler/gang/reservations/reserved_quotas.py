@@ -40,6 +40,17 @@ def update(state: machine_state.MachineState) -> None:
             entry.quota_backfill_until = min(entry.quota_backfill_until, each.needed_at)
 
 
+def give_up_overtaken(state: machine_state.MachineState) -> None:
+    """End the reservations whose quota goes to one higher-priority job of the tenant after another."""
+    for name, reserved in state.reservations.of(Purpose.QUOTA).items():
+        entry, tenant = state.queue.waiting.get(name), reserved.owner.tenant
+        if entry and state.drains.has_begun(entry.number, tenant) and not _is_within_quota(state, entry):
+            own = (each for each in state.held if each.gang.tenant == tenant)
+            recent = (each for each in own if each.ran_s(state.now) < gang_times.endless_after_s(each.gang))
+            if idle_budget.note_overtakers(state, entry, recent, reserved.needed_at):
+                idle_budget.give_up(state, entry)
+
+
 def needed(state: state_views.StateView, remembers: bool = False) -> dict[str, Reservation]:
     """Compute the quota reservations for gangs past their starvation deadline, by gang name.
 
