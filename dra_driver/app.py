@@ -15,7 +15,7 @@ import structlog
 
 from dra_driver import backends, config, event_reasons, hardware_access, offers, ownership, ownership_observer, threads
 from dra_driver.claim_lifecycle import claim_owner, claims_api, lasting_conditions, node_events
-from dra_driver.claims import checkpoints, locks
+from dra_driver.claims import allocated_claims, checkpoints, locks
 from dra_driver.containers import cdi_files, contents, device_metadata
 from dra_driver.device_sharing import mig_instances
 from dra_driver.devices import inventories, known_devices
@@ -124,6 +124,11 @@ async def serve(
         node.events.note(reason, message)
         node.hooks.note(reason, message)
 
+    def refused(wanted: allocated_claims.ResourceClaim, error: BaseException) -> None:
+        status.update(claims_api.refusal(wanted, error))
+        if node.offering is not None:
+            node.offering.refresh()
+
     def call_ended(call: plugin.Call) -> None:
         if call.method == "unprepare":
             _forget(status, running.state.parts.store)
@@ -140,14 +145,18 @@ async def serve(
         instances.Settings(config.sweep_s, versions=config.versions),
     )
     running.plugin = work.Plugin(running.state, node.work, prepared_claim=prepared_claim, ended=call_ended)
-    running.plugin.refused = lambda wanted, error: status.update(claims_api.refusal(wanted, error))
+    running.plugin.refused = refused
     if running.stream is not None:
         node.add_stream_listener(running.stream.changed)
     with _signals() as stopped:
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(work()) for work in (status.run, node.events.run, *node.services)]
             if node.offering is not None:
-                tasks.append(group.create_task(node.offering.run(running.state.foreign_instances)))
+                tasks.append(
+                    group.create_task(
+                        node.offering.run(running.state.foreign_instances, running.state.modes.unreachable)
+                    )
+                )
             if await _started(running, stopped):
                 tasks.append(group.create_task(running.run()))
                 ready()

@@ -24,6 +24,15 @@ Set by: Muster
 Values: none; the effect is `NoSchedule`
 """
 
+STUCK_IN_MIG_MODE = {"key": "gpu.muster.dev/stuck-in-mig-mode", "effect": "NoSchedule"}
+"""Marks a GPU whose MIG mode the driver recently failed to switch off.
+
+Kind: device taint
+Object: devices in a ResourceSlice
+Set by: Muster
+Values: none; the effect is `NoSchedule`
+"""
+
 LIST_S = 5.0
 """For a GPU to list its instances; one that hangs must not keep its own faults from being published."""
 
@@ -46,6 +55,18 @@ def occupied(gpu: devices.Gpu, instances: Sequence[mig_instances.Instance]) -> I
         overlaps = any(other.start < end and part.start < other.start + other.size for other in instances)
         if overlaps or any(part.slices & mask for mask in masks):
             yield part.name
+
+
+def without_modes(state: publisher.NodeState, unreachable: Mapping[str, bool]) -> publisher.NodeState:
+    """Return an offer without the devices that need a MIG mode, given by UUID, to which their GPU can't be switched."""
+    if not unreachable:
+        return state
+    gpus = tuple(
+        replace(gpu, mig_enabled=False, mig_on_demand=False) if gpu.mig_on_demand and unreachable.get(gpu.uuid) else gpu
+        for gpu in state.machine.gpus
+    )
+    stuck = {gpu.name: [STUCK_IN_MIG_MODE] for gpu in gpus if unreachable.get(gpu.uuid) is False}
+    return replace(state, machine=replace(state.machine, gpus=gpus), own_taints={**stuck, **state.own_taints})
 
 
 class Offers:
@@ -71,6 +92,7 @@ class Offers:
         self._foreign: dict[str, Sequence[mig_instances.Instance]] = {}
         self._listing: dict[str, asyncio.Future[Sequence[mig_instances.Instance]]] = {}
         self._search = asyncio.Event()
+        self._unreachable: Callable[[], Mapping[str, bool]] = dict
 
     def update(self, machine: nodes.NodeTopology, taints: Mapping[str, Sequence[Mapping[str, str]]]) -> None:
         """Take the devices and the taints of their faults."""
@@ -82,7 +104,8 @@ class Offers:
         self._search.set()
         self._offer()
 
-    async def run(self, foreign: Foreign) -> None:
+    async def run(self, foreign: Foreign, unreachable: Callable[[], Mapping[str, bool]] = dict) -> None:
+        self._unreachable = unreachable
         try:
             while True:
                 self._search.clear()
@@ -128,6 +151,7 @@ class Offers:
         elif all(gpu.uuid in self._foreign for gpu in gpus):
             names = (name for gpu in gpus for name in occupied(gpu, self._foreign[gpu.uuid]))
             wanted = replace(self._devices, own_taints={name: [FOREIGN_MIG] for name in names})
+            wanted = without_modes(wanted, self._unreachable())
         else:
             return
         if wanted != self._wanted:

@@ -163,7 +163,7 @@ class ClaimOwner:
         self._threads = threads.Threads(HARDWARE_THREADS, "hardware")
         self._closed = False
         self.mig = mig_owner.MigOwner(parts.hardware, parts.store, boot_id, self._threads, note)
-        self._modes, self._note = mode_owner.ModeOwner(parts.hardware, parts.store), note
+        self.modes, self._note = mode_owner.ModeOwner(parts.hardware, parts.store), note
 
     async def close(self) -> None:
         """Wait for the calls into the hardware that are under way, but for those that hang."""
@@ -351,22 +351,22 @@ class ClaimOwner:
     async def _in_mode(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> nodes.NodeTopology:
         """Give the GPUs of a claim the MIG mode that it needs, and return the node as it is then."""
         for gpu, on in mode_owner.needed(entry, machine):
-            if await self.in_thread(self._modes.differs, gpu, on):
+            if await self.in_thread(self.modes.differs, gpu, on):
                 await self.clean(gpu.uuid)
-                await self.in_thread(self._modes.switch_for, entry, gpu, on)
+                await self.in_thread(self.modes.switch_for, entry, gpu, on)
                 self._note_mode(gpu, f"{'on' if on else 'off'} for {entry.reference}")
             if gpu.mig_enabled != on and not gpu.mig_on_demand:  # restored, and still published in the other mode
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(self.parts.rediscover(), UNDO_S)
                 machine = self.parts.machine.current()
         for gpu in mode_owner.linked(entry, machine):
-            while entry.phase is prepared_claims.Phase.STARTED and await self.in_thread(self._modes.awaits_links, gpu):
+            while entry.phase is prepared_claims.Phase.STARTED and await self.in_thread(self.modes.awaits_links, gpu):
                 await asyncio.sleep(LINKS_S)
         return machine
 
     async def switch_off_if_idle(self, gpu: devices.Gpu) -> None:
         """End the MIG mode of an on-demand GPU, which is locked, if nothing uses it; raises `HardwareError`."""
-        if await self.in_thread(self._modes.switch_off_if_idle, gpu):
+        if await self.in_thread(self.modes.switch_off_if_idle, gpu):
             self._note_mode(gpu, "off, because it has no partitions")
 
     def _note_mode(self, gpu: devices.Gpu, how: str) -> None:

@@ -6,6 +6,7 @@ a kill at any step loses nothing. All methods block, and are called under the lo
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 
 from dra_driver import faultpoint
@@ -13,6 +14,9 @@ from dra_driver.claim_lifecycle import mig_owner
 from dra_driver.claims import checkpoints, preparation, prepared_claims
 from dra_driver.device_sharing import mig_hardware
 from scheduler.model import devices, nodes
+
+STUCK_S = 900.0
+"""How long a GPU is not offered in a mode to which it could not be switched: until a refused pod is long replaced."""
 
 
 def needed(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> Iterator[tuple[devices.Gpu, bool]]:
@@ -36,6 +40,11 @@ class ModeOwner:
     def __init__(self, hardware: mig_hardware.Hardware, store: checkpoints.Store) -> None:
         self._hardware, self._store = hardware, store
         self._modes = hardware if isinstance(hardware, mig_hardware.Switchable) else None
+        self._failed: dict[str, tuple[bool, float]] = {}
+
+    def unreachable(self) -> dict[str, bool]:
+        """Return by UUID the mode to which a GPU recently could not be switched; needs no lock, and does not block."""
+        return {uuid: on for uuid, (on, at) in dict(self._failed).items() if time.monotonic() - at < STUCK_S}
 
     def differs(self, gpu: devices.Gpu, on: bool) -> bool:
         """Return whether a GPU is in another mode. A pending one is the administrator's, unless on demand."""
@@ -74,5 +83,10 @@ class ModeOwner:
 
     def _switch(self, gpu: devices.Gpu, on: bool) -> None:
         assert self._modes is not None
-        self._modes.set_mig_mode(gpu.uuid, on)
+        try:
+            self._modes.set_mig_mode(gpu.uuid, on)
+        except mig_hardware.HardwareError:
+            self._failed[gpu.uuid] = on, time.monotonic()
+            raise
+        self._failed.pop(gpu.uuid, None)
         faultpoint.reach("mig-mode-switched")

@@ -44,7 +44,7 @@ def merged(
     gone = _as_now(gone[: max(0, nodes.MAX_GPUS - len(discovered.gpus))], discovered.gpus)
     machine = replace(
         discovered,
-        gpus=_gpus([*discovered.gpus, *gone], names),
+        gpus=_gpus([*_in_fabrics(discovered.gpus, old, unlinked), *gone], names),
         nics=_others(discovered.nics, names, "nic"),
         accelerators=_others(discovered.accelerators, names, "accelerator"),
         nvlinks=(),
@@ -99,6 +99,16 @@ def _others(devices: Sequence[Other], names: Mapping[str, str], kind: str) -> tu
         )
         for i, function in enumerate(ordered)
     )
+
+
+def _in_fabrics(
+    here: Sequence[devices.Gpu], old: Sequence[devices.Gpu], unlinked: Collection[str]
+) -> list[devices.Gpu]:
+    """Return GPUs with the fabric that those on demand left for MIG mode, and return to for a whole claim."""
+    left = {gpu.uuid: gpu.fabric_id for gpu in old if gpu.uuid in unlinked}
+    return [
+        replace(gpu, fabric_id=gpu.fabric_id or left.get(gpu.uuid, "")) if gpu.mig_on_demand else gpu for gpu in here
+    ]
 
 
 def _as_now(gone: Sequence[devices.Gpu], here: Sequence[devices.Gpu]) -> list[devices.Gpu]:

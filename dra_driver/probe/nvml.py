@@ -193,6 +193,8 @@ class NvmlProbe:
                 reading = readings.take(answers, gpu_uuid)
                 answers.check()
                 reading = self._neighbours.compared(reading, answers, self._others)
+                if gpu_uuid in self._settling() and reading.fabric_state != fabrics.COMPLETED:
+                    reading = replace(reading, fabric_state=None)
                 why = {"reading": answers.unusable} if answers.unusable else {}
                 return replace(reading, failing=answers.failing | why, reset_required=answers.reset_required)
             except pynvml.NVMLError as error:

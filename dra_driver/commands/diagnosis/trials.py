@@ -89,13 +89,16 @@ def _refuse_busy(config: config.Config, probe: probes.Probe, gpus: tuple[devices
 async def _released(config: config.Config, gpu: devices.Gpu) -> AsyncIterator[None]:
     """Make a running driver close the GPUs, which it does with its next reading."""
     asked = releases.Releases(config.folder / releases.FOLDER)
-    asked.add(releases.Release(gpu.uuid, time.time() + RELEASE_S))
+    is_ours = gpu.uuid not in asked.current()  # an administrator's release stays as it is
+    if is_ours:
+        asked.add(releases.Release(gpu.uuid, time.time() + RELEASE_S))
     try:
         if any(map(sockets.listens, config.folder.glob("dra*.sock"))):
             await asyncio.sleep(2 * (config.health_s + watcher.WAIT_S))
         yield
     finally:
-        asked.add(releases.Release(gpu.uuid, 0))
+        if is_ours:
+            asked.add(releases.Release(gpu.uuid, 0))
 
 
 class _Trials:
@@ -187,7 +190,8 @@ class _Trials:
     async def _mps(self) -> str:
         daemons, uuid = self._backend.daemons(), self._gpu.uuid
         driver_programs.refuse_missing(daemons.programs, mps=True)
-        if (library := self._backend.files().driver.library("libcuda.so.1")) is None:
+        driver, release = self._backend.files().driver, self._probe.discover().driver_release
+        if (library := driver.library("libcuda.so.1") or driver.library(f"libcuda.so.{release}")) is None:
             raise TrialError("libcuda.so.1 is missing")
         daemon, settings = mps_daemons.Daemon(uuid, daemons.folder / uuid, daemons.programs), prepared_claims.Mps(uuid)
         variables = dict(each.split("=", 1) for each in daemons.edits(settings, 500, LIMIT_MIB).env)

@@ -16,12 +16,13 @@ from typing import Any
 
 import pytest
 
-from dra_driver import faultpoint
+from dra_driver import faultpoint, offers
 from dra_driver.claim_lifecycle import claim_owner, recovery
 from dra_driver.claims import allocated_claims
 from dra_driver.device_sharing import driver_programs
 from dra_driver.devices import inventories, known_devices
 from dra_driver.probe import late, nvml, roots
+from dra_driver.publish import publisher
 from dra_driver.simulation import simulated_host
 from scheduler.common.apiserver import paths
 from scheduler.model.resource_slices import node_slices
@@ -173,11 +174,14 @@ class Site:
 
     async def publish(self) -> None:
         await self.node.inventory.refresh()
-        if self._published != self.node.inventory.published:
-            self._published, self._generation = self.node.inventory.published, self._generation + 1
+        offer = offers.without_modes(
+            publisher.NodeState(self.node.inventory.published), self.node.owner.modes.unreachable()
+        )
+        if self._published != offer:
+            self._published, self._generation = offer, self._generation + 1
             for item in (await self.home.api.list(SLICES))[0]:
                 await self.home.api.delete(f"{SLICES}/{item['metadata']['name']}")
-            for item in node_slices.encode(self._published, self._generation):
+            for item in node_slices.encode(offer.machine, self._generation, own_taints=offer.own_taints):
                 await self.home.api.create(SLICES, item)
 
     async def submit(self, name: str, *wanted: Item, size: int = 0, priority: int = 0) -> None:

@@ -3,13 +3,15 @@
 import asyncio
 import itertools
 import os
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from dra_driver.claim_lifecycle import claim_owner
+from dra_driver.devices import known_devices, naming
 from dra_driver.probe import on_demand
-from tests.driver import objects
+from tests.driver import host, objects
 from tests.driver.planned import sites
 from tests.hardware import machine, state
 from tests.support import clocks
@@ -116,3 +118,32 @@ async def test_a_prepared_whole_gpu_leaves_a_mode_that_a_boot_script_set(tmp_pat
         await node.owner.close()
         await node.start()
         assert node.modes() == [gpu.mig_enabled for gpu in node.inventory.published.gpus] == [False, True]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("on", [True, False])
+@clocks.virtual
+async def test_a_gpu_that_could_not_be_switched_is_not_planned_again_for_a_while(tmp_path: Path, on: bool) -> None:
+    wanted = sites.partition("7g.80gb") if on else sites.whole()
+    async with sites.site(tmp_path, mig=() if on else (0,), on_demand=True) as site:
+        machine.change(site.node.state, 0, processes=1)
+        with pytest.raises(claim_owner.EXPECTED, match="switch MIG mode"):
+            await site.submit("refused", wanted)
+        await site.publish()
+        await site.delete("refused")
+        await site.submit("next", wanted)
+        await site.submit("last", wanted)
+        assert list(site.running) == ["next"] and site.devices("next")[0].startswith("gpu-1")
+        machine.change(site.node.state, 0, processes=0)
+        await asyncio.sleep(900)
+        await site.publish()
+        await site.settle()
+        assert "last" in site.running
+
+
+def test_a_gpu_on_demand_keeps_the_fabric_that_it_leaves_in_mig_mode() -> None:
+    tray = host.machine("gb200-nvl72", mig_gpus=(0,))
+    first = replace(tray.gpus[0], mig_on_demand=True)
+    before, cut = (replace(tray, gpus=(gpu, *tray.gpus[1:])) for gpu in (first, replace(first, fabric_id="")))
+    known = naming.merged(before, known_devices.KnownNode())
+    assert naming.merged(cut, known, [first.uuid]).machine == known.machine
