@@ -4,11 +4,13 @@ import json
 import shutil
 import zlib
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from scheduler.gang import effects
 from scheduler.messages import refusal_messages
+from scheduler.model import mig_modes
 from scheduler.record import gang_records, journals, ledger, lines, logs, replays
 from tests.released import stored
 
@@ -79,9 +81,11 @@ CHANGED_SINCE_FOURTH = CHANGED_FOR_ALL | {
 
 
 def check_decisions(folder: Path, term: str) -> None:
-    replayed = replays.replay(folder, term)
+    """Pods with several GPUs no longer get any in MIG mode. That rule is undone, or it would hide all other changes."""
+    with mock.patch.object(mig_modes, "is_excluded_for", lambda _: False):
+        replayed = replays.replay(folder, term)
     number, decided, count = (CHANGED_SINCE_FOURTH if folder == FOURTH else CHANGED).get(term, (0, "", 0))
-    assert replayed.starts > 0 and len(replayed.differences) == count
+    assert replayed.starts > 0 and len(replayed.differences) == count, replayed.difference
     assert all(first.number == number and first.decided.endswith(decided) for first in replayed.differences[:1])
 
 
