@@ -94,6 +94,7 @@ class Context:
         self.refused = refused_nodes.RefusedNodes(self.cache, wall_clock=self.wall_clock)
         self.reported_gates: set[str] = set()  # UIDs of pods on which a `holds.PodHold` was already reported
         self.unbound_causes: dict[str, Cause] = {}  # by UID, what `unplanned_pods` last reported on a pod
+        self.arrival_lags: dict[str, float] = {}  # by UID, the age in seconds of a forming gang's pod when first seen
         self.nodeless: set[str] = set()  # UIDs of the pods outside gangs for which `unplanned_pods` found no node
         self._answered_at = -math.inf
         self._answers: dict[Hashable, Any] = {}
@@ -106,6 +107,7 @@ class Context:
         self.replaced = set(filter(self.cache.pod_of, self.replaced))
         self.unbound_causes = {uid: why for uid, why in self.unbound_causes.items() if uid in self.cache.by_uid}
         self.nodeless = set(filter(self.cache.pod_of, self.nodeless))
+        self.arrival_lags = {uid: lag_s for uid, lag_s in self.arrival_lags.items() if uid in self.cache.by_uid}
         self.conflicts.expire(now)
         self.yielding.expire(now)
         self.refused.expire(now)

@@ -297,8 +297,8 @@ class Companions:
     ties : tuple of Tie
         All rules within the gang that involve one of these `roles`.
     separable : bool
-        Whether the gang is placed without them if they fit nowhere even alone. Their scheduler then gets them, so that
-        it can preempt for them or have a node added.
+        Whether the gang is placed without them if one fits nowhere even alone. Its scheduler then gets that pod, so
+        that it can preempt for it or have a node added.
     """
 
     roles: tuple[Role, ...]

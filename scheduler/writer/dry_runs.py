@@ -7,7 +7,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from scheduler.objects import pods
 from scheduler.workloads import plans
-from scheduler.writer import fenced_client
+from scheduler.writer import fenced_client, pod_patch
 
 
 class Denied(fenced_client.Refused):
@@ -22,9 +22,9 @@ async def check(
 ) -> None:
     """Raise `Denied` unless one pod of each kind may start. Pods that are all alike share their fate, and need no request."""
     waiting = ((pod, place) for pod, place in starting if names.GATE in pod.gates)
-    kinds = {_kind(pod, place.role): (pod, place.node) for pod, place in waiting}
+    kinds = {_kind(pod, place.role): (pod, place) for pod, place in waiting}
     if len(kinds) > 1:
-        await api.all(_try(api, gang, pod, node, binds_labels) for pod, node in kinds.values())
+        await api.all(_try(api, gang, pod, place, binds_labels) for pod, place in kinds.values())
 
 
 def _kind(pod: pods.Pod, role: str) -> Hashable:
@@ -32,14 +32,18 @@ def _kind(pod: pods.Pod, role: str) -> Hashable:
     return role, frozenset(pod.labels), pod.owner.uid or ("" if pod.binds_directly else pod.uid)
 
 
-async def _try(api: fenced_client.FencedClient, gang: str, pod: pods.Pod, node: str, binds_labels: bool) -> None:
+async def _try(
+    api: fenced_client.FencedClient, gang: str, pod: pods.Pod, place: plans.PlannedPod, binds_labels: bool
+) -> None:
     path = paths.of("v1", "pods", pod.namespace, pod.name)
     metadata: JsonDict = {"name": pod.name, "labels": {names.GANG: gang}}
     try:
         if pod.binds_directly:
-            target = {"kind": "Node", "name": node}
+            target = {"kind": "Node", "name": place.node}
             await api.dry_bind(path, {"apiVersion": "v1", "kind": "Binding", "metadata": metadata, "target": target})
-        if not pod.binds_directly or (pod.has_devices and not binds_labels):
+        if pod.has_devices and not pod.binds_directly:
+            await api.dry_patch(path, await _with_pin(api, path, gang, pod, place))
+        elif not pod.binds_directly or (pod.has_devices and not binds_labels):
             await api.dry_patch(path, {"metadata": metadata, "spec": {"schedulingGates": []}})
     except errors.Conflict:
         return  # admission comes first, so the request has passed it
@@ -48,3 +52,13 @@ async def _try(api: fenced_client.FencedClient, gang: str, pod: pods.Pod, node: 
             raise
         verb = "bound" if pod.binds_directly else "ungated"
         raise Denied(f"pod {pod.name} can't be {verb}, so no pod of its gang is: {error}") from error
+
+
+async def _with_pin(
+    api: fenced_client.FencedClient, path: str, gang: str, pod: pods.Pod, place: plans.PlannedPod
+) -> JsonDict:
+    """Return the patch that ungates a planned pod, without a resourceVersion."""
+    if (change := pod_patch.patch(pod, gang, place)) is None:
+        change = await api.get(path)
+        pod_patch.ungate_planned(change, gang, place)
+    return {"metadata": {key: change["metadata"][key] for key in ("labels", "annotations")}, "spec": change["spec"]}

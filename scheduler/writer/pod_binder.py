@@ -9,6 +9,7 @@ Volumes are provisioned before anything of a plan is written, so that a gang is 
 import asyncio
 import contextlib
 import math
+import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -94,7 +95,9 @@ class PodBinder:
                 waits += [(place, Cause.of("VolumeAwaited", claim=name)) for name, (_, place) in unbound.items()]
             yields_until = math.inf if waits else min(yields_until, loop.time() + patience.BACKOFF_S)
             if not waits and loop.time() < yields_until:
-                node = NodeFilters(self.cache, {place.uid: place.node for _, place in targets}).contested_node()
+                node = NodeFilters(self.cache, {place.uid: place.node for _, place in targets}).contested_node(
+                    time.time()
+                )
                 waits = [(place, Cause("CompetitorAwaited")) for _, place in targets if place.node == node]
             if not waits:
                 return
@@ -107,6 +110,22 @@ class PodBinder:
                 place, cause = waits[0]
                 await report(binding_messages.awaited(place.name, place.node, cause))
             await asyncio.sleep(POLL_S)
+
+    async def give_way(self, planned: Sequence[PlannedPod]) -> None:
+        """Give pending pods of other schedulers their turn on the planned nodes. Raise `Unbindable` if they fill one."""
+        loop, nodes = asyncio.get_running_loop(), {place.uid: place.node for _, place in self._targets(planned)}
+        until = loop.time() + patience.BACKOFF_S
+        if not (nodes and NodeFilters(self.cache, nodes).contested_node(time.time())):
+            return
+        while loop.time() < until:
+            await asyncio.sleep(POLL_S)
+            if not NodeFilters(self.cache, nodes).contested_node(time.time()):
+                break
+        misfits = self._misfits(self._targets(planned)).items()
+        if full := {
+            pod: each for pod, each in misfits if each.cause.reason == "NodeLacksResource" and not _passes(each)
+        }:
+            raise Unbindable(full)
 
     def _binds_early(self, targets: Sequence[Target], unbound: Iterable[str]) -> bool:
         """Return whether the pods of a plan have to hold their nodes while their `unbound` claims are provisioned."""

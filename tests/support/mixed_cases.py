@@ -188,5 +188,6 @@ KNOWN = (
     _trio("apart", TWO_ZONES, Rule("podAntiAffinity", ZONE)),
     _trio("volume", CPU_ZONE, mounts=True),
     _trio("crowded", (Node("a"), Node("a"), Node("a", gpus=0, cpus=4)), cpus=14),
+    Case("giant", CPU_ZONE, (Pod("head", 99), Pod("server", 1), Pod("worker", 1, 8))),
 )
 """Shapes that go wrong if the head and the workers are placed without regard to each other."""

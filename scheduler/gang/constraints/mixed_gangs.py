@@ -44,12 +44,13 @@ def place(search: searches.Search, gang: gangs.Gang, ask: label_values.Ask) -> l
 def leaves_nodes(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement) -> bool:
     """Return whether a placement, which is not yet subtracted from `free`, is acceptable to the gang's companions."""
     companions = gang.companions
-    return companions is None or assign(free, gang, answer) is not None or are_left_out(free, companions)
+    return companions is None or assign(free, gang, answer) is not None or bool(left_out(free, companions))
 
 
-def are_left_out(free: snapshots.Snapshot, companions: gangs.Companions) -> bool:
-    """Return whether the companions are left to their scheduler, because no placement of the gang could help them."""
-    return companions.separable and next(companion_nodes.alone(free, companions), None) is None
+def left_out(free: snapshots.Snapshot, companions: gangs.Companions) -> set[str]:
+    """Return the roles that are left to their scheduler, because not even one of their pods fits on any node."""
+    single = (gangs.Companions((replace(role, count=1),)) for role in companions.roles if companions.separable)
+    return {each.roles[0].name for each in single if not any(companion_nodes.alone(free, each))}
 
 
 def assign(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement) -> Assignment | None:

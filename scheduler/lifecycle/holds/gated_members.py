@@ -19,6 +19,9 @@ from scheduler.workloads.observed_gangs import ObservedGang
 MOST_AVOIDED = 256
 """The maximum number of nodes that a member is steered away from. Each node adds a term to the pod's spec."""
 
+LAGS = 10
+"""The extra wait for a gang's next pod, in multiples of the delay with which one arrived. Timestamps are whole seconds."""
+
 KUEUE_GATES = frozenset({well_known.KUEUE_ADMISSION_GATE, well_known.KUEUE_TOPOLOGY_GATE})
 """Gates that Kueue removes whether or not other pods of the gang run. Other gates give no such guarantee."""
 
@@ -45,8 +48,9 @@ def ungate(ctx: Context, identity: observed_gangs.Identity, now: float) -> Step[
     elif not any(pod.place and (pod.has_devices or workload is None) for pod in living):
         if gang and workload and _can_wait(workload, living) and not (yield from _needs_them_first(ctx, gang, now)):
             return
+        gated = _blocking(workload, gated)
         # This member may create the other pods, as a Spark driver does, so it waits only while new pods still arrive.
-        left_s = ctx.seconds_until(pods.newest_created(living), _forming_s(ctx, identity, gated))
+        left_s = ctx.seconds_until(pods.newest_created(living), _forming_s(ctx, identity, living))
         if left_s > 0 and _is_forming(ctx, identity, workload, living):
             yield WakeAt(identity, now + min(left_s, patience.BEHIND_S))
             return
@@ -64,8 +68,20 @@ def free_nodes(ctx: Context, key: str) -> Step[None]:
         yield SetAside(own)
 
 
-def _forming_s(ctx: Context, identity: observed_gangs.Identity, gated: list[pods.Pod]) -> float:
-    """Return how long members wait for their gang's next pod: longer if their nodes would decide where it can go."""
+def _blocking(workload: ObservedGang | None, gated: list[pods.Pod]) -> list[pods.Pod]:
+    """If the gang is held for one member, return only the members like it. The others would run without their gang."""
+    if workload is None or workload.held is None or not (name := dict(workload.held.facts).get("pod")):
+        return gated
+    roles = {each.role for each in workload.companions if each.pod.name == name}
+    alike = {name, *(each.pod.name for each in workload.companions if each.role in roles)}
+    return [pod for pod in gated if pod.name in alike]
+
+
+def _forming_s(ctx: Context, identity: observed_gangs.Identity, living: list[pods.Pod]) -> float:
+    """Return how long members wait for their gang's next pod.
+
+    That is longer if their nodes would decide where it can go, or if the API server was slow with the earlier pods.
+    """
 
     def decides(pod: pods.Pod) -> bool:
         has_new_volume = any(shared_volumes.topology_keys(pod.namespace, each.claim, ctx.cache) for each in pod.volumes)
@@ -73,7 +89,10 @@ def _forming_s(ctx: Context, identity: observed_gangs.Identity, gated: list[pods
         creates_peers = any(each.creates_peers(pod) for each in operators.registry().all)
         return bool(pod.affinity or pod.spread or has_new_volume) and may_wait and not creates_peers
 
-    return patience.INCOMPLETE_S if any(decides(pod) for pod in gated) else patience.BEHIND_S
+    if any(decides(pod) for pod in living if is_gated(pod) or pod.has_devices):
+        return patience.INCOMPLETE_S
+    lags = [ctx.arrival_lags.setdefault(pod.uid, -ctx.seconds_until(pod.created, 1.0)) for pod in living if pod.created]
+    return min(patience.BEHIND_S + LAGS * max((0.0, *lags)), patience.INCOMPLETE_S)
 
 
 def _may_follow(gang: TrackedGang, member: pods.Pod) -> bool:
@@ -133,13 +152,17 @@ def _can_wait(workload: ObservedGang, living: list[pods.Pod]) -> bool:
     """Return whether members without devices can stay gated because the gang does not need them in order to form.
 
     That is so if all its pods exist, or if it is a group below its minimum whose device pods are created by another
-    controller. Pods that may be tied to each other wait for a common plan as soon as one with devices exists.
+    controller. Pods that may be tied to each other wait for a common plan as soon as all exist.
     """
     if workload.held is not None and workload.gang is not None:
         return bool(workload.gang.ties) or not workload.unbindable
     claims = Counter(volume.claim for pod in living for volume in pod.volumes)
     tied = any(pod.affinity or pod.spread for pod in living) or max(claims.values(), default=0) > 1
-    if tied and any(each.pod.has_devices for each in workload.members) and not (workload.problem or workload.within):
+    if (
+        tied
+        and any(each.pod.has_devices for each in workload.members)
+        and not (workload.missing or workload.problem or workload.within)
+    ):
         return True
     if not (workload.missing or workload.problem) and any(KUEUE_GATES & {*each.pod.gates} for each in workload.members):
         return True

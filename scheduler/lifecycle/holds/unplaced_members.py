@@ -69,6 +69,16 @@ def plan_with_gang(ctx: Context, gang: TrackedGang, workload: ObservedGang, now:
     )
     if sum(map(ctx.awaits_labels, (compared, *(each.nodes for each in asked.values())))):
         return holds.wait(whole, Cause.of("NodeLabelsPending", pod=needed[0].name), now + patience.LABELS_S)
+    living = _living(ctx, gang)
+    is_optional = sum(not (pod.has_devices or pod.node) for pod in living) <= _spare(workload, living)
+    is_awaited = any(
+        inter_pod_affinity.beside(pod, needed[0], ctx.cache) and not inter_pod_affinity.beside(pod, pod, ctx.cache)
+        for pod in (member.pod for member in workload.members)
+    )
+    if is_optional and not (
+        is_awaited or needed[0].uid in ctx.cache.plans.set_aside or _have_capacity(ctx, whole.gang)
+    ):
+        return None
     separable = not (whole.gang.ties or _may_evict(ctx, workload) or _may_reclaim(ctx, workload))
     companions = replace(whole.gang.companions, separable=separable)
     return Verdict(replace(whole, gang=replace(whole.gang, companions=companions)))
@@ -78,7 +88,7 @@ def _needed(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> list[pod
     """Return the pods without devices that have no node in sight, as many as the gang's minimum needs.
 
     If it needs none, the first is still planned, because a minimum does not say that workers are useless without
-    their head. Pods that others have an affinity to come first, and then those with the fewest like them.
+    their head. Pods that others have an affinity to come first, refused ones last, and rare kinds before common ones.
     """
     living = _living(ctx, gang)
     every = [pod for pod in living if not (pod.has_devices or pod.deleting or set(pod.gates) - {names.GATE})]
@@ -89,8 +99,9 @@ def _needed(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> list[pod
     is_first = len(pending) == len(every) and not any(map(scheduler_signs.is_refused, pending))
     alike = Counter(map(_wants, pending))
 
-    def order(pod: pods.Pod) -> tuple[bool, int]:
-        return not any(inter_pod_affinity.beside(other, pod, ctx.cache) for other in affine), alike[_wants(pod)]
+    def order(pod: pods.Pod) -> tuple[bool, bool, int]:
+        is_target = any(inter_pod_affinity.beside(other, pod, ctx.cache) for other in affine)
+        return not is_target, scheduler_signs.is_refused(pod), alike[_wants(pod)]
 
     count = max(len(pending) - _spare(workload, living), int(is_first))
     return sorted(pending, key=order)[: min(count, MOST_PLANNED)]

@@ -76,7 +76,7 @@ def _nodes(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> _Nodes | None:
         if found := mixed_gangs.assign(free, asked, placement):
             return _Nodes(found, free)
     free = machine.capacity.open_without(asked, own, placement.grants)
-    return _Nodes(None, free) if mixed_gangs.are_left_out(free, asked.companions) else None
+    return _Nodes(None, free) if mixed_gangs.left_out(free, asked.companions) else None
 
 
 def _place_again(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> Step[None]:
@@ -94,7 +94,9 @@ def _ungates(ctx: Context, gang: TrackedGang, asked: gangs.Gang, nodes: _Nodes) 
     members, placement = list(gang.workload.companions), ctx.machine.held[gang.key].placement
     assert asked.companions is not None
     if nodes.found is None:
-        yield from (Ungate(each.pod, gated_members.too_full(ctx, gang.key, each.pod)) for each in members)
+        roles = mixed_gangs.left_out(nodes.free, asked.companions)
+        nodeless = (each.pod for each in members if each.role in roles)
+        yield from (Ungate(pod, gated_members.too_full(ctx, gang.key, pod)) for pod in nodeless)
         return
     every = (*nodes.found.early, *nodes.found.late, *mixed_gangs.pods_of(asked, placement))
     left = mixed_gangs.without(nodes.free, placement)

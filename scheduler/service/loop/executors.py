@@ -170,16 +170,17 @@ class Executor:
         task.add_done_callback(lambda task: self.unbegun.pop(task, None))
         self._write_by(gang, task)
 
-    def dry_run(self, gang: tracked_gangs.TrackedGang, node: str) -> None:
-        """Try the start of all roles of a gang, with and without devices, on a `node` of its placement; then reconcile it."""
+    def dry_run(self, gang: tracked_gangs.TrackedGang, nodes: Sequence[str]) -> None:
+        """Try the start of all roles of a gang, with and without devices, on the `nodes` of its ranks; then reconcile it."""
         workload = gang.workload
         trial = gang.dry_run = tracked_gangs.DryRun()
-        members = (*workload.members, *workload.companions)
-        planned = [plans.PlannedPod(each.rank, each.role, each.pod.name, each.pod.uid, node) for each in members]
+        members = (*zip(workload.members, nodes, strict=False), *((each, nodes[0]) for each in workload.companions))
+        planned = [plans.PlannedPod(each.rank, each.role, each.pod.name, each.pod.uid, node) for each, node in members]
 
         async def run() -> None:
             try:
                 await self.writer.dry_run(workload.identity, planned)
+                await self.writer.binder.give_way(planned[: len(nodes)])
                 trial.problem = ""
             except plan_writer.FAILED as error:
                 trial.problem = fenced_client.in_words(error)

@@ -127,7 +127,9 @@ class Interpreter:
                 executor.stop_waiting(gang)
             case Task.DRY_RUN:
                 assert gang.placement is not None
-                executor.dry_run(gang, self.ctx.compiled.topology.nodes[gang.placement.grants[0].node].name)
+                executor.dry_run(
+                    gang, [self.ctx.compiled.topology.nodes[each.node].name for each in gang.placement.grants]
+                )
             case Task.RESUME_WRITE:
                 assert gang.plan is not None
                 executor.go_on(gang, gang.plan)

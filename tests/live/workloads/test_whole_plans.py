@@ -9,6 +9,7 @@ import base64
 import contextlib
 import functools
 import os
+import re
 import ssl
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -33,6 +34,7 @@ FLEET = presets.Fleet("plugin", ((presets.Rack("hgx-h100", 1),),), presets.DEVIC
 NAMED = {"schedulerName": names.SCHEDULER}
 GATED = {"schedulingGates": [{"name": names.GATE}]}  # on an overloaded machine, a pod can miss the webhook
 PVCS, ADMISSION = "persistentvolumeclaims", "admissionregistration.k8s.io/v1"
+WAITS = re.compile("gang team-|capacity for pod")
 ROUNDS = [pytest.param(2, marks=pytest.mark.regression), 50]
 
 
@@ -189,7 +191,7 @@ async def settle(team: teams.Team, starting: Sequence[Case], waiting: Sequence[C
         await provision(team)
         told, pods = await messages(team), await team.pods()
         unsettled = [case for case in starting if len(case.bound(pods)) < len(case.pods)]
-        unsettled += [case for case in waiting if "gang" not in told.get(case.name, "") and not case.bound(pods)]
+        unsettled += [case for case in waiting if not (WAITS.search(told.get(case.name, "")) or case.bound(pods))]
         late[:] = (f"{case} is on {case.bound(pods)}: {told.get(case.name)}" for case in unsettled)
         return [] if late else pods
 

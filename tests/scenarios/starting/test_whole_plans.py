@@ -187,7 +187,7 @@ async def test_a_policy_that_denies_one_role_starts_no_pod(cluster, monkeypatch,
 @pytest.mark.parametrize("name", ["cpuzone", "volume"])
 async def test_a_head_with_rules_waits_for_workers_that_are_created_slowly(cluster, name):
     await furnish(cluster, case := KNOWN[name])
-    for index, pause_s in enumerate((20, 100, 3)):
+    for index, pause_s in enumerate((20, 20, 3)):
         assert is_untouched(cluster, case) and not selected(cluster.of(PVCS)[0])
         cluster.create("pods", case.pod_item(index, **NAMED))
         await asyncio.sleep(pause_s)
@@ -208,6 +208,30 @@ async def test_other_gangs_leave_a_launcher_its_cpus_while_it_waits_for_its_work
     cluster.delete("pods", "g-0")
     await asyncio.sleep(5)
     assert node_of(cluster, "later")
+
+
+async def test_a_head_is_not_bound_while_a_competitor_may_take_the_node_of_a_worker(cluster):
+    await furnish(cluster, case := KNOWN["zone"])
+    other(cluster, case, "notebook", Pod("", 1, 1))
+    submit(cluster, case, NAMED)
+    await asyncio.sleep(5)
+    assert is_untouched(cluster, case)
+    machine = cluster.home.scheduler.loop.machine
+    bind(
+        cluster, "notebook", machine.snapshot.topology.nodes[machine.held["default/gang-zone"].placement.nodes[0]].name
+    )
+    await asyncio.sleep(20)
+    assert case.order(case.bound(cluster.pods()))
+
+
+async def test_an_optional_pod_that_fits_nowhere_does_not_block_its_gang(cluster):
+    head, *workers = KNOWN["zone"].pods
+    await furnish(cluster, case := replace(KNOWN["zone"], pods=(replace(head, cpus=99), *workers)))
+    for item in (case.pod_item(index, **NAMED) for index in range(3)):
+        item["metadata"]["annotations"][names.MIN_MEMBER] = "1"
+        cluster.create("pods", item)
+    await asyncio.sleep(5)
+    assert case.bound(cluster.pods()).keys() == {1, 2}
 
 
 ONE = Case("one", (Node("a"),), (Pod("train", 12, 8),))

@@ -72,11 +72,11 @@ class NodeFilters:
         found = (*self._shortages(pod, node), *self._anti_affinity(pod, name), *self._affinity(pod, name))
         return min(found, key=lambda each: bool(each.terminating), default=None)
 
-    def contested_node(self) -> str:
+    def contested_node(self, wall_s: float) -> str:
         """Return a node of `together` that would overflow if another scheduler bound its pending pods now, or ""."""
         cache, alike = self.cache, dict[object, list[pods.Pod]]()
         for pod in self._queued():
-            if not (pod.uid in self._nodes or pod.uid in cache.plans.planned) and self._is_schedulable(pod):
+            if not (pod.uid in self._nodes or pod.uid in cache.plans.planned) and self._is_schedulable(pod, wall_s):
                 alike.setdefault((pod.nodes, pod.affinity, pod.mounts, *_requests([pod]).items()), []).append(pod)
         if not alike:
             return ""
@@ -91,10 +91,12 @@ class NodeFilters:
     def _queued(self) -> Iterator[pods.Pod]:
         return map(self.cache.store["pods"].__getitem__, self.cache.indexed.queued)
 
-    def _is_schedulable(self, pod: pods.Pod) -> bool:
-        """Return False for a pod that lacks a PersistentVolumeClaim, or waits for Muster to allocate its devices."""
+    def _is_schedulable(self, pod: pods.Pod, wall_s: float) -> bool:
+        """Return False for a pod that lacks a PersistentVolumeClaim or a scheduler, or waits for devices from Muster."""
+        schedulers = self.cache.schedulers
+        is_ignored = schedulers.seems_absent(pod.scheduler, wall_s) and schedulers.is_ignored(pod, wall_s)
         has_claims = all((pod.namespace, each.claim) in self.cache.store["volumeclaims"] for each in pod.volumes)
-        return has_claims and ownership.has_foreign_claims(pod, self.cache)
+        return has_claims and not is_ignored and ownership.has_foreign_claims(pod, self.cache)
 
     def _shortages(self, pod: pods.Pod, node: nodes.Node, more: Iterable[pods.Pod] = ()) -> Iterator[Misfit]:
         there = (*self.cache.indexed.on_node(node.name), *self._coming.get(node.name, ()), *more)
