@@ -12,10 +12,11 @@ from scheduler.lifecycle.views.planning import occupied_devices, other_devices
 class LateWrites:
     """Searches for other devices for gangs whose plan is blocked by pods that still hold its devices.
 
-    `_searched` records for each gang whether the last search required a placement as compact as the planned one.
+    `_searched` records for each gang whether the last search required a placement as compact as the planned one, and
+    one as redundant.
     """
 
-    _searched: dict[str, bool] = field(default_factory=dict)
+    _searched: dict[str, tuple[bool, bool]] = field(default_factory=dict)
 
     def step(self, ctx: Context, now: float) -> Step[None]:
         """Try to place elsewhere each gang whose planned devices other pods are slow to vacate.
@@ -30,10 +31,13 @@ class LateWrites:
                 continue  # it has just yielded its devices to another gang
             gang = gangs[key]
             near_until = gang.start_late(now) + other_devices.NEAR_S
-            gang.stays_near = self._searched[key] = now < near_until
+            is_replica = gang.workload.gang is not None and gang.workload.gang.replica is not None
+            spread_until = gang.start_late(now) + other_devices.SPREAD_S
+            gang.stays_near, gang.stays_spread = now < near_until, is_replica and now < spread_until
+            self._searched[key] = gang.stays_near, gang.stays_spread
             if gang.stays_near:
-                yield WakeAt(gang, near_until)
-            if before.get(key) == gang.stays_near and not ctx.capacity_appeared:
+                yield WakeAt(gang, spread_until if gang.stays_spread else near_until)
+            if before.get(key) == self._searched[key] and not ctx.capacity_appeared:
                 continue
             occupied = {holder.node for holder in occupied_devices.holders(ctx.cache, gang.plan)} if gang.plan else ()
             if not occupied:

@@ -234,6 +234,7 @@ class TrackedGang:
     lacks: bool = False
     ranked: tuple[str, ...] = ()
     stays_near: bool = field(default=True, init=False)
+    stays_spread: bool = field(default=False, init=False)
     complete_at: float | None = None
     lacks_nodes_since: float | None = None
     scale_up: scale_ups.ScaleUp = field(default_factory=scale_ups.ScaleUp, init=False)

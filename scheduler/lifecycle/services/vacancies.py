@@ -20,8 +20,11 @@ def reserve_gang(ctx: Context, gang: TrackedGang, now: float) -> bool:
     return False
 
 
-def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float) -> bool:
-    """Start, continue or end the reservation for a replica whose pods are ending; return whether it is in force."""
+def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, partly: bool = False) -> bool:
+    """Start, continue or end the reservation for a replica whose pods are ending; return whether it is in force.
+
+    `partly` means that other pods of the replica still run, so that its service does not lack it yet.
+    """
     own = services.membership(members[0])
     # With Kueue, a replacement has to be admitted first, and the quota may go to another Workload.
     if own is None or ctx.overdue.any_of(members) or members[0].labels.get(f"{kueue.GROUP}/managed") == "true":
@@ -32,7 +35,7 @@ def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float) -> 
     vacancy = ctx.services.vacancies.setdefault(key, service_records.Vacancy(own.service, own.replica))
     ahead = [*dict.fromkeys(ctx.services.vacancies[each].replica for each in ctx.services.vacancies_of(own.service))]
     turn = ahead.index(vacancy.replica)
-    wanted = turn < service.lacking(planned) and not replacements.is_scaled_away(members[0], ctx.objects)
+    wanted = (partly or turn < service.lacking(planned)) and not replacements.is_scaled_away(members[0], ctx.objects)
     if not wanted or _has_expired(ctx, vacancy, members, now):
         release(ctx, key)
         return False
@@ -52,15 +55,18 @@ def _has_expired(ctx: Context, vacancy: service_records.Vacancy, members: Sequen
     The strategy Recreate waits for the last old pod to end, and a StatefulSet for the pod before to be ready.
     """
     if any((pod := ctx.cache.pod_of(each.uid)) and not pod.gone for each in members):
+        vacancy.due_at = None
         return False
     service = ctx.cache.services[vacancy.service]
     in_order = service.spec is not None and service.spec.in_order
-    starting = in_order and not all(each.ready for each in service.replicas)
+    starting = in_order and not all(each.ready for each in service.placed(ctx.cache.plans.planned))
     if vacancy.gone_at is None:
         vacancy.gone_at = now
     if vacancy.due_at is None or starting or (service.terminating and not ctx.overdue.any_of(service.terminating)):
         vacancy.due_at = now
-    return now >= min(vacancy.due_at + patience.REMAKE_S, vacancy.gone_at + patience.OWNER_S)
+    # An earlier pod waits just as long for its own devices, and only then asks for these.
+    turns = 2 if in_order and service.waiting(ctx.cache.plans.planned) else 1
+    return now >= min(vacancy.due_at + turns * patience.REMAKE_S, vacancy.gone_at + patience.OWNER_S)
 
 
 def predecessor(ctx: Context, gang: TrackedGang) -> str:

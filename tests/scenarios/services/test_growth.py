@@ -128,6 +128,23 @@ def test_a_group_whose_workers_follow_their_leader_is_one_replica(gpus, more):
     sites.run(play, "aabbcc")
 
 
+def test_a_group_that_bypassed_muster_keeps_its_gpus_although_its_leader_ends_first():
+    async def play(site):
+        create = await leader_worker_set(site, 1, 8)
+        await create("0", 0, 1)
+        await site.manage()
+        train = await site.train("train", 1, 8)
+        site.cluster.delete("pods", "chat-0-0")
+        await site.wait(sites.END_S + 4)
+        site.cluster.delete("pods", "chat-0-1")
+        await create("0", 0)
+        await site.wait(sites.END_S)
+        await create("0", 1)
+        assert scenarios.count_running(site.cluster, "0") == 2 and not train.running()
+
+    sites.run(play, "aa", managed=False)
+
+
 def test_groups_that_a_hash_identifies_start_whole_and_are_replaced_in_place():
     async def play(site):
         create = await leader_worker_set(site, 2, 8, groupIdentity="Hash")

@@ -51,6 +51,17 @@ def test_a_rolling_update_keeps_the_gpus_of_its_surge_until_it_is_done():
     sites.run(play, "aaaa")
 
 
+def test_a_default_rollout_finishes_on_full_nodes():
+    async def play(site):
+        chat = await site.serve("chat", 4, 4)
+        await site.train("train", 1, 4)
+        chat.restart()
+        await site.wait(80)
+        assert len(chat.updated()) == 4
+
+    sites.run(play, "ab")
+
+
 ENDS = {
     "deleted": lambda cluster, name: cluster.delete("pods", name),
     "force deleted": lambda cluster, name: cluster.delete("pods", name, 0),

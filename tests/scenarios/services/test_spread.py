@@ -1,5 +1,7 @@
 """A service survives the loss of a node or zone, however it has grown, been updated or shrunk."""
 
+import time
+
 import pytest
 
 from scheduler.model import names
@@ -43,6 +45,18 @@ def test_a_rollout_waits_for_its_own_gpus_rather_than_leave_a_zone(strategy):
         assert len(chat.updated()) == len(sites.zones(chat)) == 2
 
     sites.run(play, "aaab")
+
+
+def test_a_replacement_leaves_its_zone_rather_than_wait_long():
+    async def play(site):
+        chat = await site.serve("chat", 2, 8, spec={"terminationGracePeriodSeconds": 120})
+        [slow] = [pod for pod in chat.ready() if pod["spec"]["nodeName"] == "a0"]
+        site.cluster._ended_at[slow["metadata"]["uid"]] = time.monotonic() + 100
+        site.cluster.delete("pods", name_of(slow))
+        await site.wait(44)
+        assert sites.zones(chat) == {"b": 2}
+
+    sites.run(play, "abb")
 
 
 def test_a_drained_pod_of_a_stateful_set_stays_apart_from_the_other():

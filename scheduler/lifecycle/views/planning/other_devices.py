@@ -17,6 +17,9 @@ NEAR_S = 120.0
 New nodes seldom arrive sooner.
 """
 
+SPREAD_S = 25.0
+"""The same for a replica and a less redundant placement. By then, the default grace period of 30 seconds is over."""
+
 
 def find(
     machine: decision_machine.MachineView,
@@ -29,7 +32,7 @@ def find(
     """Check whether a gang's unwritten pods fit on other devices, and return the gangs that must yield reservations.
 
     The result is empty if no gang must yield, and None if the pods don't fit. While `gang.stays_near`, the new
-    placement must be as compact as the planned one, and a service must survive the same failures.
+    placement must be as compact as the planned one, and while `gang.stays_spread` as redundant.
 
     Parameters
     ----------
@@ -58,7 +61,7 @@ def find(
         answer = refilling.fill(machine, available, placing.asked(machine, holding.gang), kept)
         if not isinstance(answer, placements.Placement) or levels.index(answer.level) < widest:
             return False
-        return not gang.stays_near or replicas.redundancy(machine, answer) >= replicas.redundancy(machine, planned)
+        return not gang.stays_spread or replicas.redundancy(machine, answer) >= replicas.redundancy(machine, planned)
 
     if fits(available):
         return ()
