@@ -21,7 +21,7 @@ BASE ?= main
 LOCKS := requirements/dev.txt $(shell command -v gcc cc clang >/dev/null 2>&1 || echo requirements/compiler.txt)
 UV := $(shell uv --version >/dev/null 2>&1 && command -v uv)
 
-.PHONY: help setup demo check test test-ci test-all test-cluster durations test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-health bench-lending bench-time bench-core bench-busy bench-stock bench-driver bench-live bench-full bench-assess bench-gateway bench-rivals bench-churn gateway-demo envoy-gateway test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests reference docs release clean
+.PHONY: help setup demo check test test-ci test-all test-cluster durations test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-health bench-lending bench-time bench-core bench-busy bench-stock bench-driver bench-live bench-full bench-assess bench-gateway bench-rivals bench-serving bench-churn gateway-demo envoy-gateway test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests reference docs release clean
 .PHONY: stages stage-lint stage-arch stage-types stage-collection stage-parts stage-released stage-quick-computing stage-quick-waiting stage-computing stage-waiting stage-installation stage-testbed
 
 help: ## list the targets
@@ -195,7 +195,7 @@ types: $(STAMP) ## strict types
 arch: $(STAMP) ## import contracts
 	$(BIN)/lint-imports --no-cache
 
-bench: bench-openb bench-gangs bench-health bench-lending bench-time bench-core bench-busy bench-stock bench-driver bench-live bench-full bench-assess bench-gateway bench-rivals bench-churn ## all benchmarks, which takes hours
+bench: bench-openb bench-gangs bench-serving bench-health bench-lending bench-time bench-core bench-busy bench-stock bench-driver bench-live bench-full bench-assess bench-gateway bench-rivals bench-churn ## all benchmarks, which takes hours
 
 bench-openb: $(STAMP) ## the published packing experiment and our policy beside it; writes build/bench/openb.json
 	$(BIN)/python -m tests.bench openb --check
@@ -205,6 +205,9 @@ bench-gangs: $(STAMP) ## waits of gangs on public traces under three policies; w
 
 bench-lending: $(STAMP) ## utilisation and waits of three tenants that lend to each other; writes build/bench/lending.json
 	$(BIN)/python -m tests.bench lending --check
+
+bench-serving: $(STAMP) ## redundancy of services and free nodes, beside kube-scheduler's scoring; writes build/bench/serving.json
+	$(BIN)/python -m tests.bench serving --check
 
 bench-health: $(STAMP) ## interruptions on recorded faults, with and without node health; writes build/bench/health.json
 	$(BIN)/python -m tests.bench health --check

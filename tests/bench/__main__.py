@@ -22,6 +22,7 @@ from tests.bench.gateway import hooks
 from tests.bench.node import driver
 from tests.bench.queues import lending, mixed_fleets, steady_waits
 from tests.bench.rivals import contest, contestants, results, rows
+from tests.bench.serving import replays
 from tests.testbed import versions
 
 OUT = Path("build/bench")
@@ -60,6 +61,15 @@ def run_gangs(traces: Path | None, check: bool) -> None:
 def run_lending(seeds: int, check: bool) -> None:
     """Measure what it costs and gains to withhold GPUs from borrowers while their owners wait."""
     finish("lending", list(progress(figure.take("lending", lending.measurements(seeds)))), check)
+
+
+@bench.command("serving")
+@click.option("--traces", type=click.Path(path_type=Path), help="Folder with the request traces and helios-venus/.")
+@click.option("--seeds", default=replays.SEEDS, show_default=True, help="Draws of the demand at each load.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_serving(traces: Path | None, seeds: int, check: bool) -> None:
+    """Measure the redundancy of services and the free nodes, beside models of kube-scheduler."""
+    finish("serving", list(progress(figure.take("serving", replays.measurements(traces, seeds)))), check)
 
 
 @bench.command("health")

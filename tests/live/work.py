@@ -70,6 +70,13 @@ def leader_worker_set(
     }
 
 
+def deployment(name: str, replicas: int, claim: str = "eight", **more: Any) -> JsonDict:
+    """Return a Deployment; `more` goes into the spec of its pods."""
+    template = {"metadata": {"labels": {"app": name}}, "spec": spec(claim, **more)}
+    wanted = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template}
+    return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": wanted}
+
+
 def pod_group(name: str, minimum: int) -> JsonDict:
     """Return a PodGroup of Kubernetes itself."""
     policy = {"schedulingPolicy": {"gang": {"minCount": minimum}}}

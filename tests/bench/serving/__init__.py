@@ -1,0 +1,1 @@
+"""Services that follow recorded requests, beside training gangs."""
