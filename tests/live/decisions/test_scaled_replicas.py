@@ -71,6 +71,7 @@ async def team(scaled_site: sites.Site) -> AsyncIterator[teams.Team]:
         yield opened
         await api.delete(opened.path("keda.sh/v1alpha1", "scaledobjects", "llama"))
         await api.delete(opened.path("apps/v1", "deployments"), propagation="Background")
+        scaled_site.home.parts.stop(SCALER)
 
 
 async def scaler(site: sites.Site, api: client.Client) -> tuple[str, str]:
@@ -90,19 +91,6 @@ async def scaler(site: sites.Site, api: client.Client) -> tuple[str, str]:
 def _kubeconfig(home: clusters.Cluster) -> Path:
     token = home.kubectl("-n", sites.SPACE, "create", "token", SCALER, "--duration=24h").strip()
     return kubeconfig.write(home.folder / f"{SCALER}.kubeconfig", home.server, home.authority.ca, token)
-
-
-def deployment(name: str) -> JsonDict:
-    """Return one without replicas, each of which needs a whole machine."""
-    labels = {"app": name}
-    spec = {"replicas": 0, "selector": {"matchLabels": labels}}
-    template = {"metadata": {"labels": labels}, "spec": work.spec("eight")}
-    return {
-        "apiVersion": "apps/v1",
-        "kind": "Deployment",
-        "metadata": {"name": name},
-        "spec": spec | {"template": template},
-    }
 
 
 def _trust(home: clusters.Cluster) -> list[JsonDict]:
@@ -148,30 +136,28 @@ def _scaled_object(address: str) -> JsonDict:
     }
 
 
+async def load(team: teams.Team, waiting: int) -> None:
+    body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "load"}}
+    await team.apply(body | {"data": {"waiting": str(waiting)}})
+
+
+async def ready(team: teams.Team, count: int) -> None:
+    async def ask() -> bool:
+        item = await team.get("apps/v1", "deployments", "llama")
+        return bool(item["spec"]["replicas"] == count == item["status"].get("readyReplicas", 0))
+
+    await team.until(ask, 60)
+
+
 async def test_replicas_are_asked_for_as_far_as_they_can_start_whole(team: teams.Team) -> None:
-    """Two machines are used by half, so 32 GPUs are free, but only three replicas of eight can start."""
-    nodes = sorted(node["metadata"]["name"] for node in await team.nodes())
-    halves = [work.pod(f"half-{node}", "four", nodeSelector={"kubernetes.io/hostname": node}) for node in nodes[:2]]
-    await team.create(halves)
+    """Another service uses half of two machines, so 32 GPUs are free, but only three replicas of eight can start."""
+    await team.apply(work.deployment("halves", 2, "four"))
     await team.bound(2)
-
-    async def load(waiting: int) -> None:
-        body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "load"}}
-        await team.apply(body | {"data": {"waiting": str(waiting)}})
-
-    async def ready(count: int) -> None:
-        async def ask() -> bool:
-            item = await team.get("apps/v1", "deployments", "llama")
-            return bool(item["spec"]["replicas"] == count == item["status"].get("readyReplicas", 0))
-
-        await team.until(ask, 60)
-
     address, metrics = await scaler(team.site, team.api)
-    await load(90)
-    await team.apply(deployment("llama"), *_trust(team.site.home), _scaled_object(address))
-    await ready(3)
-    for half in halves:
-        await team.delete("v1", "pods", half["metadata"]["name"])
+    await load(team, 90)
+    await team.apply(work.deployment("llama", 0), *_trust(team.site.home), _scaled_object(address))
+    await ready(team, 3)
+    await team.delete("apps/v1", "deployments", "halves")
     tls = ssl.create_default_context(cafile=str(team.site.home.authority.ca))
     async with aiohttp.ClientSession() as session:
 
@@ -182,9 +168,9 @@ async def test_replicas_are_asked_for_as_far_as_they_can_start_whole(team: teams
             return text if re.search(r"^muster_replicas_startable{.*} 2.0$", text, re.MULTILINE) else ""
 
         assert re.search(r"^muster_replicas_to_ask_for{.*} 3.0$", await team.until(startable), re.MULTILINE)
-    await load(0)
-    await ready(0)
-    await load(20)
-    await ready(2)
-    scaled = [note for _, reason, note in team.events() if reason == "ScalingReplicaSet"]
+    await load(team, 0)
+    await ready(team, 0)
+    await load(team, 20)
+    await ready(team, 2)
+    scaled = [note for _, reason, note in team.events() if reason == "ScalingReplicaSet" and "llama" in note]
     assert {int(count) for note in scaled for count in re.findall(r"from \d+ to (\d+)", note)} == {0, 1, 2, 3}
