@@ -675,7 +675,7 @@ def test_no_quota_is_promised_to_a_gang_that_no_node_would_take() -> None:
     machine.handle(events.GangSubmitted(gangs.closed_to(replace(runs, name="waits"), NAMES, runs.roles[0].name)), 0)
     machine.handle(events.GangSubmitted(replace(runs, name="late")), 20)
     refusal = diagnoses.why(machine, "waits")
-    assert refusal and refusal.reason is reasons.Reason.QUOTA and "waits" in machine.reservations.of(Purpose.QUOTA)
+    assert refusal and refusal.reason is reasons.Reason.QUOTA and "waits" not in machine.reservations.of(Purpose.QUOTA)
     assert "quota alone would not help" in refusal_messages.detail(
         refusal
     ) and "is reserved" not in refusal_messages.detail(refusal)
