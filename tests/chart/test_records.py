@@ -141,6 +141,17 @@ def test_an_upgrade_may_turn_programs_off_and_be_rolled_back(home: clusters.Clus
         assert written.items() <= records(home).items(), step
 
 
+def test_the_crds_that_the_former_observe_mode_left_are_taken_over(home: clusters.Cluster, former: Path) -> None:
+    helm = helm_of(home, 4)
+    helm("install", "muster", str(former))
+    for chart in (former, CHART):
+        helm("upgrade", "muster", str(chart), "--set=mode=observe")
+    helm("uninstall", "muster")
+    assert "tenants.muster.dev" in home.kubectl("get", "crd")
+    delete_records(home)
+    assert "muster" not in home.kubectl("get", "crd")
+
+
 @pytest.mark.parametrize("passes_kinds", [True, False])
 def test_the_records_outlive_pruning(home: clusters.Cluster, former: Path, passes_kinds: bool) -> None:
     application = argo_cd.Application(home, passes_kinds)

@@ -27,7 +27,9 @@ Argo CD looks nothing up, but passes the cluster's kinds to `helm template`.
 {{- define "muster.leftRecords" -}}
 {{- $top := index . 0 -}}
 {{- if lookup "v1" "Namespace" "" "default" -}}
-{{- include "muster.owns" (list $top (lookup "v1" "ConfigMap" $top.Release.Namespace (index . 1))) -}}
+{{- $map := lookup "v1" "ConfigMap" $top.Release.Namespace (index . 1) -}}
+{{- $crd := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" (print (index . 2 | lower) "s.muster.dev") -}}
+{{- or (include "muster.owns" (list $top $map)) (include "muster.owns" (list $top $crd)) -}}
 {{- else if $top.Capabilities.APIVersions.Has (print "muster.dev/v1alpha1/" (index . 2)) }}yes{{ end }}
 {{- end }}
 
