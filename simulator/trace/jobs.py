@@ -35,6 +35,7 @@ LATER = frozenset(
         *("mixes", "serves", "resident", "gpu_parts", "guaranteed", "waits_in_place", "protected_pods", "timed"),
         *("restart_is_futile", "stateful", "separate_gpus", "parents", "recorded_gpus", "policy"),
         *("time_limit_s", "soft_limit_s", "keeps_order", "notice_s", "binds_directly"),
+        *("sharing", "no_mig_mode", "companions", "Replica.service", "Replica.revision", "Replica.image_nodes"),
     }
 )
 """Fields of requests and gangs that release 0.1.0 did not have: unused, they leave the hash of a trace as it was."""
