@@ -288,7 +288,7 @@ class NvmlProbe:
             switched_at = time.monotonic()
         finally:
             self._switched_at[gpu_uuid] = switched_at
-        self._events.here(())  # the GPU may have been initialized again, so its events are registered anew
+        self._events.here(())  # the GPU may have been initialized again, so its events are registered again
 
     def awaits_links(self, gpu_uuid: str) -> bool:
         """Return whether NVLinks or fabric are down within `SETTLE_S` of a switch, perhaps by the process before."""
