@@ -22,7 +22,8 @@ def may_exclude(book: ledger.Ledger, reserved: Reservation, gang: gangs.Gang) ->
     if reserved.purpose is Purpose.NOMINAL:
         borrows = owner.tenant != gang.tenant and book.guarantor(gang) != gang.tenant
         return borrows and (gang.serves or not reserved.services_only)
-    return owner.name not in (gang.name, *gang.parents) and owner.priority >= gang.priority
+    is_own = owner.name == gang.name or (reserved.purpose is Purpose.FOLLOWERS and owner.name in gang.parents)
+    return not is_own and owner.priority >= gang.priority
 
 
 def forbids(book: ledger.Ledger, reserved: Reservation, gang: gangs.Gang, now: float) -> bool:
@@ -57,6 +58,7 @@ def forbids_growth(book: ledger.Ledger, reserved: Reservation, gang: gangs.Gang,
     ends_at = max(now, book.started_at[gang.name] + _shortest_s(gang))
     return (
         reserved.purpose is not Purpose.MISSING_PODS
+        and reserved.owner.name not in gang.parents
         and may_exclude(book, reserved, gang)
         and ends_at > reserved.needed_at
     )

@@ -152,7 +152,7 @@ class Fleet(RuleBasedStateMachine):
     """Events in any order, also twice, too late, and about nobody."""
 
     @initialize(
-        racks=among([[4, 4]], [[4, 4], [4, 4]], [[8, 4], [4]]) | RACKS,
+        racks=among([[4], [4]], [[4, 4], [4], [4]], [[8, 4], [4]]) | RACKS,
         queue=strategies.fixed_dictionaries(
             {
                 "mode": among("quick", "quick", "quick", "skip", "easy", "fifo"),
@@ -542,3 +542,18 @@ class Fleet(RuleBasedStateMachine):
 
 TestFleet = Fleet.TestCase
 TestFleet.settings = settings(max_examples=settings().max_examples * 2 // 5, stateful_step_count=30)
+
+
+@pytest.mark.parametrize(
+    ("purpose", "quotas", "tenant"),
+    [("starving", None, "ml"), ("quota", (8, 0), "ml"), ("nominal", (8, math.inf, 0, math.inf, None), "guest")],
+)
+def test_a_gang_that_needs_the_whole_cluster_starts(purpose: str, quotas: Any, tenant: str) -> None:
+    """The hardest case of S14, which the few examples of CI may miss."""
+    state = Fleet()
+    small = {"pods": {"whole": 1}, "expected_s": 60.0, "tenant": tenant}
+    crowd, stream = [small, {"pods": {"node": 2}, "tenant": "ml"}], progress_model.Stream(1, 60.0, tenant)
+    state.start([[4], [4]], {"mode": "quick", "patience_s": 5.0}, quotas, ("best-fit", "tas-best-fit"), crowd, stream)
+    state.wait(70)
+    [reserved] = (each for each in progress_model.for_waiting_gangs(state.cluster) if each.purpose == purpose)
+    progress_model.check_start(state.cluster, reserved, stream)
