@@ -98,7 +98,7 @@ async def provision(team: teams.Team) -> None:
     for claim in await team.list("v1", PVCS):
         if selected(claim) and not claim["spec"].get("volumeName"):
             node = await team.api.get(paths.of("v1", "nodes", name=selected(claim)))
-            with contextlib.suppress(errors.Conflict):
+            with contextlib.suppress(errors.AlreadyExists):
                 volume = mixed_cases.volume_item(claim, node["metadata"]["labels"][ZONE])
                 await team.api.create(paths.of("v1", "persistentvolumes"), volume)
 
