@@ -15,7 +15,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.forecast import start_times
 from scheduler.gang import capacity_search, deadlines
 from scheduler.lifecycle import gang_histories
-from scheduler.model import claims, names
+from scheduler.model import claims, gangs, names
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, plans
 from scheduler.writer import status_reasons
@@ -105,7 +105,7 @@ def body(
         spec["expectedSeconds"] = lasts_s
     elif lasts_s is not None:
         # After a rollback, release 0.1.0 would take a run time of 0 literally, and put the gang before all others.
-        spec["expectedSeconds"] = deadlines.equivalent_s(gang.gang) if gang.gang else deadlines.UNKNOWN_S
+        spec["expectedSeconds"] = _for_first_release_s(gang.gang) if gang.gang else deadlines.UNKNOWN_S
         spec["runTimeUnknown"] = True
     if gang.gang is not None:
         spec["tenant"], spec["priority"] = gang.gang.tenant, gang.gang.priority
@@ -117,6 +117,11 @@ def body(
     if planned is not None:
         spec["plan"] = _plan(planned, term)
     return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": metadata, "spec": spec}
+
+
+def _for_first_release_s(gang: gangs.Gang) -> float:
+    """Return the run time from which release 0.1.0 computes the deadline that a gang without one has today."""
+    return float(round(deadlines.deadline(0.0, gang, None) * max(1, gang.gpus) ** 0.25 / 8))
 
 
 def _owners(gang: observed_gangs.ObservedGang) -> list[JsonDict]:
