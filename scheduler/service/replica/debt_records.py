@@ -22,7 +22,7 @@ log = structlog.get_logger()
 
 
 async def restore(api: fenced_client.FencedClient, namespace: str) -> Drains:
-    return await run_time_records.read(api, namespace, KEY, Drains) or ()
+    return await run_time_records.read_entry(api, namespace, KEY, Drains) or ()
 
 
 async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> None:

@@ -53,7 +53,7 @@ async def restore(api: fenced_client.FencedClient, namespace: str) -> tuple[Runs
     return decoded(KEY, Runs), decoded(PAST_USE_KEY, PastUse)
 
 
-async def read(api: fenced_client.FencedClient, namespace: str, key: str, kind: type[Entry]) -> Entry | None:
+async def read_entry(api: fenced_client.FencedClient, namespace: str, key: str, kind: type[Entry]) -> Entry | None:
     """Read another entry of the ConfigMap, or return None if it is absent or unreadable."""
     try:
         text = ((await api.get(path(namespace))).get("data") or {}).get(key)
