@@ -8,6 +8,7 @@ from typing import Any
 import polars as pl
 import pytest
 
+from scheduler.model import mig_modes
 from scheduler.placement.pricing import machine_demand
 from scheduler.placement.score import rings, tables
 from simulator import cli, settings
@@ -52,6 +53,7 @@ def use_former_prices(monkeypatch: pytest.MonkeyPatch, tray: int) -> None:
 def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules and measures were corrected after 0.1.0, so its results keep their form, and those of later ones their values."""
     options = list(OPTIONS)
+    monkeypatch.setattr(mig_modes, "is_excluded_for", lambda _: False)  # Pods with several GPUs got those in MIG mode.
     if release in stored.RELEASES[:3]:
         options.append("--target=trace")
         use_former_prices(monkeypatch, 0 if release in stored.RELEASES[:2] else 500)
