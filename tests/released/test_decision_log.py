@@ -82,7 +82,7 @@ CHANGED_SINCE_FOURTH = CHANGED_FOR_ALL | {
 
 def check_decisions(folder: Path, term: str) -> None:
     """Pods with several GPUs no longer get any in MIG mode. That rule is undone, or it would hide all other changes."""
-    with mock.patch.object(mig_modes, "is_excluded_for", lambda _: False):
+    with mock.patch.object(mig_modes, "is_excluded_for", return_value=False):
         replayed = replays.replay(folder, term)
     number, decided, count = (CHANGED_SINCE_FOURTH if folder == FOURTH else CHANGED).get(term, (0, "", 0))
     assert replayed.starts > 0 and len(replayed.differences) == count, replayed.difference
