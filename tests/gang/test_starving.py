@@ -6,7 +6,7 @@ from scheduler.forecast import futures
 from scheduler.gang import decision_machine, events, queue_config
 from scheduler.gang.reservations import idle_budget
 from scheduler.model.advance_reservations import AdvanceReservation
-from scheduler.service.metrics import reservations as metrics
+from scheduler.service.metrics import reservations
 from tests.gang.time_model import AgingDays
 from tests.placement import fleets
 from tests.support.small_core import NAMES, compiled, core, gang, gpus
@@ -146,7 +146,7 @@ def test_debt_postpones_no_service():
 def test_the_metric_names_blockers_while_debt_postpones_the_gang():
     days = in_debt()
     days.submit(gang("chat", 1, serves=True))
-    _, blocked = metrics.families(days.machine, days.now)
+    _, blocked = reservations.families(days.machine, days.now)
     assert [each.labels for each in blocked.samples] == [{"tenant": "default", "gang": "second", "blockers": "chat"}]
 
 
