@@ -279,6 +279,8 @@ SECTIONS = {
 
 HEADLINES = {
     "Fewer unallocated GPUs than FGD": ("openb", "learned mix, held-out workloads @ 100"),
+    "Large gangs that never start": ("time", "large gangs that never start, largest gang 80 and 100 %"),
+    "Mean wait beside such gangs": ("time", "mean wait, largest gang 80 and 100 %: undeclared"),
     "Mean wait on mixed fleets": ("time", "mean wait on a mixed fleet beside the best peer"),
     "Interruptions of large gangs": ("health", "interruptions of large gangs: recorded faults"),
     "Median scheduling pass": ("busy", "event with a pass, median"),
