@@ -152,7 +152,7 @@ class Machine(machine_state.MachineState):
             case events.GangCancelled(name):
                 return gang_events.forget(self, name)
             case events.Bound(name):
-                self.confirm(name)
+                gang_events.confirm(self, name)
                 return False
             case events.BindFailed(name):
                 return gang_events.back_off(self, name, now)

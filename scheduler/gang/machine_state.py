@@ -350,12 +350,6 @@ class MachineState:
             self.notices.check(holding.gang.name)
         self.held.add(run_limits.timed(holding, gang_times.limits(self, holding.gang), self.now))
 
-    def confirm(self, name: str) -> None:
-        """Make a gang's start final. Until then, a start that fails continues the gang's reservation."""
-        self.held.confirm(name)
-        if name in self.held:
-            self.drains.end(self.held[name].number, self.held[name].gang.tenant)
-
     def _book(self, holding: holdings.Holding, held: cluster_models.Held | None = None) -> None:
         if self.ledger.tree.fair:
             held = cluster_models.held(self.scoring.topology, holding.placement.grants) if held is None else held

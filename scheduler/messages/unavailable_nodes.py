@@ -13,15 +13,15 @@ NOT_FOR_CAPACITY = frozenset({reasons.Reason.QUOTA, reasons.Reason.QUEUED})
 """Rejection reasons that do not depend on nodes."""
 
 wording.define(
-    ReservedForGang=lambda gang, nodes, **_: (
+    ReservedForGang=lambda gang, nodes: (
         f"nodes are reserved for gang {gang}, which is past its starvation deadline: "
         f"{reasons.some(nodes, reserved_capacity.NAMED)}"
     ),
     ReservedForPreemptor="capacity is reserved for {gang}, whose victims have notice of eviction",
-    ReservedForMissingPods=lambda gangs, **_: (
+    ReservedForMissingPods=lambda gangs: (
         f"capacity is reserved for the missing pods of {reasons.some(gangs, reserved_capacity.NAMED)}"
     ),
-    ReservedForFollowers=lambda gangs, **_: (
+    ReservedForFollowers=lambda gangs: (
         f"capacity is reserved for the remaining pods of {reasons.some(gangs, reserved_capacity.NAMED)}"
     ),
 )
@@ -39,10 +39,8 @@ def reserved(wait: waits.Wait) -> Iterator[Cause]:
         against = exclusions.against(machine, entry.gang, entry.key).reservations
         found = [each for each in against if preemptible_gangs.selects_any(machine, entry.gang, each.nodes)]
     for purpose, policy in reserved_capacity.POLICIES.items():
-        # The rejection itself names the calendar and the waiting owners.
-        if policy.by_position and (own := [each for each in found if each.purpose is purpose]):
-            names = tuple(sorted(each.owner.name for each in own))
-            yield Cause.of(policy.cause, gang=own[0].owner.name, gangs=names, nodes=tuple(sorted(own[0].nodes)))
+        if policy.cause and (own := [each for each in found if each.purpose is purpose]):
+            yield policy.cause(own)
 
 
 def booked(wait: waits.Wait) -> Iterator[Cause]:

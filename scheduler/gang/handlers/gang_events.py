@@ -47,6 +47,13 @@ def _keep_loan(state: machine_state.MachineState) -> None:
     state.reservations.reset(Purpose.NOMINAL)
 
 
+def confirm(state: machine_state.MachineState, name: str) -> None:
+    """Make a gang's start final. Until then, a start that fails continues the gang's reservation."""
+    state.held.confirm(name)
+    if name in state.held:
+        state.drains.end(state.held[name].number, state.held[name].gang.tenant)
+
+
 def learn(state: machine_state.MachineState, name: str, now: float) -> None:
     """Record a finished gang's run time for future estimates, unless its start was never confirmed."""
     if name in state.held and state.held[name].expires == math.inf:

@@ -6,7 +6,7 @@ A reservation allocates no devices. The other modules of this package decide whe
 import enum
 import math
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
@@ -38,12 +38,12 @@ class Policy(NamedTuple):
     """The rules for one kind of reservation.
 
     `is_for(owner, gang)` returns whether `gang` may use it. `stops_growth` is whether it also excludes the additional
-    pods of running elastic gangs. `by_position` is whether a gang's queue position decides if it is excluded. `cause` is
-    the code of the cause that names the reservation to a gang that it excludes.
+    pods of running elastic gangs. `by_position` is whether a gang's queue position decides if it is excluded. `cause` names
+    such reservations to a gang that they exclude. It is None where the gang's rejection has the details.
     """
 
     is_for: Callable[[gangs.Gang, gangs.Gang], bool]
-    cause: str
+    cause: Callable[[Sequence["Reservation"]], Cause] | None
     stops_growth: bool
     by_position: bool = True
 
@@ -56,14 +56,30 @@ def _shares_tenant(owner: gangs.Gang, gang: gangs.Gang) -> bool:
     return gang.tenant == owner.tenant
 
 
+def _owners(found: Iterable["Reservation"]) -> tuple[str, ...]:
+    return tuple(sorted(each.owner.name for each in found))
+
+
 POLICIES = {
-    Purpose.STARVING: Policy(_is_owner, "ReservedForGang", stops_growth=True),
-    Purpose.QUOTA: Policy(_is_owner, "BehindQuota", stops_growth=True),
-    Purpose.NOTICE: Policy(_is_owner, "ReservedForPreemptor", stops_growth=True),
-    Purpose.MISSING_PODS: Policy(_is_owner, "ReservedForMissingPods", stops_growth=False),
-    Purpose.FOLLOWERS: Policy(lambda owner, gang: gang.follows(owner.name), "ReservedForFollowers", stops_growth=True),
-    Purpose.CALENDAR: Policy(_shares_tenant, "AdvanceReservation", stops_growth=False, by_position=False),
-    Purpose.NOMINAL: Policy(_shares_tenant, "OwnerWaits", stops_growth=False, by_position=False),
+    Purpose.STARVING: Policy(
+        _is_owner,
+        lambda found: Cause.of("ReservedForGang", gang=found[0].owner.name, nodes=tuple(sorted(found[0].nodes))),
+        stops_growth=True,
+    ),
+    Purpose.QUOTA: Policy(_is_owner, None, stops_growth=True),
+    Purpose.NOTICE: Policy(
+        _is_owner, lambda found: Cause.of("ReservedForPreemptor", gang=found[0].owner.name), stops_growth=True
+    ),
+    Purpose.MISSING_PODS: Policy(
+        _is_owner, lambda found: Cause.of("ReservedForMissingPods", gangs=_owners(found)), stops_growth=False
+    ),
+    Purpose.FOLLOWERS: Policy(
+        lambda owner, gang: gang.follows(owner.name),
+        lambda found: Cause.of("ReservedForFollowers", gangs=_owners(found)),
+        stops_growth=True,
+    ),
+    Purpose.CALENDAR: Policy(_shares_tenant, None, stops_growth=False, by_position=False),
+    Purpose.NOMINAL: Policy(_shares_tenant, None, stops_growth=False, by_position=False),
 }
 
 

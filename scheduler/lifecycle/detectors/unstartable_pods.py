@@ -14,7 +14,7 @@ from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.workloads import observed_gangs
 
 TIMER = "unstartable"
-REFUSED_TIMER = "claim refused"
+REFUSED_TIMER = "unprepared"
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
