@@ -66,7 +66,7 @@ def variables() -> dict[str, str]:
 
 def test_doctor_needs_no_option_in_the_pod(monkeypatch: pytest.MonkeyPatch) -> None:
     given: list[config.Config] = []
-    monkeypatch.setattr(doctor, "run", lambda settings, as_json: given.append(settings))
+    monkeypatch.setattr(doctor, "run", lambda settings, as_json, **_: given.append(settings))
     assert testing.CliRunner().invoke(cli.main, ["doctor"], env=variables()).exit_code == 0
     assert (given[0].node_name, given[0].root) == ("real-0", Path("/host"))
 
