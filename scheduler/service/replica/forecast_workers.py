@@ -67,7 +67,7 @@ class Worker:
         assert self._process.stdin is not None and self._process.stdout is not None
         try:
             for message in (fleet if fleet is not self._sent else None, (machine, past)):
-                content = await asyncio.to_thread(_written, message, self._sent)
+                content = await _serialized(message, self._sent)
                 self._process.stdin.write(len(content).to_bytes(HEAD) + content)
                 await self._process.stdin.drain()
             self._sent = fleet
@@ -107,6 +107,17 @@ def sent_machine(row: int) -> nodes.NodeTopology:
     """Return a node of the last received topology. Unpickling calls this for unchanged nodes."""
     assert SENT.topology is not None
     return SENT.topology.nodes[row]
+
+
+async def _serialized(message: Any, before: topologies.Topology | None) -> bytes:
+    """Pickle a message in a thread, or on the control loop if that has disturbed the thread.
+
+    Copies of the machine share the topology and the scoring tables, whose caches the loop fills on first use.
+    """
+    try:
+        return await asyncio.to_thread(_written, message, before)
+    except RuntimeError:  # A dictionary changed its size.
+        return _written(message, before)
 
 
 def _written(message: Any, before: topologies.Topology | None = None) -> bytes:
