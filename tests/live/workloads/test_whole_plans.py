@@ -272,7 +272,7 @@ async def test_the_end_of_a_pod_does_not_give_its_node_to_both_schedulers(team, 
         await team.until(functools.partial(successors, case))
     assert [len(await successors(case)) for case in cases] == [1] * rounds
     await others.empty()
-    await team.bound(2 * rounds)
+    await team.bound(rounds)  # Pods that have succeeded do not count.
 
 
 async def all_selected(team: teams.Team) -> bool:
