@@ -7,7 +7,7 @@ from typing import Any
 from scheduler.claims import claim_drivers, device_assignment, device_catalog
 from scheduler.cluster import foreign_usage
 from scheduler.common.apiserver import timestamps
-from scheduler.gang import capacity_search, events, quotas, run_times
+from scheduler.gang import events, eviction_search, quotas, run_times
 from scheduler.kueue import check_controller
 from scheduler.lifecycle.views.capacity import used_quotas
 from scheduler.lifecycle.views.planning import plan_builder
@@ -91,22 +91,22 @@ def defragment(*given: Any, **named: Any) -> Any:
 def moves(*given: Any, **named: Any) -> defragmentation.Defragmentation | None:
     """Find running gangs to move so that a waiting gang fits, or return None. Takes the arguments of release 0.1.0."""
     call = _named("snapshot gang score held tiers before", given, named)
-    return capacity_search.find_moves(
-        _search(call), call["gang"], capacity_search.Holders(call["held"], quotas.Ledger({}), call["before"])
+    return eviction_search.find_moves(
+        _search(call), call["gang"], eviction_search.EvictionContext(call["held"], quotas.Ledger({}), call["before"])
     )
 
 
 def victims(*given: Any, **named: Any) -> Any:
     """Return the sets of gangs that a gang could preempt, in the order to try. Takes the arguments of release 0.1.0."""
     call = _named("gang held ledger", given, named)
-    return capacity_search.victim_sets(call["gang"], capacity_search.Holders(call["held"], call["ledger"]))
+    return eviction_search.victim_sets(call["gang"], eviction_search.EvictionContext(call["held"], call["ledger"]))
 
 
-def offer(*given: Any, **named: Any) -> capacity_search.Offer | None:
+def offer(*given: Any, **named: Any) -> eviction_search.Offer | None:
     """Propose a preemption or move that lets a gang start, or return None. Takes the arguments of release 0.1.0."""
     call = _named("way gang snapshot score held ledger tiers before", given, named)
-    holders = capacity_search.Holders(call["held"], call["ledger"], call["before"])
-    return capacity_search.find_offer(_search(call), call["gang"], holders, call["way"])
+    holders = eviction_search.EvictionContext(call["held"], call["ledger"], call["before"])
+    return eviction_search.find_offer(_search(call), call["gang"], holders, call["way"])
 
 
 def assign_devices(*given: Any, **named: Any) -> Any:

@@ -36,4 +36,4 @@ def failed_gpus(compiled: fleet.Compiled, snapshot: snapshots.Snapshot) -> unava
 
 def answer(known: admission.ClusterLookup, body: bytes | bytearray) -> bytes:
     """Return the webhook's response body for an AdmissionReview. Raises `BadRequest` unless it reviews a pod."""
-    return admission.decided(known, body)[0]
+    return admission.review_pod(known, body)[0]

@@ -13,7 +13,7 @@ from scheduler.claims import device_assignment, needs
 from scheduler.cluster import fleet, taken_accelerators
 from scheduler.common.http import problems
 from scheduler.explain import answer_types, explain_gangs, explain_policies, manifest
-from scheduler.gang import capacity_search, decision_machine, effects, events
+from scheduler.gang import decision_machine, effects, events, eviction_search
 from scheduler.gang.handlers import gang_starts
 from scheduler.gang.queries import placing
 from scheduler.gang.reservations import followed_gangs, reserved_capacity, reserved_nodes
@@ -81,7 +81,7 @@ class Trial:
     searches: list[Search] = field(default_factory=list)
     machine: decision_machine.Machine | None = None
     compiled: fleet.Compiled = field(init=False)
-    holders: capacity_search.Holders = field(init=False)
+    holders: eviction_search.EvictionContext = field(init=False)
     _allowed: list[gangs.Gang] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -156,13 +156,13 @@ class Trial:
             asked = partial(_asked, machine, replace(gang, priority=priority))
             weaker = [each for each in self.running if each.gang.priority < priority]
             whole = asked(())
-            clearing = capacity_search.preempt(search, whole, self.running, self.holders)
-            if capacity_search.is_uneven(search, whole, clearing, self.holders):
+            clearing = eviction_search.preempt(search, whole, self.running, self.holders)
+            if eviction_search.is_uneven(search, whole, clearing, self.holders):
                 able = [each for each in weaker if each.gang.preemptible]
-                clearing = capacity_search.preempt_evenly(search, whole, able, self.holders)
+                clearing = eviction_search.preempt_evenly(search, whole, able, self.holders)
             if isinstance(clearing, preemption.Preemption) and clearing.victims:
                 return clearing
-            if opening := capacity_search.open_nodes(search, asked, weaker, self.holders):
+            if opening := eviction_search.open_nodes(search, asked, weaker, self.holders):
                 return opening
         return None
 
@@ -223,7 +223,9 @@ def _asked(machine: decision_machine.Machine, gang: gangs.Gang, gone: Collection
 
     The result includes the pods that its operator creates only after their leader pod is scheduled.
     """
-    return followed_gangs.with_followers(placing.asked(machine, gang, gone=gone), machine.snapshot.topology)
+    return followed_gangs.with_followers(
+        placing.restricted_request(machine, gang, gone=gone), machine.snapshot.topology
+    )
 
 
 def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:

@@ -64,7 +64,7 @@ def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> "Copies | N
     ahead = starving is not None and queue_order.standing(machine, gang, key) < starving.key
     if ahead or (config.rules.by_deadline and deadline <= machine.now):
         return None
-    asked, refused = placing.asked(machine, gang, key, lasts_s), machine.queue.alike(gang, lasts_s)
+    asked, refused = placing.restricted_request(machine, gang, key, lasts_s), machine.queue.alike(gang, lasts_s)
     return _copies(machine, asked, none=refused is not None and refused.closed(machine.snapshot.free_gpus))
 
 

@@ -89,7 +89,7 @@ def _could_start(machine: decision_machine.MachineView, free: snapshots.Snapshot
     """Return whether a waiting gang may fit in `free`. Always True if it can use capacity that other gangs cannot."""
     if machine.capacity.open_to(gang) is not machine.snapshot:
         return True
-    return engine.fits(free, placing.asked(machine, gang), machine.scoring, machine.tiers)
+    return engine.fits(free, placing.restricted_request(machine, gang), machine.scoring, machine.tiers)
 
 
 def users(machine: decision_machine.MachineView, opening: Opening) -> tuple[str, ...]:

@@ -81,6 +81,6 @@ def _placement_at(state: machine_state.MachineState, entry: queues.Waiting, time
     # Calling the engine directly would ignore local volumes, topology spread and anti-affinity between roles.
     staying = (holding for holding in state.held if holding.gang.name not in ended)
     answer = separate_roles.place(
-        state.search.on(free), placing.asked(state, entry.gang, entry.key, gone=ended), staying
+        state.search.on(free), placing.restricted_request(state, entry.gang, entry.key, gone=ended), staying
     )
     return answer if isinstance(answer, placements.Placement) else None

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field, replace
 from typing import Protocol, assert_never
 
 from scheduler.gang import (
-    capacity_search,
     effects,
     events,
+    eviction_search,
     machine_state,
     run_limits,
     scheduling_pass,
@@ -45,7 +45,7 @@ class MachineView(state_views.StateView, Protocol):
 
     def lacks_pods(self, name: str) -> bool: ...
 
-    def offer(self, name: str, now: float) -> capacity_search.Offer | None: ...
+    def offer(self, name: str, now: float) -> eviction_search.Offer | None: ...
 
 
 @dataclass(slots=True, eq=False)
@@ -118,7 +118,7 @@ class Machine(machine_state.MachineState):
         """Return whether a running gang is below its minimum size and waits for capacity for its missing pods."""
         return name in self.reservations.of(Purpose.MISSING_PODS)
 
-    def offer(self, name: str, now: float) -> capacity_search.Offer | None:
+    def offer(self, name: str, now: float) -> eviction_search.Offer | None:
         """Propose a preemption or defragmentation that would let a waiting gang start, without applying it.
 
         The methods in `config.offers` are tried in order. Returns None if none works.
@@ -131,12 +131,12 @@ class Machine(machine_state.MachineState):
             return None
 
         def asked(gone: Collection[str]) -> gangs.Gang:
-            return placing.asked(self, entry.gang, entry.key, gone=gone)
+            return placing.restricted_request(self, entry.gang, entry.key, gone=gone)
 
         gang = asked(())
         search = placing.search_for(self, gang)
         shrink = self.config.shrink
-        offers = (capacity_search.find_offer(search, gang, holders, way, asked, shrink) for way in self.config.offers)
+        offers = (eviction_search.find_offer(search, gang, holders, way, asked, shrink) for way in self.config.offers)
         return next((each for each in offers if each and exclusions.allow_moves(self, entry, each.moves)), None)
 
     # Each event goes to its handler, which returns whether capacity may have been freed.

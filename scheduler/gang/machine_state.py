@@ -11,9 +11,9 @@ from typing import Self
 import numpy as np
 
 from scheduler.gang import (
-    capacity_search,
     deadlines,
     effects,
+    eviction_search,
     foreign_pods,
     holding_tables,
     holdings,
@@ -195,11 +195,11 @@ class MachineState:
             return False
         return 2 * quotas.least_milli(gang) >= self.usable(gang).gpus * quotas.WHOLE > 0
 
-    def holders(self, now: float, waits: gangs.Gang | None = None) -> capacity_search.Holders:
+    def holders(self, now: float, waits: gangs.Gang | None = None) -> eviction_search.EvictionContext:
         """Build the input for a preemption or defragmentation search on behalf of the waiting gang `waits`."""
         before = now - self.config.move_after_s
         held_back = waits if waits is not None and not self.ledger.allows(waits) else None
-        return capacity_search.Holders(
+        return eviction_search.EvictionContext(
             self.held,
             self.ledger,
             before,

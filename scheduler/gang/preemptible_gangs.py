@@ -3,7 +3,7 @@
 from collections.abc import Set
 from dataclasses import replace
 
-from scheduler.gang import capacity_search, decision_machine, protections
+from scheduler.gang import decision_machine, eviction_search, protections
 from scheduler.gang.queries import placing
 from scheduler.model import gangs
 from scheduler.placement import engine
@@ -47,7 +47,7 @@ def if_unprotected(machine: decision_machine.MachineView, gang: gangs.Gang) -> s
 
     def sufficing(widely: bool) -> set[str]:
         victims = {
-            each.gang.name: each for _, some in capacity_search.victim_sets(gang, holders, widely) for each in some
+            each.gang.name: each for _, some in eviction_search.victim_sets(gang, holders, widely) for each in some
         }
         if not victims or not (running or holders.ledger_without(victims.values()).allows(gang)):
             return set()
@@ -58,7 +58,7 @@ def if_unprotected(machine: decision_machine.MachineView, gang: gangs.Gang) -> s
     if (found := sufficing(widely=False)) or running or not (machine.ledger.quotas and sufficing(widely=True)):
         return found
     # The borrowing tenants may lose only some of their gangs. Only a search shows whether those suffice.
-    offer = capacity_search.find_offer(placing.search_for(machine, gang), gang, holders, "preempt")
+    offer = eviction_search.find_offer(placing.search_for(machine, gang), gang, holders, "preempt")
     return {each.gang.name for each in offer.gone} if offer else set()
 
 

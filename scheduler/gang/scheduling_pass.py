@@ -21,8 +21,8 @@ from dataclasses import dataclass, field, replace
 from scheduler.gang import (
     backfill,
     better_placements,
-    capacity_search,
     effects,
+    eviction_search,
     machine_state,
     queue_config,
     queue_walks,
@@ -420,7 +420,7 @@ class SchedulingPass:
         if not search.only_ending:
             self._in_vain.add(question)
         if any(each.gang.protected_pods and each.since >= self.now for each in state.held):
-            self.search_again_at = min(self.search_again_at, self.now + capacity_search.SETTLED_S)
+            self.search_again_at = min(self.search_again_at, self.now + eviction_search.SETTLED_S)
         if search.only_ending:
             return False
         moved = state.config.defragment and not (search.followed or search.holders.held_back) and self._move(entry)
@@ -434,7 +434,7 @@ class SchedulingPass:
         if self._is_hopeless(entry):
             return False
         if self.preemptors >= PREEMPTORS:
-            self.search_again_at = min(self.search_again_at, self.now + capacity_search.SETTLED_S)
+            self.search_again_at = min(self.search_again_at, self.now + eviction_search.SETTLED_S)
         return self.preemptors < PREEMPTORS
 
     def _is_hopeless(self, entry: queues.Waiting) -> bool:
@@ -444,7 +444,7 @@ class SchedulingPass:
 
     def _may_any_evict(self, line: queues.Line, milli: int) -> bool:
         """Return False if no gang of a line that needs at least `milli` of quota would search for victims."""
-        if self.preemptors >= PREEMPTORS and self.search_again_at <= self.now + capacity_search.SETTLED_S:
+        if self.preemptors >= PREEMPTORS and self.search_again_at <= self.now + eviction_search.SETTLED_S:
             return False
         return self._has_other_ways(line) or self._current_prospects().may_any_have_victims(
             line.tenant, line.priority, milli
@@ -453,7 +453,7 @@ class SchedulingPass:
     def _has_other_ways(self, waits: gangs.Gang | queues.Line, search_after: float = 0.0) -> bool:
         """Return whether capacity might come from a move, or from pods outside the gangs."""
         state = self.state
-        moves = state.config.defragment and self.now >= search_after and self.moves_sought < capacity_search.SEARCHES
+        moves = state.config.defragment and self.now >= search_after and self.moves_sought < eviction_search.SEARCHES
         if moves or state.foreign.least < waits.kube_priority:
             return True
         # A gang may claim terminating pods' capacity ahead of lower priorities.
@@ -476,23 +476,23 @@ class SchedulingPass:
         Nothing is moved while non-gang pods overcommit a node, because they would take the freed capacity.
         """
         state, now = self.state, self.now
-        exhausted = self.moves_sought >= capacity_search.SEARCHES and entry.gang.name not in state.notices.earlier
+        exhausted = self.moves_sought >= eviction_search.SEARCHES and entry.gang.name not in state.notices.earlier
         if state.foreign.short or now < entry.search_after or exhausted:
             return False
         self.moves_sought += 1
-        asked = placing.asked(state, entry.gang, entry.key)
-        plan = capacity_search.find_moves(placing.search_for(state, asked), asked, state.holders(now))
+        asked = placing.restricted_request(state, entry.gang, entry.key)
+        plan = eviction_search.find_moves(placing.search_for(state, asked), asked, state.holders(now))
         fleet = state.snapshot.topology
         if (
             plan is not None and state.capacity.health.tainted_nodes()
         ):  # A tainted GPU becomes unusable once its gang moves away.
             free = state.capacity.open_to(asked, [grant for move in plan.moves for grant in move.running.grants])
             taken = [*plan.placement.grants, *(grant for move in plan.moves for grant in move.placement.grants)]
-            plan = plan if capacity_search.is_free(free, taken) else None
+            plan = plan if eviction_search.is_free(free, taken) else None
         if plan is not None and not exclusions.allow_moves(state, entry, plan.moves):
             plan = None
         if plan is None or separate_roles.is_broken(fleet, entry.gang, plan.placement, state.held):
-            entry.search_after = now + capacity_search.SEARCH_REST_S
+            entry.search_after = now + eviction_search.SEARCH_REST_S
             self.search_again_at = min(self.search_again_at, entry.search_after)
             return False
         needed = [*plan.placement.grants, *(grant for move in plan.moves for grant in move.placement.grants)]

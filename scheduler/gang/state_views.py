@@ -3,7 +3,7 @@
 from typing import Protocol
 
 from scheduler.gang import (
-    capacity_search,
+    eviction_search,
     foreign_pods,
     holding_tables,
     holdings,
@@ -108,4 +108,4 @@ class StateView(Protocol):
 
     def deadline(self, gang: gangs.Gang, now: float) -> tuple[float, int]: ...
 
-    def holders(self, now: float, waits: gangs.Gang | None = None) -> capacity_search.Holders: ...
+    def holders(self, now: float, waits: gangs.Gang | None = None) -> eviction_search.EvictionContext: ...

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from scheduler.gang import capacity_search, effects, machine_state, queues
+from scheduler.gang import effects, eviction_search, machine_state, queues
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.queries import exclusions, placing
@@ -50,7 +50,7 @@ class Preemptor:
     for_members: bool = False
     gang: gangs.Gang = field(init=False)
     followed: bool = field(init=False)
-    holders: capacity_search.Holders = field(init=False)
+    holders: eviction_search.EvictionContext = field(init=False)
     only_ending: bool = field(init=False, default=False)
 
     def __post_init__(self) -> None:
@@ -83,7 +83,7 @@ class Preemptor:
             return not (assuming or self.followed or held_back) and self._take_terminating()
         ending = [grant for holding in state.held if holding.ending for grant in holding.placement.grants]
         self.only_ending = bool(ending) and held_back is None and self._fits(state.capacity.open_soon(gang, ending))
-        sets = capacity_search.victim_sets(gang, self.holders, widely=True, shrink=state.config.shrink)
+        sets = eviction_search.victim_sets(gang, self.holders, widely=True, shrink=state.config.shrink)
         if not state.config.preempt:  # Gangs past a soft time limit can be preempted regardless.
             sets = itertools.islice(sets, 1 if self.holders.past_soft_limit(gang) else 0)
         for reason, able in sets:
@@ -115,7 +115,7 @@ class Preemptor:
             return True
         if self.followed or not state.foreign.members:
             return False
-        sets = capacity_search.victim_sets(self.gang, self.holders, widely=True)
+        sets = eviction_search.victim_sets(self.gang, self.holders, widely=True)
         weaker = {each.gang.name for _, able in sets for each in able}
         state.capacity.assume_preemption(self.gang, state.held, everywhere=True)
         every = state.foreign.members.items()
@@ -190,7 +190,7 @@ class Preemptor:
 
     def _may_suffice(self, reason: effects.Eviction, weaker: Candidates) -> bool:
         """Return False if a search is futile. Near their fair shares, tenants have many candidates and can lose few."""
-        return reason is not effects.Eviction.FAIR_SHARE or capacity_search.may_suffice_fairly(
+        return reason is not effects.Eviction.FAIR_SHARE or eviction_search.may_suffice_fairly(
             self.state.capacity.open_soon(self.gang), self.gang, weaker, self.holders
         )
 
@@ -204,19 +204,19 @@ class Preemptor:
         for _ in range(CONTESTED_SEARCHES):
             first = self._with_members(gang, weaker) if self.for_members else None
             search = placing.search_for(state, gang) if self.followed else self._search_soon(gang)
-            first = first or capacity_search.preempt(search, gang, weaker, holders)
-            if capacity_search.is_uneven(search, gang, first, holders):
-                first = capacity_search.preempt_evenly(placing.search_for(state, gang), gang, weaker, holders)
+            first = first or eviction_search.preempt(search, gang, weaker, holders)
+            if eviction_search.is_uneven(search, gang, first, holders):
+                first = eviction_search.preempt_evenly(placing.search_for(state, gang), gang, weaker, holders)
             plan = first if excluded else self._or_opening_nodes(weaker, first)
             opens = plan is not first
             if not isinstance(plan, Plan):
                 break
             if state.config.shrink:
-                less = capacity_search.lessened(search, gang, plan, weaker, holders)
+                less = eviction_search.lessened(search, gang, plan, weaker, holders)
                 plan = self._with_whole_owners(plan, less) if self.for_members else less
-            if not capacity_search.is_fair(gang, plan.victims, holders):
+            if not eviction_search.is_fair(gang, plan.victims, holders):
                 break
-            plan = plan if opens else capacity_search.borrowing(search, gang, plan, holders)
+            plan = plan if opens else eviction_search.borrowing(search, gang, plan, holders)
             if self._needs_staying_members(gang, plan):
                 continue
             if not self._is_contested(plan) or self._fits_after(plan):
@@ -246,7 +246,7 @@ class Preemptor:
             ), each.cost
 
         search, asked = placing.search_for(state, self.entry.gang), partial(placing.asked_whole, state, self.entry)
-        other = capacity_search.open_nodes(search, asked, weaker, self.holders)
+        other = eviction_search.open_nodes(search, asked, weaker, self.holders)
         return plan if other is None or (isinstance(plan, Plan) and loss(plan) <= loss(other)) else other
 
     def _is_contested(self, plan: Plan) -> bool:
@@ -259,7 +259,7 @@ class Preemptor:
 
     def _is_free_soon(self, gang: gangs.Gang, plan: Plan) -> bool:
         """Return whether a plan's grants will be free once its victims and the terminating pods are gone."""
-        return capacity_search.is_free(self.state.capacity.open_soon(gang, _grants(plan)), plan.placement.grants)
+        return eviction_search.is_free(self.state.capacity.open_soon(gang, _grants(plan)), plan.placement.grants)
 
     def _fits_after(self, plan: Plan) -> bool:
         """Return whether the gang fits anywhere after the plan's evictions, allowing for non-gang pods and tainted GPUs."""
@@ -271,8 +271,8 @@ class Preemptor:
         """Evict or shrink the plan's victims, and return the names of those evicted entirely."""
         state = self.state
         left = {each.gang.name: self.holders.pods_left(each) for each in plan.victims}
-        rivals = capacity_search.in_the_way(state.snapshot.topology, self.gang, weaker)
-        why = {name: capacity_search.spared(name, left, rivals, self.holders) for name in left}
+        rivals = eviction_search.in_the_way(state.snapshot.topology, self.gang, weaker)
+        why = {name: eviction_search.spared(name, left, rivals, self.holders) for name in left}
         if reason is not effects.Eviction.PREEMPTED and not state.ledger.entitled(self.gang):
             state.records.set_claimed_share(self.gang.name)
         for name, pods in left.items():
@@ -298,7 +298,7 @@ class Preemptor:
                 theirs[name].append(taken)
         whole = self._whole(weaker)
         larger = [replace(each, grants=(*each.grants, *theirs[name])) for name, each in whole.items()]
-        plan = capacity_search.preempt(self._search_soon(gang), gang, larger, self.holders)
+        plan = eviction_search.preempt(self._search_soon(gang), gang, larger, self.holders)
         if isinstance(plan, reasons.Rejection):
             return plan
         names = [each.gang.name for each in plan.victims]

@@ -68,7 +68,9 @@ def refusal_to_grow(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> 
     before = machine.held[gang.key].placement
     kept = dict(enumerate(before.grants))
     chosen = replacements.choices(before, kept)
-    answer = refilling.fill(machine, machine.capacity.open_to(asked), placing.asked(machine, asked), kept, chosen)
+    answer = refilling.fill(
+        machine, machine.capacity.open_to(asked), placing.restricted_request(machine, asked), kept, chosen
+    )
     if not isinstance(answer, reasons.Rejection):
         return None
     if machine.foreign.ending and growing_gangs.Growth(machine, asked, tuple(kept)).is_possible_soon():

@@ -6,7 +6,7 @@ from collections.abc import Container, Mapping, Sequence
 from scheduler import policies
 from scheduler.cluster import fleet
 from scheduler.common import bad_input
-from scheduler.gang import capacity_search, effects
+from scheduler.gang import effects, eviction_search
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.messages import refusal_messages, step_messages
@@ -220,7 +220,7 @@ def _served(placement: placements.Placement) -> str:
     return f"; {kind} of {replica.family}{f': {placement.wish}' if placement.wish else ''}"
 
 
-def offered(offer: capacity_search.Offer) -> str:
+def offered(offer: eviction_search.Offer) -> str:
     """Describe a proposed preemption or defragmentation that would let a gang start, and the flag that enables it."""
     place = f"{OFFERED} {offer.placement.where} if"
     if offer.way == "defragment":

@@ -134,7 +134,7 @@ def untraced(decision_id: str, given: str) -> str:
     return ""
 
 
-def decided(
+def review_pod(
     lookup: ClusterLookup, body: bytes | bytearray, trace: Trace = untraced, warn: Warn = lambda _: ()
 ) -> tuple[bytes, AdmissionVerdict]:
     """Handle a pod's AdmissionReview: convert extended resources to claims, then gate and label it, or deny it.
@@ -157,7 +157,7 @@ def decided(
         except (extended_claims.Unclaimable, limit_ranges.Forbidden) as error:
             return admission_review.denied(asked.uid, str(error)), AdmissionVerdict(denied=str(error))
         whole = functools.partial(dict, changed)
-    verdict = judged(lookup, asked.namespace, pod, whole, trace)
+    verdict = verdict_for(lookup, asked.namespace, pod, whole, trace)
     if verdict.denied:
         return admission_review.denied(asked.uid, verdict.denied), verdict
     if shares := unread_keys.on_template(pod.metadata.annotations or {}, pod.spec.scheduler_name):
@@ -210,7 +210,7 @@ def _with_claims(
     return admission_review.from_whole(changed), changed, patch
 
 
-def marked(lookup: ClusterLookup, body: bytes | bytearray) -> tuple[bytes, AdmissionVerdict]:
+def opt_in_to_extender(lookup: ClusterLookup, body: bytes | bytearray) -> tuple[bytes, AdmissionVerdict]:
     """Handle the AdmissionReview of a pod in an unmanaged namespace, opting it in to the extender if it uses Muster.
 
     The patch requests 0 of `names.SCORED`. kube-scheduler calls the extender only for pods that name this resource, so
@@ -260,7 +260,7 @@ def _mark(resources: extender_messages.Resources | None) -> Iterator[Operation]:
             yield _add((*place, field, names.SCORED), "0")
 
 
-def judged(
+def verdict_for(
     lookup: ClusterLookup,
     namespace: str,
     pod: admission_review.Pod,

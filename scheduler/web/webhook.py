@@ -82,11 +82,11 @@ class Webhook:
 
     async def mutate_pods(self, request: Request) -> Response:
         """Gate the pods of managed namespaces that request Muster's devices."""
-        return await self._answer(request, lambda body: admission.decided(self.lookup, body, self.trace, self._warn))
+        return await self._answer(request, lambda body: admission.review_pod(self.lookup, body, self.trace, self._warn))
 
     async def mark_pods(self, request: Request) -> Response:
         """Opt pods of unmanaged namespaces in to the extender if they use Muster's devices."""
-        return await self._answer(request, lambda body: admission.marked(self.lookup, body))
+        return await self._answer(request, lambda body: admission.opt_in_to_extender(self.lookup, body))
 
     async def review_owners(self, request: Request) -> Response:
         """Validate the Muster annotations of Jobs and other workloads."""

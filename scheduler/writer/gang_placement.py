@@ -13,7 +13,7 @@ import orjson
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.forecast import start_times
-from scheduler.gang import capacity_search, deadlines
+from scheduler.gang import deadlines, eviction_search
 from scheduler.lifecycle import gang_histories
 from scheduler.model import claims, gangs, names
 from scheduler.objects import pods
@@ -202,7 +202,7 @@ def start_stamps(expected: start_times.Expected, offset_s: float) -> dict[str, s
     return {name: timestamps.timestamp(at + offset_s) if at < math.inf else None for name, at in times.items()}
 
 
-def offer(offered: capacity_search.Offer) -> JsonDict:
+def offer(offered: eviction_search.Offer) -> JsonDict:
     """Build `status.offer`: where the gang could start, which gangs would be preempted or moved, and where to."""
     moves = {holding.running.gang.name: holding.placement for holding in offered.moves}
     gone: list[JsonDict] = []

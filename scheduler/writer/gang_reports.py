@@ -14,7 +14,7 @@ from scheduler.cluster import caches, shared_claims
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.forecast import start_times
-from scheduler.gang import capacity_search
+from scheduler.gang import eviction_search
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.tracked_gangs import NO_FACTS, MessageFacts
 from scheduler.messages import (
@@ -256,7 +256,7 @@ class GangReports:
         self,
         gang: tracked_gangs.TrackedGang,
         rejection: reasons.Rejection,
-        offer: capacity_search.Offer,
+        offer: eviction_search.Offer,
         closed: str = "",
         quiet: bool = False,
     ) -> None:

@@ -145,7 +145,7 @@ def test_a_pass_ends_though_nodes_are_kept_in_vain_again_and_again(monkeypatch: 
     quotas = queue_config.Quota("ml", 12), queue_config.Quota("web", 21), queue_config.Quota("ops", 2)
     machine = core(patience_s=5, quotas=quotas)
     # Nodes for the leader without its followers are always reserved in vain.
-    monkeypatch.setattr(reserved_nodes, "_whole", lambda state, entry: placing.asked(state, entry.gang))
+    monkeypatch.setattr(reserved_nodes, "_whole", lambda state, entry: placing.restricted_request(state, entry.gang))
     serve, turns = scheduling_pass.SchedulingPass._serve, iter(range(50))
 
     def counted(current_pass: scheduling_pass.SchedulingPass) -> None:

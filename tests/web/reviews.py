@@ -74,7 +74,7 @@ def body(obj: Any, **request: Any) -> bytes:
 
 
 def asked(lookup: admission.ClusterLookup, obj: Any, **request: Any) -> dict[str, Any]:
-    reply = json.loads(admission.decided(lookup, body(obj, **request))[0])
+    reply = json.loads(admission.review_pod(lookup, body(obj, **request))[0])
     assert (reply["apiVersion"], reply["kind"]) == ("admission.k8s.io/v1", "AdmissionReview")
     assert reply["response"]["uid"] == UID
     return reply["response"]

@@ -161,7 +161,7 @@ def test_a_pod_that_kube_scheduler_places_is_marked_for_the_extender(resources: 
     obj = pod()
     if resources is not None:
         obj["spec"]["containers"][0]["resources"] = resources
-    reply = json.loads(admission.marked(Cluster({"gpu": True}), body(obj))[0])["response"]
+    reply = json.loads(admission.opt_in_to_extender(Cluster({"gpu": True}), body(obj))[0])["response"]
     made = patches.apply_operations(copy.deepcopy(obj), patch(reply))
     kept = made["spec"]["containers"][0]["resources"]
     assert {str(kept[field][names.SCORED]) for field in ("limits", "requests")} == {"0"}
@@ -171,13 +171,13 @@ def test_a_pod_that_kube_scheduler_places_is_marked_for_the_extender(resources: 
         if amounts and "cpu" in amounts
     )
     assert "schedulingGates" not in made["spec"] and made["metadata"] == obj["metadata"]
-    again = json.loads(admission.marked(Cluster({"gpu": True}), body(made))[0])["response"]
+    again = json.loads(admission.opt_in_to_extender(Cluster({"gpu": True}), body(made))[0])["response"]
     assert again["allowed"] and "patch" not in again
 
 
 @pytest.mark.parametrize("obj", [pod(""), pod("foreign")])
 def test_pods_without_our_claims_are_not_marked(obj: dict[str, Any]) -> None:
-    reply = json.loads(admission.marked(Cluster({"foreign": False}), body(obj))[0])["response"]
+    reply = json.loads(admission.opt_in_to_extender(Cluster({"foreign": False}), body(obj))[0])["response"]
     assert reply["allowed"] and "patch" not in reply
 
 
@@ -389,7 +389,7 @@ BAD = {
 @pytest.mark.parametrize("name", BAD)
 def test_what_is_no_review_is_refused(name: str) -> None:
     with pytest.raises(extender_messages.BadRequest) as refused:
-        admission.decided(Cluster(), BAD[name])
+        admission.review_pod(Cluster(), BAD[name])
     assert 10 < len(str(refused.value)) < 400
 
 

@@ -4,7 +4,7 @@ import bisect
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.gang import capacity_search, effects, state_views
+from scheduler.gang import effects, eviction_search, state_views
 from scheduler.gang.queries import exclusions, placing, refilling
 from scheduler.model import gangs
 from scheduler.placement import placements
@@ -55,9 +55,9 @@ class Growth:
             return []
         held_back = None if exclusions.beyond_quota(state, whole) is None else whole
         holders = replace(state.holders(now), ledger=ledger, held_back=held_back)
-        for reason, weaker in capacity_search.victim_sets(whole, holders, widely=True, shrink=state.config.shrink):
+        for reason, weaker in eviction_search.victim_sets(whole, holders, widely=True, shrink=state.config.shrink):
             victims = self._choose([each for each in weaker if each.gang.name != whole.name], holders)
-            if victims and capacity_search.is_fair(whole, victims, holders):
+            if victims and eviction_search.is_fair(whole, victims, holders):
                 return [self._leaving(victim, reason) for victim in victims]
         return []
 
@@ -66,7 +66,7 @@ class Growth:
         cause = reason.between(holding.gang, self.gang)
         return Leaving(victim.gang.name, cause, len(holding.placement.grants) - len(victim.grants))
 
-    def _choose(self, weaker: Victims, holders: capacity_search.Holders) -> Victims:
+    def _choose(self, weaker: Victims, holders: eviction_search.EvictionContext) -> Victims:
         """Choose a minimal set of victims, each with the grants that it loses. Bisection keeps placement searches few."""
         quota = holders.lacking(weaker)
 
@@ -118,7 +118,7 @@ class Growth:
 
     def _fill(self, free: snapshots.Snapshot, gone: Collection[str] = ()) -> placements.Placement | None:
         state = self.state
-        asked = placing.asked(state, self.gang, gone=gone)
+        asked = placing.restricted_request(state, self.gang, gone=gone)
         answer = refilling.fill(state, free, asked, refilling.staying(state, self.gang, self.stays), gone=gone)
         return answer if isinstance(answer, placements.Placement) else None
 

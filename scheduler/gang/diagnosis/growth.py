@@ -34,7 +34,7 @@ class GrowthProbe(probes.Probe):
     @cached_property
     def asked(self) -> gangs.Gang:
         """The gang with exclusions added for the domains that it may not use."""
-        return placing.asked(self.machine, self.gang)
+        return placing.restricted_request(self.machine, self.gang)
 
     @cached_property
     def free(self) -> snapshots.Snapshot:

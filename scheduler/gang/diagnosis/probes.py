@@ -34,7 +34,7 @@ class Probe:
     def asked(self) -> gangs.Gang:
         """The gang as it is placed: with its excluded domains, and with the pods that its controller will create later."""
         if self.entry is None:
-            return followed_gangs.with_followers(placing.asked(self.machine, self.gang), self.fleet)
+            return followed_gangs.with_followers(placing.restricted_request(self.machine, self.gang), self.fleet)
         return placing.asked_whole(self.machine, self.entry)
 
     @cached_property

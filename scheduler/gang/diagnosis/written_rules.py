@@ -47,7 +47,7 @@ def of_leaders(probe: probes.Probe, refusal: Rejection) -> Rejection:
     )
     if gang.size > 1 or gang.within or role.places or role.request.alternatives:
         return refusal
-    [asked] = placing.asked(probe.machine, gang).roles
+    [asked] = placing.restricted_request(probe.machine, gang).roles
     group = gangs.Role(role.name, size, replace(asked.request, caps=()))
     whole = gangs.Gang(gang.name, (group,), constraint=gangs.TopologyConstraint(level))
     own = probe.refuse(whole, probe.machine.capacity.open_to(gang))

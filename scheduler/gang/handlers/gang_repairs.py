@@ -4,7 +4,7 @@ import bisect
 import math
 from dataclasses import replace
 
-from scheduler.gang import capacity_search, effects, events, holdings, machine_state, replacements
+from scheduler.gang import effects, events, eviction_search, holdings, machine_state, replacements
 from scheduler.gang.constraints import growing_gangs
 from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.queries import exclusions, placing, refilling, wait_reasons
@@ -125,7 +125,7 @@ def _end_standstill(state: machine_state.MachineState, name: str, now: float) ->
         if refilling.fits_now(state, stays, asks.owner, kept):
             continue  # Capacity has appeared, and the gang has not retried yet.
         free = state.capacity.open_to(asks.owner, leaves.placement.grants)
-        asked = placing.asked(state, asks.owner, gone=(leaves.gang.name,))
+        asked = placing.restricted_request(state, asks.owner, gone=(leaves.gang.name,))
         if isinstance(refilling.fill_in(state, free, asked, kept, gone=(leaves.gang.name,)), placements.Placement):
             state.evict(leaves, effects.Eviction.MEMBER_LOST, now, by=effects.Claimant.of(stays.gang))
             return True
@@ -176,13 +176,16 @@ def _preempt_one(state: machine_state.MachineState, event: events.GangChanged, k
     """Preempt a single gang so that a gang below its minimum size gets its missing pods; return whether one was found."""
     if not (state.config.preempt and event.gang.preempts):
         return False
-    for reason, weaker in capacity_search.victim_sets(event.gang, state.holders(now), shrink=state.config.shrink):
+    for reason, weaker in eviction_search.victim_sets(event.gang, state.holders(now), shrink=state.config.shrink):
         others = [victim for victim in weaker if victim.gang.name != event.gang.name]
         others.sort(key=lambda other: (not state.held[other.gang.name].ending, other.gang.priority, other.burden))
         for victim in others[:VICTIMS]:
             holding = state.held[victim.gang.name]
             gone = (victim.gang.name,) if len(victim.grants) == len(holding.placement.grants) else ()
-            free, asked = state.capacity.open_to(event.gang, victim.grants), placing.asked(state, event.gang, gone=gone)
+            free, asked = (
+                state.capacity.open_to(event.gang, victim.grants),
+                placing.restricted_request(state, event.gang, gone=gone),
+            )
             answer = refilling.fill_in(state, free, asked, kept, gone=gone)
             if isinstance(answer, placements.Placement):
                 state.preempt(
@@ -205,7 +208,9 @@ def _may_keep(
 
     def is_too_many(pods: int) -> bool:
         free = state.capacity.open_to(gang, state.held[victim.gang.name].placement.grants[pods:])
-        return isinstance(refilling.fill_in(state, free, placing.asked(state, gang), kept), reasons.Rejection)
+        return isinstance(
+            refilling.fill_in(state, free, placing.restricted_request(state, gang), kept), reasons.Rejection
+        )
 
     able = bisect.bisect(sizes, False, key=is_too_many)
     return sizes[able - 1] if able else 0

@@ -41,7 +41,10 @@ def reserve_for_missing_pods(state: machine_state.MachineState, now: float) -> N
     if not (by_owner := state.reservations.of(Purpose.MISSING_PODS)):
         return
     short = sorted(by_owner.values(), key=lambda each: (each.key, state.held[each.owner.name].number))
-    asked = [(placing.asked(state, each.owner), refilling.staying(state, each.owner, each.stays)) for each in short]
+    asked = [
+        (placing.restricted_request(state, each.owner), refilling.staying(state, each.owner, each.stays))
+        for each in short
+    ]
     fill = functools.partial(refilling.fill, state)
     for each, nodes in zip(short, short_gangs.nodes_for(state.search, asked, fill), strict=True):
         until = min(each.until, now + short_gangs.MISSING_PODS_S) if nodes else math.inf
@@ -61,7 +64,7 @@ def reserve_for_followers(
     whole = followed_gangs.with_followers(gang, state.scoring.topology)
     if whole.size == gang.size or whole.size <= len(by_rank := _grants_by_rank(state, gang, whole, grants)):
         return
-    asked, others = placing.asked(state, whole), state.reservations.of(Purpose.FOLLOWERS)
+    asked, others = placing.restricted_request(state, whole), state.reservations.of(Purpose.FOLLOWERS)
     taken = {node for name, other in others.items() if name != gang.name for node in other.nodes}
     [nodes] = short_gangs.nodes_for(state.search, [(gangs.closed_to(asked, taken), by_rank)])
     if taken and not nodes:

@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 
-from scheduler.gang import capacity_search, effects, events, holdings, machine_state, queues
+from scheduler.gang import effects, events, eviction_search, holdings, machine_state, queues
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.parts.eviction_notices import Notice, Postponed
 from scheduler.gang.queries import gang_times, placing
@@ -78,7 +78,7 @@ def share_victims(state: machine_state.MachineState, entry: queues.Waiting) -> b
         ledger.charge(state.queue.waiting[name].gang, +1)
     free = state.capacity.open_soon(entry.gang, [grant for each in victims for grant in each.grants]).copy()
     taken = [grant for each in notices.postponed.values() for grant in each.grants]
-    if not (ledger.allows(entry.gang) and capacity_search.is_free(free, taken)):
+    if not (ledger.allows(entry.gang) and eviction_search.is_free(free, taken)):
         return False
     bulk.take_all(free, taken)
     answer = separate_roles.place(state.search.on(free), placing.asked_whole(state, entry), state.held)
@@ -102,7 +102,7 @@ def may_block_preemptors(state: machine_state.MachineState) -> bool:
     return bool(further) and any(
         candidate.gang.name in further
         for gang in preemptors
-        for _, able in capacity_search.victim_sets(gang, state.holders(state.now, gang), True, state.config.shrink)
+        for _, able in eviction_search.victim_sets(gang, state.holders(state.now, gang), True, state.config.shrink)
         for candidate in able
     )
 

@@ -35,7 +35,7 @@ def hand_over(state: machine_state.MachineState, event: events.GangSubmitted, ol
     holders = state.records.hidden_holders(name)
     grants = state.held[name].placement.grants if name in state.held else state.foreign.taken_by(holders)
     # Reservations treat it as they treat a running gang that replaces its pods.
-    as_running = replace(placing.asked(state, replace(gang, name=name), gone=(name,)), name=gang.name)
+    as_running = replace(placing.restricted_request(state, replace(gang, name=name), gone=(name,)), name=gang.name)
 
     state.forget_hidden(name)
     state.records.forget(name)
@@ -50,7 +50,7 @@ def hand_over(state: machine_state.MachineState, event: events.GangSubmitted, ol
     if not (state.ledger.allows(gang) if inherits else exclusions.quota_allows(state, entry)):
         return
 
-    asked = state.ledger.restricted(as_running) if inherits else placing.asked(state, gang, entry.key)
+    asked = state.ledger.restricted(as_running) if inherits else placing.restricted_request(state, gang, entry.key)
     in_place = _in_place(state, gang, asked, state.capacity.nodes_of(grants))
     found = [each for each in (placing.place(state, entry), in_place) if isinstance(each, placements.Placement)]
     if found:

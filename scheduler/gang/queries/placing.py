@@ -21,7 +21,7 @@ from scheduler.placement import placements, searches
 from scheduler.placement.packing import separate_shares
 
 
-def asked(
+def restricted_request(
     state: state_views.StateView,
     gang: gangs.Gang,
     key: queues.Key | None = None,
@@ -65,7 +65,7 @@ def asked_whole(state: state_views.StateView, entry: queues.Waiting, gone: Colle
 
     Unless the gang is elastic, the pods that its controller will create later are added, so that they fit too.
     """
-    gang = asked(state, entry.gang, entry.key, gone=gone)
+    gang = restricted_request(state, entry.gang, entry.key, gone=gone)
     elastic = entry.gang.minimum < entry.gang.size
     return gang if elastic else followed_gangs.with_followers(gang, state.scoring.topology)
 

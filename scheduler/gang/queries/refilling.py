@@ -61,14 +61,14 @@ def fits_without(state: state_views.StateView, gang: gangs.Gang, stays: tuple[in
 def fits_now(state: state_views.StateView, holding: holdings.Holding, gang: gangs.Gang, kept: Kept) -> bool:
     """Return whether a running gang's missing pods fit now, counting the devices of its lost pods as free."""
     free = state.capacity.open_to(gang, not_kept(holding.placement, kept))
-    return isinstance(fill_in(state, free, placing.asked(state, gang), kept), placements.Placement)
+    return isinstance(fill_in(state, free, placing.restricted_request(state, gang), kept), placements.Placement)
 
 
 def fits_elsewhere(state: state_views.StateView, gang: gangs.Gang, kept: Kept) -> bool:
     """Return whether the whole gang could be placed from scratch if the grants in `kept` were freed."""
     if engine.never(gang, state.scoring):  # `engine.fits` raises for a level that the cluster lacks.
         return False
-    free, asked = state.capacity.open_to(gang).copy(), placing.asked(state, gang)
+    free, asked = state.capacity.open_to(gang).copy(), placing.restricted_request(state, gang)
     bulk.release_all(free, tuple(kept.values()))
     extend = followed_gangs.with_followers if asked.later_roles else followed_gangs.beside_leaders
     asked = extend(asked, state.scoring.topology)
@@ -132,7 +132,7 @@ def fill_as_before(
         return None  # Pinning the pods would override the changed caps.
     lost = iter(gone)
     former = replace(before, grants=tuple(kept[rank] if rank in kept else next(lost) for rank in range(gang.size)))
-    bound = spread_placement.bound_to(state.scoring.topology, placing.asked(state, gang), former)
+    bound = spread_placement.bound_to(state.scoring.topology, placing.restricted_request(state, gang), former)
     answer = fill(state, state.capacity.open_to(gang), bound, kept, replacements.choices(before, kept))
     return replace(answer, gang=gang) if isinstance(answer, placements.Placement) else None
 
@@ -182,7 +182,7 @@ def _fill_beside_own(
     state: state_views.StateView, free: snapshots.Snapshot, gang: gangs.Gang, kept: Kept, chosen: Mapping[int, int]
 ) -> Answer:
     """Place a gang's missing pods in `free`, with soft constraints that count only the pods that are already placed."""
-    asked = placing.asked(state, gang)
+    asked = placing.restricted_request(state, gang)
     answer = fill_in(state, free, asked, kept, chosen)
     if isinstance(answer, reasons.Rejection) or len(kept) == len(answer.grants):
         return answer

@@ -74,7 +74,7 @@ def _needed(state: state_views.StateView) -> Iterator[Reservation]:
         if ledger.guarantor(entry.gang) != guarantor or not _can_get_quota(state, entry):
             continue
         least = ledger.restricted(quotas.minimum(entry.gang), own=True)
-        whole = followed_gangs.with_followers(placing.asked(state, least), state.scoring.topology)
+        whole = followed_gangs.with_followers(placing.restricted_request(state, least), state.scoring.topology)
         if (ranking := nearest.rank(whole, frozenset() if entry in blocked else endless.staying(entry.gang))) is None:
             continue
         shared = [key for key in ledger.tree.bounds(least.tenant) if key[0] not in (least.tenant, FILE)]

@@ -242,7 +242,9 @@ def in_vain(state: state_views.StateView) -> bool:
 
 def _whole(state: state_views.StateView, entry: queues.Waiting) -> gangs.Gang:
     """Return the gang to reserve nodes for: trimmed to its quota, plus the pods that its controller will create later."""
-    asked = gangs.closed_to(placing.asked(state, state.ledger.startable(entry.gang)), _never_lent(state, entry.gang))
+    asked = gangs.closed_to(
+        placing.restricted_request(state, state.ledger.startable(entry.gang)), _never_lent(state, entry.gang)
+    )
     whole = entry.gang.minimum == entry.gang.size
     return followed_gangs.with_followers(asked, state.scoring.topology) if whole else asked
 

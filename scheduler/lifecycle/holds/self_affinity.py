@@ -286,7 +286,9 @@ def _with_most_capacity(
     def beside(some: list[requests.PodRequest], tie: Tie) -> gangs.Gang:
         counts = enumerate(Counter([first.request, *some]).items())
         roles = tuple(replace(first, name=f"pod-{n}", request=request, count=count) for n, (request, count) in counts)
-        return placing.asked(machine, inter_pod_affinity.without_affinity(tie.applied(replace(gang, roles=roles))))
+        return placing.restricted_request(
+            machine, inter_pod_affinity.without_affinity(tie.applied(replace(gang, roles=roles)))
+        )
 
     def fit(some: list[requests.PodRequest], tie: Tie) -> bool:
         return engine.fits(available, beside(some, tie), machine.scoring, machine.tiers)

@@ -208,7 +208,7 @@ class _Unbound:
         answer = refilling.fill(
             machine,
             machine.capacity.open_to(holding.gang),
-            gangs.closed_to(placing.asked(machine, holding.gang), closed),
+            gangs.closed_to(placing.restricted_request(machine, holding.gang), closed),
             kept,
         )
         if not isinstance(answer, placements.Placement) or len(answer.grants) < len(holding.placement.grants):

@@ -149,6 +149,6 @@ def _fit_elsewhere(ctx: Context, gang: TrackedGang, lost: list[Pod]) -> bool:
     machine, holding, uids = ctx.machine, ctx.machine.held[gang.key], {pod.uid for pod in lost}
     grants = enumerate(zip(gang.ranked, holding.placement.grants, strict=False))
     kept = {rank: grant for rank, (uid, grant) in grants if uid not in uids}
-    asked = gangs.closed_to(placing.asked(machine, holding.gang), {pod.place for pod in lost})
+    asked = gangs.closed_to(placing.restricted_request(machine, holding.gang), {pod.place for pod in lost})
     answer = refilling.fill(machine, machine.capacity.open_to(holding.gang), asked, kept)
     return isinstance(answer, placements.Placement) and len(answer.grants) >= holding.gang.minimum

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.gang import capacity_search, events
+from scheduler.gang import events, eviction_search
 from scheduler.gang.tenants import prospects
 from scheduler.model import gangs
 from tests.gang.tenants.teams import B200, L40S, Teams, quota, tenant
@@ -79,7 +79,7 @@ def check_prospects(machine):
     for entry in machine.queue.waiting.values():
         gang, holders = machine.ledger.startable(entry.gang, own=True), machine.holders(machine.now, entry.gang)
         if not found.may_have_victims(entry.gang):
-            assert not list(capacity_search.victim_sets(gang, holders, widely=True, shrink=True)), gang.name
+            assert not list(eviction_search.victim_sets(gang, holders, widely=True, shrink=True)), gang.name
 
 
 @settings(max_examples=40, deadline=None)

@@ -9,7 +9,7 @@ from unittest import mock
 
 import pytest
 
-from scheduler.gang import capacity_search, effects, queue_config, queue_walks, scheduling_pass, victims
+from scheduler.gang import effects, eviction_search, queue_config, queue_walks, scheduling_pass, victims
 from scheduler.gang.queries import gang_times, queue_order
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.gang.tenants import specs
@@ -49,7 +49,7 @@ def without_shortcuts():
             lambda self, entry: bool(self.state.notices.postponed) and is_hopeless(self, entry),
         ),
         mock.patch.object(victims.Preemptor, "question", side_effect=object),
-        mock.patch.object(capacity_search, "may_suffice_fairly", return_value=True),
+        mock.patch.object(eviction_search, "may_suffice_fairly", return_value=True),
         mock.patch.object(victim_search.LeastBurden, "reaches", return_value=False),
         mock.patch.object(gang_times, "MANY", 10**6),
     ):

@@ -45,7 +45,7 @@ async def outage(
             kind = dict(zip(("group", "version"), item["apiVersion"].split("/"), strict=True), kind=item["kind"])
             request = {"uid": "u", "operation": "CREATE", "dryRun": True, "kind": kind, "object": item}
             review = {"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request}
-            answer, _ = admission.decided(webhook_lookup.WebhookLookup(lambda: None), json.dumps(review).encode())
+            answer, _ = admission.review_pod(webhook_lookup.WebhookLookup(lambda: None), json.dumps(review).encode())
             item = patches.apply_operations(item, json.loads(base64.b64decode(json.loads(answer)["response"]["patch"])))
         return await create(api, path, item, **params)
 

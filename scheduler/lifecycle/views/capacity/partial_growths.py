@@ -109,7 +109,7 @@ def _fits(
     kept = {rank: held[old] for rank, old in enumerate(stays) if 0 <= old < len(held)}
     available = machine.capacity.open_to(asked).copy()
     bulk.release_all(available, [grant for old, grant in enumerate(held) if old not in stays])
-    answer = refilling.fill(machine, available, placing.asked(machine, asked), kept)
+    answer = refilling.fill(machine, available, placing.restricted_request(machine, asked), kept)
     return isinstance(answer, placements.Placement)
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterator, Mapping
 
-from scheduler.gang import capacity_search, decision_machine
+from scheduler.gang import decision_machine, eviction_search
 from scheduler.gang.queries import placing, refilling, replicas
 from scheduler.lifecycle import tracked_gangs
 from scheduler.placement import placements
@@ -58,7 +58,7 @@ def find(
     widest = levels.index(planned.level) if gang.stays_near else 0
 
     def fits(available: snapshots.Snapshot) -> bool:
-        answer = refilling.fill(machine, available, placing.asked(machine, holding.gang), kept)
+        answer = refilling.fill(machine, available, placing.restricted_request(machine, holding.gang), kept)
         if not isinstance(answer, placements.Placement) or levels.index(answer.level) < widest:
             return False
         return not gang.stays_spread or replicas.redundancy(machine, answer) >= replicas.redundancy(machine, planned)
@@ -83,7 +83,7 @@ def _reservations(
     """Yield candidate sets of preemptible `unused` gangs: each alone, lowest priority first, and then all together."""
     if not (machine.config.preempt and unused):
         return
-    for _, weaker in capacity_search.victim_sets(machine.held[gang.key].gang, machine.holders(machine.now)):
+    for _, weaker in eviction_search.victim_sets(machine.held[gang.key].gang, machine.holders(machine.now)):
         able = [victim.gang for victim in weaker if victim.gang.name in unused]
         able.sort(key=lambda other: (other.priority, other.name))
         yield from ((other.name,) for other in able)

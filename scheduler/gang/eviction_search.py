@@ -58,7 +58,7 @@ class Offer:
     placement : Placement
         The placement of the waiting gang.
     lost_gpu_s : tuple of int
-        The unsaved work of each gang in `gone`; see `Holders.lost_gpu_s`.
+        The unsaved work of each gang in `gone`; see `EvictionContext.lost_gpu_s`.
     keeps : tuple of int
         How many pods each gang in `gone` would keep, 0 for a full eviction. Empty if no gang keeps any.
     """
@@ -79,7 +79,7 @@ BUDGET_GPU_S = 1 << 32
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Holders:
+class EvictionContext:
     """The input of a victim search: the gangs that hold devices, with their quotas and disruption budgets.
 
     Attributes
@@ -285,7 +285,7 @@ class Holders:
 
 
 def victim_sets(
-    gang: gangs.Gang, holders: Holders, widely: bool = False, shrink: bool = False
+    gang: gangs.Gang, holders: EvictionContext, widely: bool = False, shrink: bool = False
 ) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
     """Yield sets of preemption candidates for a gang, each with its eviction reason, in the order to try them.
 
@@ -302,7 +302,7 @@ def victim_sets(
         Add sets with all gangs of the borrowing tenants, because the newest may be on the wrong nodes, and with the
         lower-priority gangs of the same tenant too. Victims from these sets must pass `is_fair`.
     shrink : bool
-        Include `Holders.unprotected`. These candidates cover only some grants of a gang that must keep running.
+        Include `EvictionContext.unprotected`. These candidates cover only some grants of a gang that must keep running.
     """
     if holders.held_back is not None and gang.name not in holders.held and holders.ledger.beyond_guarantee(gang):
         return
@@ -342,7 +342,7 @@ class _Candidates:
     """Selects the preemption candidates for `gang`. `spare` has the unprotected pods of partly protected gangs."""
 
     gang: gangs.Gang
-    holders: Holders
+    holders: EvictionContext
     spare: Mapping[str, victim_search.Running]
     overridden: frozenset[str] = field(init=False)
     out_of_reach: Collection[str] = field(init=False)
@@ -455,13 +455,13 @@ class _Candidates:
         return self.holders.running(other, replace(other, priority=priority, preemptible=True))
 
 
-def _least_loss(gang: gangs.Gang, holders: Holders, shrink: bool) -> gangs.Gang | None:
+def _least_loss(gang: gangs.Gang, holders: EvictionContext, shrink: bool) -> gangs.Gang | None:
     """Return a victim's gang shrunk by the smallest possible step, or None if it cannot shrink."""
     elastic = holders.elastic(holders.running(gang)) if shrink and gang.min_member else None
     return gangs.first(gang, elastic.sizes[-1]) if elastic else None
 
 
-def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders: Holders) -> bool:
+def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders: EvictionContext) -> bool:
     """Return whether preempting `victims` takes only borrowed quota and idle GPUs from other tenants.
 
     Only a tenant's last victim may bring it below its quota. If `gang` must borrow too, the other tenants have to keep
@@ -496,7 +496,7 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders:
 
 
 def may_suffice_fairly(
-    free: snapshots.Snapshot, gang: gangs.Gang, weaker: Sequence[victim_search.Running], holders: Holders
+    free: snapshots.Snapshot, gang: gangs.Gang, weaker: Sequence[victim_search.Running], holders: EvictionContext
 ) -> bool:
     """Return False if counts of whole GPUs prove that no fair-share victims which let `gang` fit pass `is_fair` together."""
     ledger, pod = holders.ledger, gang.roles[0].request
@@ -526,7 +526,7 @@ def preempt(
     search: searches.Search,
     gang: gangs.Gang,
     weaker: Sequence[victim_search.Running],
-    holders: Holders,
+    holders: EvictionContext,
     trials: int = victim_search.NO_LIMIT,
 ) -> preemption.Preemption | reasons.Rejection:
     """Choose victims among `weaker` so that `gang` fits, minimizing first their highest priority, then their cost.
@@ -554,7 +554,7 @@ def _least_important(
     search: searches.Search,
     gang: gangs.Gang,
     weaker: Sequence[victim_search.Running],
-    holders: Holders,
+    holders: EvictionContext,
     trials: int,
 ) -> preemption.Preemption | reasons.Rejection:
     """Choose victims from the lowest priorities that free enough capacity and quota; disruption budgets break ties."""
@@ -619,7 +619,7 @@ def lessened(
     gang: gangs.Gang,
     plan: preemption.Preemption,
     weaker: Sequence[victim_search.Running],
-    holders: Holders,
+    holders: EvictionContext,
 ) -> preemption.Preemption:
     """Revise a preemption to shrink elastic gangs instead of evicting whole gangs, where that frees enough capacity.
 
@@ -644,7 +644,7 @@ def lessened(
 
 
 def borrowing(
-    search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption, holders: Holders
+    search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption, holders: EvictionContext
 ) -> preemption.Preemption:
     """Remove from a preemption the victims of the preemptor's own tenant that can keep running on borrowed quota.
 
@@ -688,7 +688,9 @@ def in_the_way(
     return [other for other in weaker if other.quota or any(usable[grant.node] for grant in other.grants)]
 
 
-def spared(victim: str, leaving: Collection[str], weaker: Sequence[victim_search.Running], holders: Holders) -> str:
+def spared(
+    victim: str, leaving: Collection[str], weaker: Sequence[victim_search.Running], holders: EvictionContext
+) -> str:
     """Return a keyword for why `victim` was preempted instead of cheaper gangs; "" if there were none.
 
     Those gangs have a disruption budget (``budget``), cannot start elsewhere (``resident``), hold no suitable devices
@@ -710,7 +712,7 @@ def spared(victim: str, leaving: Collection[str], weaker: Sequence[victim_search
 
 
 def is_uneven(
-    search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption | reasons.Rejection, holders: Holders
+    search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption | reasons.Rejection, holders: EvictionContext
 ) -> bool:
     """Return whether the placement in a preemption plan violates the gang's spread or pod (anti-)affinity constraints."""
     if isinstance(plan, reasons.Rejection) or not (gang.has_pod_rules or gang.companions):
@@ -724,7 +726,7 @@ def preempt_evenly(
     search: searches.Search,
     gang: gangs.Gang,
     weaker: Sequence[victim_search.Running],
-    holders: Holders,
+    holders: EvictionContext,
     trials: int = victim_search.NO_LIMIT,
 ) -> preemption.Preemption | reasons.Rejection:
     """Choose victims for a gang with inter-pod constraints, such as topology spread.
@@ -744,13 +746,16 @@ def preempt_evenly(
     return reasons.Rejection(gang.name, reasons.Reason.SPREAD) if is_uneven(search, gang, plan, holders) else plan
 
 
-def _staying(leaving: Sequence[victim_search.Running], holders: Holders) -> list[holdings.Holding]:
+def _staying(leaving: Sequence[victim_search.Running], holders: EvictionContext) -> list[holdings.Holding]:
     names = {victim.gang.name for victim in leaving}
     return [holding for holding in holders.held if holding.gang.name not in names]
 
 
 def open_nodes(
-    search: searches.Search, asked: blocking_gangs.Asked, weaker: Sequence[victim_search.Running], holders: Holders
+    search: searches.Search,
+    asked: blocking_gangs.Asked,
+    weaker: Sequence[victim_search.Running],
+    holders: EvictionContext,
 ) -> preemption.Preemption | None:
     """Choose victims whose pods exclude a gang from nodes by anti-affinity or spread; None if evicting them would not help."""
     priority = {victim.gang.name: holders.held[victim.gang.name].importance for victim in weaker}
@@ -758,7 +763,9 @@ def open_nodes(
     return blocking_gangs.LeavingGangs(search, asked, holders.held, priority, holders.lacking(weaker)).find(whole)
 
 
-def find_moves(search: searches.Search, gang: gangs.Gang, holders: Holders) -> defragmentation.Defragmentation | None:
+def find_moves(
+    search: searches.Search, gang: gangs.Gang, holders: EvictionContext
+) -> defragmentation.Defragmentation | None:
     """Find running gangs to move to other nodes so that `gang` fits, or return None.
 
     A gang can move only as a whole, and only if it is preemptible, has no higher priority, and has a controller that
@@ -787,7 +794,7 @@ def find_moves(search: searches.Search, gang: gangs.Gang, holders: Holders) -> d
     return plan if mixed_gangs.assign(free, gang, plan.placement) else None
 
 
-def _guaranteed_against(gang: gangs.Gang, holders: Holders) -> set[str]:
+def _guaranteed_against(gang: gangs.Gang, holders: EvictionContext) -> set[str]:
     """If `gang` must borrow quota, return the names of other tenants' gangs that run within their own quota.
 
     These must not be moved for it, because a move loses their unsaved work.
@@ -810,7 +817,7 @@ def _is_movable(holding: holdings.Holding, gang: gangs.Gang) -> bool:
 def find_offer(
     search: searches.Search,
     gang: gangs.Gang,
-    holders: Holders,
+    holders: EvictionContext,
     way: queue_config.Way,
     asked: blocking_gangs.Asked | None = None,
     shrink: bool = False,
@@ -845,7 +852,7 @@ def find_offer(
 def _offer(
     way: queue_config.Way,
     gone: Sequence[victim_search.Running],
-    holders: Holders,
+    holders: EvictionContext,
     plan: preemption.Preemption | defragmentation.Defragmentation,
 ) -> Offer:
     names = [leaving.gang.name for leaving in gone]
