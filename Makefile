@@ -45,7 +45,7 @@ $(STAMP): $(LOCKS) pyproject.toml
 	@touch $@
 
 demo: $(STAMP) ## a gang on exact devices, a refusal explained, then three policies compared; writes build/demo
-	$(BIN)/python -m tests.demo
+	$(BIN)/python -m tools.demo
 	$(BIN)/muster-sim demo --out build/demo
 
 check: $(STAMP) ## within a minute: lint, import contracts, the tests of the folders that differ from BASE
@@ -72,7 +72,7 @@ TIERS.test-all := quick ci long
 TIERS := $(or $(sort $(foreach goal,$(MAKECMDGOALS),$(TIERS.$(goal)))),$(TIERS.test-all))
 STATIC := $(if $(ONLY),,$(if $(filter test test-all,$(MAKECMDGOALS)),lint arch types))
 STAGES := $(STATIC) collection computing waiting released $(if $(filter-out quick,$(TIERS)),testbed installation)
-FOLDERS := $(or $(patsubst $(CURDIR)/%,%,$(abspath $(ONLY))),scheduler simulator dra_driver muster_gateway tests)
+FOLDERS := $(or $(patsubst $(CURDIR)/%,%,$(abspath $(ONLY))),scheduler simulator dra_driver muster_gateway benchmarks tools tests)
 RELEASED := $(if $(filter tests,$(FOLDERS)),tests/released,$(filter tests/released%,$(FOLDERS)))
 PARTS := $(if $(filter-out quick,$(TIERS)),stage-parts)
 KERNELS := $(if $(filter long,$(TIERS)),$(if $(filter tests tests/simulator% tests/bench%,$(FOLDERS)),kernels))
@@ -156,26 +156,26 @@ test-console: $(STAMP) ## the console in a real Chromium (on PATH, or MUSTER_CHR
 	MUSTER_REWRITE=1 $(BIN)/python -m pytest -q -rs tests/console
 
 ai-evidence: $(STAMP) ## self-test evidence for CNCF's AI conformance; CHECKLIST=FILE is their list for a Kubernetes version
-	$(BIN)/python -m tests.evidence $(CHECKLIST)
+	$(BIN)/python -m tools.evidence $(CHECKLIST)
 
 cluster: $(STAMP) ## a real Kubernetes cluster on this machine, left running; UP="--nodes 0 --fleet fleet_500" changes it
 	$(BIN)/python -m tests.testbed up $(UP)
 
 cluster-demo: $(STAMP) ## the demo on a real cluster: kubelets, containers, JobSet; needs root
-	$(BIN)/python -m tests.demo.cluster
+	$(BIN)/python -m tools.demo.cluster
 
 envoy-gateway: $(STAMP) ## after changing deploy/gateway/examples/envoy-gateway.yaml: run it through Envoy Gateway's translator; needs Go
 	$(BIN)/python -m tests.gateway.envoy_gateway.translations
 
 gateway-demo: $(STAMP) ## from an agent's request to its GPU, with a real Envoy, the scheduler and the driver
-	$(BIN)/python -m tests.demo.gateway
+	$(BIN)/python -m tools.demo.gateway
 
 cluster-down: $(STAMP) ## end it
 	$(BIN)/python -m tests.testbed down --all
 
 lint: $(STAMP) ## style
-	$(BIN)/ruff check scheduler simulator dra_driver muster_gateway tests
-	$(BIN)/ruff format --check scheduler simulator dra_driver muster_gateway tests
+	$(BIN)/ruff check scheduler simulator dra_driver muster_gateway benchmarks tools tests
+	$(BIN)/ruff format --check scheduler simulator dra_driver muster_gateway benchmarks tools tests
 
 modules: stage-collection
 
@@ -186,8 +186,8 @@ parts: $(STAMP) # of the testbed: a test that had to build them would exceed its
 	@$(BIN)/python -m tests.testbed build $(if $(filter long,$(TIERS)),,--proofs) || true
 
 fmt: $(STAMP) ## format and mend what can be mended
-	$(BIN)/ruff check --fix scheduler simulator dra_driver muster_gateway tests
-	$(BIN)/ruff format scheduler simulator dra_driver muster_gateway tests
+	$(BIN)/ruff check --fix scheduler simulator dra_driver muster_gateway benchmarks tools tests
+	$(BIN)/ruff format scheduler simulator dra_driver muster_gateway benchmarks tools tests
 
 types: $(STAMP) ## strict types
 	$(BIN)/mypy
@@ -198,52 +198,52 @@ arch: $(STAMP) ## import contracts
 bench: bench-openb bench-gangs bench-serving bench-health bench-lending bench-time bench-core bench-busy bench-stock bench-driver bench-live bench-full bench-assess bench-gateway bench-rivals bench-churn ## all benchmarks, which takes hours
 
 bench-openb: $(STAMP) ## the published packing experiment and our policy beside it; writes build/bench/openb.json
-	$(BIN)/python -m tests.bench openb --check
+	$(BIN)/python -m benchmarks openb --check
 
 bench-gangs: $(STAMP) ## waits of gangs on public traces under three policies; writes build/bench/gangs.json
-	$(BIN)/python -m tests.bench gangs --check
+	$(BIN)/python -m benchmarks gangs --check
 
 bench-lending: $(STAMP) ## utilisation and waits of three tenants that lend to each other; writes build/bench/lending.json
-	$(BIN)/python -m tests.bench lending --check
+	$(BIN)/python -m benchmarks lending --check
 
 bench-serving: $(STAMP) ## redundancy of services and free nodes, beside kube-scheduler's scoring; writes build/bench/serving.json
-	$(BIN)/python -m tests.bench serving --check
+	$(BIN)/python -m benchmarks serving --check
 
 bench-health: $(STAMP) ## interruptions on recorded faults, with and without node health; writes build/bench/health.json
-	$(BIN)/python -m tests.bench health --check
+	$(BIN)/python -m benchmarks health --check
 
 bench-time: $(STAMP) ## answers about capacity, and waits beside those of other schedulers; writes build/bench/time.json
-	$(BIN)/python -m tests.bench time --check
+	$(BIN)/python -m benchmarks time --check
 
 bench-core: $(STAMP) ## speed and memory of the core; writes build/bench/core.json
-	$(BIN)/python -m tests.bench core --check
+	$(BIN)/python -m benchmarks core --check
 
 bench-busy: $(STAMP) ## a shared cluster with 50 tenants and 2,000 waiting gangs; writes build/bench/busy.json
-	$(BIN)/python -m tests.bench busy --check
+	$(BIN)/python -m benchmarks busy --check
 
 bench-live: $(STAMP) ## Muster beside stock kube-scheduler, on real control planes; writes build/bench/live.json
-	$(BIN)/python -m tests.bench live --check
+	$(BIN)/python -m benchmarks live --check
 
 bench-rivals: $(STAMP) ## Muster beside the real Kueue, native gangs and Volcano; writes build/bench/rivals.json
-	$(BIN)/python -m tests.bench rivals --check
+	$(BIN)/python -m benchmarks rivals --check
 
 bench-churn: $(STAMP) ## the scheduler's memory over an hour of gangs and nodes that come and go; writes build/bench/churn.json
-	$(BIN)/python -m tests.bench churn --check
+	$(BIN)/python -m benchmarks churn --check
 
 bench-full: $(STAMP) ## start and memory of the scheduler among 150,000 pods; writes build/bench/full.json
-	$(BIN)/python -m tests.bench full --check
+	$(BIN)/python -m benchmarks full --check
 
 bench-assess: $(STAMP) ## kubectl muster assess on the dump of 5,000 nodes; writes build/bench/assess.json
-	$(BIN)/python -m tests.bench assess --check
+	$(BIN)/python -m benchmarks assess --check
 
 bench-stock: $(STAMP) ## stock kube-scheduler's own DRA throughput on simulated nodes; writes build/bench/stock.json
-	$(BIN)/python -m tests.bench stock --check
+	$(BIN)/python -m benchmarks stock --check
 
 bench-driver: $(STAMP) ## prepares, publishing and memory of the DRA driver, first fit on its slices; writes build/bench/driver.json
-	$(BIN)/python -m tests.bench driver --check
+	$(BIN)/python -m benchmarks driver --check
 
 bench-gateway: $(STAMP) ## the gateway's hooks behind a real Envoy; writes build/bench/gateway.json
-	$(BIN)/python -m tests.bench gateway --check
+	$(BIN)/python -m benchmarks gateway --check
 
 mutation: $(STAMP) ## mutation tests of the core (hours)
 	$(BIN)/mutmut run
@@ -273,18 +273,18 @@ former-names: $(STAMP) ## after moving modules or names: update the table of for
 images: ## the images of scheduler, driver and simulator; deploy/images.sh --help has the options
 	deploy/images.sh $(IMAGES)
 
-release: $(STAMP) ## wheel, sdist, chart, images, krew plugin and checksums in build/release; docs/releasing.md has the variables
+release: $(STAMP) ## wheel, sdist, chart, images, krew plugin and checksums in build/release; docs/contributing/releasing.md has the variables
 	rm -rf build/release
 	PATH="$(CURDIR)/$(BIN):$$PATH" deploy/release.sh build/release $(IMAGES)
 
 manifests: $(STAMP) ## deploy/driver, deploy/scheduler and the schema of the chart's values, all from the chart; needs helm
-	$(BIN)/python -m tests.chart.manifests
+	$(BIN)/python -m tools.manifests
 
 reference: $(STAMP) ## the generated pages of docs/reference; PAGES="flags metrics" writes only those
-	$(BIN)/python -m tests.manual $(PAGES)
+	$(BIN)/python -m tools.manual $(PAGES)
 
 docs: $(STAMP) build/docs-venv/.installed ## the manual as a site with search, in build/site; fails on a dead link
-	$(BIN)/python -m tests.manual.site
+	$(BIN)/python -m tools.manual.site
 
 # The site's generator has an environment of its own, so that nobody else installs it.
 build/docs-venv/.installed: requirements/docs.txt | $(STAMP)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds everything that a release consists of into one folder. `make release` runs it; docs/releasing.md has the procedure.
+# Builds everything that a release consists of into one folder. `make release` runs it; docs/contributing/releasing.md has the procedure.
 set -euo pipefail
 
 usage() {
@@ -124,7 +124,7 @@ for word in "$@"; do
   esac
 done
 for program in uv python helm; do
-  command -v "$program" > /dev/null || fail "$program is not on the PATH; docs/releasing.md lists what a release needs"
+  command -v "$program" > /dev/null || fail "$program is not on the PATH; docs/contributing/releasing.md lists what a release needs"
 done
 mkdir -p "$output"
 [ -z "$(ls -A "$output")" ] || fail "$output is not empty; remove it, or name another folder"

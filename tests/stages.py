@@ -1,4 +1,4 @@
-"""Assigns each test to one tier and one stage. docs/testing.md has the rules in words.
+"""Assigns each test to one tier and one stage. docs/contributing/testing.md has the rules in words.
 
 The tier decides which commands run a test. The stage decides in which process it runs, and beside what.
 """

@@ -1,4 +1,4 @@
-# docs/releasing.md lists the variables and secrets that the repository needs.
+# docs/contributing/releasing.md lists the variables and secrets that the repository needs.
 name: Release
 
 on:

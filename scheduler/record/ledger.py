@@ -20,7 +20,7 @@ from scheduler.snapshot import snapshots, topologies
 class Violation:
     """A broken safety rule, such as a device allocated twice, at event `number` of a decision log.
 
-    docs/architecture.md lists the invariants.
+    docs/contributing/architecture.md lists the invariants.
     """
 
     number: int

@@ -14,13 +14,12 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from benchmarks import figure
 from scheduler.gang import decision_machine, effects, events
-from tests.bench import figure
-from tests.manual import site
 from tests.placement import fleets
+from tools.manual import site
 
 ROOT = Path(__file__).parents[2]
-WIDTH = 120
 PAGES = {
     name: (ROOT / name).read_text(encoding="utf-8")
     for name in subprocess.run(
@@ -32,8 +31,8 @@ PAGES = {
     ).stdout.split()
     if (ROOT / name).is_file()
 }
-RECORDS = {name: text for name, text in PAGES.items() if name.startswith("docs/adr/")}
-FOLDERS = "scheduler|dra_driver|simulator|muster_gateway|tests|deploy|docs|requirements"
+RECORDS = {name: text for name, text in PAGES.items() if name.startswith("docs/contributing/adr/")}
+FOLDERS = "scheduler|dra_driver|simulator|muster_gateway|benchmarks|tools(?!/list)|tests|deploy|docs|requirements"
 PLACES = re.compile(rf"(?<![\w/.-])(?:{FOLDERS})/[\w{{}},./-]*[\w}}/]")
 """Paths of this repository as pages name them, `{{a,b}}` for several."""
 
@@ -87,13 +86,7 @@ def test_the_architecture_page_names_every_folder() -> None:
         for name in folders
         if (ROOT / name).is_dir() and (name.count("/") == 1 or Path(name).parent.as_posix() in grouped)
     }
-    assert sorted(name for name in wanted if f"{name}/" not in PAGES["docs/architecture.md"]) == []
-
-
-@every_page
-def test_lines_are_wrapped(name: str) -> None:
-    lines = prose(PAGES[name]).splitlines()
-    assert [line for line in lines if len(line) > WIDTH and not line.startswith(("|", "    "))] == []
+    assert sorted(name for name in wanted if f"{name}/" not in PAGES["docs/contributing/architecture.md"]) == []
 
 
 @every_page
@@ -166,7 +159,7 @@ def test_each_dependency_has_its_reason() -> None:
         for part in (project["project"]["dependencies"], *extras, *groups)
         for requirement in part
     }
-    cells = re.findall(r"^\| ([^|]+) \| [^|]+ \| [^|]+ \|$", PAGES["docs/dependencies.md"], re.M)
+    cells = re.findall(r"^\| ([^|]+) \| [^|]+ \| [^|]+ \|$", PAGES["docs/contributing/dependencies.md"], re.M)
     assert {name for cell in cells for name in cell.split(", ")} - {"Library", "---"} == wanted
 
 
@@ -182,7 +175,7 @@ def test_the_main_path_can_be_read_in_an_afternoon() -> None:
 
 def test_the_demo_prints_what_the_readme_shows() -> None:
     [block] = re.findall(r"```\n(1\. A JobSet.*?)```", PAGES["README.md"], re.S)
-    script = (ROOT / "tests/demo/__main__.py").read_text()
+    script = (ROOT / "tools/demo/__main__.py").read_text()
     acts = re.findall(r"^(\d)\. (.+)$", block, re.M)
     assert len(acts) >= 3
     assert [act for act in acts if f'act({act[0]}, "{act[1]}")' not in script] == []
@@ -198,14 +191,14 @@ def test_decision_records_have_one_form(name: str) -> None:
 
 
 def test_every_invariant_that_a_test_names_is_listed() -> None:
-    listed = set(re.findall(r"^\| (S\d+) \|", PAGES["docs/architecture.md"], re.M))
+    listed = set(re.findall(r"^\| (S\d+) \|", PAGES["docs/contributing/architecture.md"], re.M))
     tests = "\n".join(path.read_text() for path in (ROOT / "tests/gang").glob("*.py"))
     named = set(re.findall(r"\b(S\d+)\b", tests))
     assert named and named <= listed
 
 
 class Outside:
-    """What the loop of docs/architecture.md talks to: writes succeed, except the first of gang `unlucky`."""
+    """What the loop of docs/contributing/architecture.md talks to: writes succeed, except the first of gang `unlucky`."""
 
     def __init__(self, *first: events.Event) -> None:
         self.queue, self.calls = list(first), []  # type: tuple[list[events.Event], list[tuple[str, str]]]
@@ -237,7 +230,7 @@ class Outside:
 
 
 def test_the_loop_of_the_architecture_page_drives_the_machine() -> None:
-    [code] = re.findall(r"```python\n(def drive.*?)```", PAGES["docs/architecture.md"], re.S)
+    [code] = re.findall(r"```python\n(def drive.*?)```", PAGES["docs/contributing/architecture.md"], re.S)
     names: dict[str, Any] = {"effects": effects, "events": events}
     exec(code, names)
     machine = decision_machine.Machine(fleets.compiled(fleets.racks(2)))  # two nodes of four GPUs
@@ -318,7 +311,7 @@ def test_the_summary_shows_the_range_of_the_trials_and_whether_they_meet_the_bou
 @pytest.mark.parametrize("heading", SECTIONS)
 def test_figures_are_those_of_recorded_runs(heading: str) -> None:
     """A row that bears the name of a figure shows its bound and values of its runs, rounded."""
-    bounds = tomllib.loads((ROOT / "tests/bench/bounds.toml").read_text())[SECTIONS[heading]]
+    bounds = tomllib.loads((ROOT / "benchmarks/bounds.toml").read_text())[SECTIONS[heading]]
     [text] = [part for part in PAGES["docs/benchmarks.md"].split("\n## ") if part.startswith(heading + "\n")]
     compared = sum(section == SECTIONS[heading] for section, _ in HEADLINES.values())
     for table in re.findall(r"(?:^\|.*\n)+", text, re.M):

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from scheduler.workloads import identities, operators, well_known
-from tests.chart import manifests
+from tools import manifests
 
 SCHEDULER = Path(__file__).parents[2] / "scheduler"
 FOLDER = SCHEDULER / "workloads" / "operators"

@@ -4,11 +4,11 @@ import tomllib
 
 import pytest
 
+from benchmarks import figure, gangs, openb
+from benchmarks.node import driver
 from scheduler import policies
 from simulator import kernel
 from simulator.packing_study import inflation, studies
-from tests.bench import figure, gangs, openb
-from tests.bench.node import driver
 
 FILE = tomllib.loads(figure.BOUNDS.read_text(encoding="utf-8"))
 ENTRIES = [(section, name) for section, table in FILE.items() for name in table]

@@ -3,9 +3,9 @@
 import numpy as np
 import pytest
 
-from tests.bench import core, figure, openb
-from tests.bench.cluster import live, stock
-from tests.bench.node import driver
+from benchmarks import core, figure, openb
+from benchmarks.cluster import live, stock
+from benchmarks.node import driver
 
 
 def absent() -> float:

@@ -9,8 +9,8 @@ import jsonschema
 import pytest
 import yaml
 
-from tests.chart import manifests
 from tests.testbed import build
+from tools import manifests
 
 VALUES = yaml.safe_load((manifests.CHART / "values.yaml").read_text())
 

@@ -8,8 +8,8 @@ import yaml
 from scheduler.cluster import fleet
 from scheduler.installation import observer_findings
 from scheduler.observer import observer_config, record_folder, recorder
-from tests.chart import manifests
 from tests.testbed import build
+from tools import manifests
 
 pytestmark = pytest.mark.testbed
 

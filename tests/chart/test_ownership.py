@@ -9,10 +9,10 @@ import yaml
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.model import claims, names
 from tests import patience
-from tests.chart import manifests
 from tests.chart.releases import SPACE, helm
 from tests.support.tolerations import TOLERATIONS
 from tests.testbed import clusters, fixtures
+from tools import manifests
 
 NVIDIA = "gpu.nvidia.com"
 CLAIMS = paths.of(paths.RESOURCE, "resourceclaims", "default")

@@ -14,11 +14,12 @@ from typing import Any
 import pytest
 
 from scheduler.installation import chart_defaults
-from tests.chart import argo_cd, manifests, releases
+from tests.chart import argo_cd, releases
 from tests.chart.releases import SPACE
 from tests.installation_on_nodes import former_release, manuals
 from tests.released import stored
 from tests.testbed import build, clusters, fixtures
+from tools import manifests
 
 pytestmark = fixtures.NEWEST_ONLY
 

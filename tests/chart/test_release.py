@@ -19,7 +19,6 @@ from scheduler.installation import chart_defaults, removal
 from scheduler.kubectl import approvals
 from scheduler.kueue import admission_check, quota_releases
 from scheduler.model import names
-from tests.chart import manifests
 from tests.chart.releases import SPACE, helm
 from tests.gateway import replicas
 from tests.kubectl import plugin
@@ -27,6 +26,7 @@ from tests.patience import patient
 from tests.released.stored import RELEASE
 from tests.testbed import clusters, fixtures
 from tests.testbed.machine import process
+from tools import manifests
 
 NAME = "muster-scheduler"
 KUEUE_KINDS = {"admissionchecks": "AdmissionCheck", "clusterqueues": "ClusterQueue", "workloads": "Workload"}

@@ -5,8 +5,8 @@ import subprocess
 import pytest
 import yaml
 
-from tests.chart import manifests
 from tests.testbed import build
+from tools import manifests
 
 pytestmark = pytest.mark.testbed
 

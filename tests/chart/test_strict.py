@@ -7,9 +7,9 @@ import pytest
 import yaml
 
 from scheduler.common.apiserver import client, paths
-from tests.chart import manifests
 from tests.patience import patient
 from tests.testbed import build, embedded
+from tools import manifests
 
 pytestmark = pytest.mark.testbed
 

@@ -9,10 +9,10 @@ import yaml
 
 from scheduler import policies
 from scheduler.service import app, cli
-from tests.chart import manifests
 from tests.simulator import command_line
 from tests.simulator.planning.small_fleet import FLEET
 from tests.testbed import build
+from tools import manifests
 
 pytestmark = pytest.mark.testbed
 

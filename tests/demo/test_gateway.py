@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[2]
 @pytest.mark.testbed
 def test_one_decision_id_is_in_the_log_the_plan_and_the_devices() -> None:
     done = subprocess.run(
-        [sys.executable, "-m", "tests.demo.gateway"], cwd=ROOT, capture_output=True, text=True, check=False
+        [sys.executable, "-m", "tools.demo.gateway"], cwd=ROOT, capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
     [shown] = re.findall(r"```\n(Decision .*?)```", (ROOT / "docs/guides/gateway.md").read_text(), re.S)

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.evidence import __main__ as evidence
-from tests.evidence import checklists
 from tests.testbed import versions
+from tools.evidence import __main__ as evidence
+from tools.evidence import checklists
 
 ROOT = Path(__file__).parents[2]
 

@@ -23,7 +23,6 @@ from prometheus_client import parser
 from muster_gateway import cli
 from muster_gateway.costs import ledgers
 from muster_gateway.principals import api_keys
-from tests.chart import manifests
 from tests.chart.releases import SPACE, helm
 from tests.gateway import chains, inference_servers, picked_chains, replicas
 from tests.gateway.envoy_gateway import proxies
@@ -31,6 +30,7 @@ from tests.patience import patient
 from tests.testbed import build, clusters
 from tests.testbed.machine import ports, process
 from tests.testbed.parts import envoy
+from tools import manifests
 
 pytestmark = [pytest.mark.testbed, pytest.mark.timeout(3000)]  # the first test with the picker compiles it
 

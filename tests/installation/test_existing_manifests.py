@@ -8,10 +8,10 @@ from typing import Any
 
 from scheduler.common.apiserver import client, paths
 from scheduler.model import names
-from tests.demo import jobset
 from tests.explain import questions
 from tests.support import fleets, live
 from tests.support.existing_workloads import DRIVER, NVIDIA, create, pod, publish, running
+from tools.demo import jobset
 
 TOLERATIONS = [{"key": "nvidia.com/gpu", "operator": "Exists", "effect": "NoSchedule"}]
 

@@ -8,9 +8,9 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from tests.chart import manifests
 from tests.patience import patient
 from tests.testbed import build, clusters
+from tools import manifests
 
 ROOT = manifests.DEPLOY.parent
 

@@ -17,7 +17,6 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.chart import manifests
 from tests.chart.releases import SPACE, helm
 from tests.installation_on_nodes import gangs, installations, manuals
 from tests.installation_on_nodes.conftest import PROGRAMS, TAGS, Site, say
@@ -28,6 +27,7 @@ from tests.testbed import build, clusters
 from tests.testbed.controllers import jobset
 from tests.testbed.machine import process
 from tests.testbed.parts import prometheus
+from tools import manifests
 
 pytestmark = [
     pytest.mark.testbed,

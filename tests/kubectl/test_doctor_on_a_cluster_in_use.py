@@ -9,11 +9,11 @@ import yaml
 
 from scheduler.common.apiserver import client
 from scheduler.installation import connections
-from tests.chart import manifests
 from tests.chart.releases import SPACE, helm
 from tests.installation import clusters_in_use
 from tests.kubectl import plugin
 from tests.testbed import clusters, fixtures
+from tools import manifests
 
 pytestmark = pytest.mark.testbed
 

@@ -9,12 +9,12 @@ from scheduler.common.apiserver import client, paths
 from scheduler.installation import chart_defaults
 from scheduler.kubectl import installation_preview
 from scheduler.model import names
-from tests.chart import manifests
 from tests.installation import clusters_in_use
 from tests.installation.clusters_in_use import NVIDIA
 from tests.kubectl import plugin
 from tests.kubectl.assess import dumps
 from tests.testbed import build, embedded
+from tools import manifests
 
 SPACE = "muster-system"
 

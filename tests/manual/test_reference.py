@@ -3,7 +3,7 @@
 import click
 import pytest
 
-from tests.manual import annotations, chart_values, crds, events, flags, pages, sources
+from tools.manual import annotations, chart_values, crds, events, flags, pages, sources
 
 
 @pytest.mark.parametrize("name", pages.TITLES)

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from tests.manual import site, sources
+from tools.manual import site, sources
 
 pytestmark = pytest.mark.external  # installs Zensical and Mermaid
 

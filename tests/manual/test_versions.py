@@ -2,8 +2,8 @@
 
 import re
 
-from tests.manual import sources
 from tests.testbed import versions
+from tools.manual import sources
 
 MODULES = {
     "containerd": ("containerd", "github.com/containerd/containerd/v2"),

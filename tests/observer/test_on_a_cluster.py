@@ -15,13 +15,13 @@ import yaml
 from scheduler.common.apiserver import client
 from scheduler.installation import observer_findings, removal
 from scheduler.model import names
-from tests.chart import manifests
 from tests.chart.releases import SPACE, helm
 from tests.kubectl import plugin
 from tests.patience import patient
 from tests.testbed import clusters, fixtures
 from tests.testbed.machine import ports, process
 from tests.testbed.parts import image, kubeconfig
+from tools import manifests
 
 pytestmark = pytest.mark.testbed
 

@@ -24,10 +24,10 @@ from muster_gateway.scaling import room_metrics
 from muster_gateway.workers import operations
 from scheduler.model import names
 from scheduler.writer import kubernetes_events
-from tests.manual import registries
 from tests.released import public_names, schemas, stored
 from tests.support import live
 from tests.testbed.machine import ports
+from tools.manual import registries
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 PROGRAMS = {

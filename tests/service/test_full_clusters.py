@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from benchmarks.cluster import still
 from scheduler.cluster import caches, mirror
 from scheduler.common.apiserver import client, paths, watch
 from scheduler.gang import events, foreign_pods
@@ -14,7 +15,6 @@ from scheduler.model import fabrics, names
 from scheduler.model.machine_models import catalog
 from scheduler.service.loop import decisions, usage_updates
 from scheduler.snapshot import snapshots, topologies
-from tests.bench.cluster import still
 from tests.testbed.fleet import presets
 
 KINDS = {kind.name: kind for kind in caches.KINDS}

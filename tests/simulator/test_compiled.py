@@ -7,6 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from benchmarks.queues import steady_arrivals, waits
 from scheduler import policies
 from scheduler.gang import queue_config, run_times
 from scheduler.gang.queries import gang_times
@@ -24,7 +25,6 @@ from simulator.packing_study import inflation
 from simulator.trace import pods, samples, synthetic
 from simulator.trace.jobs import JobShape, Trace, build
 from simulator.trace.traces import read
-from tests.bench.queues import steady_arrivals, waits
 
 pytestmark = [
     pytest.mark.slow,

@@ -16,10 +16,10 @@ import yaml
 from scheduler.common.apiserver import paths
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
-from tests.demo import jobset
 from tests.explain import questions
 from tests.support import fleets, live
 from tests.testbed.embedded.requests import patches
+from tools.demo import jobset
 
 DRIVER = Path(__file__).parents[2] / "deploy/driver"
 NVIDIA = "gpu.nvidia.com"

@@ -8,9 +8,9 @@ import orjson
 from scheduler.common.apiserver import paths
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import jobsets, leader_worker_sets
-from tests.demo import jobset
 from tests.support import live, mock_clusters
 from tests.support.cluster_nodes import change, nodes
+from tools.demo import jobset
 
 JOBSETS = "jobsets.jobset.x-k8s.io"
 POOL, KEY = "example.com/pool", leader_worker_sets.SUBGROUP_KEY

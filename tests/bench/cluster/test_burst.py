@@ -2,10 +2,10 @@
 
 import pytest
 
+from benchmarks.cluster import burst
 from scheduler.model import claims
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
-from tests.bench.cluster import burst
 
 
 def pod(name: str, node: str = "", message: str = "") -> dict[str, object]:

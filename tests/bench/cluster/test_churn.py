@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.bench import figure
-from tests.bench.cluster import churn
+from benchmarks import figure
+from benchmarks.cluster import churn
 
 
 @pytest.mark.parametrize(

@@ -7,11 +7,11 @@ from typing import cast
 
 import pytest
 
+from benchmarks import figure
+from benchmarks.cluster import burst, cost, extender, live, product, still, turns
 from scheduler.common.apiserver import client, errors
 from scheduler.common.http import extender_messages
 from scheduler.web.extender_api import extenders
-from tests.bench import figure
-from tests.bench.cluster import burst, cost, extender, live, product, still, turns
 from tests.support import clocks
 from tests.testbed import clusters
 from tests.testbed.fleet import presets

@@ -4,8 +4,8 @@ from typing import cast
 
 import pytest
 
-from tests.bench import figure
-from tests.bench.cluster import burst, stock
+from benchmarks import figure
+from benchmarks.cluster import burst, stock
 from tests.testbed import clusters
 
 

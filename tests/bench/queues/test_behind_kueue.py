@@ -2,11 +2,11 @@
 
 import pytest
 
+from benchmarks.queues import behind_kueue, waits
 from scheduler import policies
 from scheduler.gang import queue_config
 from scheduler.placement import scorings
 from simulator.trace import jobs, pods
-from tests.bench.queues import behind_kueue, waits
 
 
 @pytest.mark.slow

@@ -3,10 +3,10 @@
 import numpy as np
 import pytest
 
+from benchmarks import figure
+from benchmarks.queues import steady_arrivals, steady_waits, waits
 from simulator import replay
 from simulator.trace import jobs, pods
-from tests.bench import figure
-from tests.bench.queues import steady_arrivals, steady_waits, waits
 
 
 def trace_of(rows: list[tuple[float, float, int]]) -> jobs.Trace:

@@ -4,9 +4,9 @@ import dataclasses
 
 import pytest
 
-from tests.bench import figure
-from tests.bench.cluster import jobs
-from tests.bench.rivals import contest, progress, results, rows
+from benchmarks import figure
+from benchmarks.cluster import jobs
+from benchmarks.rivals import contest, progress, results, rows
 
 GOOD = progress.Quality(0, 50, 0)
 

@@ -9,12 +9,12 @@ from unittest import mock
 
 import pytest
 
+from benchmarks.busy import clusters
 from scheduler.gang import effects, eviction_search, queue_config, queue_walks, scheduling_pass, victims
 from scheduler.gang.queries import gang_times, queue_order
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.gang.tenants import specs
 from scheduler.placement.evictions import victim_search
-from tests.bench.busy import clusters
 
 SIZE = clusters.Size(nodes=14, departments=2, teams=3, waiting=24)
 SEEDS = [int(each) for each in os.environ.get("MUSTER_SEEDS", "1").split()]

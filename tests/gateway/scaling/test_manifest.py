@@ -15,8 +15,8 @@ from muster_gateway.scaling import (
     scaler_settings,
 )
 from scheduler.common import scheduler_client
-from tests.chart import manifests
 from tests.testbed import build
+from tools import manifests
 
 FILE = manifests.DEPLOY / "scaler" / "scaler.yaml"
 

@@ -10,11 +10,11 @@ from scheduler.common.apiserver import client, paths
 from scheduler.lifecycle import overdue_pods, patience
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import jobsets, leader_worker_sets
-from tests.demo import jobset
 from tests.patience import until
 from tests.support import fake_kueue, live
 from tests.support.owner_objects import created, define_sets, member
 from tests.support.statuses import status
+from tools.demo import jobset
 
 PODS = paths.of("v1", "pods", "default")
 

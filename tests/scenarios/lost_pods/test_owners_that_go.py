@@ -5,11 +5,11 @@ from pathlib import Path
 from scheduler.common.apiserver import paths
 from scheduler.model import names
 from scheduler.workloads.operators import jobsets
-from tests.demo import jobset
 from tests.patience import until
 from tests.support import fake_kueue, live
 from tests.support.owner_objects import jobset_member, replicated
 from tests.support.statuses import events_with_reason
+from tools.demo import jobset
 
 POOL = "example.com/pool"
 JOBSETS = paths.of(jobsets.API, "jobsets", "default")

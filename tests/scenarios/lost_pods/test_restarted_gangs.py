@@ -10,10 +10,10 @@ import pytest
 from scheduler.model import levels
 from scheduler.objects import service_specs
 from scheduler.workloads.operators import jobsets, leader_worker_sets
-from tests.demo import jobset
 from tests.support import bodies, live, mock_clusters, owner_objects, scenarios
 from tests.support.mock_clusters import Gang
 from tests.support.owner_objects import JOBSETS, create_and_wait
+from tools.demo import jobset
 
 Live = Callable[[Callable[[mock_clusters.MockCluster], Awaitable[None]]], None]
 

@@ -1,4 +1,4 @@
-"""The row and the detector that docs/architecture.md shows are all that a new reason for eviction needs."""
+"""The row and the detector that docs/contributing/architecture.md shows are all that a new reason for eviction needs."""
 
 import asyncio
 import re
@@ -14,7 +14,7 @@ from scheduler.writer import failed_jobs
 from tests.support import scenarios
 from tests.support.mock_clusters import Gang
 
-PAGE = Path(__file__).parents[3] / "docs/architecture.md"
+PAGE = Path(__file__).parents[3] / "docs/contributing/architecture.md"
 
 
 def add_example(folder, monkeypatch, arguments):

@@ -10,13 +10,13 @@ import pytest
 from scheduler.common.apiserver import paths
 from scheduler.model import levels
 from scheduler.workloads.operators import jobsets
-from tests.demo import jobset
 from tests.support import affinities, invariants, live, mock_clusters, owner_objects, scenarios, volumes
 from tests.support.affinities import on_one_node
 from tests.support.mock_clusters import Gang
 from tests.support.scenarios import nodes_of
 from tests.support.statuses import notes
 from tests.support.volumes import storage
+from tools.demo import jobset
 
 
 @pytest.mark.parametrize("case", ["replaced", "restart", "driver returns", "prepared", "no controller"])

@@ -2,7 +2,7 @@
 
 import re
 
-from tests.manual import alerts, sources
+from tools.manual import alerts, sources
 
 ALERTS = tuple(alerts.FILES.values())
 QUERIES = re.findall(r"(?m)^\| [^|]+\? \| `(.+)` \|$", (sources.ROOT / "docs/reference/monitoring.md").read_text())

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.manual import registries, sources
 from tests.service.metrics.documented import ALERTS, QUERIES
+from tools.manual import registries, sources
 
 DASHBOARDS = tuple(sorted((sources.ROOT / "deploy/chart/files").glob("*dashboard.yaml")))
 

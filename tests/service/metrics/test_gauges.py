@@ -8,6 +8,7 @@ from collections.abc import Iterable
 import pytest
 from prometheus_client import metrics_core
 
+from benchmarks import large_fleets
 from scheduler import policies
 from scheduler.gang import decision_machine, events, queue_config
 from scheduler.model import gangs, requests
@@ -16,7 +17,6 @@ from scheduler.placement.pricing import targets
 from scheduler.placement.score import fragmentation
 from scheduler.service.metrics import fleet, tenants, waste
 from scheduler.snapshot import snapshots
-from tests.bench import large_fleets
 from tests.support.catalog_core import core
 
 

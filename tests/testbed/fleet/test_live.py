@@ -5,9 +5,9 @@ from typing import Any
 
 import orjson
 
+from benchmarks.cluster import burst
 from scheduler.common.apiserver import client
 from scheduler.model.machine_models import catalog
-from tests.bench.cluster import burst
 from tests.model import api_limits
 from tests.testbed import clusters, fixtures
 from tests.testbed.fleet import create, nodes, presets

@@ -1,0 +1,1 @@
+"""Benchmarks with bounds: ``python -m benchmarks core``, ``openb``, ``stock``, ``driver`` and ``live``."""

@@ -1,0 +1,295 @@
+"""Run one benchmark: print a table, write ``build/bench/NAME.json``."""
+
+import dataclasses
+import itertools
+import json
+import sys
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+import click
+from rich import console
+
+from benchmarks import assess, core, figure, forecasts, gangs, host, node_health, openb, room
+from benchmarks.busy import event_times, statuses
+from benchmarks.cluster import churn, full_clusters, live, node_changes, starts, stock
+from benchmarks.gateway import hooks
+from benchmarks.node import driver
+from benchmarks.queues import lending, mixed_fleets, steady_waits
+from benchmarks.rivals import contest, contestants, results, rows
+from benchmarks.serving import replays
+from scheduler.common import heap
+from simulator import whole_files
+from simulator.packing_study import studies
+from simulator.report import sheet, tables
+from tests.testbed import versions
+
+OUT = Path("build/bench")
+
+
+@click.group()
+def bench() -> None:
+    """Measure Muster against its bounds."""
+
+
+@bench.command("openb")
+@click.option(
+    "--quick", is_flag=True, help="Few seeds, three workloads and no robustness sweep: a look, not a verdict."
+)
+@click.option("--traces", type=click.Path(path_type=Path), help="Folder with the openb lists and published/.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_openb(quick: bool, traces: Path | None, check: bool) -> None:
+    """Take the published packing experiment, and our policy against FGD."""
+    made = openb.Bench(traces, quick)
+    figures = list(progress(figure.take("openb", openb.measurements(made))))
+    print_sheet(studies.refusals(made.paired, [openb.OURS, openb.BASELINE]))
+    finish("openb", figures, check, refused=made.refused())
+
+
+@bench.command("gangs")
+@click.option("--traces", type=click.Path(path_type=Path), help="Folder with elasticflow/.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_gangs(traces: Path | None, check: bool) -> None:
+    """Take waits and bandwidth of gangs on public traces."""
+    finish("gangs", list(progress(figure.take("gangs", gangs.measurements(traces)))), check)
+
+
+@bench.command("lending")
+@click.option("--seeds", default=lending.SEEDS, show_default=True, help="Draws of each workload.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_lending(seeds: int, check: bool) -> None:
+    """Measure what it costs and gains to withhold GPUs from borrowers while their owners wait."""
+    finish("lending", list(progress(figure.take("lending", lending.measurements(seeds)))), check)
+
+
+@bench.command("serving")
+@click.option("--traces", type=click.Path(path_type=Path), help="Folder with the request traces and helios-venus/.")
+@click.option("--seeds", default=replays.SEEDS, show_default=True, help="Draws of the demand at each load.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_serving(traces: Path | None, seeds: int, check: bool) -> None:
+    """Measure the redundancy of services and the free nodes, beside models of kube-scheduler."""
+    finish("serving", list(progress(figure.take("serving", replays.measurements(traces, seeds)))), check)
+
+
+@bench.command("health")
+@click.option("--traces", type=click.Path(path_type=Path), help="Folder with elasticflow/ and infinitehbd/.")
+@click.option("--seeds", default=node_health.SEEDS, show_default=True, help="Draws of jobs and nodes for each trace.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_health(traces: Path | None, seeds: int, check: bool) -> None:
+    """Take interruptions and waits on recorded faults, with and without node health."""
+    finish("health", list(progress(figure.take("health", node_health.measurements(traces, seeds)))), check)
+
+
+@bench.command("time")
+@click.option("--traces", type=click.Path(path_type=Path), help="Folder with the public traces.")
+@click.option("--seed", default=steady_waits.SEED, show_default=True, help="Draws the jobs of the part waits.")
+@click.option("--seeds", default=mixed_fleets.SEEDS, show_default=True, help="Draws of jobs for each mixed fleet.")
+@click.option("--jobs", default=0, show_default=True, help="Jobs whose starts are forecast; 0 for the whole trace.")
+@click.option(
+    "--only",
+    type=click.Choice(["capacity", "waits", "fleets", "forecasts"]),
+    help="Take one part, and write time-PART.json.",
+)
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_time(traces: Path | None, seed: int, seeds: int, jobs: int, only: str | None, check: bool) -> None:
+    """Take answers about capacity, forecasts of starts, and waits beside those of other schedulers."""
+    made = steady_waits.Bench(traces, seed)
+    parts = {
+        "capacity": room.measurements(),
+        "waits": steady_waits.measurements(made),
+        "fleets": mixed_fleets.measurements(seeds),
+        "forecasts": forecasts.measurements(traces, jobs),
+    }
+    measurements = parts[only] if only else itertools.chain(*parts.values())
+    figures = list(progress(figure.take("time", measurements)))
+    finish(f"time-{only}" if only else "time", figures, check, cells=made.as_json())
+
+
+@bench.command("core")
+@click.option("--traces", type=click.Path(path_type=Path), help="Folder with the openb lists.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_core(traces: Path | None, check: bool) -> None:
+    """Take speed and memory of the core."""
+    finish("core", list(progress(figure.take("core", core.measurements(traces)))), check)
+
+
+@bench.command("busy")
+@click.option("--only", type=click.Choice(["events", "statuses"]), help="Take one part, and write busy-PART.json.")
+@click.option(
+    "--events", type=click.IntRange(50), default=event_times.EVENTS, show_default=True, help="Events to time."
+)
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_busy(only: str | None, events: int, check: bool) -> None:
+    """Measure the scheduler on 4,000 GPUs with 50 tenants, preemption and 2,000 waiting gangs."""
+    heap.collect_seldom()  # as muster-scheduler does
+    parts = {"events": event_times.measurements(events), "statuses": statuses.measurements()}
+    measurements = parts[only] if only else itertools.chain(*parts.values())
+    finish(f"busy-{only}" if only else "busy", list(progress(figure.take("busy", measurements))), check)
+
+
+@bench.command("driver")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_driver(check: bool) -> None:
+    """Take the DRA driver's prepares, publishing, start and memory, and what first fit takes from its slices."""
+    finish("driver", list(progress(figure.take("driver", driver.measurements()))), check)
+
+
+@bench.command("gateway")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_gateway(check: bool) -> None:
+    """Take Muster's hooks behind a real Envoy: latency beside Envoy alone, processor time, a burst of connections."""
+    made = hooks.Bench()
+    figures = list(progress(figure.take("gateway", made.measurements())))
+    finish("gateway", figures, check, runs=made.runs)
+
+
+@bench.command("stock")
+@click.option("--kubernetes", "version", default=versions.NEWEST, help="Version of Kubernetes.", show_default=True)
+@click.option("--nodes", type=click.Choice(["500", "5000"]), help="Only the fleet of so many nodes.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_stock(version: str, nodes: str | None, check: bool) -> None:
+    """Take the throughput of stock kube-scheduler with its own DRA allocation on simulated nodes."""
+    fleets = tuple(fleet for fleet in stock.FLEETS if nodes in (None, str(len(fleet))))
+    with stock.Bench(version) as made:
+        figures = list(progress(figure.take("stock", stock.measurements(made, fleets))))
+        finish("stock", figures, check, parts=made.parts(), runs=made.as_json())
+
+
+@bench.command("full")
+@click.option("--nodes", type=click.Choice(["500", "5000"]), default="5000", show_default=True, help="Of the fleet.")
+@click.option(
+    "--only",
+    type=click.Choice(["takeover", "cold-start", "node-changes", "idle"]),
+    help="Take one part, and write full-PART.json.",
+)
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_full(nodes: str, only: str | None, check: bool) -> None:
+    """Take start, memory and long steps of the scheduler on a cluster with 30 pods for each node."""
+    [fleet] = (fleet for fleet in stock.FLEETS if nodes == str(len(fleet)))
+    heap.collect_seldom()  # as muster-scheduler does
+    parts = {
+        "takeover": full_clusters.measurements(fleet),
+        "cold-start": starts.measurements(fleet),
+        "node-changes": node_changes.measurements(fleet),
+        "idle": node_changes.idle_measurements(),
+    }
+    measurements = parts[only] if only else itertools.chain(*parts.values())
+    finish(f"full-{only}" if only else "full", list(progress(figure.take("full", measurements))), check)
+
+
+@bench.command("assess")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_assess(check: bool) -> None:
+    """Take time and memory of kubectl muster assess on the dump of 5,000 nodes."""
+    finish("assess", list(progress(figure.take("assess", assess.measurements()))), check)
+
+
+@bench.command("live")
+@click.option("--kubernetes", "version", default=versions.NEWEST, help="Version of Kubernetes.", show_default=True)
+@click.option("--nodes", type=click.Choice(["500", "5000"]), help="Only the fleet of so many nodes.")
+@click.option(
+    "--rounds", default=live.ROUNDS, show_default=True, help="Rounds of each fleet; more of pods without claims."
+)
+@click.option("--only", type=click.Choice(live.PARTS), help="Take one part, and write live-PART.json.")
+@click.option("--shipped", is_flag=True, help="For pods without claims, leave out the limit and the guard.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_live(version: str, nodes: str | None, rounds: int, only: str | None, shipped: bool, check: bool) -> None:
+    """Take Muster on simulated nodes beside stock kube-scheduler, and the extender's latency."""
+    fleets = tuple(fleet for fleet in live.FLEETS if nodes in (None, str(len(fleet))))
+    with live.Bench(version, rounds=rounds, shipped=shipped) as made:
+        figures = list(progress(figure.take("live", live.measurements(made, fleets, only))))
+        finish(f"live-{only}" if only else "live", figures, check, parts=made.parts(), runs=made.as_json())
+
+
+@bench.command("rivals")
+@click.option("--rounds", type=click.IntRange(1), default=contest.ROUNDS, show_default=True, help="Of each row.")
+@click.option(
+    "--nodes", type=click.IntRange(rows.STEP), default=rows.NODES, show_default=True, help="The gangs shrink with it."
+)
+@click.option(
+    "--contestant",
+    "contestant_names",
+    type=click.Choice(list(contestants.ALL)),
+    multiple=True,
+    default=list(contestants.ALL),
+    help="Only this one; may be repeated.",
+)
+@click.option(
+    "--row",
+    "row_names",
+    type=click.Choice(list(rows.rows())),
+    multiple=True,
+    default=list(rows.rows()),
+    help="Only this one; may be repeated.",
+)
+@click.option("--limit-s", default=contest.LIMIT_S, show_default=True, help="After this a row counts as unfinished.")
+@click.option("--resume", is_flag=True, help="Keep the saved measurements, and take only those that are missing.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_rivals(nodes: int, resume: bool, check: bool, **wanted: Any) -> None:
+    """Take Muster beside Kueue, kube-scheduler's native gangs and Volcano, in turn on one control plane."""
+    if nodes % rows.STEP:
+        raise click.BadParameter(f"{nodes} nodes make no equal racks; give a multiple of {rows.STEP}")
+    path = OUT / f"rivals-{nodes}-nodes.saved.json"
+    saved = contest.Saved.read(path) if resume and path.exists() else contest.Saved(nodes)
+    contest.run(contest.Wanted(**wanted), saved, path)
+    print_sheet(results.table(saved.taken, nodes))
+    figures = list(figure.take("rivals", results.measurements(saved.taken)))
+    runs = [dataclasses.asdict(each) for each in saved.taken]
+    finish("rivals", figures, check, nodes=nodes, parts=contest.parts(), runs=runs)
+
+
+@bench.command("churn")
+@click.option(
+    "--minutes",
+    type=click.FloatRange(2),
+    default=churn.MINUTES,
+    show_default=True,
+    help="The first sixth is the warm-up.",
+)
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_churn(minutes: float, check: bool) -> None:
+    """Take the scheduler's memory while gangs and nodes come and go, with one change of the leader."""
+    run = churn.take(minutes)
+    finish("churn", list(figure.take("churn", churn.measurements(run))), check, run=dataclasses.asdict(run))
+
+
+def progress(figures: Iterable[figure.Figure]) -> Iterator[figure.Figure]:
+    """Pass figures on, naming each on stderr as it arrives."""
+    for each in figures:
+        print(f"{each.figure}: {shown(each)}", file=sys.stderr, flush=True)
+        yield each
+
+
+def print_sheet(made: sheet.Sheet) -> None:
+    """Print a table, 140 columns wide where there is no terminal."""
+    console.Console(width=None if sys.stdout.isatty() else 140).print(tables.render(made))
+
+
+def finish(name: str, figures: list[figure.Figure], check: bool, **more: object) -> None:
+    """Print the table and write the JSON file."""
+    words = {True: "ok", False: "MISSED", None: ""}
+    lines = [(f.figure, shown(f), str(f.bound), f.bound.unit, words[f.ok], f.note) for f in figures]
+    table = sheet.sheet(f"bench {name}", "<figure|value|bound|<unit|<|<note", lines, str(host.hardware()["cpu"]))
+    print_sheet(table)
+    result = {
+        "benchmark": name,
+        "hardware": host.hardware(),
+        "versions": host.versions(),
+        "results": [f.as_json() for f in figures],
+        **more,
+    }
+    path = whole_files.write_text(OUT / f"{name}.json", json.dumps(result, indent=2) + "\n")
+    missed, bounded = sum(f.ok is False for f in figures), sum(f.ok is not None for f in figures)
+    click.echo(f"{path}: {len(figures)} figures, {bounded} of them with a bound, {missed} missed")
+    if check and missed:
+        sys.exit(1)
+
+
+def shown(taken: figure.Figure) -> str:
+    """Write a value with four figures."""
+    return "-" if taken.value is None else f"{taken.value:.4g}"
+
+
+if __name__ == "__main__":
+    bench()

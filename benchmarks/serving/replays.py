@@ -1,0 +1,193 @@
+"""Scales eight services by two request traces beside training gangs, under Muster and under models of kube-scheduler.
+
+Time passes in minutes. Muster's side is the decision machine with the default settings, and its order of scale-downs.
+"""
+
+import functools
+import itertools
+import random
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+import polars as pl
+
+from benchmarks import figure, inputs
+from benchmarks.serving import kube_models
+from benchmarks.serving.kube_models import NODE_GPUS, Work
+from scheduler import policies
+from scheduler.gang import decision_machine, effects, events
+from scheduler.model import fabrics, gangs, requests
+from scheduler.model.machine_models import catalog
+from scheduler.placement import scale_downs, scorings
+from scheduler.service import config, queue_settings
+from scheduler.service.loop import mix_updates
+from scheduler.snapshot import topologies
+from simulator.trace import pools, tables
+from simulator.trace.formats import azure, mooncake
+
+SEEDS, MINUTES, WARM_UP = 3, 360, 60
+ZONES = {f"node-{number:02}": "abc"[number % 3] for number in range(32)}
+
+SERVICES = ((1, 16), (1, 8), (1, 4), (2, 12), (2, 6), (4, 6), (4, 3), (8, 4))
+"""The GPUs of a replica, and the replicas in the trace's busiest minute. Each service keeps at least two."""
+
+LOADS = {"light": 0.25, "heavy": 0.5}
+"""The share of the cluster's GPU time that training gangs request."""
+
+LARGEST, LONGEST = 64, 120
+"""Larger gangs of the trace are left out, and run times are cut to so many minutes."""
+
+MUSTER = "Muster"
+
+
+class Demand(NamedTuple):
+    """The replicas that each service wants by minute, and the gangs that arrive in each minute with their run times."""
+
+    replicas: list[list[int]]
+    arrivals: Mapping[int, list[tuple[Work, int]]]
+
+
+@functools.cache
+def _request_loads(folder: Path) -> list[np.ndarray]:
+    """Return each trace's tokens by minute, as a share of its busiest minute."""
+    chat = folder / "mooncake" / "conversation_trace.jsonl"
+    code = azure.requests(tables.read(folder / "azure-llm-2023" / "AzureLLMInferenceTrace_code.csv"), "code")
+    traces = code, mooncake.requests(chat.name, chat.read_bytes(), "chat")
+    tokens = (
+        np.bincount((each.arrival_s // 60).astype(int), each.prompt_tokens + each.output_tokens) for each in traces
+    )
+    return [each / each.max() for each in tokens]
+
+
+def demand(folder: Path, load: float, seed: int) -> Demand:
+    """Start each service at a random minute of its trace, which repeats, and draw gangs from the Venus trace."""
+    dice, replicas, arrivals = random.Random(seed), [], defaultdict(list)
+    for (_, peak), shares in zip(SERVICES, itertools.cycle(_request_loads(folder)), strict=False):
+        wanted = np.ceil(peak * np.resize(np.roll(shares, dice.randrange(len(shares))), MINUTES)).astype(np.int32)
+        replicas.append(pools.settle(np.maximum(2, wanted), pools.Capacity()).tolist())
+    jobs = pl.read_csv(folder / "helios-venus" / "venus.csv").filter(pl.col("num_gpu").is_between(1, LARGEST))
+    left, numbers = load * len(ZONES) * NODE_GPUS * MINUTES, itertools.count()
+    while left > 0:
+        job = jobs.row(dice.randrange(len(jobs)), named=True)
+        work = Work(f"job-{next(numbers)}", "", -(-job["num_gpu"] // NODE_GPUS), min(job["num_gpu"], NODE_GPUS))
+        minutes = min(LONGEST, job["duration"] // 60 + 1)
+        arrivals[dice.randrange(MINUTES)].append((work, minutes))
+        left -= work.pods * work.gpus * minutes
+    return Demand(replicas, arrivals)
+
+
+class Muster:
+    def __init__(self) -> None:
+        nodes = {name: catalog.build("hgx-h100", name) for name in ZONES}
+        self._fleet = topologies.compile_topology(
+            fabrics.from_paths(nodes, {name: (ZONES[name],) for name in ZONES}, ("zone",))
+        )
+        scoring = scorings.compile_scoring(policies.load(policies.DEFAULT), self._fleet)
+        self._machine = decision_machine.Machine(scoring, queue_settings.of(config.Config()))
+        self._mixes = mix_updates.MixUpdates()
+        self._work: dict[str, Work] = {}
+
+    def submit(self, work: Work, now: float) -> None:
+        self._work[work.name] = work
+        roles = (gangs.Role("pod", work.pods, requests.PodRequest(gpus=work.gpus)),)
+        replica = (
+            gangs.Replica("", service=gangs.ServiceName("ml", "Deployment", work.service)) if work.service else None
+        )
+        gang = gangs.Gang(work.name, roles, priority=1000 if replica else 0, replica=replica, serves=bool(replica))
+        self._handle(events.GangSubmitted(gang, queued_us=int(now * 1e6) + len(self._work)), now)
+
+    def end(self, work: Work, now: float) -> None:
+        self._handle((events.GangCancelled if work.service else events.GangFinished)(work.name), now)
+
+    def placed(self, now: float) -> Mapping[Work, list[str]]:
+        self._handle(events.QueueAged(), now)
+        machine = self._machine
+        return {self._work[each.gang.name]: machine.capacity.nodes_of(each.placement.grants) for each in machine.held}
+
+    def removal_order(self, newest_first: list[Work]) -> list[Work]:
+        held, candidates = self._machine.held, []
+        for work in newest_first:
+            [node] = held[work.name].placement.nodes
+            alone = all(self._work[each.gang.name].service == work.service for each in held.on_node(node))
+            candidates.append(scale_downs.Candidate(node, work.gpus, alone))
+        return [newest_first[index] for index in scale_downs.order(self._machine.snapshot, candidates, "redundant")]
+
+    def _handle(self, event: events.Event, now: float) -> None:
+        for effect in self._machine.handle(event, now):
+            if isinstance(effect, effects.Start):
+                self._handle(events.Bound(effect.gang.name), now)
+        if update := self._mixes.after(event, self._fleet):
+            self._handle(update, now)
+
+
+def replayed(wanted: Demand, scheduler: Muster | kube_models.KubeScheduler) -> Counter[str]:
+    """Return the sums over the minutes after the warm-up. A gang that never starts waits until the end."""
+    replicas: list[list[Work]] = [[] for _ in SERVICES]
+    minutes_left: dict[Work, int] = {}
+    sums, numbers, placed = Counter[str](), itertools.count(), {}
+    for minute in range(MINUTES):
+        now = 60.0 * minute
+        for service, own in enumerate(replicas):
+            count = wanted.replicas[service][minute]
+            while len(own) < count:
+                own.insert(0, Work(f"replica-{next(numbers)}", f"service-{service}", 1, SERVICES[service][0]))
+                scheduler.submit(own[0], now)
+            if len(own) > count:
+                running = scheduler.removal_order([each for each in own if each in placed])
+                for work in [*(each for each in own if each not in placed), *running][: len(own) - count]:
+                    own.remove(work)
+                    scheduler.end(work, now)
+        for work in [each for each, left in minutes_left.items() if not left]:
+            del minutes_left[work]
+            scheduler.end(work, now)
+        for work, minutes in wanted.arrivals.get(minute, ()):
+            minutes_left[work] = minutes
+            scheduler.submit(work, now)
+        placed = dict(scheduler.placed(now))
+        minutes_left = {work: left - (work in placed) for work, left in minutes_left.items()}
+        if minute >= WARM_UP:
+            sums["minutes"] += 1
+            sums["surviving"] += sum(
+                len({ZONES[placed[each][0]] for each in own if each in placed}) > 1 for own in replicas
+            )
+            sums["free"] += len(ZONES.keys() - itertools.chain(*placed.values()))
+            sums["missing"] += sum(each not in placed for own in replicas for each in own)
+            sums["waiting"] += sum(work not in placed for work in minutes_left if work.gpus == NODE_GPUS)
+            sums["gangs"] += sum(work.gpus == NODE_GPUS for work, _ in wanted.arrivals.get(minute, ()))
+    return sums
+
+
+def measurements(given: Path | None, seeds: int = SEEDS) -> Iterator[tuple[str, figure.Measurement]]:
+    @functools.cache
+    def total(load: str, name: str) -> Counter[str]:
+        sums = Counter[str]()
+        for seed in range(seeds):
+            scheduler = (
+                Muster() if name == MUSTER else kube_models.KubeScheduler(kube_models.PROFILES[name], ZONES, seed)
+            )
+            sums += replayed(demand(inputs.traces(given), LOADS[load], seed), scheduler)
+        return sums
+
+    def mean(load: str, name: str, key: str, per: str, factor: float) -> float:
+        return factor * total(load, name)[key] / total(load, name)[per]
+
+    def against(load: str, name: str, key: str) -> float:
+        return 100 * total(load, MUSTER)[key] / total(load, name)[key]
+
+    measures = {
+        "surviving services": ("surviving", "minutes", 100 / len(SERVICES)),
+        "free nodes": ("free", "minutes", 1),
+        "missing replica-minutes": ("missing", "minutes", 60),
+        "wait of gangs of whole nodes": ("waiting", "gangs", 1),
+    }
+    for load in LOADS:
+        yield (
+            f"survival against default scoring: {load}",
+            functools.partial(against, load, "default scoring", "surviving"),
+        )
+        yield f"free nodes against MostAllocated: {load}", functools.partial(against, load, "MostAllocated", "free")
+        for measure, name in itertools.product(measures, (MUSTER, *kube_models.PROFILES)):
+            yield f"{measure}: {load}, {name}", functools.partial(mean, load, name, *measures[measure])

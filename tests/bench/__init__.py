@@ -1,1 +1,0 @@
-"""Benchmarks with bounds: ``python -m tests.bench core``, ``openb``, ``stock``, ``driver`` and ``live``."""
