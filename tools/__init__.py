@@ -1,1 +1,1 @@
-"""Programs for contributors: the demos, and the generators of the manual and the manifests. The Makefile runs them."""
+"""Programs for contributors: the demos, the test runners, and the generators of the manual and the manifests."""

@@ -16,6 +16,7 @@ from click.testing import CliRunner
 
 from benchmarks import figure
 from scheduler.gang import decision_machine, effects, events
+from tests import stages
 from tests.placement import fleets
 from tools.manual import site
 
@@ -92,6 +93,7 @@ def test_the_architecture_page_names_every_folder() -> None:
 @every_page
 def test_make_targets_exist(name: str) -> None:
     targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
+    targets |= {f"stage-{stage}" for stage in stages.STAGES}
     named = re.findall(r"(?:`|^|&& )make ([a-z][a-z-]*)", PAGES[name], re.M)
     assert set(named) <= targets
 

@@ -24,6 +24,7 @@ TESTS_OF = {
     "proto/": "tests/architecture/",
     "benchmarks/": "tests/bench/",
     "tools/manifests.py": "tests/chart/test_chart.py",
+    "tools/stage_runner.py": "tests/release/test_stage_runner.py",
     "tools/": "tests/",
     "tests/support/": "tests/scenarios/",
     "tests/scripts/": "tests/gang/",

@@ -1,0 +1,191 @@
+"""Runs the stages of `make test` and its siblings side by side. tests/stages.py assigns each test to a stage.
+
+A stage that fails stops no other. Each leaves its log and its result in build/stages, and its report in build/junit.
+"""
+
+import argparse
+import asyncio
+import os
+import re
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+LOGS, REPORTS = Path("build/stages"), Path("build/junit")
+FOLDERS = ("scheduler", "simulator", "dra_driver", "muster_gateway", "benchmarks", "tools", "tests")
+RELEASED = "tests/released"
+MAKE = ("make", "--no-print-directory")
+
+TIERS = {
+    "test": ("quick",),
+    "test-fast": ("quick",),
+    "test-ci": ("ci",),
+    "test-cluster": ("ci", "long"),
+    "test-all": ("quick", "ci", "long"),
+    "stage-quick-computing": ("quick",),
+    "stage-quick-waiting": ("quick",),
+}
+"""The tiers of each make target. Other targets run all tiers."""
+
+NO_TESTS = 5
+"""pytest's exit code if the folders have no test of the tiers."""
+
+COLLECTED_FILE = re.compile(rb"^.*\.py: \d+\n", re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Stage:
+    """A command, which starts once the stages in `after` have ended.
+
+    Attributes
+    ----------
+    listed : bool
+        Whether it starts only if the collection has listed files for it.
+    may_be_empty : bool
+        Whether it passes if pytest finds no test.
+    shown : bool
+        Whether it prints as it goes. The others print their output in one piece, when they end.
+    """
+
+    command: Sequence[str]
+    after: Sequence[str] = ()
+    listed: bool = False
+    may_be_empty: bool = False
+    shown: bool = False
+
+
+def wanted(goals: Sequence[str], tiers: Sequence[str], only: Sequence[str]) -> list[str]:
+    """Return the stages of some make targets. Several targets in one command share their stages."""
+    single = [goal.rpartition("-")[2] for goal in goals if goal.startswith("stage-")]
+    if single and not any(goal in TIERS and not goal.startswith("stage-") for goal in goals):
+        return single
+    static = ["lint", "arch", "types"] if {"test", "test-all"} & set(goals) and not only else []
+    on_real_parts = ["testbed", "installation"] if set(tiers) != {"quick"} else []
+    return list(dict.fromkeys([*static, "collection", "computing", "waiting", "released", *on_real_parts, *single]))
+
+
+def define(names: Sequence[str], tiers: Sequence[str], only: Sequence[str], flags: Sequence[str]) -> dict[str, Stage]:
+    """Return all stages for a run of those in `names`. `only` limits the tests to folders, and `flags` go to pytest."""
+    folders = [os.path.relpath(path) for path in only] or FOLDERS
+    released = [RELEASED] if "tests" in folders else [path for path in folders if path.startswith(RELEASED)]
+    others = [path for path in folders if not path.startswith(RELEASED)]
+    replays = any(path == "tests" or path.startswith(("tests/simulator", "tests/bench")) for path in folders)
+    prepared = ["collection", "kernels"] if replays and "long" in tiers else ["collection"]
+
+    pytest = [sys.executable, "-m", "pytest", "-q", "-rfEs", "--continue-on-collection-errors"]
+    pytest += [f"--tier={tier}" for tier in tiers]
+    staged = [*pytest, "-p", "tests.without_compat", "-p", "tests.stages", f"--stage-files={LOGS}", *others]
+
+    def tests(name: str, options: str) -> list[str]:
+        return [*staged, f"--stage={name}", f"--junitxml={REPORTS / name}.xml", *options.split(), *flags]
+
+    return {
+        "lint": Stage([*MAKE, "lint"]),
+        "arch": Stage([*MAKE, "arch"]),
+        # What only computes takes the processor time that the other stages leave while they wait.
+        "types": Stage(["nice", *MAKE, "types"]),
+        "kernels": Stage([*MAKE, "kernels"]),
+        "collection": Stage([*staged, "--collect-only", "-q"] if others else [], may_be_empty=True),
+        "parts": Stage([*MAKE, "parts", f"TIERS={' '.join(tiers)}"], ["collection"], listed=True, shown=True),
+        "computing": Stage(
+            ["nice", *tests("computing", "-n 2 --dist worksteal --timeout 1800")], prepared, listed=True, shown=True
+        ),
+        # Half of their time these tests wait for sockets, timers and programs.
+        "waiting": Stage(tests("waiting", "-n 2 --dist worksteal"), [*prepared, "parts"], listed=True),
+        # This is the only stage that loads the wrappers of scheduler/compat.
+        "released": Stage(
+            [*pytest, f"--junitxml={REPORTS}/released.xml", *released, *flags] if released else [],
+            prepared,
+            may_be_empty=True,
+        ),
+        "installation": Stage(tests("installation", "-s"), ["parts"], listed=True),
+        # Real clusters have leases and time limits, so they start after the other stage that needs the processor on time.
+        "testbed": Stage(
+            tests("testbed", "-n 3 --dist loadgroup"),
+            ["parts", "waiting"] if "waiting" in names else ["parts"],
+            listed=True,
+        ),
+    }
+
+
+class Run:
+    """Starts each stage at most once, as soon as those before it have ended."""
+
+    def __init__(self, stages: Mapping[str, Stage]) -> None:
+        self._stages = stages
+        self._tasks: dict[str, asyncio.Task[bool]] = {}
+
+    async def passes(self, names: Sequence[str]) -> bool:
+        """Run some stages and what they need, print the results, and return whether all have passed."""
+        for folder in (LOGS, REPORTS):
+            folder.mkdir(parents=True, exist_ok=True)
+        for path in LOGS.glob("*.files"):
+            path.unlink()
+        await asyncio.gather(*map(self._task, names))
+        failed = [name for name, task in self._tasks.items() if not task.result()]
+        print()
+        for name in dict.fromkeys([*names, *failed]):
+            print(f"== {name:<16} {(LOGS / f'{name}.result').read_text()}", end="")
+        return not failed
+
+    def _task(self, name: str) -> asyncio.Task[bool]:
+        if name not in self._tasks:
+            for path in (LOGS / f"{name}.log", LOGS / f"{name}.result", REPORTS / f"{name}.xml"):
+                path.unlink(missing_ok=True)
+            self._tasks[name] = asyncio.create_task(self._run(name, self._stages[name]))
+        return self._tasks[name]
+
+    async def _run(self, name: str, stage: Stage) -> bool:
+        await asyncio.gather(*map(self._task, stage.after))
+        began, log, files = time.monotonic(), LOGS / f"{name}.log", LOGS / f"{name}.files"
+        if stage.command and (not stage.listed or (files.exists() and files.read_text())):
+            code = await _execute(stage, log)
+            passed = code == 0 or (code == NO_TESTS and stage.may_be_empty)
+        else:
+            log.write_text("no tests\n")
+            passed = True
+        result = f"{'passed' if passed else 'FAILED'} in {time.monotonic() - began:.0f} s\n"
+        (LOGS / f"{name}.result").write_text(result)
+        return passed
+
+
+async def _execute(stage: Stage, log: Path) -> int:
+    """Run a stage's command, write its output to the log and to the terminal, and return its exit code."""
+    heading = f"\n== {log.stem}\n".encode()
+    # A file and not a pipe, which a program that a test has left behind would keep open.
+    with log.open("wb") as output, log.open("rb") as written:
+        process = await asyncio.create_subprocess_exec(
+            *stage.command, stdin=asyncio.subprocess.DEVNULL, stdout=output, stderr=output
+        )
+        ended = asyncio.create_task(process.wait())
+        try:
+            while not ended.done():
+                await asyncio.wait([ended], timeout=0.5)
+                if stage.shown or ended.done():
+                    sys.stdout.buffer.write(heading + COLLECTED_FILE.sub(b"", written.read()))
+                    sys.stdout.buffer.flush()
+                    heading = b""
+        finally:
+            await process.wait()  # Ctrl-C reaches the command too, which needs time to stop its clusters.
+    return ended.result()
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("goals", nargs="*", help="make targets, such as test or stage-testbed; others are ignored")
+    parser.add_argument("--tiers", type=str.split, default=[], help="tiers to run instead of those of the targets")
+    parser.add_argument("--only", type=str.split, default=[], help="folders and files to which the tests are limited")
+    parser.add_argument("--pytest", nargs=argparse.REMAINDER, default=[], help="further options for pytest")
+    args = parser.parse_args()
+    tiers = args.tiers or sorted({tier for goal in args.goals for tier in TIERS.get(goal, ())}) or TIERS["test-all"]
+    names = wanted(args.goals, tiers, args.only)
+    try:
+        return 0 if asyncio.run(Run(define(names, tiers, args.only, args.pytest)).passes(names)) else 1
+    except KeyboardInterrupt:
+        return 130
+
+
+if __name__ == "__main__":
+    sys.exit(main())
