@@ -142,7 +142,7 @@ def build_command(proofs: bool) -> None:
         if not proofs:
             for version in versions.ASSUMED:
                 build.everything(version, (*versions.PINS["tool"], *build.OPERATORS), real=True, report=report)
-            keda_programs.folder(report)
+            keda_programs.MODULE.folder(report)
             build.karpenter_program(report)
     except (build.CannotBuild, OSError) as error:
         raise click.ClickException(str(error)) from error

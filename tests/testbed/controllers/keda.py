@@ -27,7 +27,7 @@ READY_S = patient(30)
 def start(home: clusters.Cluster) -> None:
     """Install KEDA and start its programs; return when the API server serves what the adapter says."""
     _prepare(home)
-    programs = keda_programs.folder()
+    programs = keda_programs.MODULE.folder()
     objects = manifests.rendered(build.kubectl(), programs / "config" / "minimal")
     secure = ports.one()
     config = asyncio.run(_install(home, objects, secure))

@@ -1,0 +1,70 @@
+"""Builds the programs of a Go module from a copy of its source, with the libraries of the lock `controllers`.
+
+As a dependency, the module would raise the versions of those libraries, and Go would compile all of them again. The
+part's own lock has the module, and the libraries that `controllers` lacks.
+"""
+
+import json
+import re
+import shutil
+import subprocess
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.testbed import build, versions
+
+SHARED = "controllers"
+
+
+@dataclass(frozen=True)
+class Module:
+    """`programs` are folders of its ``cmd``, and `manifests` is the folder of its YAML files. `edit` changes the copy."""
+
+    part: str
+    path: str
+    programs: Sequence[str]
+    manifests: str
+    edit: Callable[[Path], None] | None = None
+
+    def folder(self, report: build.Report = print) -> Path:
+        """Return the folder with the programs and the manifests. Build them unless the cache has them."""
+        files = [versions.LOCKS / f"{SHARED}.mod", *([Path(self.edit.__code__.co_filename)] if self.edit else [])]
+        made = build.Source(self.part, self.part, files=tuple(files)).folder()
+        with build.alone(made, report):
+            if not (made / "complete").exists():
+                report(f"building {self.part}")
+                shutil.rmtree(made, ignore_errors=True)
+                source = self.copy(made / "source")
+                packages = [f"./cmd/{name}" for name in self.programs]
+                self._go(source, "build", "-trimpath", "-ldflags=-s -w", "-o", f"{made}/", *packages)
+                shutil.move(source / self.manifests, made / self.manifests)
+                shutil.rmtree(source)
+                (made / "complete").touch()
+        return made
+
+    def copy(self, source: Path) -> Path:
+        """Write the source as it is compiled."""
+        pinned = f"{self.path}@{versions.locked(self.part, self.path)}"
+        downloaded = self._go(versions.HARNESS, "mod", "download", f"-modfile=locks/{self.part}.mod", "-json", pinned)
+        shutil.copytree(json.loads(downloaded)["Dir"], source, copy_function=shutil.copyfile)
+        for path in (source, *source.rglob("*/")):
+            path.chmod(0o755)  # Go keeps its modules read-only
+        shared, own, *sums = (
+            (versions.LOCKS / f"{lock}.{suffix}").read_text()
+            for suffix in ("mod", "sum")
+            for lock in (SHARED, self.part)
+        )
+        libraries = "".join(re.findall(r"(?ms)^require \(.*?^\)\n", own))
+        (source / "go.mod").write_text(re.sub(r"^module .*", f"module {self.path}", shared) + libraries)
+        (source / "go.sum").write_text("".join(sums))
+        if self.edit:
+            self.edit(source)
+        return source
+
+    def _go(self, inside: Path, *arguments: str) -> str:
+        argv = [str(build.go_command()), *arguments]
+        done = subprocess.run(argv, cwd=inside, env=build.go_environment(), capture_output=True, text=True, check=False)
+        if done.returncode:
+            raise build.CannotBuild(f"{self.part} could not be built:\n{(done.stdout + done.stderr)[-3000:]}")
+        return done.stdout

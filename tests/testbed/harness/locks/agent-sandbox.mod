@@ -1,0 +1,9 @@
+module muster.dev/testbed
+
+go 1.26.0
+
+require sigs.k8s.io/agent-sandbox v1.0.12
+
+require (
+	github.com/felixge/fgprof v0.9.5
+)
