@@ -19,8 +19,15 @@ from scheduler.gang import (
     scheduling_pass,
     state_views,
 )
-from scheduler.gang.handlers import cluster_events, gang_events, gang_repairs, gang_starts, notice_periods
-from scheduler.gang.parts import outboxes
+from scheduler.gang.handlers import (
+    cluster_events,
+    gang_events,
+    gang_repairs,
+    gang_starts,
+    notice_periods,
+    replica_handovers,
+)
+from scheduler.gang.parts import handovers, outboxes
 from scheduler.gang.queries import exclusions, gang_times, placing
 from scheduler.gang.reservations import calendars, idle_budget, nominal_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
@@ -32,6 +39,9 @@ class MachineView(state_views.StateView, Protocol):
 
     It takes no events. To try something out, hand them to a `copy`.
     """
+
+    @property
+    def handover(self) -> handovers.Handover | None: ...
 
     def copy(self, now: float = 0.0) -> "Machine": ...
 
@@ -68,11 +78,13 @@ class Machine(machine_state.MachineState):
         self.capacity.assumed.end()
         idle_budget.charge(self, now)
         free_gpus = calendars.before_event(self)
-        freed = gang_events.expire(self, now)
+        freed = gang_events.expire(self, now) | replica_handovers.end_if_due(self, event, now)
         freed |= self._note(event, now)
         calendars.after_event(self, event, free_gpus)
         if freed:
             self.queue.unblock(self.snapshot.free_gpus)
+        if replica_handovers.defer_pass(self):
+            return self.outbox.emitted
         if freed or self.outbox.queued:
             changed = freed or self.snapshot.version != self._served_version or nominal_quotas.depend_on_queued(self)
             current_pass = scheduling_pass.SchedulingPass(self, now, owners_changed=changed)
@@ -146,6 +158,11 @@ class Machine(machine_state.MachineState):
         match event:
             case events.GangSubmitted():
                 return gang_events.submit(self, event, now)
+            case events.HandoverBegan(names):
+                replica_handovers.begin(self, names, now)
+                return False
+            case events.HandoverEnded():
+                return False
             case events.GangFinished(name):
                 gang_events.learn(self, name, now)
                 return gang_events.forget(self, name)

@@ -25,8 +25,8 @@ class GangSubmitted:
         The run time estimate from when it was first queued, which fixes its starvation deadline. With 0, its size
         determines the deadline. With None, the machine estimates again each time it queues the gang.
     instead_of : str
-        A placeholder gang that reserved devices before this gang had a name, or the replica of a service that this gang
-        replaces. That gang is removed, and this one is placed first.
+        A placeholder gang that reserved devices before this gang had a name. That gang is removed, and this one is
+        placed first. During a handover, it names a replica that this gang replaces.
     """
 
     gang: gangs.Gang
@@ -34,6 +34,18 @@ class GangSubmitted:
     queued_us: int = 0
     lasts_s: float | None = None
     instead_of: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class HandoverBegan:
+    """These replicas of one service are about to be cancelled, and their replacements submitted, all at the same time."""
+
+    names: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class HandoverEnded:
+    """All replacements have been submitted. What they have not taken goes to the queue."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -485,6 +497,8 @@ class QueueAged:
 
 Event = (
     GangSubmitted
+    | HandoverBegan
+    | HandoverEnded
     | GangCancelled
     | GangFinished
     | Bound
@@ -535,6 +549,8 @@ def describe(event: Event) -> str:
     match event:
         case GangSubmitted(gang):
             return f"submitted {gang.name}"
+        case HandoverBegan() | HandoverEnded():
+            return "replicas replaced"
         case GangFinished(name):
             return f"finished {name}"
         case GangCancelled(name):

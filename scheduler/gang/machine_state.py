@@ -33,6 +33,7 @@ from scheduler.gang.parts import (
     drain_debts,
     eviction_notices,
     gang_memory,
+    handovers,
     node_faults,
     outboxes,
 )
@@ -98,6 +99,7 @@ class MachineState:
     notices: eviction_notices.Notices = field(default_factory=eviction_notices.Notices)
     runs: run_times.RunTimes = field(default_factory=run_times.RunTimes)
     past_replicas: pool_replicas.PastReplicas = field(default_factory=pool_replicas.PastReplicas)
+    handover: handovers.Handover | None = None
     outbox: outboxes.Outbox = field(default_factory=outboxes.Outbox)
     read_holdings: holding_tables.Memory = field(default_factory=holding_tables.Memory)
     decisions: int = 0

@@ -11,6 +11,7 @@ from scheduler.lifecycle.phases import (
     gang_ends,
     incomplete_gangs,
     partial_starts,
+    replica_starts,
     running_gangs,
     starting_gangs,
 )
@@ -70,7 +71,10 @@ def stages(ctx: Context, identity: Identity, seen: list[ObservedGang], now: floa
         seen = _split_by_stage(ctx, seen[0])
     tracked = ctx.registry.gangs
     for workload in seen:
-        yield from stage(ctx, workload, now)
+        step = stage(ctx, workload, now)
+        if ended := replica_starts.absorbed_by(ctx, workload):
+            step = replica_starts.hand_over(ctx, ended, step, now, recreated=workload.identity.key)
+        yield from step
         if (gang := tracked.get(workload.identity.key)) is not None and not workload.evicted:
             yield from partial_starts.step(ctx, gang, now)
             yield from node_shortages.update_conditions(ctx, gang, now)

@@ -15,6 +15,7 @@ class Vacancy:
 
     service: ServiceName
     replica: str
+    since: float
     gone_at: float | None = None
     due_at: float | None = None
 

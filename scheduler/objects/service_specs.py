@@ -4,7 +4,8 @@ import math
 from dataclasses import dataclass, replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import names
+from scheduler.model import names, plugin_resources
+from scheduler.objects import pods
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +28,8 @@ class ServiceSpec:
         Whether a missing replica is created only when the others are ready.
     exempt : int
         How many replicas a rollout leaves outdated: those below its partition, or all if it is paused or manual.
+    templates : tuple of (int, Pod)
+        The pods with devices of a new replica, each with their number. They have only their requests.
     """
 
     api_version: str
@@ -39,6 +42,7 @@ class ServiceSpec:
     first_ordinal: int = 0
     in_order: bool = False
     exempt: int = 0
+    templates: tuple[tuple[int, pods.Pod], ...] = ()
 
     @property
     def ordinals(self) -> range:
@@ -55,7 +59,20 @@ def read(item: JsonObject) -> ServiceSpec:
         metadata.get("uid", ""),
         0 if "deletionTimestamp" in metadata else wanted,
         (metadata.get("annotations") or {}).get(names.POOL, ""),
+        templates=with_devices(item, (item.get("spec") or {}).get("template")),
     )
+
+
+def with_devices(item: JsonObject, template: JsonObject | None, count: int = 1) -> tuple[tuple[int, pods.Pod], ...]:
+    """Parse a pod template of `item` for `ServiceSpec.templates`. An invalid one is reported when it has pods."""
+    spec = (template or {}).get("spec") or {}
+    metadata = {"namespace": item["metadata"].get("namespace", ""), "name": ""}
+    requested = {key: spec[key] for key in ("containers", "initContainers", "resourceClaims") if key in spec}
+    try:
+        pod = pods.read({"metadata": metadata, "spec": requested})
+    except ValueError:
+        return ()
+    return ((count, pod),) if count > 0 and (pod.claims or plugin_resources.accelerators(pod.extended)) else ()
 
 
 def read_deployment(item: JsonObject) -> ServiceSpec:

@@ -65,6 +65,9 @@ class Survey:
                 self._close(event.instead_of)
                 self._submitted[gang.name] = entry.number
                 self.pods.update(policy_trials.pods_of([gang]))
+            case events.HandoverBegan(names):  # Replicas end when they are replaced, however long they have run.
+                for name in names:
+                    self._close(name)
             case events.Adopted(gang):
                 self._submitted[gang.name] = None
                 self.pods.update(policy_trials.pods_of([gang]))

@@ -234,7 +234,7 @@ class Fleet(RuleBasedStateMachine):
         others = replace(book, pods={name: pods for name, pods in book.pods.items() if name != old.name})
         is_up = old.name in book.pods and not any(book.down[pod.node] for pod in book.pods[old.name])
         keeps = is_up and not others.over_quota(new)
-        answer = self.cluster.replace_replica(old.name, new)
+        answer = self.cluster.replace_replicas([old.name], [new])
         assert not keeps or (isinstance(answer[0], effects.Start) and answer[0].gang.name == new.name)
         self.cluster.fire_timers()
 

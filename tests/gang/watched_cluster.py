@@ -44,13 +44,19 @@ class Cluster:
         self.lasts_s[gang.name] = math.inf if gang.serves else lasts_s
         return self.tell(events.GangSubmitted(gang))
 
-    def replace_replica(self, old: str, gang: gangs.Gang) -> list[effects.Effect]:
-        """Recreate a replica of a service. It inherits its position and, unless they are booked, its nodes."""
-        own = frozenset(pod.node for pod in self.book.pods.get(old, ()))
-        self.book.leave(old, "cancelled")
-        self.book.submit(gang, self.book.submitted_at[old])
-        self.lasts_s[gang.name] = math.inf
-        return self.tell(events.GangSubmitted(gang, instead_of=old), inherited=own)
+    def replace_replicas(self, old: list[str], new: list[gangs.Gang]) -> list[effects.Effect]:
+        """Recreate replicas of a service. They inherit the positions and, unless these are booked, the nodes."""
+        own = frozenset(pod.node for name in old for pod in self.book.pods.get(name, ()))
+        times = sorted(self.book.submitted_at[name] for name in old) + [self.now] * len(new)
+        answer = self.tell(events.HandoverBegan(tuple(old)))
+        for name in old:
+            self.book.leave(name, "cancelled")
+            answer += self.tell(events.GangCancelled(name))
+        for gang, at in zip(new, times, strict=False):
+            self.book.submit(gang, at)
+            self.lasts_s[gang.name] = math.inf
+            answer += self.tell(events.GangSubmitted(gang, instead_of=old[0]), inherited=own)
+        return answer + self.tell(events.HandoverEnded())
 
     def end(self, name: str) -> None:
         runs = name in self.book.pods

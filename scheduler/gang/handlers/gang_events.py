@@ -25,8 +25,8 @@ def submit(state: machine_state.MachineState, event: events.GangSubmitted, now: 
     """
     if state.knows(event.gang.name):
         return False
-    if old := replica_handovers.predecessor(state, event):
-        replica_handovers.hand_over(state, event, old, now)
+    if state.handover is not None and state.handover.is_for(event.gang):
+        replica_handovers.submit(state, event, state.handover, now)
         return True
     freed = event.instead_of in state.held and forget(state, event.instead_of)
     if event.lasts_s is not None:

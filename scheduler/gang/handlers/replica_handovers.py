@@ -1,70 +1,97 @@
-"""Passes the devices, the quota and the queue position of a service's replica to the gang that replaces it."""
+"""Passes the devices, the quota and the queue position of a service's ended replicas to the gangs that replace them."""
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from scheduler.gang import events, machine_state
-from scheduler.gang.constraints import separate_roles
+from scheduler.gang.constraints import blocking_gangs, excluded_domains, separate_roles
 from scheduler.gang.handlers import gang_starts
-from scheduler.gang.queries import exclusions, placing, replicas
+from scheduler.gang.parts import handovers
+from scheduler.gang.queries import exclusions, placing, replicas, vacant_devices
 from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs
 from scheduler.placement import placements
 
 
-def predecessor(state: machine_state.MachineState, event: events.GangSubmitted) -> gangs.Gang | None:
-    """Return the gang that `event.instead_of` names, if it is a replica of the submitted gang's service."""
-    name, replica = event.instead_of, event.gang.replica
-    if not (name and replica and replica.service):
-        return None
-    entry = state.held[name] if name in state.held else state.queue.waiting.get(name)
-    old = entry.gang if entry else state.records.hidden_gang(name)
-    return old if old and old.replica and old.replica.service == replica.service else None
+def begin(state: machine_state.MachineState, names: Sequence[str], now: float) -> None:
+    """Record what some replicas have, before they are removed."""
+    ended = tuple(gang for name in names if (gang := vacant_devices.gang_of(state, name)))
+    if not ended:
+        return
+    entries = [state.held[name] if name in state.held else state.queue.waiting.get(name) for name in names]
+    positions = sorted((each.number, state.records.submitted(each.gang.name, now)) for each in entries if each)
+    grants = [grant for name in names for grant in vacant_devices.grants_of(state, name)]
+    milli, nodes = sum(map(state.ledger.need, ended)), frozenset(state.capacity.nodes_of(grants))
+    state.handover = handovers.Handover(now, ended, milli, tuple(positions), nodes)
 
 
-def hand_over(state: machine_state.MachineState, event: events.GangSubmitted, old: gangs.Gang, now: float) -> None:
-    """Replace `old` with the submitted gang, which starts ahead of the queue if `old` had devices and it fits.
+def end_if_due(state: machine_state.MachineState, event: events.Event, now: float) -> bool:
+    """End the open handover unless `event` is part of it; return whether one has ended."""
+    handover = state.handover
+    if handover is None or (now == handover.at and not isinstance(event, events.HandoverBegan | events.HandoverEnded)):
+        return False
+    state.handover = None
+    for name in handover.queued:
+        state.outbox.add_queued(name)
+    return True
 
-    A gang that needs more than its predecessor inherits no position, and no exemption from reservations.
+
+def defer_pass(state: machine_state.MachineState) -> bool:
+    """Return whether a handover is open. The gangs that this event has queued then wait for its end."""
+    if state.handover is not None:
+        state.handover = replace(state.handover, queued=(*state.handover.queued, *state.outbox.queued))
+    return state.handover is not None
+
+
+def submit(
+    state: machine_state.MachineState, event: events.GangSubmitted, handover: handovers.Handover, now: float
+) -> None:
+    """Queue a replacement, and start it ahead of the queue if its predecessors had devices and it fits.
+
+    One that needs more than is left of their quota inherits no position, and no exemption from reservations.
     """
-    gang, name = event.gang, old.name
-    inherits = gang.tenant == old.tenant and state.ledger.need(gang) <= state.ledger.need(old)
-    before = state.held[name] if name in state.held else state.queue.waiting.get(name)
+    gang, need = event.gang, state.ledger.need(event.gang)
+    inherits = need <= handover.milli and all(each.tenant == gang.tenant for each in handover.ended)
     number, since = state.records.take_number(event.queued_us), now - event.waited_s
-    if inherits and before is not None:
-        number, since = before.number, state.records.submitted(name, since)
-    holders = state.records.hidden_holders(name)
-    grants = state.held[name].placement.grants if name in state.held else state.foreign.taken_by(holders)
-    # Reservations treat it as they treat a running gang that replaces its pods.
-    as_running = replace(placing.restricted_request(state, replace(gang, name=name), gone=(name,)), name=gang.name)
-
-    state.forget_hidden(name)
-    state.records.forget(name)
-    state.queue.remove(name)
-    if name in state.held:
-        state.release(name)
+    if inherits:
+        number, since = next(iter(handover.positions), (number, since))
+    state.handover = replace(handover, milli=handover.milli - need, positions=handover.positions[1:])
     state.records.set_estimate(gang.name, event.lasts_s)
     state.admit(gang, number, since)
     entry = state.queue.waiting.get(gang.name)
-    if entry is None or not grants:
+    if entry is None or not handover.nodes or handover.milli < min(need, 1):
         return
     if not (state.ledger.allows(gang) if inherits else exclusions.quota_allows(state, entry)):
         return
 
-    asked = state.ledger.restricted(as_running) if inherits else placing.restricted_request(state, gang, entry.key)
-    in_place = _in_place(state, gang, asked, state.capacity.nodes_of(grants))
+    request = _as_running(state, gang, handover) if inherits else placing.restricted_request(state, gang, entry.key)
+    in_place = _in_place(state, gang, request, handover.nodes)
     found = [each for each in (placing.place(state, entry), in_place) if isinstance(each, placements.Placement)]
     if found:
         # Free devices are there sooner, but that is not worth the service's last replica in another zone.
         gang_starts.start(state, entry, max(found, key=lambda each: replicas.redundancy(state, each)), now)
 
 
+def _as_running(state: machine_state.MachineState, gang: gangs.Gang, handover: handovers.Handover) -> gangs.Gang:
+    """Prepare a gang for the engine like a running gang that replaces its pods: only active reservations exclude it."""
+    fleet, held = state.scoring.topology, state.held
+    closed = {*excluded_domains.of_others(gang, held, fleet.tree), *excluded_domains.overfull(gang, held, fleet)}
+    closed.update(*(each.nodes for each in exclusions.against(state, gang).reservations if each.needed_at <= state.now))
+    opened = blocking_gangs.opened(gang, [each.name for each in handover.ended])
+    return state.ledger.restricted(gangs.closed_to(excluded_domains.exclude_by_role(opened, held, fleet), closed))
+
+
 def _in_place(
-    state: machine_state.MachineState, gang: gangs.Gang, asked: gangs.Gang, nodes: list[str]
+    state: machine_state.MachineState, gang: gangs.Gang, request: gangs.Gang, nodes: frozenset[str]
 ) -> placements.Placement | None:
-    """Place a gang on its predecessor's nodes, as they will be when the terminating pods are gone."""
-    fleet = state.scoring.topology
-    confined = gangs.closed_to(followed_gangs.with_followers(asked, fleet), set(fleet.row).difference(nodes))
-    answer = separate_roles.place(state.search.on(state.capacity.open_soon(gang)), confined, state.held)
+    """Place a gang on its predecessors' nodes, as they will be when the terminating pods are gone."""
+    fleet, search = state.scoring.topology, state.search.on(state.capacity.open_soon(gang))
+    confined = gangs.closed_to(followed_gangs.with_followers(request, fleet), set(fleet.row) - nodes)
+    answer = separate_roles.place(search, confined, state.held)
     if not isinstance(answer, placements.Placement):
         return None
+    if len(nodes) > confined.size:
+        answer = replicas.preferred(
+            state, search, confined, answer, lambda own: separate_roles.place(search, own, state.held)
+        )
     return followed_gangs.leaders(gang, answer, state.scoring, state.tiers)

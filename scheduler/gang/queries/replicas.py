@@ -34,6 +34,12 @@ def follows_leader(state: state_views.StateView, gang: gangs.Gang) -> bool:
     return any(name in state.held for name in gang.parents)
 
 
+def of_service(state: state_views.StateView, service: gangs.ServiceName) -> list[gangs.Gang]:
+    """Return a service's gangs that have devices, including those that Muster did not place."""
+    every = (*(each.gang for each in state.held), *(each.gang for each in state.records.hidden.values()))
+    return [each for each in every if each.replica and each.replica.service == service]
+
+
 def peers(state: state_views.StateView, gang: gangs.Gang) -> list[pool_replicas.Peer]:
     """Return the other replicas of a gang's pool or service, including those that Muster did not place."""
     assert gang.replica is not None

@@ -47,13 +47,10 @@ def step_vanished(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     yield from end(ctx, gang, now)
 
 
-def end(
-    ctx: Context, gang: TrackedGang, now: float, keep_record: bool = False, heir: ObservedGang | None = None
-) -> Step[None]:
+def end(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = False) -> Step[None]:
     """Stop tracking a gang, free its capacity, and delete its GangPlacement unless `keep_record` is set.
 
-    Claims that are still allocated count as foreign usage until they are deallocated. `heir` is a replica that is
-    submitted in the gang's place.
+    Claims that are still allocated count as foreign usage until they are deallocated.
     """
     event = events.GangFinished if _has_typical_run_time(ctx, gang, now) else events.GangCancelled
     ctx.registry.forget(gang)
@@ -64,8 +61,6 @@ def end(
     yield from transitions.drop_plan(ctx, gang)
     yield CountForeignUsage()
     ctx.capacity_appeared = True
-    if heir is not None:
-        yield from transitions.submit(ctx, heir, now, instead_of=gang.key)
     yield Decide(event(gang.key))
     if not keep_record or gang.key not in ctx.declines:
         gang.set_message("")  # cancel any deferred Event

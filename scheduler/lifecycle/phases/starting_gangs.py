@@ -1,13 +1,12 @@
 """The steps of a complete gang before it has a plan: New, Queued and Reserved."""
 
 from scheduler.gang import events
-from scheduler.lifecycle import adoptions, patience, tracked_gangs, transitions
+from scheduler.lifecycle import adoptions, tracked_gangs, transitions
 from scheduler.lifecycle.actions import Decide, Step
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import gated_members, unplaced_members
-from scheduler.lifecycle.phases import companion_starts, gang_ends, running_gangs
+from scheduler.lifecycle.phases import companion_starts, gang_ends, replica_starts, running_gangs
 from scheduler.lifecycle.reports import Report, Topic
-from scheduler.lifecycle.services import bypassing_pods, vacancies
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.planning import write_checks
 
@@ -21,28 +20,16 @@ def step_new(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         if gang.complete_at is None:
             gang.complete_at = ctx.wall_clock()
             yield Report(gang, Topic.UNREAD_ANNOTATIONS)
-        yield from _submit(ctx, gang, now)
+        if not (yield from replica_starts.replace_ended(ctx, gang, now)):
+            yield from transitions.submit(ctx, workload, now)
         yield from companion_starts.set_aside(ctx, gang)
-
-
-def _submit(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Submit a gang. A replica takes the place of one that its service has just lost."""
-    key = vacancies.predecessor(ctx, gang)
-    if old := ctx.registry.gangs.get(key):
-        yield from gang_ends.end(ctx, old, now, heir=gang.workload)
-    else:
-        yield from transitions.submit(ctx, gang.workload, now, instead_of=key)
-        yield from bypassing_pods.forget(ctx, key)
 
 
 def step_queued(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Update a queued gang in the decision machine, and report why it waits if it has just become complete again."""
     assert gang.workload.gang is not None
-    if gang.key in ctx.machine.queue.waiting and vacancies.predecessor(ctx, gang):
-        ctx.places.keep(gang.key, now, now + patience.LOOK_S)
-        yield from transitions.withdraw(ctx, gang, now)
-        yield from _submit(ctx, gang, now)
-    elif not gang.has_old_pods:  # do not preempt on behalf of evicted pods
+    replaces = yield from replica_starts.replace_ended(ctx, gang, now)
+    if not (replaces or gang.has_old_pods):  # do not preempt on behalf of evicted pods
         yield Decide(events.GangChanged(gang.workload.gang))
     if gang.regained():
         yield Report(gang, Topic.STILL_WAITING)

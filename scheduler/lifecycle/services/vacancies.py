@@ -2,9 +2,12 @@
 
 from collections.abc import Sequence
 
+from scheduler.gang.queries import vacant_devices
 from scheduler.lifecycle import patience, service_records
 from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.services import replica_sizes
 from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.model import gangs
 from scheduler.objects import kueue, pods
 from scheduler.workloads import identities, operators, replacements, services
 
@@ -32,11 +35,14 @@ def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, par
         return False
     service, planned = ctx.cache.services[own.service], ctx.cache.plans.planned
     is_new = key not in ctx.services.vacancies
-    vacancy = ctx.services.vacancies.setdefault(key, service_records.Vacancy(own.service, own.replica))
+    vacancy = ctx.services.vacancies.setdefault(key, service_records.Vacancy(own.service, own.replica, now))
     ahead = [*dict.fromkeys(ctx.services.vacancies[each].replica for each in ctx.services.vacancies_of(own.service))]
     turn = ahead.index(vacancy.replica)
     wanted = (partly or turn < service.lacking(planned)) and not replacements.is_scaled_away(members[0], ctx.objects)
-    if not wanted or _has_expired(ctx, vacancy, members, now):
+    # Which of the smaller replicas a larger one needs is known only when it is placed.
+    awaited = replica_sizes.awaited(ctx, service, key)
+    is_next = turn * vacant_devices.milli_of(ctx.machine, key) < awaited and replica_sizes.is_progressing(ctx, service)
+    if not (wanted or awaited) or _has_expired(ctx, vacancy, members, is_next, now):
         release(ctx, key)
         return False
     for replica in service.waiting(planned)[: turn + 1] if is_new else ():
@@ -49,17 +55,20 @@ def release(ctx: Context, key: str) -> None:
     ctx.services.vacancies.pop(key, None)
 
 
-def _has_expired(ctx: Context, vacancy: service_records.Vacancy, members: Sequence[pods.Pod], now: float) -> bool:
+def _has_expired(
+    ctx: Context, vacancy: service_records.Vacancy, members: Sequence[pods.Pod], is_next: bool, now: float
+) -> bool:
     """Advance a vacancy's timers, and return whether its devices have been idle for too long.
 
-    The strategy Recreate waits for the last old pod to end, and a StatefulSet for the pod before to be ready.
+    The strategy Recreate waits for the last old pod to end, and a StatefulSet for the pod before to be ready. A resize
+    waits for that too, and `is_next` means that one of its later steps needs these devices.
     """
     if any((pod := ctx.cache.pod_of(each.uid)) and not pod.gone for each in members):
         vacancy.due_at = None
         return False
     service = ctx.cache.services[vacancy.service]
     in_order = service.spec is not None and service.spec.in_order
-    starting = in_order and not all(each.ready for each in service.placed(ctx.cache.plans.planned))
+    starting = is_next or (in_order and not all(each.ready for each in service.placed(ctx.cache.plans.planned)))
     if vacancy.gone_at is None:
         vacancy.gone_at = now
     if vacancy.due_at is None or starting or (service.terminating and not ctx.overdue.any_of(service.terminating)):
@@ -69,37 +78,36 @@ def _has_expired(ctx: Context, vacancy: service_records.Vacancy, members: Sequen
     return now >= min(vacancy.due_at + turns * patience.REMAKE_S, vacancy.gone_at + patience.OWNER_S)
 
 
-def predecessor(ctx: Context, gang: TrackedGang) -> str:
-    """Return the gang whose place a waiting replica takes, or "". Devices that can be used soonest go first."""
-    asked = gang.workload.gang
-    if not (ctx.services.vacancies and asked and asked.replica and asked.replica.service):
-        return ""
-    if gang.has_old_pods or gang.reserver or any(map(services.is_leaving, gang.pods)):
-        return ""
+def open_to(ctx: Context, gang: gangs.Gang) -> list[str]:
+    """Return the gangs whose place a waiting replica may take. Devices that can be used soonest go first."""
+    if not (gang.replica and gang.replica.service):
+        return []
     choices = []
-    for key in ctx.services.vacancies_of(asked.replica.service):
+    for key in ctx.services.vacancies_of(gang.replica.service):
         if old := ctx.registry.gangs.get(key):
-            same_stage = bool(identities.parents(old.workload.identity)) == bool(asked.parents)
-            if old is gang or old.last_pod is None or not same_stage:
+            same_stage = bool(identities.parents(old.workload.identity)) == bool(gang.parents)
+            if key == gang.name or old.last_pod is None or not same_stage:
                 continue
-            if _returns(ctx, old) and not _waits_for(ctx, old, gang):
+            if _returns(ctx, old) and not _waits_for(ctx, old, gang.name):
                 continue
         members = [old.last_pod, *old.pods] if old and old.last_pod else ctx.services.bypassing[key].values()
         present = [pod for each in members if (pod := ctx.cache.pod_of(each.uid)) and not pod.gone]
         if all(pod.deleting for pod in present):
             unusable = key in ctx.machine.queue.waiting or any(pod.node in ctx.compiled.closed for pod in members)
             choices.append((unusable, bool(present), key))
-    return min(choices)[-1] if choices else ""
+    return [key for *_, key in sorted(choices)]
 
 
 def _returns(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a replica's pods are recreated as the same gang, which then uses its devices itself."""
     identity = gang.workload.identity
+    if gang.last_pod and replacements.is_scaled_away(gang.last_pod, ctx.objects):
+        return False
     return not gang.renamed if identity.kind == identities.STANDALONE else replacements.is_wanted(identity, ctx.objects)
 
 
-def _waits_for(ctx: Context, ended: TrackedGang, other: TrackedGang) -> bool:
+def _waits_for(ctx: Context, ended: TrackedGang, other: str) -> bool:
     """Return whether a StatefulSet recreates a replica that has devices only when the `other` is ready."""
     spec = ctx.cache.services.spec(ctx.services.vacancies[ended.key].service)
-    is_later = (len(ended.key), ended.key) > (len(other.key), other.key)  # They differ only in their ordinals.
+    is_later = (len(ended.key), ended.key) > (len(other), other)  # They differ only in their ordinals.
     return spec is not None and spec.in_order and is_later and ended.key in ctx.machine.held

@@ -109,7 +109,11 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         return replica(pod.namespace, owner, group) if _INDEX.fullmatch(group) or _is_hashed(pod) else None
 
     def service_spec(self, item: JsonObject) -> service_specs.ServiceSpec:
-        return _service_spec(item)
+        group = (item.get("spec") or {}).get("leaderWorkerTemplate") or {}
+        worker, size = group.get("workerTemplate"), group.get("size")
+        leader = service_specs.with_devices(item, group.get("leaderTemplate") or worker)
+        workers = service_specs.with_devices(item, worker, size - 1 if isinstance(size, int) else 0)
+        return replace(_service_spec(item), templates=leader + workers)
 
     def first_stage(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
         return replace(identity, name=identity.name.partition(".")[0])

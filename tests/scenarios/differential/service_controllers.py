@@ -57,6 +57,8 @@ class Controller:
 
     def restart(self, **changes: object) -> None:
         self.service, self.revision = replace(self.service, **changes), self.revision + 1
+        spec = {"replicas": self.service.replicas, "template": self._template()}
+        self._cluster.patch(self.storage, self.service.name, {"spec": spec})
 
     def active(self) -> list[Item]:
         return [pod for pod in self._existing() if "deletionTimestamp" not in pod["metadata"]]
@@ -85,8 +87,11 @@ class Controller:
         self._remove(new, len(new) - wanted)
         self._remove(old, len(old) + sum(map(is_ready, new)) - (wanted - unavailable))
         for _ in range(min(wanted - len(new), wanted + surge - len(active))):
-            owner, self._made = f"{self.service.name}-r{self.revision}", self._made + 1
-            self._create(f"{owner}-{self._made:05}", "ReplicaSet", owner)
+            self.add_pod()
+
+    def add_pod(self) -> None:
+        owner, self._made = f"{self.service.name}-r{self.revision}", self._made + 1
+        self._create(f"{owner}-{self._made:05}", "ReplicaSet", owner)
 
     def _step_in_order(self) -> None:
         """Create, remove or update one pod, once all before it are ready."""

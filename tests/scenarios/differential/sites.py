@@ -68,6 +68,16 @@ class Site:
             await asyncio.sleep(STEP_S)
             self.now += STEP_S
 
+    def quota(self, gpus: int, **more: str) -> None:
+        spec = {"quotas": [{"nominal": gpus, "borrowingLimit": 0} | more]}
+        self.cluster.create("tenants.muster.dev", {"metadata": {"name": "default"}, "spec": spec})
+
+    def assert_settled(self) -> None:
+        """Check that nothing is reserved for a replacement any more."""
+        core = self.cluster.home.scheduler.loop.core
+        assert not (core.services.vacancies or core.foreign.retained or core.machine.handover)
+        core.machine.check_invariants()
+
     def drain(self, node: str) -> None:
         self.cluster.taint(node, mock_clusters.CORDONED, True)
         for pod in node_pools.pods_on(self.cluster, node):

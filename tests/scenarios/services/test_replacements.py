@@ -16,12 +16,6 @@ from tests.support import custom_resources, mock_clusters, scenarios
 pytestmark = [pytest.mark.slow, pytest.mark.regression]
 
 
-def assert_settled(site):
-    core = site.cluster.home.scheduler.loop.core
-    assert not (core.services.vacancies or core.foreign.retained)
-    core.machine.check_invariants()
-
-
 @pytest.mark.parametrize("before_muster", [False, True])
 @pytest.mark.parametrize("strategy", [RECREATE, NO_SURGE, STATEFUL])
 def test_a_restart_gives_no_gpus_to_a_waiting_job(strategy, before_muster, tmp_path):
@@ -32,10 +26,22 @@ def test_a_restart_gives_no_gpus_to_a_waiting_job(strategy, before_muster, tmp_p
         chat.restart()
         await site.wait(60)
         assert len(chat.updated()) == 2 and not train.running()
-        assert_settled(site)
+        site.assert_settled()
 
     sites.run(play, "aa", managed=not before_muster, audit_folder=str(tmp_path))
     assert replays.replay(tmp_path).difference is None
+
+
+def test_a_replacement_that_is_replaced_before_it_starts_passes_the_gpus_on():
+    async def play(site):
+        chat = await site.serve("chat", 1, 8, strategy=NO_SURGE)
+        train = await site.train("train", 1, 8)
+        for pause_s in (6, 30):
+            chat.restart()
+            await site.wait(pause_s)
+        assert chat.updated() and not train.running()
+
+    sites.run(play, "a")
 
 
 def test_a_rolling_update_keeps_the_gpus_of_its_surge_until_it_is_done():
@@ -78,7 +84,7 @@ def test_a_replacement_gets_the_gpus_of_its_predecessor_and_preempts_nobody(end)
         await site.wait(30)
         assert len(chat.ready()) == 1 and not waiting.running() and not low.jobs[0].failures
         assert not waiting.jobs[0].failures
-        assert_settled(site)
+        site.assert_settled()
 
     sites.run(play, "aa", preempt="execute")
 
@@ -137,7 +143,7 @@ def test_gpus_that_no_replacement_takes_go_to_the_queue(end, idle_s, before_must
             site.cluster.delete(chat.storage, "chat")
         await site.wait(sites.END_S + idle_s + 6)
         assert train.running()
-        assert_settled(site)
+        site.assert_settled()
 
     sites.run(play, "a", managed=not before_muster)
 
@@ -176,7 +182,7 @@ def test_before_maintenance_a_replica_is_replaced_but_none_is_added():
 
 def test_a_drained_replica_keeps_its_quota():
     async def play(site):
-        quota(site, 8)
+        site.quota(8)
         chat = await site.serve("chat", 1, 8)
         await site.train("train", 1, 8)
         site.drain(*chat.nodes())
@@ -200,21 +206,16 @@ def test_a_replica_without_gpus_keeps_its_position_in_the_queue(cause):
         site.cluster.taint("a0", mock_clusters.CORDONED, False)
         await site.wait(40)
         assert chat.ready()
-        assert_settled(site)
+        site.assert_settled()
 
     sites.run(play, "a", preempt="execute", queue="skip")
-
-
-def quota(site, gpus, **more):
-    spec = {"quotas": [{"nominal": gpus, "borrowingLimit": 0} | more]}
-    site.cluster.create("tenants.muster.dev", {"metadata": {"name": "default"}, "spec": spec})
 
 
 @pytest.mark.parametrize(("gpus", "nodes", "remedy"), [(16, "aaa", "raise the tenant's quota"), (0, "aa", "capacity")])
 def test_a_rollout_without_capacity_names_the_remedy(gpus, nodes, remedy):
     async def play(site):
         if gpus:
-            quota(site, gpus)
+            site.quota(gpus)
         chat = await site.serve("chat", 2, 8, strategy=ROLLING)
         chat.restart()
         await site.wait(20)
@@ -232,7 +233,7 @@ def test_pods_that_started_during_an_outage_count_but_are_not_evicted(model):
         product = {"metadata": {"labels": {"nvidia.com/gpu.product": "NVIDIA-H100-80GB-HBM3"}}}
         for node in site.idle_nodes():
             site.cluster.patch("nodes", node, product)
-        quota(site, 8, **model)
+        site.quota(8, **model)
         await site.cluster.home.stop()
         chat = await site.serve("chat", 2, 8)
         pods = list(map(name_of, chat.ready()))

@@ -1,0 +1,114 @@
+"""Submits the replicas of a service in the place of those that it has just lost.
+
+A replica replaces one of its own size at once. A resize replaces several with several, so it briefly waits for all of them.
+"""
+
+import math
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from scheduler.gang import events, quotas
+from scheduler.gang.queries import vacant_devices
+from scheduler.lifecycle import gang_phases, patience, tracked_gangs, transitions
+from scheduler.lifecycle.actions import Decide, Requeue, Step, WakeAt
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.phases import gang_ends
+from scheduler.lifecycle.services import bypassing_pods, replica_sizes, vacancies
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.workloads import services
+from scheduler.workloads.observed_gangs import ObservedGang
+
+
+class Exchange(NamedTuple):
+    """The gangs `new` take the place of those named in `ended`, but not before `due_at`."""
+
+    ended: Sequence[str]
+    new: Sequence[TrackedGang]
+    due_at: float = -math.inf
+
+
+def replace_ended(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
+    """Submit a new or queued replica as a replacement, now or shortly. Return False if it replaces nothing."""
+    exchange = None if ctx.machine.handover else _exchange(ctx, gang, now)
+    if exchange is None:
+        return False
+    if now < exchange.due_at:
+        yield WakeAt(gang, min(exchange.due_at, now + patience.LOOK_S))
+    elif exchange.ended:
+        yield from hand_over(ctx, exchange.ended, _submit(ctx, exchange, now), now)
+        yield from (Requeue(each) for each in exchange.new if each is not gang)
+    return now < exchange.due_at or bool(exchange.ended)
+
+
+def hand_over(ctx: Context, ended: Sequence[str], submit: Step[None], now: float, recreated: str = "") -> Step[None]:
+    """End some replicas and `submit` their replacements, with no scheduling pass in between."""
+    yield Decide(events.HandoverBegan(tuple(ended)))
+    for key in ended:
+        if old := ctx.registry.gangs.get(key):
+            yield from gang_ends.end(ctx, old, now, keep_record=key == recreated)
+        else:
+            yield from bypassing_pods.forget(ctx, key)
+    yield from submit
+    yield Decide(events.HandoverEnded())
+
+
+def absorbed_by(ctx: Context, workload: ObservedGang) -> list[str]:
+    """If a replica was recreated under its name with more devices, return it and the ended replicas that it needs."""
+    new, key = workload.gang, workload.identity.key
+    if not (ctx.services.vacancies and new and workload.complete and key in ctx.machine.held):
+        return []
+    if not replica_sizes.is_whole(new) or quotas.gpu_milli(new) <= vacant_devices.milli_of(ctx.machine, key):
+        return []
+    if any(each.pod.place or services.is_leaving(each.pod) or ctx.is_planned(each.pod) for each in workload.members):
+        return []
+    if not (others := vacancies.open_to(ctx, new)):
+        return []
+    return list(dict.fromkeys([key, *(vacant_devices.match(ctx.machine, [new], [key, *others]).needed or others)]))
+
+
+def _submit(ctx: Context, exchange: Exchange, now: float) -> Step[None]:
+    for gang in exchange.new:
+        if gang.key in ctx.machine.queue.waiting:
+            ctx.places.keep(gang.key, now, now + patience.LOOK_S)
+            yield from transitions.withdraw(ctx, gang, now)
+        yield from transitions.submit(ctx, gang.workload, now, instead_of=exchange.ended[0])
+
+
+def _exchange(ctx: Context, gang: TrackedGang, now: float) -> Exchange | None:
+    request = gang.workload.gang
+    if not (ctx.services.vacancies and request and _may_replace(ctx, gang)):
+        return None
+    if not (ended := vacancies.open_to(ctx, request)):
+        return None
+    service, size = ctx.cache.services[ctx.services.vacancies[ended[0]].service], quotas.gpu_milli(request)
+    is_current = replica_sizes.of_template(ctx, service) in (0, size)
+    if not replica_sizes.is_whole(request) or (is_current and vacant_devices.milli_of(ctx.machine, ended[0]) == size):
+        return Exchange(ended[:1], [gang])
+
+    new = [gang, *(each for each in _waiting(ctx, service) if each is not gang)]
+    seen_s = ctx.wall_clock() - max(each.complete_at or 0.0 for each in new)
+    due_at = max(now - seen_s, *(ctx.services.vacancies[key].since for key in ended)) + patience.BEHIND_S
+    # A Deployment scales its old revision first, and deletes those pods again a moment later.
+    if now < due_at and not (is_current and len(new) >= service.lacking(ctx.cache.plans.planned)):
+        return Exchange((), new, due_at)
+    fitting, needed = vacant_devices.match(ctx.machine, [each.workload.gang or request for each in new], ended)
+    if fitting == len(new):
+        return Exchange(needed, new)
+    # What no later step of the rollout can complete must be free, or a replacement would preempt more than it needs.
+    return Exchange(needed if fitting or replica_sizes.is_progressing(ctx, service) else ended, new, due_at)
+
+
+def _waiting(ctx: Context, service: services.Service) -> list[TrackedGang]:
+    identities = (ctx.gang_of(each.members[0]) for each in service.waiting(ctx.cache.plans.planned))
+    tracked = (ctx.registry.gangs.get(key) for key in dict.fromkeys(each.key for each in identities if each))
+    return [each for each in tracked if each and _may_replace(ctx, each)]
+
+
+def _may_replace(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether a gang is queued, or has passed all checks before its submission."""
+    if gang.workload.gang is None or gang.has_old_pods or gang.reserver or any(map(services.is_leaving, gang.pods)):
+        return False
+    if ctx.machine.knows(gang.key):
+        return gang.key in ctx.machine.queue.waiting and gang.workload.complete
+    is_checked = isinstance(gang.phase, gang_phases.New) and gang.complete_at is not None
+    return is_checked and gang.state is not tracked_gangs.State.REJECTED

@@ -1,0 +1,46 @@
+"""Compares the devices of a service's replicas with those that its template requests now. Sizes are in milli-GPUs."""
+
+from scheduler.claims import pod_requests
+from scheduler.gang import quotas
+from scheduler.gang.queries import replicas, vacant_devices
+from scheduler.lifecycle.context import Context
+from scheduler.model import gangs, plugin_resources, requests
+from scheduler.objects import pods
+from scheduler.workloads import services
+
+
+def of_template(ctx: Context, service: services.Service) -> int:
+    """Return the size of the replicas that a service creates now, or 0 if it is unknown."""
+    templates = service.spec.templates if service.spec else ()
+    try:
+        return sum(quotas.pods_milli(count, _request(ctx, pod)) for count, pod in templates)
+    except ValueError:
+        return 0
+
+
+def _request(ctx: Context, pod: pods.Pod) -> requests.PodRequest:
+    if accelerators := plugin_resources.accelerators(pod.extended):
+        return requests.PodRequest(accelerators=accelerators)
+    specs = pod_requests.asked(pod, ctx.cache.store["claims"], ctx.cache.store["templates"])
+    return pod_requests.of(pod, specs, ctx.cache.device_classes(), ctx.cache.live)
+
+
+def is_whole(gang: gangs.Gang) -> bool:
+    """Return whether a gang has all pods of its replica, rather than only its leader or its workers."""
+    return not (gang.parents or any(role.followers for role in gang.roles))
+
+
+def awaited(ctx: Context, service: services.Service, key: str) -> int:
+    """Return the total size of the replicas that a rollout has yet to place, if they are larger than the gang `key`."""
+    old, size = vacant_devices.gang_of(ctx.machine, key), of_template(ctx, service)
+    if not (service.spec and old and is_whole(old) and quotas.gpu_milli(old) < size):
+        return 0
+    updated = sum(quotas.gpu_milli(each) >= size for each in replicas.of_service(ctx.machine, service.name))
+    return max(0, service.spec.wanted - service.spec.exempt - updated) * size
+
+
+def is_progressing(ctx: Context, service: services.Service) -> bool:
+    """Return whether an updated replica is starting, after which the controller removes an outdated one."""
+    placed = service.placed(ctx.cache.plans.planned)
+    updated = [each for each in placed if each.revision == service.revision]
+    return len(updated) < len(placed) and not all(each.ready for each in updated)
