@@ -306,7 +306,7 @@ def victim_sets(
     """
     if holders.held_back is not None and gang.name not in holders.held and holders.ledger.beyond_guarantee(gang):
         return
-    if holders.paused and run_limits.workload(gang) in holders.paused:
+    if run_limits.paused_for(gang, holders.paused):
         return
     candidates = _Candidates(gang, holders, spare=holders.unprotected(gang) if shrink else {})
     lower = candidates.of_lower_priority()

@@ -1,6 +1,7 @@
 """Computes a gang's effective time limits, and which of them a running gang has reached."""
 
 import math
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -63,6 +64,16 @@ def timed(holding: holdings.Holding, limits: Limits, now: float) -> holdings.Hol
 
 
 def workload(gang: gangs.Gang) -> str:
-    """Return a key that identifies a gang across evictions: its template if new pods get new names, otherwise its name."""
+    """Return a key that identifies a gang across evictions. All replicas of a service have the same."""
+    return str(gang.replica.service) if gang.replica and gang.replica.service else _by_template(gang)
+
+
+def paused_for(gang: gangs.Gang, paused: Mapping[str, str]) -> str:
+    """Return the preemptor of a workload that was evicted as idle, or "". Release 0.3.0 stored services by template."""
+    return (paused.get(workload(gang)) or paused.get(_by_template(gang), "")) if paused else ""
+
+
+def _by_template(gang: gangs.Gang) -> str:
+    """Return the key of a gang that is no replica: its template if new pods get new names, otherwise its name."""
     renamed = gang.serves or (gang.movable and gang.template.startswith(OF_POD))
     return f"{gang.tenant}:{gang.template}" if renamed and gang.template else gang.name

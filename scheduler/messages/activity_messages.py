@@ -31,5 +31,5 @@ def hung(_ctx: Context, _report: Report) -> str:
 @waits.when()
 def paused(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the gang may not preempt, because its workload was evicted as idle."""
-    if preemptor := wait.machine.disruptions.paused.get(run_limits.workload(gang)):
+    if preemptor := run_limits.paused_for(gang, wait.machine.disruptions.paused):
         yield Cause.of("EvictedAsIdle", preemptor=preemptor)

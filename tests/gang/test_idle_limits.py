@@ -7,6 +7,7 @@ import pytest
 from scheduler.gang import events
 from scheduler.gang.queue_config import Quota
 from scheduler.gang.tenants import specs
+from scheduler.model import gangs
 from scheduler.model.activities import Activity
 from scheduler.model.time_limits import TimeLimits
 from tests.gang.time_model import Days, Eviction
@@ -87,3 +88,30 @@ def test_a_new_limit_counts_from_then_and_respects_the_minimum_runtime(least_s, 
     days.send(events.TenantsChanged((specs.Tenant("o", times=LIMIT), specs.Tenant("a", "o"))))
     days.until(5000)
     assert days.runs[0].end == end
+
+
+def replica_of(service, name, **more):
+    replica = gangs.Replica("", service=gangs.ServiceName("ml", "Deployment", service))
+    return gang(name, 6, tenant="a", serves=True, template="Pod/llama", replica=replica, **more)
+
+
+@pytest.mark.parametrize(("service", "running"), [("llama-2", "idle"), ("llama-3", "new")])
+def test_an_idle_replica_yields_to_another_service_with_a_similar_name_but_not_to_its_own(service, running):
+    days = Days(core(limits=LIMIT))
+    days.submit(replica_of("llama-2", "idle"))
+    days.send(events.ActivityChanged("idle", Activity.IDLE))
+    days.submit(replica_of(service, "new"))
+    days.until(200)
+    assert set(days.running) == {running}
+
+
+@pytest.mark.parametrize(
+    ("stored", "running"),
+    [("Deployment ml/llama-2", "train"), ("a:Pod/llama", "train"), ("Deployment ml/llama-3", "new")],
+)
+def test_a_stored_pause_applies_to_its_service_also_in_the_form_of_an_earlier_release(stored, running):
+    days = Days(core(preempt=True))
+    days.submit(gang("train", 6))
+    days.send(events.PreemptionPaused(stored, "train"))
+    days.submit(replica_of("llama-2", "new", priority=9))
+    assert set(days.running) == {running}

@@ -222,9 +222,9 @@ class Fleet(RuleBasedStateMachine):
             roles = leader.later_roles or (replace(leader.roles[0], followers=None),)
             self.offer(replace(leader, name=f"{leader.name}.0", roles=roles, within=rack, parents=(leader.name,)))
 
-    @rule(pick=PICK)
-    def replace_replica(self, pick: int) -> None:
-        """A service keeps its GPUs when a replica is recreated, whoever waits for them."""
+    @rule(pick=PICK, split=strategies.booleans())
+    def replace_replica(self, pick: int, split: bool = False) -> None:
+        """A service keeps its GPUs when a replica is recreated or split in two, whoever waits for them."""
         book = self.book
         replicas = [book.known[name] for name in (*book.pods, *book.waiting()) if book.known[name].serves]
         if not replicas:
@@ -234,8 +234,12 @@ class Fleet(RuleBasedStateMachine):
         others = replace(book, pods={name: pods for name, pods in book.pods.items() if name != old.name})
         is_up = old.name in book.pods and not any(book.down[pod.node] for pod in book.pods[old.name])
         keeps = is_up and not others.over_quota(new)
-        answer = self.cluster.replace_replicas([old.name], [new])
-        assert not keeps or (isinstance(answer[0], effects.Start) and answer[0].gang.name == new.name)
+        every = [new]
+        if split and old.roles[0].request == PODS["node"]:
+            half = replace(new, roles=(replace(old.roles[0], request=replace(PODS["node"], gpus=2)),))
+            every = [half, replace(half, name=f"g{len(book.known) + 1}")]
+        answer = self.cluster.replace_replicas([old.name], every)
+        assert not keeps or [each.gang for each in answer[: len(every)] if isinstance(each, effects.Start)] == every
         self.cluster.fire_timers()
 
     @rule(rack=strategies.integers(0, 3), more=strategies.integers(0, 1))

@@ -68,8 +68,13 @@ def submit(
     in_place = _in_place(state, gang, request, handover.nodes)
     found = [each for each in (placing.place(state, entry), in_place) if isinstance(each, placements.Placement)]
     if found:
-        # Free devices are there sooner, but that is not worth the service's last replica in another zone.
-        gang_starts.start(state, entry, max(found, key=lambda each: replicas.redundancy(state, each)), now)
+        gang_starts.start(state, entry, max(found, key=lambda each: _rank(state, each)), now)
+
+
+def _rank(state: machine_state.MachineState, placement: placements.Placement) -> tuple[bool, list[int]]:
+    """Free devices are there sooner, but that is worth neither a suspect node nor the last replica in another zone."""
+    is_healthy = state.faults.signals.keys().isdisjoint(state.capacity.nodes_of(placement.grants))
+    return is_healthy, replicas.redundancy(state, placement)
 
 
 def _as_running(state: machine_state.MachineState, gang: gangs.Gang, handover: handovers.Handover) -> gangs.Gang:

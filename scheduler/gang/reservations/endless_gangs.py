@@ -19,7 +19,7 @@ FRESH_S = 60.0
 
 def was_idle(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether a gang's workload was evicted as idle. It would probably not use what is reserved for it."""
-    return bool(state.disruptions.paused) and run_limits.workload(gang) in state.disruptions.paused
+    return bool(run_limits.paused_for(gang, state.disruptions.paused))
 
 
 def first_active(state: state_views.StateView, shape: queues.Shape) -> queues.Waiting | None:

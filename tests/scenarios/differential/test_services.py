@@ -9,12 +9,13 @@ from typing import NamedTuple
 
 import pytest
 
-from scheduler.lifecycle.services import vacancies
+from scheduler.lifecycle.phases import replica_starts
+from scheduler.lifecycle.services import replica_sizes, vacancies
 from scheduler.node_rules import served_pools
 from tests.scenarios.differential import node_pools, sites
 from tests.scenarios.differential.cases import Workload
 from tests.scenarios.differential.node_pools import name_of
-from tests.scenarios.differential.service_controllers import RECREATE, STRATEGIES, Service
+from tests.scenarios.differential.service_controllers import RECREATE, STRATEGIES, Controller, Service
 from tests.support import mock_clusters
 
 IN_CI = (1, 2)
@@ -34,6 +35,7 @@ class Change(NamedTuple):
     kind: str
     service: str
     replicas: int = 0
+    gpus: int = 0
 
 
 @dataclass(frozen=True)
@@ -67,7 +69,10 @@ def case_of(seed: int) -> Case:
     )
     kinds = dice.sample(["rollout", "rollout", "scale", "scale", "delete", "drain", "zone", "outage"], 4)
     changes = tuple(Change(kind, dice.choice(services).name, dice.randint(0, 4)) for kind in kinds)
-    return Case(services, jobs, changes, dice.choice(["offer", "execute"]))
+    preempt, resized = dice.choice(["offer", "execute"]), dice.choice(services)
+    size = dice.choice([gpus for gpus in (resized.gpus // 2, resized.gpus * 2) if 1 <= gpus <= 8])
+    resize = Change("resize", resized.name, resized.replicas * resized.gpus // size, size)
+    return Case(services, jobs, (*changes, resize), preempt)
 
 
 async def apply(site: sites.Site, change: Change) -> list[str]:
@@ -77,6 +82,8 @@ async def apply(site: sites.Site, change: Change) -> list[str]:
         await cluster.home.stop()
     if change.kind == "rollout":
         service.restart()
+    elif change.kind == "resize":
+        service.restart(replicas=change.replicas, gpus=change.gpus)
     elif change.kind == "scale":
         service.scale(change.replicas)
     elif not service.ready():
@@ -104,6 +111,16 @@ def names_setting(site: sites.Site, name: str) -> bool:
     return any(SETTING in each.get("message", "") for pod in pending for each in pod["status"].get("conditions", ()))
 
 
+def replicas_on_own_gpus(controller: Controller, change: Change) -> int:
+    """Return how many replicas can run after a change on the GPUs that a service has before it."""
+    service, ready = controller.service, len(controller.ready())
+    if (change.kind, change.service) != ("resize", service.name):
+        return ready
+    fitting = sum(count * service.gpus // change.gpus for count in controller.nodes().values())
+    # The other strategies add replicas before they remove any.
+    return fitting if service.strategy == RECREATE else min(fitting, ready)
+
+
 async def play(case: Case, site: sites.Site) -> dict[str, list[Sample]]:
     """Apply the changes one after the other. Nodes and Muster come back before the next."""
     for job in case.jobs:
@@ -111,7 +128,7 @@ async def play(case: Case, site: sites.Site) -> dict[str, list[Sample]]:
     samples: dict[str, list[Sample]] = {site.add_service(each).service.name: [] for each in case.services}
     await site.wait(50)
     for change in case.changes:
-        had = {name: len(service.ready()) for name, service in site.services.items()}
+        had = {name: replicas_on_own_gpus(service, change) for name, service in site.services.items()}
         lost = await apply(site, change)
         for _ in range(0, PAUSE_S, SAMPLE_S):
             await site.wait(SAMPLE_S)
@@ -161,4 +178,16 @@ def test_the_comparison_notices_a_missing_cure(change, monkeypatch):
     case = Case((Service("chat", 2, 4, RECREATE, priority=1000),), SWEEP, (Change(change, "chat"),), nodes="ab")
     assert not worse(case)
     monkeypatch.setattr(*CURES[change], lambda *_: False if change == "rollout" else None)
+    assert worse(case)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "cure"),
+    [(2, 1, (replica_sizes, "awaited", lambda *_: 0)), (1, 2, (replica_starts, "_waiting", lambda *_: []))],
+)
+def test_the_comparison_notices_a_resize_that_loses_gpus(old, new, cure, monkeypatch):
+    chat = Service("chat", old, 8 // old, RECREATE, priority=1000)
+    case = Case((chat,), SWEEP, (Change("resize", "chat", new, 8 // new),), nodes="a")
+    assert not worse(case)
+    monkeypatch.setattr(*cure)
     assert worse(case)
