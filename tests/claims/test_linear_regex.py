@@ -51,3 +51,8 @@ def test_a_search_that_reads_the_text_again_and_again_is_ended() -> None:
 def test_what_is_no_pattern_is_refused(pattern: str) -> None:
     with pytest.raises(linear_regex.PatternError):
         linear_regex.search(pattern, "a")
+
+
+def test_unicode_classes_can_span_the_longest_attribute() -> None:
+    assert linear_regex.search(r"^\pL{1,64}$", "é" * 64)
+    assert linear_regex.find_all(r"\p{Greek}*", "αβé") == ["αβ", ""]
