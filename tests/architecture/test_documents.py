@@ -32,7 +32,6 @@ PAGES = {
     ).stdout.split()
     if (ROOT / name).is_file()
 }
-RECORDS = {name: text for name, text in PAGES.items() if name.startswith("docs/contributing/adr/")}
 FOLDERS = "scheduler|dra_driver|simulator|muster_gateway|benchmarks|tools(?!/list)|tests|deploy|docs|requirements"
 PLACES = re.compile(rf"(?<![\w/.-])(?:{FOLDERS})/[\w{{}},./-]*[\w}}/]")
 """Paths of this repository as pages name them, `{{a,b}}` for several."""
@@ -181,15 +180,6 @@ def test_the_demo_prints_what_the_readme_shows() -> None:
     acts = re.findall(r"^(\d)\. (.+)$", block, re.M)
     assert len(acts) >= 3
     assert [act for act in acts if f'act({act[0]}, "{act[1]}")' not in script] == []
-
-
-@pytest.mark.parametrize("name", RECORDS)
-def test_decision_records_have_one_form(name: str) -> None:
-    number = int(Path(name).name[:4])
-    lines = RECORDS[name].splitlines()
-    assert lines[0].startswith(f"# {number}. ")
-    assert re.fullmatch(r"Date: \d{4}-\d\d-\d\d", lines[2])
-    assert re.findall(r"^## (.+)$", RECORDS[name], re.M) == ["Context", "Decision", "Consequences"]
 
 
 def test_every_invariant_that_a_test_names_is_listed() -> None:

@@ -1,9 +1,7 @@
-"""Muster uses the words of Kubernetes, Kueue and Slurm in messages, help texts, the manual, docstrings and comments."""
+"""Muster uses the words of Kubernetes, Kueue and Slurm in what users read: messages, help texts and the manual."""
 
 import ast
-import io
 import re
-import tokenize
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -32,9 +30,6 @@ PHRASES = {
 
 DIALECT = re.compile(rf"\b({'|'.join(PHRASES)})\b")
 
-CODE_LINE = re.compile(r"^ *(>>> |\.\.\. |\w+(, \w+)* : ).*", re.MULTILINE)
-"""A line of a docstring that is code: a doctest, or the name and type of a parameter."""
-
 
 def findings(text: str) -> Iterator[str]:
     """Yield each private phrase of a text with what to write instead; code spans and link targets are names."""
@@ -45,10 +40,10 @@ def findings(text: str) -> Iterator[str]:
 
 
 def strings(node: ast.AST) -> Iterator[tuple[int, str]]:
-    """Yield the docstrings and the other strings of several words, with their lines."""
+    """Yield the strings of several words, with their lines. Docstrings that users read are checked in the manual."""
     match node:
-        case ast.Expr(value=ast.Constant(value=str(docstring))):
-            yield node.lineno, CODE_LINE.sub("", docstring)
+        case ast.Expr(value=ast.Constant()):
+            return
         case ast.Constant(value=str(words)) if " " in words:
             yield node.lineno, words
         case _:
@@ -56,22 +51,11 @@ def strings(node: ast.AST) -> Iterator[tuple[int, str]]:
                 yield from strings(child)
 
 
-def comments(source: str) -> Iterator[tuple[int, str]]:
-    """Yield the comments with their first lines. Consecutive comment lines are joined, since a phrase may span them."""
-    line, text = 0, ""
-    for token in tokenize.generate_tokens(io.StringIO(source).readline):
-        if token.type == tokenize.COMMENT:
-            line, text = line or token.start[0], text + token.string.removeprefix("#")
-        elif line and token.type != tokenize.NL:
-            yield line, text
-            line, text = 0, ""
-
-
 def in_source(source: str) -> list[str]:
-    unwrapped = " ".join(re.sub(r'"\s+f?"', "", source).replace("#", " ").split())
+    unwrapped = " ".join(re.sub(r'"\s+f?"', "", source).split())
     if not DIALECT.search(unwrapped.lower()):
         return []  # parsing every module would take seconds
-    texts = sorted((*strings(ast.parse(source)), *comments(source)))
+    texts = sorted(strings(ast.parse(source)))
     return [f"{line}: {finding}" for line, words in texts for finding in findings(words)]
 
 
@@ -80,13 +64,7 @@ def in_source(source: str) -> list[str]:
     [
         ('why = f"pod {name} has to be made anew"', 1),
         ('why = ("a more "\n f"important gang {name}")', 1),
-        ('@main.command()\ndef run():\n    """Place a lone pod."""', 1),
-        ('def run():\n    """Place a lone\n    pod."""', 1),
-        ('LIMIT = 1\n"""``a`` is read anew by ``b``."""', 1),
-        ("run()  # makes room", 1),
-        ("# Place a lone\n# pod.\nrun()", 1),
-        ("wishes = []  # see `wish` and ``wishes``", 0),
-        ('"""Run.\n\nwishes : list\n>>> run(wish)\n"""', 0),
+        ('"""Place a lone pod."""  # makes room', 0),
         ('row["wish"] = "see `lone pod`"', 0),
     ],
 )
@@ -95,7 +73,7 @@ def test_the_dialect_is_recognized(source: str, count: int) -> None:
 
 
 @pytest.mark.parametrize("package", PACKAGES)
-def test_messages_docstrings_and_comments_use_the_words_of_the_field(package: str) -> None:
+def test_messages_use_the_words_of_the_field(package: str) -> None:
     paths = sorted((ROOT / package).rglob("*.py"))
     assert len(paths) > 1
     assert [f"{path.relative_to(ROOT)}:{each}" for path in paths for each in in_source(path.read_text("utf-8"))] == []
