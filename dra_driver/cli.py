@@ -10,7 +10,7 @@ import click
 from click import core
 
 from dra_driver.config import Config
-from scheduler.common import lazy_imports, options
+from scheduler.common import duration_flags, lazy_imports, options
 
 with lazy_imports.deferred():
     import asyncio
@@ -152,7 +152,7 @@ def health_group(context: click.Context, /, as_json: bool, **values: Any) -> Non
 @click.option(
     "--wait",
     "wait_s",
-    type=click.FloatRange(0, 3600),
+    type=duration_flags.Duration(3600),
     default=60,
     show_default=True,
     help="Time in seconds to wait for the running driver to clear the faults.",
@@ -170,7 +170,7 @@ def clear(gpu: str, wait_s: float, **values: Any) -> None:
 @click.argument("gpu")
 @click.option(
     "--minutes",
-    type=click.FloatRange(0, 1440),
+    type=duration_flags.Duration(1440, unit="m"),
     default=10,
     show_default=True,
     help="Time in minutes for which the driver keeps the GPUs closed; 0 ends a release.",

@@ -9,7 +9,7 @@ from typing import Any, Literal, TypeVar, get_args, get_origin
 import click
 import pydantic
 
-from scheduler.common import lazy_imports
+from scheduler.common import duration_flags, lazy_imports
 
 with lazy_imports.deferred():
     import yaml
@@ -25,17 +25,20 @@ def options(
 ) -> Callable[..., Any]:
     """Add an option to `command` for each field of `model`, and `--config` for a file with defaults.
 
+    A field whose name ends in ``_s`` holds seconds, and its option also takes a duration such as ``10m``.
+
     `files` lists the fields that hold paths. In the settings file, such a path is relative to that file's directory if
     it exists there, else to the working directory.
     """
     for name, field in reversed(model.model_fields.items()):
         choices = get_args(field.annotation) if get_origin(field.annotation) is Literal else ()
+        kind = duration_flags.Duration() if name.endswith("_s") else None
         command = click.option(
             f"{flag(name)}/--no-{flag(name)[2:]}" if field.annotation is bool else flag(name),
             name,
             envvar=f"MUSTER_{name.upper()}",
             default=None if field.is_required() else field.default,
-            type=click.Choice(choices) if choices else None,
+            type=click.Choice(choices) if choices else kind,
             show_default=True,
             help=field.description,
         )(command)

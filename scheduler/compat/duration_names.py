@@ -2,7 +2,7 @@
 
 import re
 
-from scheduler.model import durations
+from scheduler.common import durations
 
 UNITS_S = {unit: size / durations.SECOND for unit, size in durations.GO_UNITS.items()}
 AMOUNT = re.compile(rf"([0-9]{{1,10}}(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(UNITS_S)})")

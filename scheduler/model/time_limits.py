@@ -3,7 +3,7 @@
 import re
 from dataclasses import astuple, dataclass
 
-from scheduler.model import durations
+from scheduler.common import durations
 
 UNITS_S = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
 _UNITS = {unit: size * durations.SECOND for unit, size in UNITS_S.items()}

@@ -11,7 +11,7 @@ from typing import Any, get_args
 
 import click
 
-from scheduler.common import lazy_imports
+from scheduler.common import duration_flags, lazy_imports
 from scheduler.model import time_limits
 from scheduler.model.machine_models import catalog
 from scheduler.service import config
@@ -99,7 +99,7 @@ def with_options(decorators: Sequence[Any], command: Callable[..., Any]) -> Call
 QUEUES = click.Choice(["fifo", "skip", "easy", "quick", "backfill"])
 PERCENT = click.IntRange(0, 100)
 IDLE_PERCENT = click.FloatRange(0.1, 100)
-SECONDS = click.FloatRange(0, 31_536_000)
+SECONDS = duration_flags.Duration(31_536_000)
 DURATION: dict[str, Any] = {"type": time_limits.duration_s, "metavar": "DURATION"}
 LIVE = config.Config.model_fields
 LIVE_QUEUES = click.Choice(get_args(LIVE["queue"].annotation))
@@ -182,7 +182,7 @@ OPTIONS = [
         help=f"Queue mode: which jobs may start before the head of the queue. {LIVE_QUEUE}",
     ),
     click.option("--least-bandwidth", type=PERCENT, show_default=LIVE_BANDWIDTH, help=BANDWIDTH_HELP),
-    click.option("--patience", type=SECONDS, help=PATIENCE_HELP),
+    click.option("--patience-s", "--patience", "patience", type=SECONDS, help=PATIENCE_HELP),
     RESERVATION_IDLE,
     click.option(
         "--preempt",
@@ -190,7 +190,9 @@ OPTIONS = [
         help="Enable preemption: higher priorities preempt lower ones, and tenants reclaim borrowed quota.",
     ),
     click.option(
+        "--quotas",
         "--quota",
+        "quota",
         type=click.Path(path_type=Path),
         help="File with Tenant objects, a Quotas document, or Kueue ClusterQueues.",
     ),

@@ -118,7 +118,11 @@ class _GroupedHelp(click.Command):
     help="Factor by which the number of jobs is multiplied. Each value adds a column.",
 )
 @click.option(
-    "--quota", "quotas", multiple=True, help="File with Tenant objects or a Quotas document. Each value adds a column."
+    "--quotas",
+    "--quota",
+    "quotas",
+    multiple=True,
+    help="File with Tenant objects or a Quotas document. Each value adds a column.",
 )
 @click.option(
     "--queue",
@@ -139,6 +143,7 @@ class _GroupedHelp(click.Command):
     help=f"{inputs.BANDWIDTH_HELP} Each value adds a column.",
 )
 @click.option(
+    "--patience-s",
     "--patience",
     "patiences",
     multiple=True,

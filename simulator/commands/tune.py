@@ -55,7 +55,9 @@ with lazy_imports.deferred():
     help=f"The current setting. {inputs.BANDWIDTH_HELP}",
 )
 @click.option(
+    "--patience-s",
     "--patience",
+    "patience",
     type=inputs.SECONDS,
     show_default="that of the live scheduler",
     help=f"The current setting. {inputs.PATIENCE_HELP}",
@@ -73,7 +75,7 @@ with lazy_imports.deferred():
     show_default=True,
     help="Whether a policy without expectedPods learns the pod mix, as in the live scheduler, or has none.",
 )
-@click.option("--quota", help="File with a Quotas document.")
+@click.option("--quotas", "--quota", "quota", help="File with a Quotas document.")
 @click.option(
     "--out", type=click.Path(path_type=Path, file_okay=False), help="Directory for the tuned chart values and settings."
 )

@@ -1,5 +1,9 @@
 """The options of the two programs come from their settings models, and every option says what it is for."""
 
+import json
+import pkgutil
+import re
+
 import click
 import pytest
 from click.testing import CliRunner
@@ -8,6 +12,7 @@ import dra_driver.cli
 import scheduler.service.cli
 from scheduler.common import options
 from scheduler.service import config
+from tools.manual import flags
 
 COMMANDS = {"muster-scheduler": scheduler.service.cli.group, "muster-dra-driver": dra_driver.cli.main}
 
@@ -70,3 +75,36 @@ def test_a_wrong_file_is_refused_in_a_sentence(tmp_path, text, message):
     assert result.exit_code == (2 if message else 0), result.output
     assert (message or "") in " ".join(result.output.split())
     assert result.exception is None or isinstance(result.exception, SystemExit)
+
+
+def test_durations_take_units_in_files_options_and_variables(tmp_path):
+    result = echo(tmp_path, "max_grace_s: 1h30m\nsync_s: 7", "--patience-s=2d", "--bind-s=1.5", MUSTER_SCALE_UP_S="20m")
+    expected = {"max_grace_s": 5400, "sync_s": 7, "patience_s": 172_800, "bind_s": 1.5, "scale_up_s": 1200}
+    assert expected.items() <= json.loads(result.output).items()
+
+
+@pytest.mark.parametrize("value", ["10 minutes", "m", "-5m", "nan", "inf", "2d", ""])
+def test_a_wrong_duration_names_its_option(tmp_path, value):
+    result = echo(tmp_path, "", f"--bind-s={value}")
+    assert result.exit_code == 2 and "--bind-s" in result.output
+
+
+def options_of(program):
+    group = pkgutil.resolve_name(flags.PROGRAMS[program])
+    return [each for _, command in commands(group, "") for each in command.params if isinstance(each, click.Option)]
+
+
+@pytest.mark.parametrize("program", flags.PROGRAMS)
+def test_every_option_for_seconds_or_minutes_takes_units(program):
+    for option in options_of(program):
+        if option.opts[0].endswith("-s") or re.search("in (seconds|minutes)", option.help or ""):
+            assert option.type("10m") == (10 if option.name == "minutes" else 600), option.opts
+
+
+def test_the_simulator_takes_the_names_of_the_scheduler():
+    live = {options.flag(name).rstrip("-s"): options.flag(name) for name in config.Config.model_fields}
+    del live["--reservation"]  # --reservation-s is a timeout, and --reservations a file of bookings
+    shared = [
+        (live[stem], each.opts) for each in options_of("muster-sim") if (stem := each.opts[0].rstrip("-s")) in live
+    ]
+    assert shared and [own for name, own in shared if name not in own] == []

@@ -23,7 +23,8 @@ This page lists every command and option of Muster's five programs; `--help` sho
 prints the version. An option on the
 command line takes precedence over its environment variable, and both take precedence over the file of `--config`. With
 the Helm chart, set the options of the `run` commands in the [chart values](chart-values.md) `scheduler.settings`,
-`driver.settings` and `gateway.settings`.
+`driver.settings` and `gateway.settings`. Every option for a duration takes units, as in `90s`, `10m`, `1h30m` or `7d`.
+Those whose names end in `-s` also take a bare number of seconds.
 """
 SHARED = 4
 """From this many options in common with an earlier command, a command links to that one instead of repeating them."""

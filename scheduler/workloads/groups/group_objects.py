@@ -4,8 +4,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, NamedTuple
 
+from scheduler.common import durations
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
-from scheduler.model import durations, names
+from scheduler.model import names
 from scheduler.objects import pods
 from scheduler.workloads import outlines, topology_requests, watched_kinds, well_known
 from scheduler.workloads.groups import task_minimums

@@ -15,7 +15,7 @@ from typing import Any
 
 from scheduler.claims.selectors import cel_device
 from scheduler.claims.selectors.cel_device import CelError, Duration, Timestamp
-from scheduler.model import durations
+from scheduler.common import durations
 
 SECOND, UNITS = durations.SECOND, durations.GO_UNITS
 EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
