@@ -152,11 +152,10 @@ async def serve(
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(work()) for work in (status.run, node.events.run, *node.services)]
             if node.offering is not None:
-                tasks.append(
-                    group.create_task(
-                        node.offering.run(running.state.foreign_instances, running.state.modes.unreachable)
-                    )
-                )
+                owner = running.state
+                listing = owner.foreign_instances if config.dynamic_mig else owner.static_instances
+                offering = node.offering.run(listing, owner.modes.unreachable, owner.lacks)
+                tasks.append(group.create_task(offering))
             if await _started(running, stopped):
                 tasks.append(group.create_task(running.run()))
                 ready()
@@ -230,7 +229,9 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
             )
             watching = _watcher(config, probe, inventory.published, reading)
             access = hardware_access.HardwareAccess(inventory, watching, observer, has_claims, reading, is_open=is_open)
-            offering = offers.Offers(publishing.want, access.current, events.warn, config.discover_s)
+            offering = offers.Offers(
+                publishing.want, access.current, events.warn, config.discover_s, not config.dynamic_mig
+            )
             observer.add_listener(offering.refresh)
             # Devices reach the publisher through the watcher, which adds the taints: no slice goes out without them.
             watching.add_listener(offering.update)

@@ -66,8 +66,7 @@ Remedy: Set `--mig-on-demand`, or enable the mode at each boot.
 """
 
 IMEX_NOT_READY = "ImexNotReady"
-"""A claim gets an IMEX channel, but `nvidia-imex` does not work on the node. The driver refuses the claims of gangs with
-several pods, and prepares the others.
+"""`nvidia-imex` does not work on a node of an NVLink domain. Until it does, the node takes no gang that spans nodes.
 
 Type: Warning
 Remedy: Start `nvidia-imex`, or set `--imex-channel=never` if pods need no NVLink between nodes.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
@@ -33,11 +34,23 @@ Set by: Muster
 Values: none; the effect is `NoSchedule`
 """
 
+NO_FULL_INSTANCE = {"key": "gpu.muster.dev/no-full-instance", "effect": "NoSchedule"}
+"""Marks a GPU in MIG mode that can't be used whole: it has no full-size instance, and dynamic MIG is off.
+
+Kind: device taint
+Object: devices in a ResourceSlice
+Set by: Muster
+Values: none; the effect is `NoSchedule`
+"""
+
 LIST_S = 5.0
 """For a GPU to list its instances; one that hangs must not keep its own faults from being published."""
 
 Foreign = Callable[[str], Awaitable[Sequence[mig_instances.Instance]]]
 """Returns the foreign instances of a GPU, by its UUID."""
+
+Lacks = Callable[[nodes.NodeTopology], Awaitable[tuple[str, ...]]]
+"""Returns the node's current `NodeTopology.lacks`."""
 
 log = structlog.get_logger()
 
@@ -69,13 +82,33 @@ def without_modes(state: publisher.NodeState, unreachable: Mapping[str, bool]) -
     return replace(state, machine=replace(state.machine, gpus=gpus), own_taints={**stuck, **state.own_taints})
 
 
+def only_existing(
+    state: publisher.NodeState, instances: Mapping[str, Sequence[mig_instances.Instance]]
+) -> publisher.NodeState:
+    """Return an offer in which the given GPUs, by UUID, have no other partitions than their instances."""
+    gpus, taints = list(state.machine.gpus), dict(state.own_taints)
+    for gpu in (gpu for gpu in state.machine.gpus if gpu.mig_enabled and gpu.uuid in instances):
+        places = sorted({(each.profile_id, each.start) for each in instances[gpu.uuid]})
+        table = tuple(
+            replace(profile, starts=starts, max_instances=len(starts))
+            for profile in gpu.model.mig
+            if (starts := tuple(start for profile_id, start in places if profile_id == profile.profile_id))
+        )
+        gpus[gpu.index] = replace(gpu, model=replace(gpu.model, mig=table))
+        if all(profile.compute < gpu.model.compute_slices for profile in table):
+            taints[gpu.name] = [NO_FULL_INSTANCE]
+    return replace(state, machine=replace(state.machine, gpus=tuple(gpus)), own_taints=taints)
+
+
 class Offers:
     """Tells the publisher what is wanted, while `run` runs.
 
     Parameters
     ----------
     every_s : float
-        Between two searches for foreign instances.
+        Between two searches for foreign instances and missing programs.
+    static : bool
+        Dynamic MIG is off. The instances that `run` lists are then what is offered, instead of what is in the way.
     """
 
     def __init__(
@@ -84,7 +117,10 @@ class Offers:
         decision: Callable[[], ownership.Ownership],
         warn: lasting_conditions.RecordEvent,
         every_s: float,
+        static: bool = False,
     ) -> None:
+        self._static = static
+        self._existing: dict[str, Sequence[mig_instances.Instance]] = {}
         self._want, self._decision, self._every_s = want, decision, every_s
         self._conditions = lasting_conditions.LastingConditions(warn)
         self._devices: publisher.NodeState | None = None
@@ -93,6 +129,7 @@ class Offers:
         self._listing: dict[str, asyncio.Future[Sequence[mig_instances.Instance]]] = {}
         self._search = asyncio.Event()
         self._unreachable: Callable[[], Mapping[str, bool]] = dict
+        self._lacks: tuple[str, ...] | None = None
 
     def update(self, machine: nodes.NodeTopology, taints: Mapping[str, Sequence[Mapping[str, str]]]) -> None:
         """Take the devices and the taints of their faults."""
@@ -104,7 +141,9 @@ class Offers:
         self._search.set()
         self._offer()
 
-    async def run(self, foreign: Foreign, unreachable: Callable[[], Mapping[str, bool]] = dict) -> None:
+    async def run(
+        self, foreign: Foreign, unreachable: Callable[[], Mapping[str, bool]] = dict, lacks: Lacks | None = None
+    ) -> None:
         self._unreachable = unreachable
         try:
             while True:
@@ -113,11 +152,21 @@ class Offers:
                     self._foreign = {}
                 else:
                     await asyncio.gather(*(self._list(gpu, foreign) for gpu in self._in_mig_mode()))
+                    await self._check_programs(lacks)
                 self._offer()
                 await wait_for_event(self._search, self._every_s)
         finally:
             for listing in self._listing.values():
                 listing.cancel()
+
+    async def _check_programs(self, lacks: Lacks | None) -> None:
+        if self._devices is None or not self._devices.machine.gpus:
+            return
+        found = self._lacks or ()
+        if lacks is not None:
+            with contextlib.suppress(*claim_owner.EXPECTED):  # the last answer stays
+                found = await lacks(self._devices.machine)
+        self._lacks = found
 
     def _in_mig_mode(self) -> list[devices.Gpu]:
         return [gpu for gpu in self._devices.machine.gpus if gpu.mig_enabled] if self._devices else []
@@ -130,6 +179,8 @@ class Offers:
         if (await asyncio.wait([self._listing[gpu.uuid]], timeout=LIST_S))[0]:
             try:
                 found = self._listing.pop(gpu.uuid).result()
+                if self._static:
+                    self._existing[gpu.uuid], found = found, ()
             except claim_owner.EXPECTED as error:
                 log.debug("the MIG instances of a GPU can't be listed", gpu=gpu.uuid, error=str(error))
         self._foreign[gpu.uuid] = found
@@ -148,10 +199,13 @@ class Offers:
             return
         if decision.stands_by:
             wanted = publisher.NodeState(nodes.NodeTopology(self._devices.machine.name), withdrawn=True)
-        elif all(gpu.uuid in self._foreign for gpu in gpus):
+        elif all(gpu.uuid in self._foreign for gpu in gpus) and not (
+            self._devices.machine.gpus and self._lacks is None
+        ):
             names = (name for gpu in gpus for name in occupied(gpu, self._foreign[gpu.uuid]))
-            wanted = replace(self._devices, own_taints={name: [FOREIGN_MIG] for name in names})
-            wanted = without_modes(wanted, self._unreachable())
+            machine = replace(self._devices.machine, lacks=self._lacks or ())
+            wanted = replace(self._devices, machine=machine, own_taints={name: [FOREIGN_MIG] for name in names})
+            wanted = without_modes(only_existing(wanted, self._existing), self._unreachable())
         else:
             return
         if wanted != self._wanted:

@@ -301,21 +301,30 @@ class ClaimOwner:
         had_record = rebuilt and entry.uid in self.parts.cdi.claims()
         if not had_record:
             preparation.refuse_mig_among_several(entry)
-            await self._check_imex(entry, machine)
+            spans_nodes = wanted.place is not None and wanted.place.size > 1 and not wanted.single_node
+            if (
+                spans_nodes
+                and self.parts.container.has_imex_channel(entry, machine)
+                and (why := await self._imex_problem())
+            ):
+                raise preparation.DeviceError(why)
         if had_record and (await self.parts.decision()).stands_by:
             entry = replace(entry, phase=prepared_claims.Phase.COMPLETED)
         return replace(entry, rebuilt=rebuilt, mig_recorded=not had_record)
 
-    async def _check_imex(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> None:
-        """Report a channel that would not work. It is of no use to a single pod, so only gangs are refused."""
-        source = self.parts.container
-        if source.has_imex_channel(entry, machine) and (
-            problem := await imex_daemons.problem(source.files.root, self.parts.programs)
-        ):
-            message = f"{problem}, so NCCL can't use NVLink between nodes; {imex_daemons.REMEDY}"
-            self.parts.warn(event_reasons.IMEX_NOT_READY, message)
-            if entry.place is not None and entry.place.size > 1:
-                raise preparation.DeviceError(message)
+    async def lacks(self, machine: nodes.NodeTopology) -> tuple[str, ...]:
+        """Return the programs for whose lack some claims would be refused now; raises one of `EXPECTED`."""
+        missing = await asyncio.to_thread(driver_programs.missing, self.parts.programs, mps=True)
+        if await asyncio.to_thread(self.parts.container.needs_imex, machine) and await self._imex_problem():
+            missing.append(nodes.IMEX)
+        return tuple(missing)
+
+    async def _imex_problem(self) -> str:
+        """Report and return why a channel would not work, or ""."""
+        if problem := await imex_daemons.problem(self.parts.container.files.root, self.parts.programs):
+            problem += f", so NCCL can't use NVLink between nodes; {imex_daemons.REMEDY}"
+            self.parts.warn(event_reasons.IMEX_NOT_READY, problem)
+        return problem
 
     async def restore(self, uid: ClaimUid) -> prepared_claims.Claim | None:
         """Make a claim that is recorded as prepared so again, from local state only; errors as in `prepare`.
@@ -576,11 +585,28 @@ class ClaimOwner:
 
     async def foreign_instances(self, gpu_uuid: str) -> Sequence[mig_instances.Instance]:
         """Return the MIG instances of a GPU that claims can't use; without dynamic MIG they use those of the administrator."""
+        self._refuse_closed()
+        return await self.mig.foreign(gpu_uuid) if self.parts.dynamic_mig else ()
+
+    async def static_instances(self, gpu_uuid: str) -> Sequence[mig_instances.Instance]:
+        """Return the MIG instances that claims can use without dynamic MIG.
+
+        Those of prepared claims count even if a reboot has removed them, because the administrator may restore them.
+        """
+        self._refuse_closed()
+        listed = await self.in_thread(self.parts.hardware.instances, gpu_uuid)
+        held = (each for entry in self.parts.store.read().claims.values() for each in entry.devices)
+        places = (each.partition for each in held if each.partition and each.gpu_uuid == gpu_uuid and each.uuid)
+        return [
+            *(instance for instance in listed if instance.uuid),
+            *(mig_instances.Instance(gpu_uuid, place.profile_id, place.start, place.size, -1) for place in places),
+        ]
+
+    def _refuse_closed(self) -> None:
         if self._closed:
             raise mig_instances.HardwareError("the driver is stopping")
         if self.parts.released():
             raise mig_instances.HardwareError("the GPUs are released")
-        return await self.mig.foreign(gpu_uuid) if self.parts.dynamic_mig else ()
 
     def remove_files(self, uid: ClaimUid) -> None:
         """Remove what was written for the containers of a claim."""

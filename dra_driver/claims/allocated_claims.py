@@ -129,6 +129,8 @@ class ResourceClaim:
         None for a standalone pod, and for a claim that no gang planner allocated.
     pods : tuple of str or None
         Names of the pods that use it now; None if something else than a pod may use it.
+    single_node : bool
+        Whether its whole gang is known to be on this node.
     """
 
     reference: Reference
@@ -138,6 +140,7 @@ class ResourceClaim:
     configs: tuple[Opaque, ...] = ()
     place: Place | None = None
     pods: tuple[str, ...] | None = None
+    single_node: bool = False
 
     @property
     def requests(self) -> tuple[str, ...]:
@@ -178,6 +181,7 @@ def read(obj: Mapping[str, Any], reference: Reference, driver: str) -> ResourceC
         _configs(devices.get("config") or (), reference, driver, [result.request for result in results]),
         _place(annotations, reference),
         _pods((obj.get("status") or {}).get("reservedFor") or (), reference),
+        annotations.get(names.SINGLE_NODE) == "true",
     )
 
 

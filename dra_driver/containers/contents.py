@@ -82,7 +82,13 @@ class Source:
 
     def has_imex_channel(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> bool:
         """Return whether a claim's containers get an IMEX channel from this driver."""
-        return _reaches_other_nodes(entry, machine) and self.gives_imex_channel() and bool(self.files.imex_nodes())
+        return _reaches_other_nodes(entry, machine) and self.needs_imex(machine)
+
+    def needs_imex(self, machine: nodes.NodeTopology) -> bool:
+        """Return whether any claim on the node would get an IMEX channel from this driver."""
+        return (
+            any(gpu.fabric_id for gpu in machine.gpus) and self.gives_imex_channel() and bool(self.files.imex_nodes())
+        )
 
     def _device(self, held: prepared_claims.Device) -> container_edits.Edits:
         env: tuple[str, ...] = (f"MUSTER_DEVICE_{variable(held.name)}={identity(held)}",)

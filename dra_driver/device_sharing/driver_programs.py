@@ -10,6 +10,8 @@ from pathlib import Path
 
 from dra_driver import driver_roots
 from dra_driver.device_sharing import host_units
+from scheduler.model import nodes
+from scheduler.objects import sharing_configs
 
 COMMAND_S = 10.0
 MAX_OUTPUT = 4096
@@ -127,9 +129,10 @@ async def make_nodes(programs: Programs, minors: Sequence[int]) -> None:
 def missing(programs: Programs, *, mps: bool) -> list[str]:
     """Return the programs that the node lacks of those that time slices need, or MPS."""
     programs = programs.now()
-    needed = (programs.smi, programs.mps_control) if mps else (programs.smi,)
+    paths = {nodes.SMI: programs.smi, nodes.MPS_CONTROL: programs.mps_control}
+    needed = sharing_configs.programs(mps=mps)
     # A link may lead to where only the host sees it.
-    return [program.name for program in needed if not os.path.lexists(programs.root / program.relative_to(TOP))]
+    return [name for name in needed if not os.path.lexists(programs.root / paths[name].relative_to(TOP))]
 
 
 def refuse_missing(programs: Programs, *, mps: bool) -> None:

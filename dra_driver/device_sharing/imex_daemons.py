@@ -9,8 +9,9 @@ import re
 from pathlib import Path
 
 from dra_driver.device_sharing import driver_programs
+from scheduler.model import nodes
 
-DAEMON, CONTROL = "nvidia-imex", "nvidia-imex-ctl"
+DAEMON, CONTROL = nodes.IMEX, "nvidia-imex-ctl"
 SOCKET = "etc/nvidia-imex/imex_ctrl.sock"
 """Where NVIDIA's DRA driver expects the daemon's command socket, which is off unless the administrator enables it."""
 

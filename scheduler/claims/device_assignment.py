@@ -15,6 +15,7 @@ from scheduler.claims import (
     named_nics,
     needs,
     pod_requests,
+    request_configs,
     request_policies,
 )
 from scheduler.claims.selectors import cel, cel_device
@@ -122,6 +123,9 @@ def assign(
     problem: needs.RequestError | None = None
     for wanted in pod_requests.choices(planned, classes, catalog):
         try:
+            for rule in request_configs.requirements(wanted, catalog):
+                if not rule.holds(own.topology.name):
+                    raise needs.RequestError(f"node {own.topology.name}", rule.passing, passing=True)
             return _rows(node, wanted, _dealt(node, granted, wanted, gpu_layouts.of(planned, wanted, catalog)))
         except needs.RequestError as error:
             problem = problem or error

@@ -152,8 +152,10 @@ def _device_requests(
             layouts = gpu_layouts.of(planned, [*together, *by_class], catalog)
             if not layouts:
                 request_configs.check_daemons((need,) for need in wanted if need.config for _ in range(need.rows))
-            merged += [_laid_out(where, together, rules, layout) for layout in layouts]
-            merged += [] if layouts else [_merged(where, [*together, *by_class], rules)]
+            able = request_configs.requirements([*wanted, *by_class], catalog)
+            ways = [_laid_out(where, together, rules, layout) for layout in layouts]
+            ways = ways or [_merged(where, [*together, *by_class], rules)]
+            merged += [replace(way, nodes=replace(way.nodes, selector=able)) for way in ways]
         except RequestError:
             if not merged:
                 raise
@@ -164,7 +166,7 @@ def _device_requests(
     return tuple(
         replace(
             way,
-            nodes=replace(way.nodes, selector=limits.closed),
+            nodes=replace(way.nodes, selector=(*way.nodes.selector, *limits.closed)),
             resources=tuple(sorted((*counted, *limits.resources))),
             caps=((levels.HOSTNAME, limits.most),) if limits.most else (),
             device_tolerations=device_tolerations(planned),

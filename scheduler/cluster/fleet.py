@@ -662,6 +662,8 @@ def _kinds(machine: NodeDevices | None) -> list[Hashable]:
     """
     if machine is None or not (machine.contents or machine.plugin_devices):
         return []
+    if machine.topology.lacks:  # requests exclude such a node by its name
+        return [(machine.contents, machine.topology.name)]
     return [machine.contents or (machine.topology.gpus, machine.plugin_devices)]
 
 

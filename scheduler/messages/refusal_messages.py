@@ -5,10 +5,11 @@ from collections.abc import Sequence
 from scheduler.gang import run_times
 from scheduler.gang.reservations import reserved_capacity
 from scheduler.messages import calendar_messages, tenant_messages, wording
-from scheduler.model import devices, gangs, node_constraints, requests
+from scheduler.model import devices, gangs, levels, node_constraints, requests
 from scheduler.model.causes import Cause
 from scheduler.model.node_constraints import NodeConstraints, Taint
 from scheduler.model.reasons import Reason, Rejection, amount, called, counted, first, some
+from scheduler.node_rules import imex
 
 NAMED = 3
 """The maximum number of taints, nodes or domains listed in a message."""
@@ -119,6 +120,8 @@ def _all_excluded(
 
 
 def _label_rule(label: str, rule: gangs.LabelRule) -> str:
+    if label == levels.IMEX_REACH:
+        return imex.WHY
     if rule.kind == "even":
         few = f", and minDomains {rule.wanted} where nodes have {len(rule.there)}" * (len(rule.there) < rule.wanted)
         return f"its pods, including running ones, must be spread evenly over {label}: maxSkew {rule.skew}{few}"

@@ -22,6 +22,7 @@ class Source(StrEnum):
     OTHER_DEVICES = "OtherDevices"
     NODE_FEATURES = "NodeDeclaredFeatures"
     OWNERSHIP = "Ownership"
+    HOST_PROGRAMS = "HostPrograms"
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,6 +36,9 @@ FINE = (
 )
 """Standard topology labels, coarsest first. Custom labels go between `COARSE` and `FINE`, and unused ones are skipped."""
 
+IMEX_REACH = "nvidia-imex reach"
+"""An internal topology key. Each node without a working IMEX daemon has a value of its own, and all others share one."""
+
 CLIQUE = "nvidia.com/gpu.clique"
 """The label of a multi-node NVLink domain, ``clusterUUID.cliqueId``. The value that the GPUs report overrides it."""
 

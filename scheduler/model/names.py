@@ -463,6 +463,15 @@ Set by: Muster
 Values: a number of pods
 """
 
+SINGLE_NODE = "muster.dev/single-node"
+"""Whether all pods of the claim's gang are on one node. The driver then prepares it without `nvidia-imex`.
+
+Kind: annotation
+Object: ResourceClaim
+Set by: Muster
+Values: `true` or `false`
+"""
+
 PLANNED_NODE = "muster.dev/planned-node"
 """The node of a placed pod that Muster did not pin with a node affinity. The pod's allocated claim leads kube-scheduler
 to that node.

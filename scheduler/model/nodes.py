@@ -24,6 +24,10 @@ class Links(enum.StrEnum):
     """No bandwidth is predicted. Placement still prefers devices and nodes that are close to each other."""
 
 
+SMI, MPS_CONTROL, IMEX = "nvidia-smi", "nvidia-cuda-mps-control", "nvidia-imex"
+"""The programs on a node's host without which Muster's driver refuses some claims."""
+
+
 @dataclass(frozen=True, slots=True, order=True)
 class NvLink:
     """NVLinks between GPUs `a` and `b`, directly or through NVSwitches.
@@ -69,6 +73,8 @@ class NodeTopology:
     links : Links
     network_mb_s : int
         The assumed inter-node bandwidth of each GPU in MB/s, or 0 if it follows from `nics` or is unknown.
+    lacks : tuple of str
+        Those of `SMI`, `MPS_CONTROL` and `IMEX` that its driver reports as missing or not working.
 
     Raises
     ------
@@ -95,6 +101,7 @@ class NodeTopology:
     resources: tuple[tuple[str, int], ...] = ()
     links: Links = Links.STATED
     network_mb_s: int = 0
+    lacks: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         turned = (link if link.a <= link.b else NvLink(link.b, link.a, link.links, link.gbps) for link in self.nvlinks)

@@ -94,7 +94,7 @@ def request_of(
     whole = shared_claims.together(filtered(pod), map(filtered, shared_claims.followers(pod, cache)))
     request = pod_requests.of(whole, specs, cache.device_classes(), cache.live)
     selects = any(part.closed for way in (request, *request.alternatives) for part in way.gpu_parts)
-    if selects or request.nodes.closed != whole.nodes.closed:
+    if selects or (request.nodes.closed, request.nodes.selector) != (whole.nodes.closed, whole.nodes.selector):
         cache.subscribe(pod, subscriptions.DEVICES)
     return request
 

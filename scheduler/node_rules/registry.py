@@ -11,6 +11,7 @@ from scheduler.node_rules import (
     device_ownership,
     dynamic_resources,
     framework,
+    imex,
     inter_pod_affinity,
     job_rules,
     label_rules,
@@ -49,6 +50,7 @@ RULES: tuple[framework.NodeRule, ...] = (
     node_volume_limits.NodeVolumeLimits(),
     shared_devices.SharedDevices(),
     mig_mode.MigMode(),
+    imex.Imex(),
     served_pools.ServedPools(),
     node_name.NodeName(),  # Must be last, because it discards the other rules' node constraints.
 )

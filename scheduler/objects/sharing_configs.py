@@ -12,7 +12,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 import orjson
 import pydantic
 
-from scheduler.model import claims, devices, quantities
+from scheduler.model import claims, devices, nodes, quantities
 from scheduler.model.resource_slices import nvidia_reader
 
 API_VERSION = "gpu.muster.dev/v1alpha1"
@@ -247,6 +247,16 @@ def mode(time_slices: int, *, mps: bool) -> str:
 def mode_of(config: Config | None) -> str:
     """Return the sharing mode of a share with a configuration."""
     return mode(interval_of(config), mps=mps_of(config) is not None)
+
+
+def programs(*, mps: bool) -> tuple[str, ...]:
+    """Return the programs that a node needs for MPS, or else for time slices of another length than the default."""
+    return (nodes.SMI, nodes.MPS_CONTROL) if mps else (nodes.SMI,)
+
+
+def programs_of(config: Config | None) -> tuple[str, ...]:
+    """Return the programs that a node needs to apply a configuration."""
+    return programs(mps=mps_of(config) is not None) if mode_of(config) else ()
 
 
 def one_daemon(uses: Iterable[tuple[Config | None, str]]) -> MpsConfig | None:

@@ -12,6 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import gangs, levels, node_constraints
+from scheduler.model.nodes import IMEX
 from scheduler.snapshot import fleet_caches, topologies, trees
 
 Mask = NDArray[np.bool_]
@@ -122,7 +123,14 @@ def labelled(fleet: topologies.Topology, key: str) -> Column[str | None]:
 
 def compared(fleet: topologies.Topology, key: str) -> Column[str | None]:
     """Return each node's value of an inter-pod topology key. For the hostname key, the node name is used."""
+    if key == levels.IMEX_REACH:
+        return _imex_reach(fleet)
     return _names(fleet) if key == levels.HOSTNAME else labelled(fleet, key)
+
+
+@fleet_caches.per_fleet(1)
+def _imex_reach(fleet: topologies.Topology) -> Column[str | None]:
+    return _column(node.name if IMEX in node.lacks else "" for node in fleet.nodes)
 
 
 @lru_cache(maxsize=4)

@@ -196,6 +196,7 @@ def _place(whole: plans.Plan, pod: plans.PlannedPod) -> dict[str, str]:
         names.GANG: whole.identity.name,
         names.PLANNED_RANK: str(pod.rank),
         names.PLANNED_SIZE: str(len(whole.pods)),
+        names.SINGLE_NODE: "true" if all(other.node == pod.node for other in whole.pods) else "false",
     }
 
 

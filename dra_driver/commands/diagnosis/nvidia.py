@@ -151,5 +151,5 @@ def _imex(config: config.Config, files: host_files.HostFiles, publishers: Collec
         return Finding("imex", Verdict.OK, "channels come from NVIDIA's compute-domain driver, by claims of its own")
     programs = driver_programs.of_host(config.root, config.host_root, config.driver_root)
     if problem := asyncio.run(imex_daemons.problem(config.root, programs)):
-        return Finding("imex", Verdict.FAIL, f"{problem}: the claims of gangs are refused", imex_daemons.REMEDY)
+        return Finding("imex", Verdict.FAIL, f"{problem}: the node takes no gang that spans nodes", imex_daemons.REMEDY)
     return Finding("imex", Verdict.OK, "nvidia-imex runs, and containers get channel 0")

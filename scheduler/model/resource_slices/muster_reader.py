@@ -26,14 +26,19 @@ Facts = Mapping[str, Any]
 
 
 def node_facts(machine: nodes.NodeTopology) -> dict[str, Any]:
-    """Return the node-wide data for the slice annotation: machine model, NVSwitches, NUMA layout and MIG tables."""
+    """Return the node-wide data for the slice annotation, such as the NUMA layout and the MIG tables."""
     models = {gpu.model.name: gpu.model for gpu in machine.gpus if gpu.model.compute_slices}
+    # A GPU with static partitions has a table of its own.
+    models |= {
+        gpu.name: gpu.model for gpu in machine.gpus if gpu.model.mig != models.get(gpu.model.name, gpu.model).mig
+    }
     return {
         "machine": machine.machine,
         "nvswitches": machine.nvswitches,
         "numaDistances": machine.numa_distances,
         "sockets": machine.sockets,
         "models": {name: {"computeSlices": m.compute_slices, "mig": _table(m)} for name, m in models.items()},
+        **({"lacks": machine.lacks} if machine.lacks else {}),
     }
 
 
@@ -62,6 +67,7 @@ def topology(name: str, published: Sequence[fields.PublishedDevice], annotation:
             sockets=tuple(facts.get("sockets", ())),
             driver_version=_common(published, "driverVersion"),
             cuda_version=_common(published, "cudaDriverVersion"),
+            lacks=tuple(map(str, facts.get("lacks", ()))),
         )
     except fields.SliceError:
         raise
@@ -139,7 +145,14 @@ def _facts(name: str, annotation: str) -> Facts:
         facts = json.loads(annotation or "{}")
     except json.JSONDecodeError as error:
         raise fields.SliceError(f"pool {name}: annotation {ANNOTATION}: no JSON: {error}") from error
-    expected = {"machine": str, "nvswitches": int, "numaDistances": list, "sockets": list, "models": dict}
+    expected = {
+        "machine": str,
+        "nvswitches": int,
+        "numaDistances": list,
+        "sockets": list,
+        "models": dict,
+        "lacks": list,
+    }
     if not isinstance(facts, dict):
         raise fields.SliceError(f"pool {name}: annotation {ANNOTATION}: not a mapping")
     for key, kind in expected.items():
@@ -152,7 +165,8 @@ def _model(d: fields.PublishedDevice, facts: Facts, partitions: Sequence[fields.
     """Build a published GPU's model, taking the MIG table from the annotation or else from its published partitions."""
     name, architecture, memory_mib = d.text("productName", "unknown"), d.text("architecture"), d.mib("memory")
     product = d.text("brand"), d.text("cudaComputeCapability")
-    known = facts.get("models", {}).get(name)
+    tables = facts.get("models", {})
+    known = tables.get(d.name, tables.get(name))
     if known is None:
         table = mig_table([p for p in partitions if published_index(p) == published_index(d)])
         return devices.GpuModel(

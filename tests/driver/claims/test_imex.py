@@ -38,13 +38,16 @@ def root(tmp_path: Path, process: str, answer: str) -> Path:
 
 
 @DAEMONS
-async def test_a_gang_needs_the_daemon_and_a_single_pod_does_not(root: Path, problem: str) -> None:
+async def test_only_a_gang_that_spans_nodes_needs_the_daemon(root: Path, problem: str) -> None:
     api, warnings = host.Claims(), []
     owner = claim_owner.ClaimOwner(replace(host.parts(root, TRAY, api), warn=lambda reason, _: warnings.append(reason)))
     single = api.add(objects.claim(1, "gpu-0"))
     await owner.prepare(single, await owner.wanted(single))
+    assert ("nvidia-imex" in await owner.lacks(TRAY)) == bool(problem)
     assert warnings == ["ImexNotReady"] * bool(problem)
     place = {names.GANG: "train", names.PLANNED_RANK: "0", names.PLANNED_SIZE: "2"}
+    local = api.add(objects.claim(3, "gpu-2", annotations=place | {names.SINGLE_NODE: "true"}))
+    await owner.prepare(local, await owner.wanted(local))
     member = api.add(objects.claim(2, "gpu-1", annotations=place))
     with pytest.raises(preparation.DeviceError, match=problem) if problem else contextlib.nullcontext():
         await owner.prepare(member, await owner.wanted(member))

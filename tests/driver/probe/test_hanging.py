@@ -43,7 +43,8 @@ def gate() -> Iterator[threading.Event]:
 
 @pytest.mark.slow
 async def test_a_signal_ends_the_process_in_order(short_folder: Path, starter: Zygote) -> None:
-    hanging = ("nvmlDeviceGetCount_v2", "nvmlDeviceGetRemappedRows", "nvmlEventSetWait_v2")
+    # In this order: the thread for events counts the GPUs too, and would never wait if it hung there first.
+    hanging = ("nvmlEventSetWait_v2", "nvmlDeviceGetRemappedRows", "nvmlDeviceGetCount_v2")
     async with serving(short_folder) as server:
         with victim(short_folder / "n", server.kubeconfig, starter) as driver:
             driver.begin_process()
@@ -53,7 +54,7 @@ async def test_a_signal_ends_the_process_in_order(short_folder: Path, starter: Z
             await published(server, something=True)
             for function in hanging:
                 machine.rule(driver.state, function, ms=10**9, times=ENTERED)
-            await until(lambda: all(left < ENTERED for left in lefts(driver.state)), UP_S)
+                await until(lambda: all(left < ENTERED for left in lefts(driver.state)), UP_S)
             before = driver.checkpoint.read_bytes()
             began = time.monotonic()
             driver.stop()
@@ -69,7 +70,10 @@ async def test_a_signal_ends_the_process_in_order(short_folder: Path, starter: Z
 @pytest.mark.slow
 async def test_a_library_that_hangs_from_the_start_is_served_without(short_folder: Path, starter: Zygote) -> None:
     """Not even its session begins; what needs no hardware is given back."""
-    program = "from dra_driver import cli, inventory; inventory.Inventory.begin.__func__.__defaults__ = (None, 0.2); cli.main()"
+    program = (
+        "from dra_driver import cli; from dra_driver.devices import inventories; "
+        "inventories.Inventory.begin.__func__.__defaults__ = (None, 0.2); cli.main()"
+    )
     async with two_prepared(short_folder, starter) as (server, driver):
         machine.rule(driver.state, "nvmlInitWithFlags", ms=10**9)
         driver.begin_process(program)
