@@ -14,7 +14,8 @@ from dra_driver.claim_lifecycle import claim_owner, lasting_conditions, mig_owne
 from dra_driver.device_sharing import mig_instances
 from dra_driver.publish import publisher
 from scheduler.common.tasks import wait_for_event
-from scheduler.model import claims, devices, nodes
+from scheduler.model import claims, devices, mig_modes, nodes
+from scheduler.model.resource_slices import device_attributes
 
 FOREIGN_MIG = {"key": "muster.dev/foreign-mig-instance", "effect": "NoSchedule"}
 """Marks a GPU that has a MIG instance which Muster did not create, and the partitions that overlap that instance.
@@ -27,15 +28,6 @@ Values: none; the effect is `NoSchedule`
 
 STUCK_IN_MIG_MODE = {"key": "gpu.muster.dev/stuck-in-mig-mode", "effect": "NoSchedule"}
 """Marks a GPU whose MIG mode the driver recently failed to switch off.
-
-Kind: device taint
-Object: devices in a ResourceSlice
-Set by: Muster
-Values: none; the effect is `NoSchedule`
-"""
-
-NO_FULL_INSTANCE = {"key": "gpu.muster.dev/no-full-instance", "effect": "NoSchedule"}
-"""Marks a GPU in MIG mode that can't be used whole: it has no full-size instance, and dynamic MIG is off.
 
 Kind: device taint
 Object: devices in a ResourceSlice
@@ -95,8 +87,8 @@ def only_existing(
             if (starts := tuple(start for profile_id, start in places if profile_id == profile.profile_id))
         )
         gpus[gpu.index] = replace(gpu, model=replace(gpu.model, mig=table))
-        if all(profile.compute < gpu.model.compute_slices for profile in table):
-            taints[gpu.name] = [NO_FULL_INSTANCE]
+        if not mig_modes.can_be_whole(gpus[gpu.index]):
+            taints[gpu.name] = [device_attributes.NO_FULL_INSTANCE]
     return replace(state, machine=replace(state.machine, gpus=tuple(gpus)), own_taints=taints)
 
 

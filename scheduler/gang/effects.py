@@ -191,6 +191,21 @@ class Eviction(Enum):
     Remedy: Correct what the pod's Event `FailedPrepareDynamicResources` names.
     """
 
+    STRANDED = (
+        "MemberStranded",
+        EvictionRule(
+            "the gang does not fit beside its pods without devices, and fits elsewhere once they are recreated",
+            pod_condition="the rest of this pod's gang does not fit beside it; its replacement is planned with them",
+            in_metric=False,
+            waits_for_budget=True,
+        ),
+    )
+    """A head or launcher had started, and its workers then lost the nodes that their affinity to it allows. For
+    `--bind-s`, the whole gang would have fitted elsewhere.
+
+    Remedy: None is needed. The pod's controller recreates it, and the gang is planned afresh.
+    """
+
     STALE_SUBGROUP = (
         "SubgroupBelowMinimum",
         EvictionRule(

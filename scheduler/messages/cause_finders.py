@@ -8,6 +8,7 @@ from collections.abc import Iterable
 
 from scheduler.messages import (
     activity_messages,
+    companion_advice,
     device_holders,
     empty_domains,
     eviction_advice,
@@ -29,6 +30,7 @@ from scheduler.model.causes import Cause
 
 REMEDIES: tuple[waits.Finder, ...] = (
     pod_rule_advice.rules,
+    companion_advice.started_ahead,
     share_advice.shared_claim,
     operator_advice.group_minimum,
     plugin_messages.unserved,

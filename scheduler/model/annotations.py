@@ -69,6 +69,7 @@ WRITTEN = (
     names.PLANNED_GROUP,
     names.ADDED_DO_NOT_DISRUPT,
     names.ADDED_DELETION_COST,
+    names.ORIGINAL_AFFINITY,
     names.EVICTION_TIME,
     names.DOMAIN,
     names.LATE_POD,

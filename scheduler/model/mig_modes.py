@@ -6,12 +6,18 @@ driver CUDA then sees no other GPU.
 
 from dataclasses import replace
 
-from scheduler.model import gangs, nodes, requests
+from scheduler.model import devices, gangs, nodes, requests
 
 
 def suits(gpus: int) -> bool:
     """Return whether such a GPU can be one of `gpus` that work together."""
     return gpus == 1
+
+
+def can_be_whole(gpu: devices.Gpu) -> bool:
+    """Return False if a GPU stays in MIG mode and offers no full-size partition, as with static instances."""
+    largest = max((profile.compute for profile in gpu.model.mig), default=0)
+    return not gpu.stays_in_mig_mode or largest >= gpu.model.compute_slices
 
 
 def is_excluded_for(pod: requests.PodRequest) -> bool:

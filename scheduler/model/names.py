@@ -492,6 +492,15 @@ Set by: Muster
 Values: JSON
 """
 
+ORIGINAL_AFFINITY = "muster.dev/original-node-affinity"
+"""The required node affinity that a pod without devices had before Muster narrowed it to the plan of its gang.
+
+Kind: annotation
+Object: Pod
+Set by: Muster
+Values: JSON
+"""
+
 ADDED_DELETION_COST = "muster.dev/added-deletion-cost"
 """The value that Muster gave `controller.kubernetes.io/pod-deletion-cost`, to steer a Deployment's scale-down. If the
 two differ on any of its pods, somebody else sets the costs, and Muster removes its own.

@@ -153,7 +153,7 @@ def _compile(gpus: tuple[devices.Gpu, ...], pod: requests.PodRequest) -> tuple[i
     if mig_modes.is_excluded_for(pod):
         suitable = [gpu for gpu in suitable if not gpu.stays_in_mig_mode]
     if pod.kind is not requests.RequestKind.MIG:
-        return sum(1 << gpu.index for gpu in suitable), ()
+        return sum(1 << gpu.index for gpu in suitable if mig_modes.can_be_whole(gpu)), ()
     placements = [(gpu, masks) for gpu in suitable if gpu.mig_enabled and (masks := tuple(gpu.model.layouts(pod.mig)))]
     # A profile name can mean two geometries (1g.10gb on A100-40 and A100-80). A node with both offers only the first.
     offered = {gpu.model.name for gpu, masks in placements if masks == placements[0][1]}

@@ -1,5 +1,6 @@
 """The changes that a plan makes to a pod: node affinity, annotations for rank and devices, and removal of the gate."""
 
+import json
 from collections.abc import Mapping, Sequence
 
 from scheduler.common.apiserver.json_objects import JsonDict
@@ -115,6 +116,13 @@ def hint(spec: JsonDict, terms: node_selection.Terms) -> None:
 def node(spec: JsonDict, name: str) -> None:
     """Narrow a pod spec's required node affinity to the node `name` in place. The API allows that while the pod is gated."""
     require(spec, (node_constraints.Requirement(node_constraints.NAME, "In", (name,), field=True),))
+
+
+def save_affinity(pod: JsonDict) -> None:
+    """Copy a pod's required node affinity into an annotation, which shows where a replacement could run."""
+    affinity = (pod["spec"].get("affinity") or {}).get("nodeAffinity") or {}
+    required = affinity.get("requiredDuringSchedulingIgnoredDuringExecution") or {}
+    pod["metadata"].setdefault("annotations", {})[names.ORIGINAL_AFFINITY] = json.dumps(required)
 
 
 def require(spec: JsonDict, wanted: Sequence[node_constraints.Requirement]) -> None:

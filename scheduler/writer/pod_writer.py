@@ -61,6 +61,7 @@ class PodWriter:
             if was_gated and avoided:
                 pod_patch.avoid(item["spec"], avoided)
             if was_gated and required:
+                pod_patch.save_affinity(item)
                 pod_patch.require(item["spec"], required)
             pod_patch.ungate(item)
             return was_gated

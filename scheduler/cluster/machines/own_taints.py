@@ -2,6 +2,7 @@
 
 from scheduler.cluster import ownership_rules
 from scheduler.model import names, node_constraints
+from scheduler.model.resource_slices import device_attributes
 from scheduler.objects import resource_slices
 
 UNPUBLISHED = resource_slices.DeviceTaint("muster.dev/unpublished", "", "NoSchedule")
@@ -40,6 +41,7 @@ def in_words(taint: resource_slices.DeviceTaint) -> str:
 def bars(taint: resource_slices.DeviceTaint) -> bool:
     """Return whether a taint keeps Muster from allocating a device.
 
-    The taint that reserves devices for Muster does so only with `NoExecute`.
+    The taint that reserves devices for Muster does so only with `NoExecute`. That of a GPU without a full-size
+    instance would block its partitions too, and `mig_modes` has the same rule.
     """
-    return taint.effect == "NoExecute" or taint.key != names.OWNED
+    return taint.effect == "NoExecute" or taint.key not in (names.OWNED, device_attributes.NO_FULL_INSTANCE["key"])

@@ -31,6 +31,15 @@ Set by: Muster
 Values: none; the effect is `NoSchedule`
 """
 
+NO_FULL_INSTANCE = {"key": "gpu.muster.dev/no-full-instance", "effect": "NoSchedule"}
+"""Marks a GPU in MIG mode that can't be used whole: it has no full-size instance, and dynamic MIG is off.
+
+Kind: device taint
+Object: devices in a ResourceSlice
+Set by: Muster
+Values: none; the effect is `NoSchedule`
+"""
+
 MAX_TEXT = 64
 """The maximum size of a string attribute in bytes (DeviceAttributeMaxValueLength)."""
 

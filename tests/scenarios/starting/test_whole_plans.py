@@ -234,6 +234,77 @@ async def test_an_optional_pod_that_fits_nowhere_does_not_block_its_gang(cluster
     assert case.bound(cluster.pods()).keys() == {1, 2}
 
 
+async def with_head_ahead(cluster, case, owned=True, **spec):
+    """Have the head of a gang on two zones ungated for zone b, and return a function that creates a head."""
+
+    def create(index):
+        item = case.pod_item(index, **GATED, **(spec if index == 0 else {}))
+        if owned:
+            item["metadata"]["ownerReferences"] = [cluster.controller("example.com/v1", "Training", case.name)]
+        cluster.create("pods", item)
+
+    await furnish(cluster, case)
+    cluster.taint(f"{case.name}-0", mock_clusters.CORDONED, True)
+    for index in range(3):
+        create(index)
+    await asyncio.sleep(5)
+    assert zones_of_head(cluster, case) == [f"{case.name}-b"]
+    cluster.taint(f"{case.name}-0", mock_clusters.CORDONED, False)
+    return lambda: create(0)
+
+
+def zones_of_head(cluster, case):
+    [term] = pod_of(cluster, f"{case.name}-0")["spec"]["affinity"]["nodeAffinity"][REQUIRED]["nodeSelectorTerms"]
+    return term["matchExpressions"][-1]["values"]
+
+
+@pytest.mark.parametrize(
+    "loss", [pytest.param("service", marks=pytest.mark.regression), "cordon", "removal", "unbound", "busy cluster"]
+)
+async def test_a_head_whose_workers_have_lost_its_zone_is_replaced(cluster, loss):
+    recreate = await with_head_ahead(cluster, case := KNOWN["zone"])
+    if loss == "service":
+        other(cluster, case, "service", Pod("", 1, 8), nodeName="zone-3")
+    elif loss == "removal":
+        cluster.remove("zone-3")
+    else:
+        cluster.taint("zone-3", mock_clusters.CORDONED, True)
+    if loss == "busy cluster":
+        other(cluster, case, "job", Pod("", 1, 8), nodeName="zone-0")
+    await asyncio.sleep(2)
+    if loss == "unbound":
+        cluster.taint("zone-2", mock_clusters.CORDONED, True)
+    else:
+        bind(cluster, "zone-0", "zone-2")
+    await asyncio.sleep(640 if loss == "unbound" else 340)
+    assert pod_of(cluster, "zone-0") is None and len(cluster.pods("zone")) == 2
+    recreate()
+    cluster.delete("pods", "job")
+    await asyncio.sleep(15)
+    assert zones_of_head(cluster, case) == ["zone-a"]
+    bind(cluster, "zone-0", "zone-0")
+    await asyncio.sleep(5)
+    assert sorted(case.bound(cluster.pods()).values()) == [0, 0, 1]
+
+
+@pytest.mark.parametrize("why", ["brief loss", "no controller", "all zones are full", "its own affinity"])
+async def test_a_head_stays_if_its_gang_would_not_gain(cluster, why):
+    term = {"matchExpressions": [{"key": ZONE, "operator": "In", "values": ["zone-b"]}]}
+    spec = {"affinity": {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": [term]}}}} if "affinity" in why else {}
+    await with_head_ahead(cluster, case := KNOWN["zone"], owned=why != "no controller", **spec)
+    other(cluster, case, "job", Pod("", 1, 8), nodeName="zone-3")
+    if why == "all zones are full":
+        other(cluster, case, "service", Pod("", 1, 8), nodeName="zone-0")
+    await asyncio.sleep(2)
+    bind(cluster, "zone-0", "zone-2")
+    await asyncio.sleep(200 if why == "brief loss" else 700)
+    if why == "no controller":
+        assert "helps only if that pod is recreated" in message(cluster, "gang-zone")
+    cluster.delete("pods", "job")
+    await asyncio.sleep(200)
+    assert sorted(case.bound(cluster.pods()).values()) == [2, 2, 3]
+
+
 ONE = Case("one", (Node("a"),), (Pod("train", 12, 8),))
 WITH_DISK = replace(ONE, pods=(Pod("train", 12, 8, mounts=True),))
 

@@ -22,7 +22,11 @@ def against_replacement(ctx: Context, stuck: Iterable[Pod]) -> Cause | None:
 
 def against_restart(ctx: Context, *stages: TrackedGang) -> Cause | None:
     """Return why whole gangs must not be evicted, or None. A restart leaves a job one retry for its own next failure."""
-    failing = (pod for gang in stages for pod in _restarted(ctx, gang))
+    return against_fresh_start(ctx, (pod for gang in stages for pod in _restarted(ctx, gang)))
+
+
+def against_fresh_start(ctx: Context, failing: Iterable[Pod]) -> Cause | None:
+    """Return why pods that could also go on where they are must not be deleted, or None."""
     return replacements.retry_limit(_with_siblings(ctx, failing), ctx.objects, spare=1)
 
 

@@ -1,0 +1,22 @@
+"""Explains that a gang waits because its head or launcher has started without it."""
+
+from collections.abc import Iterator
+
+from scheduler.messages import waits, wording
+from scheduler.model.causes import Cause, Source
+from scheduler.node_rules import inter_pod_affinity
+
+wording.define(
+    TiedToCompanion="its pod {pod} already runs on {node}: capacity elsewhere helps only if that pod is recreated"
+)
+
+
+def started_ahead(wait: waits.Wait) -> Iterator[Cause]:
+    """Name the bound pod without devices to which the pods of a gang without a plan have a required affinity."""
+    if wait.planned or not wait.refusal.comes_from(Source.POD_AFFINITY):
+        return
+    affine = {member.pod.affinity: member.pod for member in wait.workload.members}.values()
+    for pod in (pod for pod in wait.companions if pod.node and not pod.deleting):
+        if any(inter_pod_affinity.beside(other, pod, wait.cache) for other in affine):
+            yield Cause.of("TiedToCompanion", pod=pod.name, node=pod.node)
+            return
