@@ -90,8 +90,14 @@ def outcome(folder, refusal: Refusal, retries: int | None, evicts: bool) -> tupl
     return found[0]
 
 
-@pytest.mark.parametrize("retries", [None, 0, 2, 6], ids=["service", "0 retries", "2 retries", "6 retries"])
-@pytest.mark.parametrize("kind", REFUSALS)
+@pytest.mark.parametrize(
+    ("kind", "retries"),
+    [
+        pytest.param(kind, retries, marks=[pytest.mark.regression] * (retries is None and kind in ("lasting", "false")))
+        for kind in REFUSALS
+        for retries in (None, 0, 2, 6)
+    ],
+)
 def test_nothing_fares_worse_and_a_lasting_refusal_is_overcome(tmp_path, kind, retries):
     (without_s, _), (with_s, bound) = (outcome(tmp_path, REFUSALS[kind], retries, evicts) for evicts in (False, True))
     assert with_s <= without_s + 60

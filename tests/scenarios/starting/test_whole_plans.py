@@ -274,9 +274,12 @@ async def test_a_head_whose_workers_have_lost_its_zone_is_replaced(cluster, loss
     await asyncio.sleep(2)
     if loss == "unbound":
         cluster.taint("zone-2", mock_clusters.CORDONED, True)
+        refusal = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
+        refusal["message"] = "0/4 nodes are available: 2 node(s) were unschedulable."
+        cluster.patch("pods", "zone-0", {"status": {"conditions": [refusal]}}, "status")
     else:
         bind(cluster, "zone-0", "zone-2")
-    await asyncio.sleep(640 if loss == "unbound" else 340)
+    await asyncio.sleep(340)
     assert pod_of(cluster, "zone-0") is None and len(cluster.pods("zone")) == 2
     recreate()
     cluster.delete("pods", "job")
