@@ -12,7 +12,7 @@ import click
 from rich import console
 
 from benchmarks import assess, core, figure, forecasts, gangs, host, node_health, openb, room
-from benchmarks.busy import event_times, statuses
+from benchmarks.busy import event_times, preemption, statuses
 from benchmarks.cluster import churn, full_clusters, live, node_changes, starts, stock
 from benchmarks.gateway import hooks
 from benchmarks.node import driver
@@ -115,7 +115,9 @@ def run_core(traces: Path | None, check: bool) -> None:
 
 
 @bench.command("busy")
-@click.option("--only", type=click.Choice(["events", "statuses"]), help="Take one part, and write busy-PART.json.")
+@click.option(
+    "--only", type=click.Choice(["events", "preemption", "statuses"]), help="Take one part, and write busy-PART.json."
+)
 @click.option(
     "--events", type=click.IntRange(50), default=event_times.EVENTS, show_default=True, help="Events to time."
 )
@@ -123,7 +125,11 @@ def run_core(traces: Path | None, check: bool) -> None:
 def run_busy(only: str | None, events: int, check: bool) -> None:
     """Measure the scheduler on 4,000 GPUs with 50 tenants, preemption and 2,000 waiting gangs."""
     heap.collect_seldom()  # as muster-scheduler does
-    parts = {"events": event_times.measurements(events), "statuses": statuses.measurements()}
+    parts = {
+        "events": event_times.measurements(events),
+        "preemption": preemption.measurements(events),
+        "statuses": statuses.measurements(),
+    }
     measurements = parts[only] if only else itertools.chain(*parts.values())
     finish(f"busy-{only}" if only else "busy", list(progress(figure.take("busy", measurements))), check)
 

@@ -501,8 +501,9 @@ class Replay:
                 self.machine.handle(events.Bound(effect.gang.name), now)
         if self._usage is not None:
             self._usage.update(now)
-        # Moves are looked for again only when something happens, as it was before there was anything else to wake for.
-        due = self.machine.next_tick() if self.queue.least_bandwidth else self.machine.next_deadline()
+        # A search for moves alone is not worth waking for: it is repeated when something happens.
+        waits_for_time = self.queue.least_bandwidth or (self.queue.preempt and self.queue.tenants)
+        due = self.machine.next_tick() if waits_for_time else self.machine.next_deadline()
         if due < self._wakes_s:
             self._clock.add(max(due, now), clock.Rank.TICK, Wake())
             self._wakes_s = due

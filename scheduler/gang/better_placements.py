@@ -9,7 +9,8 @@ from dataclasses import dataclass
 
 from scheduler.gang import deadlines, machine_state, queues
 from scheduler.gang.constraints import separate_roles
-from scheduler.gang.queries import gang_times, placing
+from scheduler.gang.queries import gang_times, healthy_nodes, placing
+from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement import bandwidths, placements
 from scheduler.snapshot import bulk
@@ -46,7 +47,7 @@ def wait_for(
 ) -> Better | None:
     """Return the faster placement that a gang should wait for, or None if it should start on `placement` now."""
     config, gang = state.config, entry.gang
-    if not config.least_bandwidth or config.rules.head_blocks or config.preempt or config.defragment:
+    if not config.least_bandwidth or config.rules.head_blocks:
         return None
     if gang.gpus < 2 or bandwidths.unknown_links(state.scoring.topology)[list(placement.nodes)].any():
         return None
@@ -79,8 +80,13 @@ def _placement_at(state: machine_state.MachineState, entry: queues.Waiting, time
     ended = {holding.gang.name: holding for holding in soon if state.runs.expected_s(holding.gang) is not None}
     bulk.release_all(free, [grant for holding in ended.values() for grant in holding.placement.grants])
     # Calling the engine directly would ignore local volumes, topology spread and anti-affinity between roles.
-    staying = (holding for holding in state.held if holding.gang.name not in ended)
-    answer = separate_roles.place(
-        state.search.on(free), placing.restricted_request(state, entry.gang, entry.key, gone=ended), staying
-    )
-    return answer if isinstance(answer, placements.Placement) else None
+    staying = [holding for holding in state.held if holding.gang.name not in ended]
+
+    def place(gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
+        return separate_roles.place(state.search.on(free), gang, staying)
+
+    request = placing.restricted_request(state, entry.gang, entry.key, gone=ended)
+    answer = place(request)
+    if isinstance(answer, reasons.Rejection):
+        return None
+    return healthy_nodes.preferred(state, (request, answer), place)[1]

@@ -28,7 +28,7 @@ from scheduler.gang.handlers import (
     replica_handovers,
 )
 from scheduler.gang.parts import handovers, outboxes
-from scheduler.gang.queries import exclusions, gang_times, placing
+from scheduler.gang.queries import exclusions, gang_times, placing, share_claims
 from scheduler.gang.reservations import calendars, idle_budget, nominal_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs, reasons
@@ -91,6 +91,8 @@ class Machine(machine_state.MachineState):
             current_pass.run()
             self._served_version = self.snapshot.version
             self._search_at = min(self._search_at, current_pass.search_again_at)
+            if self._search_at == math.inf:
+                self._search_at = share_claims.next_review(self)
             if notice_periods.may_block_preemptors(self):
                 notice_periods.postpone_next(self, self.copy().skip_notices())
         notice_periods.after_event(self)

@@ -102,6 +102,8 @@ class EvictionContext:
         The gangs that have preempted borrowers from beyond their own nominal quota, and may not do so again.
     out_of_reach : callable
         Returns the running gangs that a gang may not preempt, because it could not use their booked nodes.
+    has_waited : bool
+        Whether the preemptor has waited long enough to preempt for its fair share.
     """
 
     held: holdings.Holdings
@@ -118,6 +120,7 @@ class EvictionContext:
     claimed_share: Collection[str] = ()
     out_of_reach: Callable[[gangs.Gang], Collection[str]] = field(default=lambda _: ())
     notices: Mapping[str, eviction_notices.Notice] = field(default_factory=dict)
+    has_waited: bool = True
     scope: accounts.Excess = field(init=False, default=accounts.NONE)
 
     def __post_init__(self) -> None:
@@ -412,7 +415,8 @@ class _Candidates:
             eligible = filter(self._is_eligible, self._in_reclaim_order(is_wanted))
             return [(other, _least_loss(other, self.holders, shrink)) for other in eligible]
 
-        for some in borrowers.victim_sets(ledger, self.gang, offers, self.holders.now):
+        claim = borrowers.Claim(ledger, self.gang, self.holders.now, self.holders.has_waited)
+        for some in borrowers.victim_sets(claim, offers):
             yield [self._as_candidate(other) for other in some]
 
     def _in_reclaim_order(self, is_wanted: Callable[[str], bool]) -> list[gangs.Gang]:
@@ -488,7 +492,7 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders:
                 holders.borrowed(ledger, [other], None) or ledger.tree[other.tenant].has_children for other in taken
             ):
                 return False
-            claim = borrowers.Claim(ledger, gang, holders.now)
+            claim = borrowers.Claim(ledger, gang, holders.now, holders.has_waited)
             return not any(victim.gang.tenant == gang.tenant for victim in victims) and all(
                 claim.take(*other) for other in others
             )
@@ -507,7 +511,11 @@ def may_suffice_fairly(
         return True
     if holders.held.past_soft_limit or gang.apart or gang.balances:  # Victims can be exempt, or open further nodes.
         return True
-    claim, held, on_node = borrowers.Claim(ledger, gang, holders.now), Counter[str](), Counter[tuple[int, str]]()
+    claim, held, on_node = (
+        borrowers.Claim(ledger, gang, holders.now, holders.has_waited),
+        Counter[str](),
+        Counter[tuple[int, str]](),
+    )
     sides = {tenant: claim.side(tenant) for tenant, _ in grants}
     for tenant, grant in grants:
         held[tenant] += grant.mask.bit_count()

@@ -37,7 +37,7 @@ from scheduler.gang.parts import (
     node_faults,
     outboxes,
 )
-from scheduler.gang.queries import exclusions, gang_times, wait_reasons
+from scheduler.gang.queries import exclusions, gang_times, share_claims, wait_reasons
 from scheduler.gang.reservations import followed_gangs, reserved_capacity
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.gang.tenants import accounts, cluster_models, tenant_trees
@@ -215,6 +215,7 @@ class MachineState:
             claimed_share=self.records.claimed_share,
             out_of_reach=partial(exclusions.out_of_reach, self),
             notices=self.notices.given,
+            has_waited=share_claims.has_waited(self, waits, now),
         )
 
     def why(self, name: str) -> reasons.Rejection | None:
@@ -253,14 +254,15 @@ class MachineState:
         config, before = self.config, self.ledger
         models = cluster_models.of(self.scoring.topology) if config.tenants else None
         tree = tenant_trees.resolve(config.quotas, config.tenants, models)
-        self.ledger = quotas.Ledger(tree.quotas(), use=accounts.Accounts(tree), shares=before.shares)
+        shares = replace(before.shares, recent_s=config.fair_share_after_s)
+        self.ledger = quotas.Ledger(tree.quotas(), use=accounts.Accounts(tree), shares=shares)
         self.reservations.reset(Purpose.NOMINAL)  # They refer to the former tree.
         # Reuse the recorded GPU models, because node indexes are stale during a topology change.
         for holding in self.held:
             self._book(holding, before.on_models.get(holding.gang.name))
         for hidden in self.records.hidden.values():
             self.book_hidden(hidden.gang, before.on_models.get(hidden.gang.name))
-        before.shares.update_all(self.ledger.use, self.now)
+        shares.update_all(self.ledger.use, self.now)
         self.queue.forget_prospects()
         self.queue.regroup(bool(self.ledger.quotas))
 

@@ -60,6 +60,9 @@ MODES: dict[Mode, Rules] = {
 IDLE_PERCENT = 5.0
 """The default share of GPU time that reservations for starving gangs may leave idle."""
 
+FAIR_SHARE_AFTER_S = 3600.0
+"""The default time for which the order of the queue alone has to even out an imbalance between tenants."""
+
 Way = Literal["preempt", "defragment"]
 """How capacity is freed for a gang: by evicting other gangs, or by moving them."""
 
@@ -114,13 +117,16 @@ class QueueConfig:
         caps the starvation deadline, and 0 selects the default.
     least_bandwidth : int
         The percentage of its best possible bandwidth that a gang waits for, at most until its starvation deadline. 0
-        accepts any. Applies in modes ``skip`` and ``quick``, without preemption or defragmentation.
+        accepts any. Applies in modes ``skip`` and ``quick``.
     limits : TimeLimits
         The default time limits for tenants that set none.
     max_notice_s : float
         The longest notice of eviction that a gang gets, and that a preemptor waits for. 0 turns notices off.
     reservation_idle_percent : float
         The share of GPU time that node reservations may leave idle in mode ``quick``; see `drain_debts`.
+    fair_share_after_s : float
+        How long an imbalance must last before a gang preempts for its fair share; see `borrowers`. With 0, any
+        imbalance suffices at once.
     """
 
     mode: Mode = "skip"
@@ -140,13 +146,14 @@ class QueueConfig:
     limits: time_limits.TimeLimits = time_limits.NONE
     max_notice_s: float = time_limits.MAX_NOTICE_S
     reservation_idle_percent: float = IDLE_PERCENT
+    fair_share_after_s: float = FAIR_SHARE_AFTER_S
 
     def __post_init__(self) -> None:
         if self.mode not in MODES:
             raise ValueError(f"queue mode {self.mode!r} is unknown; known are {', '.join(MODES)}")
         if self.reservation_s < 0 or self.easy_depth < 1:
             raise ValueError("reservation_s must not be negative, easy_depth must be at least 1")
-        for field in ("move_after_s", "patience_s", "max_notice_s"):
+        for field in ("move_after_s", "patience_s", "max_notice_s", "fair_share_after_s"):
             if not 0 <= getattr(self, field) < math.inf:
                 raise ValueError(f"{field} must be a number of seconds, got {getattr(self, field)}")
         if not 0 <= self.least_bandwidth <= 100:

@@ -22,7 +22,7 @@ class Walk:
     ----------
     is_current : callable
         Returns whether the reservations are up to date. Until they are, no gang is left out.
-    unnoticed : callable
+    unchecked_keys : callable
         Returns the queue positions of reservations for which the pass has yet to learn whether they block a tenant.
         Behind each of them, one gang of every shape is visited.
     may_evict : callable or None
@@ -33,7 +33,7 @@ class Walk:
 
     state: state_views.StateView
     is_current: Callable[[], bool]
-    unnoticed: Callable[[str], list[queues.Key]]
+    unchecked_keys: Callable[[str], list[queues.Key]]
     may_evict: Callable[[queues.Line, int], bool] | None
     _failed: dict[object, bool] = field(default_factory=dict)
 
@@ -58,7 +58,7 @@ class Walk:
                     self._failed[same] = not state.ledger.allows(entry.gang)
 
     def _group(self, entry: queues.Waiting) -> object:
-        behind = max((key for key in self.unnoticed(entry.gang.tenant) if key < entry.key), default=None)
+        behind = max((key for key in self.unchecked_keys(entry.gang.tenant) if key < entry.key), default=None)
         return entry.shape, entry.gang.priority, entry.gang.tenant, behind
 
     def _version(self) -> tuple[int, ...]:
@@ -79,7 +79,7 @@ class Walk:
         """Yield the borrowers of a line that may start or evict, or that lack quota and have not reported it."""
         notices = self.state.notices
         version: tuple[tuple[int, ...], list[queues.Key]] = (), []
-        while version != (version := (self._version(), self.unnoticed(line.tenant))):
+        while version != (version := (self._version(), self.unchecked_keys(line.tenant))):
             reserved = [key for key in version[1] if key[0] <= -line.priority]
             may_skip = self.is_current() and not reserved
             hopeful, over_quota = self._sort_shapes(line) if may_skip else (set(line.shapes), set())
@@ -92,7 +92,7 @@ class Walk:
                     or (any_notice and self._has_given_notice(entry))
                 ):
                     yield entry
-                    if version != (self._version(), self.unnoticed(line.tenant)):
+                    if version != (self._version(), self.unchecked_keys(line.tenant)):
                         break
                     if all(key < entry.key for key in reserved) and (same := self._group(entry)) in self._failed:
                         hopeful.discard(shape)

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from scheduler.gang import quotas
 from scheduler.model import gangs, node_constraints, reasons, requests
+from scheduler.placement import placements
 from scheduler.placement.feasibility import refusals
 
 ShapeKey = tuple[
@@ -174,6 +175,8 @@ class Shape:
         The earliest time for the next search for nodes to reserve, after one has failed.
     fits_alone : tuple of (bool, float)
         Whether a gang fits on the nodes that work and are not booked, and until when that answer is reused.
+    declined : Placement or None
+        The placement that was last free, if the gang chose to wait for faster links instead.
     """
 
     key: ShapeKey
@@ -191,6 +194,7 @@ class Shape:
     outlook: Outlook | None = None
     reserve_after: float = -math.inf
     fits_alone: tuple[bool, float] = (True, -math.inf)
+    declined: placements.Placement | None = None
 
     @property
     def tenant(self) -> str:
@@ -364,7 +368,7 @@ class Queue:
     def forget(self) -> None:
         """Drop all cached rejections, so that every waiting gang is tried again."""
         for shape in self.shapes.values():
-            shape.blocked, shape.refusal = False, None
+            shape.blocked, shape.refusal, shape.declined = False, None, None
             shape.last_answer = shape.last_question = -1, None
 
     def forget_prospects(self) -> None:

@@ -44,6 +44,9 @@ from scheduler.snapshot import bulk
 PREEMPTORS = 8
 """With Tenant objects, the maximum number of gangs that preempt in one pass. A quota change can entitle hundreds."""
 
+ROUNDS = 8
+"""The number of rounds after which a pass no longer repeats for the sake of preemptors."""
+
 
 @dataclass(slots=True, eq=False)
 class SchedulingPass:
@@ -91,13 +94,35 @@ class SchedulingPass:
         gang_starts.reserve_for_missing_pods(state, self.now)
         reserved_quotas.give_up_overtaken(state)
         self._reserve()
+        rounds, decisions = 1, state.decisions
         self._serve()
-        while self._is_open_again():
+        while self._is_open_again() or (
+            decisions != state.decisions and rounds < ROUNDS and self._are_starts_contested()
+        ):
+            rounds, decisions = rounds + 1, state.decisions
             reserved = state.reservations.starving, frozenset(state.reservations.of(Purpose.QUOTA))
             if (outcome := (state.decisions, len(state.queue.waiting), reserved)) not in before:
                 before.add(outcome)
                 self._reserve()
             self._serve()
+
+    def _are_starts_contested(self) -> bool:
+        """Return whether a waiting gang might have the right to preempt one that this event has started.
+
+        It then gets another turn now, while that start can still be withdrawn.
+        """
+        state, ledger = self.state, self.state.ledger
+        started = [
+            state.held[name].gang for name in state.outbox.started if state.config.preempt and name in state.held
+        ]
+        return any(
+            ledger.borrows(gang.tenant)
+            if ledger.quotas and entry.gang.tenant != gang.tenant
+            else entry.gang.priority > gang.victim_priority
+            for gang in started
+            for shape in state.queue.shapes.values()
+            if (entry := shape.head())
+        )
 
     def _is_open_again(self) -> bool:
         """Refresh the reservations after a round, and return whether the queue needs another round.
@@ -200,7 +225,7 @@ class SchedulingPass:
 
         if not state.config.rules.head_blocks:
             walk = queue_walks.Walk(
-                state, self._is_current, self._unnoticed, self._may_any_evict if may_evict else None
+                state, self._is_current, self._unchecked_quota_keys, self._may_any_evict if may_evict else None
             )
             for entry in walk:
                 decisions = state.decisions
@@ -218,7 +243,7 @@ class SchedulingPass:
             break
         return evicted
 
-    def _unnoticed(self, tenant: str) -> list[queues.Key]:
+    def _unchecked_quota_keys(self, tenant: str) -> list[queues.Key]:
         """Return the positions of the reservations of quota that could block a tenant's gangs, and have blocked none yet."""
         reserved, ledger = self.state.reservations, self.state.ledger
         keys = [
@@ -228,7 +253,7 @@ class SchedulingPass:
         return [*keys, AHEAD_OF_ALL] if for_owners else keys
 
     def _is_current(self) -> bool:
-        """Return whether the reservations are up to date; see `_leaves_quota`."""
+        """Return whether the reservations are up to date; see `_update_reserved_quota`."""
         return not self.state.ledger.quotas or (self._decisions == self.state.decisions and not self.owners_changed)
 
     def _has_evicted(self, entry: queues.Waiting) -> bool:
@@ -277,7 +302,8 @@ class SchedulingPass:
         """Return whether a gang is blocked by its tenant's quota or by a quota reservation. A quota block is reported once."""
         ledger = self.state.ledger
         if ledger.allows(entry.gang):
-            return self._leaves_quota(entry)
+            self._update_reserved_quota(entry)
+            return self._is_quota_reserved(entry)
         refused = ledger.refusal(entry.gang) if entry.reported_reason is not reasons.Reason.QUOTA else None
         if refused is not None:
             self.state.report_refusal(entry, refused)
@@ -286,21 +312,26 @@ class SchedulingPass:
     def _may_regain_quota(self, entry: queues.Waiting) -> bool:
         """Return whether a quota-blocked gang may try to free quota by preemption."""
         evicts = self.state.config.preempt or bool(self.state.held.past_soft_limit)
-        able = evicts and not (entry.gone or self.state.ledger.allows(entry.gang))
-        return able and not self._leaves_quota(entry)
+        if not evicts or entry.gone or self.state.ledger.allows(entry.gang):
+            return False
+        self._update_reserved_quota(entry)
+        return not self._is_quota_reserved(entry)
 
-    def _leaves_quota(self, entry: queues.Waiting) -> bool:
-        """Return whether a gang must wait because the quota that it needs is reserved for a starving gang or an owner."""
+    def _update_reserved_quota(self, entry: queues.Waiting) -> None:
+        """Bring up to date the reservations of quota that can concern a gang."""
         state = self.state
         if not state.ledger.quotas:
-            return False
+            return
         if self._decisions != state.decisions:
             self._decisions = state.decisions
             if not state.reservations.of(Purpose.QUOTA).keys() <= state.queue.waiting.keys():
                 reserved_quotas.update(state)
         if self.owners_changed and lending.may_borrow(state, entry.gang):
             self._reserve_for_owners()
-        reserved = exclusions.quota_against(state, entry)
+
+    def _is_quota_reserved(self, entry: queues.Waiting) -> bool:
+        """Return whether the quota that a gang needs is reserved for a starving gang or an owner, and note for whom."""
+        reserved = exclusions.quota_against(self.state, entry) if self.state.ledger.quotas else None
         if reserved is not None and reserved.purpose is Purpose.NOMINAL:
             self._left_to_owners = True
         elif reserved is not None and reserved.purpose is Purpose.QUOTA:
@@ -328,6 +359,9 @@ class SchedulingPass:
         state.capacity.assumed.end()
         if entry.shape.closed(state.capacity.snapshot.free_gpus):
             return None
+        if self.preemptors >= PREEMPTORS and state.ledger.tree.fair and not state.ledger.entitled(entry.gang):
+            self.search_again_at = min(self.search_again_at, self.now + eviction_search.SETTLED_S)
+            return None  # The gangs that preempt in the next pass would evict it first.
         withheld = lending.withheld(state, entry.gang).nodes
         if withheld and entry.shape.refusal is not None and entry.shape.whole_gpus > self._free_beside(withheld):
             entry.shape.block(entry.shape.refusal, -1, withheld)
@@ -339,7 +373,8 @@ class SchedulingPass:
             other = placing.place(state, entry, gone)
             answer = other if isinstance(other, placements.Placement) else answer
         if isinstance(answer, placements.Placement):
-            slow = self._too_slow(entry, answer)
+            slow = None if gone else self._too_slow(entry, answer)
+            entry.shape.declined = answer if slow else None
             if slow is None:
                 return answer
             answer = slow
@@ -404,8 +439,8 @@ class SchedulingPass:
         """Try to start a gang by preempting, reclaiming from or moving other gangs; return whether it started."""
         state = self.state
         state.capacity.assumed.end()
-        refusal = entry.shape.refusal
-        if not entry.gang.preempts or (refusal is not None and refusal.reason is reasons.Reason.SLOW):
+        # While its wait for faster links pays, a gang does not evict those that have taken the placement it declined.
+        if not entry.gang.preempts or (entry.shape.declined and self._too_slow(entry, entry.shape.declined)):
             return False
         again = entry.gang.name in state.notices.earlier  # Skipping this search would withdraw a notice.
         if state.ledger.tree.fair and not again and not self._may_search(entry):

@@ -9,7 +9,7 @@ from functools import partial
 
 from scheduler.gang import effects, eviction_search, machine_state, queues
 from scheduler.gang.constraints import separate_roles
-from scheduler.gang.handlers import gang_starts, notice_periods
+from scheduler.gang.handlers import gang_starts, notice_periods, withdrawn_starts
 from scheduler.gang.queries import exclusions, placing
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
@@ -52,6 +52,7 @@ class Preemptor:
     followed: bool = field(init=False)
     holders: eviction_search.EvictionContext = field(init=False)
     only_ending: bool = field(init=False, default=False)
+    _inherited: list[str] = field(init=False, default_factory=list)
 
     def __post_init__(self) -> None:
         whole = placing.asked_whole(self.state, self.entry)
@@ -66,7 +67,8 @@ class Preemptor:
         """Return a key that is equal for attempts of one pass that must end alike, though the gangs' run times may differ."""
         state, gang = self.state, self.gang
         by_workload = gang.name if state.held.past_soft_limit or self.holders.paused else ""
-        rights = gang.tenant, gang.priority, gang.kube_priority, gang.name in self.holders.claimed_share, by_workload
+        for_share = gang.name in self.holders.claimed_share, self.holders.has_waited
+        rights = gang.tenant, gang.priority, gang.kube_priority, for_share, by_workload
         against = exclusions.against(state, self.entry.gang, self.entry.key)
         reserved = tuple((each.purpose, each.owner.name) for each in against.reservations)
         version = state.decisions, state.held.removed, tuple(state.notices.victims())
@@ -101,6 +103,7 @@ class Preemptor:
                 state.queue.unblock(state.snapshot.free_gpus)
                 return self.try_start(self.entry, evicted)
             self._start(plan.placement)
+            withdrawn_starts.spare(state, self._inherited)
             return True
         return None
 
@@ -277,14 +280,13 @@ class Preemptor:
             state.records.set_claimed_share(self.gang.name)
         for name, pods in left.items():
             holding = state.held[name]
-            state.preempt(
-                holding,
-                pods,
-                reason.between(holding.gang, self.gang),
-                self.now,
-                why[name],
-                effects.Claimant.of(self.gang),
-            )
+            eviction, by = reason.between(holding.gang, self.gang), effects.Claimant.of(self.gang)
+            if name in state.outbox.started:
+                self._inherited += withdrawn_starts.withdraw(state, name, eviction, by)
+            else:
+                if not self.members:
+                    withdrawn_starts.note_victim(state, holding)
+                state.preempt(holding, pods, eviction, self.now, why[name], by)
         return {name for name, pods in left.items() if not pods}
 
     # Pods without devices that are evicted with their gangs.

@@ -185,12 +185,18 @@ class Config(pydantic.BaseModel):
             "quick. With more, large gangs start sooner and the others later. 100 removes the limit."
         ),
     )
+    fair_share_after_s: Annotated[float, pydantic.Field(ge=0, le=31_536_000)] = pydantic.Field(
+        queue_config.FAIR_SHARE_AFTER_S,
+        description=(
+            "Time in seconds for which a large imbalance between Tenants must last before a gang preempts for its fair "
+            "share. With 0, any imbalance preempts at once. Priorities and nominal quotas never wait for this."
+        ),
+    )
     least_bandwidth: Annotated[int, pydantic.Field(ge=0, le=100)] = pydantic.Field(
         60,
         description=(
             "Minimum predicted bandwidth, in percent of the best that a gang could get. Below it, the gang waits if "
-            "a better placement is expected soon. 0 disables this wait, and so do --preempt execute, --defragment "
-            "execute, and queues other than quick and skip."
+            "a better placement is expected soon. 0 disables this wait, and so do queues other than quick and skip."
         ),
     )
     reservation_s: Annotated[float, pydantic.Field(gt=0, le=86_400)] = pydantic.Field(

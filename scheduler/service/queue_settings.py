@@ -17,6 +17,7 @@ def of(settings: config.Config, quotas: tuple[queue_config.Quota, ...] = ()) -> 
         move_after_s=settings.move_after_s,
         patience_s=settings.patience,
         reservation_idle_percent=settings.reservation_idle_percent,
+        fair_share_after_s=settings.fair_share_after_s,
         least_bandwidth=settings.least_bandwidth,
         reservation_s=settings.reservation_s,
         limits=settings.limits,

@@ -1,6 +1,6 @@
 """The decision machine under any order of events, watched by a model in plain dictionaries.
 
-It checks S1 to S7, S9 and S11 to S14 of docs/contributing/architecture.md, with all features of the queue drawn together.
+It checks S1 to S7, S9 and S11 to S15 of docs/contributing/architecture.md, with all features of the queue drawn together.
 """
 
 import math
@@ -160,6 +160,7 @@ class Fleet(RuleBasedStateMachine):
                 "defragment": among(False, False, True),
                 "reservation_s": among(0.0, 0.0, 0.0, 0.0, 3.0),
                 "patience_s": among(5.0, 5.0, 0.0),
+                "fair_share_after_s": among(3600.0, 600.0, 0.0),
                 "reservation_idle_percent": among(50.0, 20.0),
             }
         ),

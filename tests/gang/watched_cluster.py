@@ -77,6 +77,8 @@ class Cluster:
             match effect:
                 case effects.Evict(reason=effects.Eviction.MOVED, requested=False, by=by):
                     moved_for[name] = by.gang
+                case effects.Evict(by=by) if by:
+                    assert name not in against, f"S15: {name} starts, and is preempted for {by.gang} at once"
                 case effects.Start():
                     against[name] = self._against_start(effect)
                     if inherited and name == event.gang.name:

@@ -61,9 +61,8 @@ CHANGED = CHANGED_FOR_ALL | {
     "events-quotas7": (36, "Evict g21 (QuotaReclaimed); Start g35 on n20[4]; Start g34 on n20[5]", 19),
     # g11 is within its quota, so it goes before the borrower g3, which has a higher priority.
     "events-calendar": (40, "Start g11 on n00[2,3] n21[0,1]", 12),
-    # A higher priority no longer protects the borrower g13.
-    # At event 89, g72 preempts both the borrower g42 and g83 of its own tenant.
-    "events-tenants": (39, "Evict g13 (QuotaReclaimed); Start g38 on n10[0,1,2,3]; Start g37 on n11[0,1] n11[2,3]", 16),
+    # g24 no longer preempts for its fair share at once. At event 39, a higher priority no longer protects g13.
+    "events-tenants": (25, "nothing", 15),
 }
 """The logs that today's rules decide otherwise: the first such event, the end of today's decision, and the number of
 decisions that differ from there on.
@@ -73,7 +72,9 @@ CHANGED_SINCE_FOURTH = CHANGED_FOR_ALL | {
     # The limit for backfill on n20, which is reserved for g51, no longer moves later, so g101 does not start there.
     "events-calendar": (106, "nothing", 3),
     # g46 starves later, so no quota is reserved for it, and g95 starts in its turn before g79.
-    "events-notices": (98, "Start g95 on n11[0,1] n11[2,3]", 4),
+    "events-notices": (98, "Start g95 on n11[0,1] n11[2,3]", 7),
+    # g24 no longer preempts for its fair share at once, and starts one event later without a victim.
+    "events-tenants": (25, "nothing", 2),
     # Lower priorities stop overtaking g23 after four times its run time, so g94 may not use its quota.
     "events-quotas7": (95, "nothing", 3),
 }

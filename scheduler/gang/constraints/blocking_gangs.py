@@ -68,7 +68,8 @@ class LeavingGangs:
         """
         able = [victim for victim in weaker if victim.gang.preemptible]
         names = {victim.gang.name for victim in able}
-        if not able or self.asked(names) == self.asked(()):
+        # Any victim at all trims an elastic gang to its nominal quota, so the comparison is with one that has no pods.
+        if not able or self.asked(names) == self.asked({""}):
             return None
         able.sort(key=lambda victim: (self.priority[victim.gang.name], victim.burden, victim.gang.name))
         answer = self._place(able)

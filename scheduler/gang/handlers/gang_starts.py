@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from scheduler.gang import effects, holdings, machine_state, queues
 from scheduler.gang.constraints import spread_placement
+from scheduler.gang.parts import outboxes
 from scheduler.gang.queries import placing, refilling
 from scheduler.gang.reservations import followed_gangs, reserved_capacity, short_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
@@ -27,7 +28,8 @@ def start(
     state.capacity.take(gang, placement.grants)
     state.count_decision()
     state.keep(holdings.Holding(gang, placement, entry.number, state.decisions, now), confirmed=False)
-    state.outbox.emit(effects.Start(gang, placement, state.decisions, state.outbox.because))
+    started = effects.Start(gang, placement, state.decisions, state.outbox.because)
+    state.outbox.add_start(started, outboxes.Waited(entry.since, entry.absent))
     for each in _of_leaders(state, gang):  # Nodes stay reserved only for followers that have not started yet.
         if each.owner.later_roles:
             await_followers(state, each.owner.name, now, starting=True)

@@ -17,7 +17,7 @@ from scheduler.gang.reservations import followed_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
-from scheduler.placement import placements, searches
+from scheduler.placement import engine, placements, searches
 from scheduler.placement.packing import separate_shares
 
 
@@ -165,6 +165,8 @@ def _on_nodes(
     state: state_views.StateView, search: searches.Search, gang: gangs.Gang, nodes: Collection[str]
 ) -> tuple[gangs.Gang, placements.Placement | reasons.Rejection] | None:
     confined = gangs.closed_to(gang, set(state.scoring.topology.row).difference(nodes))
+    if gangs.is_plain(gang) and not engine.fits(search.snapshot, confined, search.score, search.tiers):
+        return None  # A rejection would take long to explain.
     answer = separate_roles.place(search, confined, state.held)
     whole = isinstance(answer, placements.Placement) and len(answer.grants) == gang.size
     return (confined, answer) if whole else None

@@ -27,7 +27,7 @@ def update(state: machine_state.MachineState) -> None:
     for entry in filter(None, map(state.queue.waiting.get, before)):
         is_over = not (entry.at_front or entry.gang.name in state.reservations.of(Purpose.QUOTA))
         if is_over and endless_gangs.EndlessGangs(state).blockers(entry):
-            state.drains.end(entry.number, entry.gang.tenant)
+            idle_budget.give_up(state, entry)
     for name, each in state.reservations.of(Purpose.QUOTA).items():
         entry = state.queue.waiting[name]
         if each.key == entry.key:

@@ -4,6 +4,9 @@ The two subtrees directly below the tenants' common ancestor are compared. After
 must borrow no more, relative to its weight, than the victims' subtree. This must hold both with and without past usage,
 so history can forbid a preemption but never cause one. Tenants without a Tenant object do not take part, except that a
 parent within its nominal quota can reclaim from any tenant.
+
+The imbalance must also be large and have lasted: the gang has waited for `QueueConfig.fair_share_after_s`, and its side
+`Shares.is_far_behind`. A parent's nominal quota is reclaimed at once.
 """
 
 from collections import defaultdict
@@ -22,6 +25,7 @@ class Claim:
     ledger: quotas.Ledger
     gang: gangs.Gang
     now: float
+    has_waited: bool = True
     _trial: quotas.Ledger = field(init=False)
     _answers: dict[object, bool] = field(default_factory=dict, init=False)
 
@@ -93,8 +97,13 @@ class Claim:
         present, with_past = self.ledger.shares.as_if(self._trial.use, own[-1], self.now)
         theirs, theirs_with_past = self.ledger.shares.as_if(self._trial.use, other[-1], self.now, model, -loss)
         both = tree[self.gang.tenant].is_object and tree[tenant].is_object
-        return (not present and own[-1] != self.gang.tenant) or (
-            both and present <= theirs and with_past <= theirs_with_past
+        if not present and own[-1] != self.gang.tenant:
+            return True
+        evens_out = both and present <= theirs and with_past <= theirs_with_past
+        return (
+            evens_out
+            and self.has_waited
+            and self.ledger.shares.is_far_behind(self.ledger.use, own[-1], other[-1], self.now)
         )
 
 
@@ -107,15 +116,13 @@ Offer = tuple[gangs.Gang, gangs.Gang | None]
 """A running gang and the part of it that would keep running after preemption, or None for a full eviction."""
 
 
-def victim_sets(
-    ledger: quotas.Ledger, gang: gangs.Gang, offers: Callable[[Callable[[str], bool]], Sequence[Offer]], now: float
-) -> Iterator[list[gangs.Gang]]:
+def victim_sets(claim: Claim, offers: Callable[[Callable[[str], bool]], Sequence[Offer]]) -> Iterator[list[gangs.Gang]]:
     """Yield growing sets of fair-share preemption candidates, starting with the tenant that has the highest share.
 
     `offers` returns the candidates of the tenants that pass a test. The caller must still check that the victims it picks
     are fair together.
     """
-    claim, tree = Claim(ledger, gang, now), ledger.tree
+    ledger, gang, now, tree = claim.ledger, claim.gang, claim.now, claim.ledger.tree
     each = [offer for offer in offers(claim.is_ahead_of) if claim.may_take(*offer)]
     if not each:
         return

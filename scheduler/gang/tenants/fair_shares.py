@@ -18,6 +18,12 @@ T = TypeVar("T")
 
 LN_2 = 0.6931471805599453
 
+FAR_BEHIND = 1 / 2
+"""The ratio of two shares below which their imbalance is worth an eviction. The queue's order mends the rest."""
+
+NOTICEABLE = 0.05
+"""The least such imbalance, as a part of the nominal quota. Beside a large quota, a few borrowed GPUs hardly matter."""
+
 Position = tuple[float, ...]
 """A gang's position in the queue."""
 
@@ -26,11 +32,15 @@ Rank = tuple[bool, float]
 
 
 class Past(NamedTuple):
-    """A tenant's average borrowing as of time `at`, and its constant borrowing since then, in weighted milli-GPUs."""
+    """A tenant's average borrowing as of time `at`, and its constant borrowing since then, in weighted milli-GPUs.
+
+    `average` has the tenant's half-life, and `recent` that of `Shares.recent_s`.
+    """
 
     average: float = 0.0
     at: float = 0.0
     borrowed: int = 0
+    recent: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,18 +53,22 @@ class PastUse:
 
 @dataclass(slots=True, eq=False)
 class Shares:
-    """The tenants' borrowing history for fair sharing. An entry is updated only when the tenant's borrowing changes."""
+    """The tenants' borrowing history for fair sharing. An entry is updated only when the tenant's borrowing changes.
+
+    `recent_s` is the half-life of the average that shows whether an imbalance has lasted. With 0, none has to.
+    """
 
     past: dict[str, Past] = field(default_factory=dict)
+    recent_s: float = 0.0
 
     def copy(self) -> "Shares":
-        return Shares(dict(self.past))
+        return Shares(dict(self.past), self.recent_s)
 
     def update(self, use: accounts.Accounts, name: str, now: float) -> None:
         """Record a change in a tenant's borrowing, folding the previous period into its moving average."""
         borrowed = use.borrowed(name, weighted=True)
         if borrowed != self.past.get(name, Past()).borrowed:
-            self.past[name] = Past(self.average(use, name, now), now, borrowed)
+            self.past[name] = Past(self.average(use, name, now), now, borrowed, self._recent(name, now))
 
     def update_all(self, use: accounts.Accounts, now: float) -> None:
         """Refresh all entries after the tenant tree has changed, and drop tenants whose share has decayed to zero."""
@@ -69,6 +83,26 @@ class Shares:
         if past is None or not (half_life_s := use.tree[name].half_life_s):
             return 0.0
         return past.borrowed + (past.average - past.borrowed) * halved(max(0.0, now - past.at) / half_life_s)
+
+    def _recent(self, name: str, now: float) -> float:
+        past = self.past.get(name)
+        if past is None or not self.recent_s:
+            return 0.0
+        return past.borrowed + (past.recent - past.borrowed) * halved(max(0.0, now - past.at) / self.recent_s)
+
+    def is_far_behind(self, use: accounts.Accounts, name: str, other: str, now: float) -> bool:
+        """Return whether a tenant has recently borrowed far less for its weight than a sibling.
+
+        Only averages count, so that starting a gang cannot tip the balance against that very gang.
+        """
+        if not self.recent_s:
+            return True
+        node, own = use.tree[name], round(self._recent(name, now))
+        theirs = round(self._recent(other, now)) * node.weight / use.tree[other].weight
+        if own >= FAR_BEHIND * theirs:
+            return False
+        gpu_weight = use.borrowed(other, weighted=True) / max(1, use.borrowed(other))
+        return theirs - own >= NOTICEABLE * node.limit().nominal * gpu_weight
 
     def share(self, use: accounts.Accounts, name: str, now: float) -> float:
         """Return a tenant's share: current plus average borrowing in weighted milli-GPUs, divided by its weight.
@@ -138,7 +172,8 @@ class Shares:
     def restore(self, known: tuple[PastUse, ...], now: float) -> None:
         """Import the tenants' average borrowing as saved by an earlier leader."""
         for each in known:
-            self.past[each.tenant] = Past(max(0, each.milli), now, self.past.get(each.tenant, Past()).borrowed)
+            borrowed = self.past.get(each.tenant, Past()).borrowed
+            self.past[each.tenant] = Past(max(0, each.milli), now, borrowed, self._recent(each.tenant, now))
 
 
 @functools.lru_cache(maxsize=4096)

@@ -37,7 +37,7 @@ class Prospects:
     lowest_elastic: float = math.inf
     shares: dict[str, list[tuple[float, float, str]]] = field(default_factory=dict)
     overrun: set[str] = field(default_factory=set)
-    _answers: dict[tuple[str, str, int], bool] = field(default_factory=dict)
+    _answers: dict[tuple[str, str, int, bool], bool] = field(default_factory=dict)
 
     def may_have_victims(self, gang: gangs.Gang) -> bool:
         """Return False only if `gang` certainly has no preemption candidates."""
@@ -46,10 +46,17 @@ class Prospects:
             return True
         if ledger.entitled(gang):
             return bool(self.shares) or ledger.tree.by_model
-        if not borrowers.may_claim(ledger, gang, self.claimed_share):
+        return self._may_claim(gang, later=False)
+
+    def may_claim_later(self, gang: gangs.Gang) -> bool:
+        """Return False only if `gang` cannot preempt for its fair share, however long today's imbalance lasts."""
+        return not self.ledger.entitled(gang) and self._may_claim(gang, later=True)
+
+    def _may_claim(self, gang: gangs.Gang, later: bool) -> bool:
+        if not borrowers.may_claim(self.ledger, gang, self.claimed_share):
             return False
         least = quotas.minimum(gang)
-        return self._is_below_share(gang.tenant, ledger.dearest_model(least), quotas.gpu_milli(least))
+        return self._is_below_share(gang.tenant, self.ledger.dearest_model(least), quotas.gpu_milli(least), later)
 
     def may_any_have_victims(self, tenant: str, priority: int, milli: int) -> bool:
         """Return False only if `may_have_victims` does for all gangs of a tenant and priority that need at least `milli`."""
@@ -60,17 +67,26 @@ class Prospects:
     def _has_weaker(self, tenant: str, priority: int) -> bool:
         return self.lowest.get(tenant, math.inf) < priority or tenant in self.overrun or ROOT in self.overrun
 
-    def _is_below_share(self, name: str, model: str, milli: int) -> bool:
+    def _is_below_share(self, name: str, model: str, milli: int, later: bool = False) -> bool:
         """Return whether a tenant or an ancestor could use `milli` more and still have no higher share than a sibling."""
-        answer = self._answers.get((name, model, milli))
+        answer = self._answers.get((name, model, milli, later))
         if answer is None:
             ledger = self.ledger
             parent = ledger.tree[name].parent
             present, with_past = ledger.shares.as_if(ledger.use, name, self.now, model, milli)
-            answer = self._answers[name, model, milli] = any(
-                sibling != name and (not present or (present <= theirs and with_past <= theirs_with_past))
-                for theirs, theirs_with_past, sibling in self.shares.get(parent, ())
-            ) or (parent != ROOT and self._is_below_share(parent, model, milli))
+
+            def yields(theirs: float, theirs_with_past: float, sibling: str) -> bool:
+                if sibling == name or not present:
+                    return sibling != name
+                if later or present > theirs:
+                    return present <= theirs
+                return with_past <= theirs_with_past and ledger.shares.is_far_behind(
+                    ledger.use, name, sibling, self.now
+                )
+
+            answer = self._answers[name, model, milli, later] = any(
+                yields(*each) for each in self.shares.get(parent, ())
+            ) or (parent != ROOT and self._is_below_share(parent, model, milli, later))
         return answer
 
 

@@ -4,7 +4,7 @@ A victim's size is a poor guide to that. Evicting one share may free a GPU where
 gang with few GPUs may hold the missing memory.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence, Set
 from dataclasses import dataclass, field
 from fractions import Fraction
 
@@ -34,6 +34,7 @@ def find(
     weaker: Sequence[victim_search.Running],
     plan: preemption.Preemption,
     trials: int,
+    useful: Set[int] | None = None,
 ) -> tuple[victim_search.Running, ...]:
     """Greedily find a minimal set of victims as an alternative to those of `plan`, or return () if none is found.
 
@@ -41,6 +42,8 @@ def find(
     ----------
     trials : int
         The maximum number of calls to `engine.fits`.
+    useful : set of int, optional
+        The only nodes on which a pod can cost less than all of `plan`.
     """
     counts = refusals.smallest(gang)
     roles = [role for role, count in zip(gang.roles, counts, strict=True) if count]
@@ -51,7 +54,7 @@ def find(
     most = node_capacity.pods_that_fit(victim_search.without(snapshot, weaker), pod)
     above = search.tree.ancestor[domain_capacity.bounds(search.tree, gang.constraint, roles[0]).required]
     rows = {*plan.placement.nodes, *_promising(snapshot, pod, weaker, np.flatnonzero(most > now))}
-    headrooms = node_headroom.of(snapshot, pod, weaker, rows, most)
+    headrooms = node_headroom.of(snapshot, pod, weaker, rows if useful is None else rows & useful, most)
     prices = np.array([victim.price for victim in weaker], dtype=np.int64)
     sets = []
     for domain in sorted({int(above[headroom.row]) for headroom in headrooms} - {-1}):

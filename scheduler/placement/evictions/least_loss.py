@@ -47,15 +47,15 @@ def least(
     quota : int
         As in `preemption.with_quota`.
     """
-    if victim_search.LeastBurden(search.snapshot, victim_search.pool(weaker), gang).reaches(
-        searches.ROOT, _burden(plan)
-    ):
+    bounds = victim_search.LeastBurden(search.snapshot, victim_search.pool(weaker), gang)
+    if bounds.reaches(searches.ROOT, _burden(plan)):
         return plan
-    if len(weaker) > MOST and (victims := cheapest_places.find(search, gang, weaker, plan, trials)):
+    useful = bounds.nodes_below(_burden(plan))
+    if len(weaker) > MOST and (victims := cheapest_places.find(search, gang, weaker, plan, trials, useful)):
         other = preemption.with_quota(search, gang, weaker, _first(search, gang, iter([victims]), plan), quota)
         if isinstance(other, preemption.Preemption) and _burden(other) < _burden(plan):
             plan = other
-    movable = _considered(weaker, plan)
+    movable = [each for each in _considered(weaker, plan) if each.burden < _burden(plan)]
     sets = _cheaper(movable, _burden(plan), quota, partial(_roles_could_fit, search, gang, movable))
     return _first(search, gang, itertools.islice(sets, trials), plan)
 

@@ -7,7 +7,7 @@ from functools import cache, partial
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement import bandwidths, engine, placements, scorings, searches
-from scheduler.placement.evictions import victim_search
+from scheduler.placement.evictions import pod_counts, victim_search
 from scheduler.snapshot import snapshots
 
 
@@ -84,12 +84,13 @@ def preempt(
     budget = victim_search.Budget(trials)
     victims = tuple(weaker)
     least = victim_search.LeastBurden(snapshot, movable, gang) if trials == victim_search.NO_LIMIT else None
+    need = pod_counts.need(snapshot, emptied, gang, score) if least else None
     try:
         for domain in victim_search.candidates(snapshot, emptied, gang, score):
             if least and least.reaches(domain, ceiling):
                 continue
             fits = budget.counting(partial(engine.fits, gang=gang, score=score, tiers=tiers, within=domain))
-            cleared = victim_search.clear(snapshot, movable, domain, fits, ceiling)
+            cleared = victim_search.clear(snapshot, movable, domain, fits, ceiling, need)
             if cleared is not None:
                 best = victims = cleared
                 ceiling = sum(victim.burden for victim in cleared)

@@ -10,6 +10,7 @@ import numpy as np
 
 from scheduler.model import gangs
 from scheduler.placement import scorings
+from scheduler.placement.evictions import pod_counts
 from scheduler.placement.feasibility import domain_capacity, node_capacity, refusals
 from scheduler.snapshot import bulk, snapshots
 
@@ -122,7 +123,7 @@ def pool(movable: Sequence[Running]) -> Pool:
 def without(snapshot: snapshots.Snapshot, gone: Sequence[Running]) -> snapshots.Snapshot:
     """Return a copy of the snapshot in which all resources of the gangs in `gone` are free."""
     available = snapshot.copy()
-    bulk.release_all(available, [grant for holder in gone for grant in holder.grants])
+    bulk.release_all(available, _grants(gone))
     return available
 
 
@@ -188,6 +189,10 @@ class LeastBurden:
             self._to_free(self._need - sum(self._free[rows]), _freed(self._snapshot, self._movable, domain)) >= ceiling
         )
 
+    def nodes_below(self, ceiling: int) -> set[int]:
+        """Return the nodes on which victims below `ceiling` might let a pod of the first role fit."""
+        return {node for node, burden in enumerate(self._of_first_pod) if burden < ceiling}
+
     def _to_free(self, lacking: int, freed: dict[int, int]) -> float:
         """Return a lower bound for freeing `lacking` milli-GPUs.
 
@@ -204,7 +209,12 @@ class LeastBurden:
 
 
 def clear(
-    snapshot: snapshots.Snapshot, movable: Pool, domain: int, fits: Fits, ceiling: int
+    snapshot: snapshots.Snapshot,
+    movable: Pool,
+    domain: int,
+    fits: Fits,
+    ceiling: int,
+    need: pod_counts.Need | None = None,
 ) -> tuple[Running, ...] | None:
     """Find a cheap set of victims in a domain whose removal makes `fits` true.
 
@@ -216,6 +226,8 @@ def clear(
         Returns whether the preemptor fits a snapshot. Freeing more capacity must never make it false.
     ceiling : int
         The total `burden` of the set must be below this.
+    need : Need, optional
+        A condition without which `fits` is false. It saves most calls of `fits`, and does not change the result.
 
     Returns
     -------
@@ -229,22 +241,55 @@ def clear(
     tried too, cheapest first. Every trial uses a copy of the snapshot, so nothing needs undoing.
     """
     inside = _inside(snapshot, movable, domain)
-    if not inside or not fits(without(snapshot, inside)):
+    if not inside:
         return None
-    chosen = prune(snapshot, _shortest(snapshot, inside, fits), fits)
+    tree = snapshot.topology.tree
+    tally = pod_counts.Tally(need, range(tree.first_node[domain], tree.last_node[domain])) if need else None
+    # If the counted set fits, so do the larger ones on the way to it, and the engine would have led to the same set.
+    chosen = _by_counts(inside, tally) if tally else ()
+    if not (chosen and fits(without(snapshot, chosen))):
+        if not fits(without(snapshot, inside)):
+            return None
+        chosen = prune(snapshot, _shortest(snapshot, inside, fits), fits)
     best = sum(victim.burden for victim in chosen)
     if len(inside) <= EXACT:
         for subset in _cheaper(inside, min(best, ceiling)):
-            if fits(without(snapshot, subset)):
+            if (tally is None or tally.would_suffice(_grants(subset))) and fits(without(snapshot, subset)):
                 return prune(snapshot, subset, fits)
     return chosen if best < ceiling else None
+
+
+def _by_counts(inside: Sequence[Running], tally: pod_counts.Tally) -> tuple[Running, ...]:
+    """Do what `_shortest` and `prune` do, by counts. `tally` ends as it began."""
+    chosen = {}
+    for victim in inside:
+        if tally.lacking <= 0:
+            break
+        tally.free(victim.grants)
+        chosen[id(victim)] = victim
+    for spared in sorted(chosen.values(), key=_dearest_first):
+        tally.free(spared.grants, -1)
+        if tally.lacking > 0:
+            tally.free(spared.grants)
+        else:
+            del chosen[id(spared)]
+    tally.free(_grants(chosen.values()), -1)
+    return tuple(chosen.values())
+
+
+def _dearest_first(victim: Running) -> tuple[int, str]:
+    return -victim.burden, victim.gang.name
+
+
+def _grants(victims: Iterable[Running]) -> list[snapshots.Grant]:
+    return [grant for victim in victims for grant in victim.grants]
 
 
 def prune(snapshot: snapshots.Snapshot, chosen: Sequence[Running], fits: Fits) -> tuple[Running, ...]:
     """Return `chosen` without the victims that `fits` does not need, sparing the most expensive first."""
     work = without(snapshot, chosen)
     kept = list(chosen)
-    for spared in sorted(chosen, key=lambda victim: (-victim.burden, victim.gang.name)):
+    for spared in sorted(chosen, key=_dearest_first):
         trial = work.copy()
         # Grants on unschedulable nodes free no usable capacity, and `take_all` would reject them.
         _stay(trial, [grant for grant in spared.grants if trial.up[grant.node]])
@@ -295,10 +340,12 @@ def _freed(snapshot: snapshots.Snapshot, movable: Pool, domain: int) -> dict[int
 
 def _cheaper(inside: Sequence[Running], ceiling: int) -> Iterator[tuple[Running, ...]]:
     """Yield the victim sets with an eviction cost below `ceiling`: cheapest first, then smallest, then in order."""
+    inside = [victim for victim in inside if victim.burden < ceiling]
+    burdens = [victim.burden for victim in inside]
     sets = [
-        (sum(victim.burden for victim in chosen), size, chosen)
+        (sum(costs), size, chosen)
         for size in range(1, len(inside) + 1)
-        for chosen in combinations(inside, size)
+        for chosen, costs in zip(combinations(inside, size), combinations(burdens, size), strict=True)
     ]
     for cost, _, chosen in sorted(sets, key=lambda entry: entry[:2]):
         if cost >= ceiling:

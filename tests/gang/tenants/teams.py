@@ -48,6 +48,8 @@ class Teams:
 
     @classmethod
     def of(cls, *tenants, nodes=(3, 3), **config):
+        """Fair share preempts at once by default here, so that short histories exercise its rules."""
+        config.setdefault("fair_share_after_s", 0.0)
         return cls(decision_machine.Machine(cluster(*nodes), queue_config.QueueConfig(tenants=tenants, **config)))
 
     def handle(self, event, after_s=1.0):

@@ -14,7 +14,7 @@ from scheduler.gang import effects, eviction_search, queue_config, queue_walks, 
 from scheduler.gang.queries import gang_times, queue_order
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.gang.tenants import specs
-from scheduler.placement.evictions import victim_search
+from scheduler.placement.evictions import pod_counts, victim_search
 
 SIZE = clusters.Size(nodes=14, departments=2, teams=3, waiting=24)
 SEEDS = [int(each) for each in os.environ.get("MUSTER_SEEDS", "1").split()]
@@ -51,6 +51,7 @@ def without_shortcuts():
         mock.patch.object(victims.Preemptor, "question", side_effect=object),
         mock.patch.object(eviction_search, "may_suffice_fairly", return_value=True),
         mock.patch.object(victim_search.LeastBurden, "reaches", return_value=False),
+        mock.patch.object(pod_counts, "need", return_value=None),
         mock.patch.object(gang_times, "MANY", 10**6),
     ):
         yield
@@ -80,6 +81,7 @@ def with_quotas(**fields):
 
 CASES = {
     "benchmark": (clusters.Cluster, {}),
+    "prompt fair share": (clusters.Cluster, {"fair_share_after_s": 0.0}),
     "settings of users": (Varied, {}),
     "lending limits": (clusters.Cluster, with_quotas(lending_limit=specs.Amount(6))),
     "quotas by model": (clusters.Cluster, with_quotas(model="H100-SXM5-80GB")),

@@ -59,6 +59,8 @@ def test_the_later_of_two_equal_borrowers_preempts_for_its_half(tmp_path, monkey
         await submit(cluster, "a", 4)
         await submit(cluster, "b", 3)
         await asyncio.sleep(60)
+        assert running(cluster) == {"a": 4}
+        await asyncio.sleep(120)
         assert running(cluster) == {"a": 2, "b": 2}
         figures = [status(cluster, "a")[name] for name in ("nominal", "used", "borrowed", "waiting", "share")]
         assert figures == [0, 16, 16, 2, 16]
@@ -69,7 +71,7 @@ def test_the_later_of_two_equal_borrowers_preempts_for_its_half(tmp_path, monkey
         assert meters.get_sample_value("muster_evictions_total", {"reason": "FairSharing"}) == 2
         assert meters.get_sample_value("muster_tenant_borrowed_gpus", {"tenant": "b"}) == 16
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute", fair_share_after_s=100.0)
 
 
 @pytest.mark.regression
