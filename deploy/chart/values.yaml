@@ -58,6 +58,9 @@ scheduler:
   # Options of `muster-scheduler run`, without the leading dashes (docs/reference/flags.md).
   #   settings: {preempt: execute, min-runtime: 10m, time-limit: 7d}
   settings: {}
+  # The name of a Secret in Muster's namespace for a protected `settings.prometheus`, with any of the keys token,
+  # username, password, headers and ca.crt (docs/guides/gpu-failures.md). A change takes effect without a restart.
+  prometheusSecret: ""
   # The contents of the files for --quotas, --fabric and --policy (docs/guides/tuning.md). A change takes effect without
   # a restart.
   #   documents: {quotas: {apiVersion: muster.dev/v1alpha1, kind: Quotas, ...}}

@@ -135,11 +135,17 @@ class Account:
             self.advance(now)
             self._omitted = kinds
 
-    def lose(self, tenant: str, workload: str, cause: State, first: float, last: float) -> None:
-        """Move the time that a workload used between two past moments to `cause`. Call this before its rates fall."""
+    def lose(
+        self, tenant: str, workload: str, cause: State, first: float, last: float, part: Mapping[str, int] | None = None
+    ) -> None:
+        """Move the time that a workload used between two past moments to `cause`. Call this before its rates fall.
+
+        `part` has the milli-GPUs by model whose work is lost; by default all that the workload has.
+        """
         for model in self._models:
             own = Key(tenant, workload, model, State.USED)
             milli = self.rates.get(own, 0) + self.rates.get(own._replace(state=State.IDLE), 0)
+            milli = milli if part is None else min(milli, part.get(model, 0))
             if not milli:
                 continue
             self._settle(own, last)

@@ -5,8 +5,9 @@ Only nodes that have changed are read. A node's rates always add up to its GPUs,
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Container, Iterator, Sequence, Set
+from collections.abc import Container, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import numpy as np
 
@@ -14,7 +15,7 @@ from scheduler.accounting import accounts
 from scheduler.accounting.accounts import Key, State
 from scheduler.gang import effects, events, holdings, state_views
 from scheduler.gang.reservations.reserved_capacity import Purpose
-from scheduler.model import gangs
+from scheduler.model import gangs, nodes
 from scheduler.model.activities import Activity
 from scheduler.snapshot import snapshots, topologies
 
@@ -37,9 +38,34 @@ class Pods:
         """Return the ranks whose pods are bound and have not finished."""
         return range(len(holding.placement.grants))
 
+    def idle_gpus(self, holding: holdings.Holding) -> Mapping[int, int]:
+        """Return by rank how many GPUs are idle, whatever the rest of the gang does."""
+        return {}
+
+    def has_worked(self, name: str) -> bool:
+        """Return False if a gang is known never to have used its GPUs."""
+        return True
+
+    def workload(self, gang: gangs.Gang) -> str:
+        """Return the name under which a gang's hours are booked."""
+        return gang.replica.service.key if gang.replica and gang.replica.service else gang.name
+
     def owner(self, holder: str) -> tuple[str, str] | None:
         """Return the tenant and workload of a foreign pod or claim, or None if the holder only blocks devices."""
         return "", accounts.OTHER
+
+
+class _Work(NamedTuple):
+    """The grants on which a gang has work to lose. The machine forgets them at an eviction."""
+
+    workload: str
+    grants: list[tuple[nodes.NodeTopology, snapshots.Grant]]
+
+    def by_model(self) -> Counter[str]:
+        milli = Counter[str]()
+        for node, grant in self.grants:
+            milli.update({model: _milli(grant, mask) for model, mask in _models(node).items()})
+        return milli
 
 
 def cause_of(reason: effects.Eviction) -> State:
@@ -62,6 +88,7 @@ class Meter:
     _rates: dict[str, accounts.Rates] = field(default_factory=dict)
     _gangs: dict[str, list[str]] = field(default_factory=dict)
     _unsaved_since: dict[str, float] = field(default_factory=dict)
+    _work: dict[str, _Work] = field(default_factory=dict)
     _withheld: list[tuple[Set[str], Use]] = field(default_factory=list)
     _spare: dict[str, Use] = field(default_factory=dict)
     _measured: set[str] = field(default_factory=set)
@@ -111,6 +138,7 @@ class Meter:
             for name in self._gangs.pop(node, ()):
                 if name not in self.machine.held:
                     self._unsaved_since.pop(name, None)
+                    self._work.pop(name, None)
                     self._measured.discard(name)
             self._read_kinds(node)
             if node not in rows or not self._snapshot.topology.gpus[rows[node]]:
@@ -127,9 +155,10 @@ class Meter:
         return any(change.values())
 
     def _lose(self, gang: gangs.Gang, cause: State, now: float) -> None:
-        if gang.name in self._unsaved_since and not gang.serves:
+        if gang.name in self._unsaved_since and not gang.serves and self.pods.has_worked(gang.name):
             first, self._unsaved_since[gang.name] = self._unsaved_since[gang.name], now
-            self.account.lose(gang.tenant, gang.name, cause, self.epoch_s + first, self.epoch_s + now)
+            work, span = self._work[gang.name], (self.epoch_s + first, self.epoch_s + now)
+            self.account.lose(gang.tenant, work.workload, cause, *span, work.by_model())
 
     def _find_stale(self) -> None:
         before, after = self._snapshot, self.machine.snapshot
@@ -145,7 +174,7 @@ class Meter:
     def _find_withheld(self, now: float) -> None:
         """Note the nodes whose unallocated GPUs are not free. Of two claims to a node, the later in the list counts."""
         withheld: list[tuple[Set[str], Use]] = [
-            (each.nodes, (each.owner.tenant, each.owner.name, State.RESERVED))
+            (each.nodes, (each.owner.tenant, self.pods.workload(each.owner), State.RESERVED))
             for each in self.machine.reservations
             if each.nodes and each.purpose is not Purpose.CALENDAR and not each.services_only
         ]
@@ -154,7 +183,7 @@ class Meter:
                 tenant = each.owner.tenant
                 withheld.append((each.nodes, (tenant, "", State.RESERVED) if tenant else UNAVAILABLE))
         if withheld != self._withheld:
-            spare = {node: use for nodes, use in withheld for node in nodes}
+            spare = {node: use for names, use in withheld for node in names}
             self._stale.update(node for node, _ in spare.items() ^ self._spare.items())
             self._withheld, self._spare = withheld, spare
 
@@ -169,18 +198,29 @@ class Meter:
 
     def _read_gang(self, holding: holdings.Holding) -> dict[int, list[Share]]:
         """Return a gang's shares by node, and note its last checkpoint, which the machine forgets at an eviction."""
-        name, running, by_node = holding.gang.name, self.pods.running(holding), defaultdict(list)
+        name, running, by_node = holding.gang.name, self.pods.running(holding), defaultdict[int, list[Share]](list)
         self._unsaved_since[name] = max(self._unsaved_since.get(name, -math.inf), holding.started_at, holding.saved_at)
         if holding.activity is Activity.UNKNOWN:
             self._measured.discard(name)
         else:
             self._measured.add(name)
         active = State.IDLE if holding.activity in (Activity.IDLE, Activity.HUNG) else State.USED
-        replica = holding.gang.replica
-        workload = replica.service.key if replica and replica.service else name
+        tenant, workload, idle = holding.gang.tenant, self.pods.workload(holding.gang), self.pods.idle_gpus(holding)
+        work = self._work[name] = _Work(workload, [])
         for rank, grant in enumerate(holding.placement.grants):
-            use = holding.gang.tenant, workload, active if rank in running else State.RESERVED
-            by_node[grant.node].append((use, grant))
+            shares = by_node[grant.node]
+            if rank not in running:
+                shares.append(
+                    ((tenant, workload, State.RESERVED) if self._snapshot.up[grant.node] else UNAVAILABLE, grant)
+                )
+                continue
+            busy = grant
+            if rank in idle:
+                unused, busy = _split(grant, idle[rank])
+                shares.append(((tenant, workload, State.IDLE), unused))
+            shares.append(((tenant, workload, active), busy))
+            if holding.activity is not Activity.IDLE:  # In a hung gang, the GPUs that rest have worked before.
+                work.grants.append((self._snapshot.topology.nodes[grant.node], busy if active is State.USED else grant))
         return by_node
 
     def _foreign(self, node: str) -> Iterator[Share]:
@@ -197,11 +237,8 @@ class Meter:
         shares += self._foreign(node.name)
         if failed := int(snapshot.failed_gpus[row]):
             shares.append((UNAVAILABLE, snapshots.Grant(row, failed, snapshots.FULL)))
-        models = defaultdict[str, int](int)
-        for index, gpu in enumerate(node.gpus):
-            models[gpu.model.name] |= 1 << index
         rates = defaultdict[Key, int](int)
-        for model, mask in models.items():
+        for model, mask in _models(node).items():
             left = mask.bit_count() * snapshots.FULL
             for (tenant, workload, state), grant in sorted(shares, key=lambda share: PRECEDENCE[share[0][2]]):
                 milli = min(left, _milli(grant, mask))
@@ -210,6 +247,26 @@ class Meter:
             tenant, workload, state = self._spare.get(node.name, FREE) if snapshot.up[row] else UNAVAILABLE
             rates[Key(tenant, workload, model, state)] += left
         return rates
+
+
+def _models(node: nodes.NodeTopology) -> dict[str, int]:
+    """Return the mask of a node's GPUs for each model."""
+    models = defaultdict[str, int](int)
+    for index, gpu in enumerate(node.gpus):
+        models[gpu.model.name] |= 1 << index
+    return models
+
+
+def _split(grant: snapshots.Grant, count: int) -> tuple[snapshots.Grant, snapshots.Grant]:
+    """Divide a grant into `count` of its GPUs or partitions, and the rest."""
+
+    def part(some: slice) -> snapshots.Grant:
+        gpus = {gpu for gpu, _ in grant.partitions[some]} if grant.partitions else set(grant.gpus[some])
+        return snapshots.Grant(
+            grant.node, sum(1 << gpu for gpu in gpus), grant.milli, partitions=grant.partitions[some]
+        )
+
+    return part(slice(count)), part(slice(count, None))
 
 
 def _milli(grant: snapshots.Grant, mask: int) -> int:

@@ -38,6 +38,12 @@ class Tenant(StrEnum):
     Remedy: Change `spec.parent` of one of the tenants that the message names.
     """
 
+    NO_PROMETHEUS = "NoPrometheus"
+    """The tenant's quotas are in effect, but its `idleTimeLimit` is not, because the scheduler has no GPU metrics.
+
+    Remedy: Set the scheduler's `--prometheus`, or remove `spec.idleTimeLimit`.
+    """
+
     TREE_TOO_DEEP = "TreeTooDeep"
     """The tree of tenants has more levels than Muster supports.
 

@@ -33,6 +33,9 @@ class Loop(Protocol):
     @property
     def machine(self) -> decision_machine.MachineView: ...
 
+    @property
+    def detects_idle(self) -> bool: ...
+
     def notices(self) -> list[AdvanceReservation]:
         """Return the maintenance that clouds have announced on nodes."""
 

@@ -52,6 +52,7 @@ class Future:
 
     def __post_init__(self) -> None:
         self.now = self.machine.now
+        self.machine.notices.assume_idleness(self.now)
         for holding in self.machine.held.expired(math.inf):
             self.machine.held.confirm(holding.gang.name)  # Otherwise plans still being written would expire.
         if self.running is None:

@@ -103,6 +103,7 @@ class Machine(machine_state.MachineState):
     def skip_notices(self) -> list[effects.Effect]:
         """Make a copy preempt at once, for questions about what can start rather than when; return the effects."""
         self.config = replace(self.config, max_notice_s=0.0)
+        self.notices.assume_idleness(self.now)
         return self.handle(events.QueueAged(), self.now) if self.notices.postponed else []
 
     def next_tick(self) -> float:

@@ -363,10 +363,14 @@ class GangLacksRetries:
 
 @dataclass(frozen=True, slots=True)
 class ActivityChanged:
-    """The GPUs of a running gang are idle, hung, active or unknown from now on. A new placement starts as unknown."""
+    """The GPUs of a running gang are idle, hung, active or unknown from now on. A new placement starts as unknown.
+
+    After `fresh_s`, unless that is 0, the event has to be repeated before the gang is evicted as idle.
+    """
 
     name: str
     activity: activities.Activity
+    fresh_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

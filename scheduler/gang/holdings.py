@@ -38,8 +38,8 @@ class Holding:
         See `events.GangEnding` and `events.GangHangs`.
     lacks_retries : bool
         See `events.GangLacksRetries`.
-    activity, activity_since
-        What its GPUs do, and when `events.ActivityChanged` reported that.
+    activity, activity_since, activity_fresh_until
+        What its GPUs do, when `events.ActivityChanged` reported that, and until when an eviction may rely on it.
     idle_limit_s, idle_deadline, past_idle_limit
         While it is idle: its idle time limit, when that is reached, and whether it has been.
     protected, past_soft_limit : bool
@@ -69,6 +69,7 @@ class Holding:
     idle_limit_s: float = math.inf
     idle_deadline: float = math.inf
     past_idle_limit: bool = False
+    activity_fresh_until: float = math.inf
 
     @property
     def started_at(self) -> float:

@@ -11,6 +11,9 @@ import click
 from scheduler.common import csv_cells, scheduler_client
 from scheduler.kubectl import tables
 
+COSTS = ("cost", "reservedCost")
+"""Reserved hours have their own cost, because a gang that waits for them has had no use of them."""
+
 
 def read_prices(given: Iterable[str]) -> dict[str, float]:
     """Parse the values of `--price` into prices by GPU model. The key "" stands for all other models."""
@@ -28,17 +31,19 @@ def read_prices(given: Iterable[str]) -> dict[str, float]:
 
 
 def priced(answer: scheduler_client.Answer, prices: Mapping[str, float]) -> scheduler_client.Answer:
-    """Add the `cost` of each row and of all. It is None where a model has no price."""
+    """Add the `COSTS` of each row and of all. They are None where a model has no price."""
     rows, notes = [], list(answer["notes"])
     for row in answer["rows"]:
         price = prices.get(row["model"], prices.get(""))
-        rows.append({**row, "cost": None if price is None else round(price * row["hours"]["total"], 4)})
+        reserved = row["hours"]["reserved"]
+        hours = zip(COSTS, (row["hours"]["total"] - reserved, reserved), strict=True)
+        rows.append({**row, **{name: None if price is None else round(price * each, 4) for name, each in hours}})
     if unpriced := sorted({row["model"] for row in rows if row["cost"] is None}):
         notes.append(f"No --price is given for {', '.join(unpriced)}.")
     if unknown := sorted(prices.keys() - {"", *(row["model"] for row in rows)}):
         notes.append(f"--price names models without GPU-hours: {', '.join(unknown)}.")
-    cost = None if unpriced else round(math.fsum(row["cost"] for row in rows), 4)
-    return {**answer, "rows": rows, "notes": notes, "cost": cost}
+    costs = {name: None if unpriced else round(math.fsum(row[name] for row in rows), 4) for name in COSTS}
+    return {**answer, "rows": rows, "notes": notes, **costs}
 
 
 def table(paper: tables.Paper, answer: scheduler_client.Answer, by: Sequence[str]) -> None:
@@ -66,4 +71,4 @@ def as_csv(out: TextIO, answer: scheduler_client.Answer, by: Sequence[str]) -> N
 
 
 def _figures(row: Mapping[str, Any]) -> dict[str, Any]:
-    return {**row["hours"], **({"cost": row["cost"]} if "cost" in row else {})}
+    return {**row["hours"], **{name: row[name] for name in COSTS if name in row}}

@@ -60,6 +60,8 @@ class Context:
         writes.
     replaced : set of str
         UIDs of pods that were evicted alone and count against no disruption budget. They still cost their job a retry.
+    replacement_nodes : dict of node to (str, float)
+        The workload that counts on a node for the replacements of its unhealthy pods, and until when.
     conflicts : Pauses
         When to retry the adoption of each gang whose devices are held by others.
     yielding : Pauses
@@ -87,6 +89,7 @@ class Context:
     stopped: gang_histories.StoppedJobs = field(default_factory=gang_histories.StoppedJobs)
     replaced: set[str] = field(default_factory=set)
     health_table: health_signals.Table = field(default_factory=lambda: health_signals.BUILT_IN)
+    replacement_nodes: dict[str, tuple[str, float]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.overdue = overdue_pods.OverduePods(self.cache, wall_clock=self.wall_clock)

@@ -4,8 +4,9 @@ from collections.abc import Collection, Iterable
 
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report
+from scheduler.lifecycle.views import faulty_pods
 from scheduler.messages import wording
-from scheduler.model import health_signals, reasons
+from scheduler.model import health_signals, names, reasons
 
 NAMED = 3
 
@@ -13,7 +14,7 @@ STATES = {
     health_signals.NOT_READY: "is not ready",
     health_signals.UNHEALTHY_GPUS: "has unhealthy GPUs",
     health_signals.START_FAILED: "failed to start a pod",
-    health_signals.STARTS_KEEP_FAILING: "failed to start the pods of several workloads",
+    health_signals.STARTS_KEEP_FAILING: "failed to start pods whose template starts on other nodes",
 }
 
 wording.define(
@@ -29,17 +30,36 @@ def state(signals: Iterable[str]) -> str:
     return " and ".join(STATES.get(signal, f"has the health signal {signal}") for signal in signals)
 
 
-def node(name: str, signals: Iterable[str], excluded: bool) -> str:
-    return f"node {name} {state(signals)}, so {'it gets no new gang' if excluded else 'Muster uses it last'}"
+def overrule(name: str, signals: Iterable[str]) -> str:
+    """Return the command that overrules signals on one node."""
+    listed = ",".join(map(health_signals.short_name, signals))
+    return f"kubectl annotate node {name} --overwrite {names.IGNORE_SIGNALS}={listed}"
+
+
+def node(name: str, signals: Collection[str], excluded: bool) -> str:
+    effect = "it gets no new gang" if excluded else "Muster uses it last"
+    remedy = "" if health_signals.NOT_READY in signals else f"; if the node works, run: {overrule(name, signals)}"
+    return f"node {name} {state(signals)}, so {effect}{remedy}"
 
 
 def widespread(signal: str, nodes: Collection[str]) -> str:
     named = reasons.some(sorted(nodes), NAMED)
-    return f"the health signal {signal} fires on a large part of the GPU nodes ({named}), so Muster does not act on it"
+    return f"the health signal {signal} fires on a large part of the GPU nodes ({named}), so it is only a hint"
 
 
-def unhealthy(_: Context, report: Report) -> str:
+def unhealthy(ctx: Context, report: Report) -> str:
     """Describe the fault of a gang's first affected pod, and name the others."""
     first, *others = (f"{pod.name} on node {pod.node}" for pod in report.pods)
     also = f"; also affected: {reasons.some(others, NAMED)}" if others else ""
-    return f"pod {first}: {wording.describe(filter(None, [report.cause]))}{also}"
+    return f"pod {first}: {wording.describe(filter(None, [report.cause]))}{also}{_outlook(ctx, report)}"
+
+
+def _outlook(ctx: Context, report: Report) -> str:
+    """Return what a replacement depends on, if the workload requests one."""
+    faults = faulty_pods.of(ctx, report.gang)
+    if not (faults and faulty_pods.wants_replacements(ctx, report.gang)):
+        return ""
+    if not faults[0].fatal:
+        return "; this does not prove the pod faulty, so Muster does not replace it"
+    waits = "; a ready pod is evicted only once its replacement has free capacity, and replicas go one at a time"
+    return waits if faults[0].works else ""

@@ -49,6 +49,7 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
     ),
     UnknownParent="the parent {parent} of tenant {tenant} is not a Tenant object: create it, or change spec.parent",
     ParentCycle=lambda names: f"the parents form a cycle, {' -> '.join(names)}: change one spec.parent",
+    NoPrometheus="spec.idleTimeLimit has no effect, because the scheduler has no GPU metrics: set its --prometheus",
     TreeTooDeep="the tree has more than {levels} levels: give the tenant a higher parent",
     AlsoInQuotasFile="--quotas names this tenant too, and that row is ignored: remove it",
     UnknownGpuModel=lambda model, known: (

@@ -1,14 +1,19 @@
 """The table of signals that say that a node is unhealthy, and what Muster does about each."""
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Literal, cast, get_args
 
-Action = Literal["exclude", "avoid", "maintenance", "ignore"]
-"""A node gets no new gang (`exclude`), is used last (`avoid`), or announces planned work (`maintenance`)."""
+Action = Literal["exclude", "avoid", "notice", "maintenance", "ignore"]
+"""Evidence closes a node (`exclude`), and a hint makes it the last choice (`avoid`).
+
+A `notice` of planned work is a hint, but no failure. `maintenance` also reserves the node, if the signal names a time.
+"""
+
+PLANNED = ("notice", "maintenance")
 
 Table = Mapping[str, Action]
-"""By signal: `condition:TYPE=STATUS`, `label:KEY=VALUE`, `label:KEY` for any value, or one of Muster's own."""
+"""By signal: `condition:TYPE=STATUS[/REASON]`, `label:KEY[=VALUE]`, or one of Muster's own."""
 
 NOT_READY = "NotReady"
 UNHEALTHY_GPUS = "UnhealthyGPUs"
@@ -24,58 +29,112 @@ def _label(action: Action, key: str, *values: str) -> dict[str, Action]:
     return {f"label:{key}={value}": action for value in values}
 
 
+_FATAL_XIDS = (46, 48, 62, 64, 79, 95, 110, 119, 120, 136, 140, 143, 151, 155, 156, 158, 167, 169)
+"""The XIDs after which NVIDIA's catalogue prescribes a reset or a reboot."""
+
+_FATAL_ON_EKS = (
+    "DCGMDiagnosticFailure",
+    "NvidiaDeviceCountMismatch",
+    "NvidiaDoubleBitError",
+    "NvidiaFabricError",
+    "NvidiaNVLinkError",
+    *(f"NvidiaXID{xid}Error" for xid in _FATAL_XIDS),
+    *(f"Neuron{part}UncorrectableError" for part in ("HBM", "NC", "SRAM")),
+)
+
+_ADVISORY = {
+    # Node Problem Detector
+    **_conditions("avoid", "True", "KernelDeadlock", "ReadonlyFilesystem"),
+    # NVSentinel cordons or taints the nodes that it wants closed.
+    **_conditions("avoid", "True", "GpuMemWatch", "GpuNvlinkWatch", "GpuPcieWatch"),
+    **_conditions("avoid", "True", "SysLogsXIDError", "SysLogsSXIDError"),
+    # The node monitoring agent of EKS
+    **_conditions("avoid", "False", "AcceleratedHardwareReady", "ContainerRuntimeReady", "KernelReady"),
+    **_conditions("avoid", "False", "NetworkingReady", "StorageReady"),
+    # AKS
+    **_conditions("avoid", "True", "NVLinkStatusInactive"),
+}
+"""Conditions that can mean a serious fault, but also outlast a passing one."""
+
+_GKE_NOTICE = "label:cloud.google.com/scheduled-maintenance-time"
+
+STRICT: Table = {**dict.fromkeys(_ADVISORY, "exclude"), _GKE_NOTICE: "maintenance"}
+"""What the row `strict` stands for."""
+
 BUILT_IN: Table = {
     NOT_READY: "avoid",
     UNHEALTHY_GPUS: "avoid",
     START_FAILED: "avoid",
     STARTS_KEEP_FAILING: "exclude",
-    # Node Problem Detector
-    **_conditions("exclude", "True", "KernelDeadlock", "ReadonlyFilesystem", "CperHardwareErrorFatal"),
-    # NVSentinel
-    **_conditions("exclude", "True", "GpuMemWatch", "GpuNvlinkWatch", "GpuPcieWatch"),
-    **_conditions("exclude", "True", "SysLogsXIDError", "SysLogsSXIDError", "SysLogsGPUFallenOff"),
-    **_conditions("avoid", "True", "GpuThermalWatch"),
-    # The node monitoring agent of EKS, and HyperPod
-    **_conditions("exclude", "False", "AcceleratedHardwareReady", "ContainerRuntimeReady", "KernelReady"),
-    **_conditions("exclude", "False", "NetworkingReady", "StorageReady"),
+    **_ADVISORY,
+    # Fatal faults of the hardware, from Node Problem Detector, NVSentinel, AKS, EKS and HyperPod
+    **_conditions("exclude", "True", "CperHardwareErrorFatal", "SysLogsGPUFallenOff", "GPUMissing"),
+    **{f"condition:AcceleratedHardwareReady=False/{reason}": "exclude" for reason in _FATAL_ON_EKS},
     **_label(
         "exclude",
         "sagemaker.amazonaws.com/node-health-status",
         "UnschedulablePendingReboot",
         "UnschedulablePendingReplacement",
     ),
-    # AKS. A user's program can cause an XID too.
-    **_conditions("exclude", "True", "GPUMissing", "NVLinkStatusInactive"),
+    # Warnings of NVSentinel and AKS. A user's program can cause an XID too.
+    **_conditions("avoid", "True", "GpuThermalWatch"),
     **_conditions("avoid", "True", "XIDErrors", "GPUXIDErrors", "IBLinkFlapping", "GPUClockThrottling"),
     # Autopilot
     **_label("exclude", "autopilot.ibm.com/gpuhealth", "EVICT"),
     **_label("avoid", "autopilot.ibm.com/gpuhealth", "WARN"),
-    **_label("maintenance", "autopilot.ibm.com/gpuhealth", "TESTING"),
+    **_label("notice", "autopilot.ibm.com/gpuhealth", "TESTING"),
     # AMD's exporter
     **{f"label:metricsexporter.amd.com.gpu.{gpu}.state=unhealthy": "avoid" for gpu in range(8)},
     # Notices
-    "label:cloud.google.com/scheduled-maintenance-time": "maintenance",
-    **_conditions("maintenance", "True", "CSPMaintenance", "VMEventScheduled"),
-    **_conditions("maintenance", "True", "MaintenancePlanned", "MaintenanceInProgress"),
+    _GKE_NOTICE: "notice",
+    **_conditions("notice", "True", "CSPMaintenance", "VMEventScheduled"),
+    **_conditions("notice", "True", "MaintenancePlanned", "MaintenanceInProgress"),
 }
 
-_SIGNAL = re.compile(r"condition:[\w./-]+=(True|False|Unknown)|label:[\w./-]+(=[\w.-]*)?")
+_SIGNAL = re.compile(r"condition:[\w./-]+=(True|False|Unknown)(/[\w.-]+)?|label:[\w./-]+(=[\w.-]*)?")
 
 
 def table(rows: str) -> Table:
-    """Return the built-in table with comma-separated rows `SIGNAL:ACTION` applied. `*` stands for all signals so far."""
+    """Return the built-in table with comma-separated rows `SIGNAL:ACTION` applied. `*` stands for all signals so far.
+
+    A row for a condition replaces the earlier rows for its reasons.
+    """
     actions = dict(BUILT_IN)
     for row in filter(None, map(str.strip, rows.split(","))):
+        if row == "strict":
+            actions.update(STRICT)
+            continue
         signal, _, action = row.rpartition(":")
         if action not in get_args(Action):
             raise ValueError(f"{row!r} has no action; end it with one of :{', :'.join(get_args(Action))}")
         if not (signal == "*" or signal in BUILT_IN or _SIGNAL.fullmatch(signal)):
-            raise ValueError(f"{signal!r} is no signal; write condition:TYPE=True, label:KEY=VALUE or label:KEY")
+            raise ValueError(f"{signal!r} is no signal; write condition:TYPE=True[/REASON] or label:KEY[=VALUE]")
+        if signal.startswith("condition:"):
+            actions = {other: does for other, does in actions.items() if not other.startswith(f"{signal}/")}
         actions |= dict.fromkeys(actions if signal == "*" else (signal,), cast(Action, action))
-    return {signal: action for signal, action in actions.items() if action != "ignore"}
+    return actions
 
 
-def firing(actions: Table, kind: str, pairs: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str]]:
-    """Yield the signal and the value for each of a node's conditions or labels that has a row."""
-    for key, value in pairs:
-        yield from ((signal, value) for signal in (f"{kind}:{key}={value}", f"{kind}:{key}") if signal in actions)
+def of_labels(actions: Table, labels: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+    """Yield the signal and the value for each of a node's labels that has a row."""
+    for key, value in labels:
+        yield from ((signal, value) for signal in (f"label:{key}={value}", f"label:{key}") if signal in actions)
+
+
+def of_conditions(actions: Table, conditions: Iterable[tuple[str, str, str]]) -> Iterator[str]:
+    """Yield the most specific signal for each (type, status, reason) that has a row."""
+    for kind, status, reason in conditions:
+        plain = f"condition:{kind}={status}"
+        yield from [signal for signal in (f"{plain}/{reason}", plain) if signal in actions][:1]
+
+
+def short_name(signal: str) -> str:
+    """Return a signal's condition type or label key, or the name of one of Muster's own."""
+    return signal.rpartition(":")[2].partition("=")[0]
+
+
+def applies(actions: Table, signal: str, overruled: Collection[str]) -> bool:
+    """Return whether neither the table nor a node's list of `overruled` signals ignores a signal."""
+    plain = re.sub(r"(=\w+)/.*", r"\1", signal)
+    spellings = {"*", short_name(signal), signal, plain, signal.rpartition(":")[2], plain.rpartition(":")[2]}
+    return actions[signal] != "ignore" and spellings.isdisjoint(overruled)

@@ -37,6 +37,15 @@ Set by: administrator
 Values: `"true"`
 """
 
+IGNORE_SIGNALS = "muster.dev/ignore-health-signals"
+"""Overrules health signals on this node, for as long as the annotation is there.
+
+Kind: annotation
+Object: Node
+Set by: administrator
+Values: comma-separated signals, condition types or label keys, such as `NetworkingReady`; `*` for all
+"""
+
 FAULTS_CLEARED = "muster.dev/faults-cleared"
 """Makes Muster forget the node's past faults and failed starts whenever the value changes.
 
@@ -271,7 +280,7 @@ Values: an RFC 3339 time such as `2026-12-01T08:30:00Z`
 
 REPLACE_UNHEALTHY = "muster.dev/replace-unhealthy-pods"
 """Lets Muster evict a pod of the gang whose GPU or node has been faulty for 30 seconds, so that its controller recreates
-it. Muster does not do so if that would fail the job.
+it. Muster does not do so on a hint, if that would fail the job, or if a working pod's replacement has no capacity.
 
 Kind: annotation
 Object: workload or Pod

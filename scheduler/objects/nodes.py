@@ -51,12 +51,14 @@ class Node:
         The Node object was deleted, but may be recreated.
     accelerators : tuple of (str, int)
         Device-plugin capacity, which includes unhealthy devices, sorted.
-    conditions : tuple of (type, status)
+    conditions : tuple of (type, status, reason)
         The conditions other than Ready, sorted.
     faults_cleared : str
         The value of the annotation `names.FAULTS_CLEARED`.
     image_names : frozenset of str
         The large images that the node has.
+    ignored_signals : tuple of str
+        The entries of the annotation `names.IGNORE_SIGNALS`.
     """
 
     name: str
@@ -76,9 +78,10 @@ class Node:
     features: tuple[str, ...] = ()
     absent: bool = False
     accelerators: tuple[tuple[str, int], ...] = ()
-    conditions: tuple[tuple[str, str], ...] = ()
+    conditions: tuple[tuple[str, str, str], ...] = ()
     faults_cleared: str = ""
     image_names: frozenset[str] = frozenset()
+    ignored_signals: tuple[str, ...] = ()
 
     @property
     def away(self) -> bool:
@@ -90,8 +93,11 @@ def read(item: JsonObject) -> Node:
     """Parse a Node. An invalid field raises a ValueError that names the node and the field."""
     metadata, spec, status = item["metadata"], item.get("spec") or {}, item.get("status") or {}
     name, allocatable = metadata["name"], status.get("allocatable") or {}
-    conditions = {each["type"]: each.get("status") or "" for each in status.get("conditions") or ()}
-    ready = conditions.pop("Ready", "") == "True"
+    conditions = {
+        each["type"]: (each["type"], each.get("status") or "", each.get("reason") or "")
+        for each in status.get("conditions") or ()
+    }
+    ready, notes = conditions.pop("Ready", ("", "", ""))[1] == "True", metadata.get("annotations") or {}
     try:
         return Node(
             name=name,
@@ -113,8 +119,9 @@ def read(item: JsonObject) -> Node:
             deleting="deletionTimestamp" in metadata,
             avoided=_taints(spec, (node_selection.ASKING,)),
             accelerators=plugin_resources.accelerators(_extended(status.get("capacity") or {})),
-            conditions=tuple(sorted(conditions.items())),
-            faults_cleared=(metadata.get("annotations") or {}).get(names.FAULTS_CLEARED, ""),
+            conditions=tuple(sorted(conditions.values())),
+            faults_cleared=notes.get(names.FAULTS_CLEARED, ""),
+            ignored_signals=tuple(notes.get(names.IGNORE_SIGNALS, "").replace(",", " ").split()),
             image_names=images.of_node(status),
             features=tuple(status.get("declaredFeatures") or ()),
         )

@@ -20,7 +20,7 @@ DEFAULT_SCHEDULER = "default-scheduler"
 FOREGROUND = "foregroundDeletion"
 """The finalizer that the garbage collector removes when the dependents of an object are gone."""
 
-PROGRESS = ("phase", "started", "ready", "prepared", "preparing")
+PROGRESS = ("phase", "started", "ready", "prepared", "preparing", "crashes", "template_digest")
 """Fields of a `Pod` that change while its containers start."""
 
 STATUS = ("version", *PROGRESS, "unbound", "nominated", "hints", "stalled", "start_error", "unhealthy")
@@ -195,6 +195,8 @@ class Pod:
         The preferred node affinity that Muster has added for an autoscaler. It is not part of `nodes`.
     image_names : tuple of str
         The images of an unbound pod with devices.
+    crashes, template_digest
+        See `pod_health`. Only set for pods with devices that have started, or have failed to.
     """
 
     namespace: str
@@ -255,6 +257,8 @@ class Pod:
     notice: EvictionNotice | None = None
     hints: node_selection.Terms = ()
     image_names: tuple[str, ...] = field(default=(), compare=False)
+    crashes: int = 0
+    template_digest: str = field(default="", compare=False)
 
     @property
     def key(self) -> str:
@@ -342,6 +346,8 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
     }
     needed = pod_resources.read(spec, status, largest_sum)
     has_devices = bool(spec.get("resourceClaims") or plugin_resources.accelerators(needed.extended))
+    start_error = pod_health.start_error(status) if has_devices else ""
+    was_tried = has_devices and (start_error or status.get("phase") in ("Running", "Succeeded"))
     return Pod(
         namespace=metadata.get("namespace", ""),
         name=metadata["name"],
@@ -382,7 +388,9 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         prepared=bool(spec.get("resourceClaims") and _true(status, SANDBOX)),
         preparing=bool(spec.get("resourceClaims")) and _is_false(status, SANDBOX),
         stalled=_stalled(status) if has_devices and "deletionTimestamp" not in metadata else "",
-        start_error=pod_health.start_error(status) if has_devices else "",
+        start_error=start_error,
+        crashes=pod_health.crashes(spec, status) if was_tried else 0,
+        template_digest=pod_health.template_digest(metadata.get("namespace", ""), spec) if was_tried else "",
         unhealthy=pod_health.unhealthy(status) if has_devices and status.get("phase") not in FINISHED else (),
         ready=not has_devices or _is_ready(status),
         unbound="" if spec.get("nodeName") else _unbound(status),

@@ -114,7 +114,11 @@ class Scheduler:
     def webs(self) -> list[uvicorn.Server]:
         """Create the HTTP servers for the extender, the webhook, the probes and the metrics."""
         explanations = explanation.Explainer(
-            self.identity, self.present, self.decisions, self.past, memory_uses.MemoryUses(self.config.prometheus)
+            self.identity,
+            self.present,
+            self.decisions,
+            self.past,
+            memory_uses.MemoryUses(self.config.prometheus, secret_folder=self.config.prometheus_secret_folder),
         ).routes()
         served = servers.Served(self.decisions, self.cache, explanations, self._catch_up, self.present)
         return servers.new(self.config, self.api, served, self.meters.registry, self.tracing)

@@ -243,7 +243,8 @@ class Config(pydantic.BaseModel):
         "",
         description=(
             "Comma-separated SIGNAL:ACTION rows that extend or override the table of node health signals, such as "
-            "condition:FanFailed=True:exclude. The actions are exclude, avoid, maintenance and ignore."
+            "condition:FanFailed=True:exclude. The actions are exclude, avoid, notice, maintenance and ignore. The "
+            "row strict also excludes nodes on advisory conditions, and reserves nodes for announced maintenance."
         ),
     )
     level_labels: str = pydantic.Field(
@@ -282,6 +283,13 @@ class Config(pydantic.BaseModel):
         description=(
             "URL of the Prometheus server that has the GPU metrics. If empty, idle and hung gangs are not detected, "
             "and the console shows no GPU memory usage."
+        ),
+    )
+    prometheus_secret_folder: str = pydantic.Field(
+        "",
+        description=(
+            "Folder of a mounted Secret for --prometheus, with any of the files token, username, password, headers "
+            "and ca.crt. It is read for each query."
         ),
     )
     sync_s: Annotated[float, pydantic.Field(gt=0, le=3600)] = pydantic.Field(
@@ -329,6 +337,8 @@ class Config(pydantic.BaseModel):
             raise ValueError("tls_secret and tls_certificate are two sources of the same certificate; give one")
         if self.limits.idle_limit_s and not self.prometheus:
             raise ValueError("idle_time_limit needs prometheus")
+        if self.prometheus_secret_folder and not self.prometheus:
+            raise ValueError("prometheus_secret_folder needs prometheus")
         if self.client_ca and not self.tls_certificate:
             raise ValueError("client_ca needs tls_certificate")
         if (self.tls_certificate or self.tls_secret) and self.port and self.port == self.webhook_port:

@@ -277,11 +277,11 @@ class Reason(enum.Enum):
     """A health signal fires on the node, so Muster uses it last or gives it no new gang.
 
     Object: Node
-    Remedy: Repair the node. To change what a signal does, set `--health-signals`.
+    Remedy: Repair the node, or overrule a false signal with its annotation `muster.dev/ignore-health-signals`.
     """
 
     HEALTH_SIGNAL_IGNORED = ("HealthSignalIgnored", "Warning", "Verifying")
-    """A health signal fires on so many GPU nodes that Muster does not act on it.
+    """A health signal fires on so many GPU nodes that Muster takes it only as a hint.
 
     Object: one of the Nodes
     Remedy: Check the agent that sets the signal. If the nodes are really faulty, cordon them.

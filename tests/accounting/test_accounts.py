@@ -45,6 +45,7 @@ def booking(tenant):
         ((TRAIN, *(events.ActivityChanged("train", each) for each in Activity)), {"used": 72, "idle": 48}),
         ((TRAIN, events.CheckpointWritten("train", 1800), URGENT), {"used": 16, "lostToEvictions": 36}),
         ((events.GangSubmitted(replace(TRAIN.gang, serves=True)), URGENT), {"used": 28, "lostToEvictions": 0}),
+        ((TRAIN, events.ActivityChanged("train", Activity.IDLE), URGENT), {"idle": 24, "lostToEvictions": 0}),
         ((TRAIN, events.NodeFailed("r0n0")), {"used": 0, "lostToFailures": 24, "unavailable": 4}),
         ((TRAIN, events.NodeCordoned("r0n0")), {"used": 48, "unavailable": 0}),
         ((events.DeviceFailed("r0n0", 1), events.DeviceRepaired("r0n0", 1)), {"unavailable": 1}),
@@ -101,12 +102,12 @@ def test_the_record_stays_small_and_keeps_the_sums_of_tenants(monkeypatch, entri
 
 @pytest.mark.parametrize("name", ["=1+1", "+a", "-a", "@a", " =a", "a;=b", "a\n=b", "\t=a", '"=a', "\uff1da"])
 def test_names_stay_text_in_csv(name):
-    hours, out = {"idle": None, "total": 2.0}, io.StringIO()
+    hours, out = {"idle": None, "reserved": 0.5, "total": 2.0}, io.StringIO()
     row = dict.fromkeys(statements.DIMENSIONS, name) | {"hours": hours}
     answer = usage_views.priced({"since": "a", "until": "b", "total": hours, "rows": [row], "notes": []}, {name: 3})
     usage_views.as_csv(out, answer, statements.DIMENSIONS)
     _, cells = csv.reader(out.getvalue().splitlines())
-    assert cells[5:] == ["", "2.0", "6.0"]
+    assert cells[5:] == ["", "0.5", "2.0", "4.5", "1.5"]
     assert all(part[0] in "'a?" for cell in cells[2:5] for part in cell.split(";"))
 
 

@@ -12,6 +12,7 @@ from scheduler.common.apiserver import paths, timestamps
 from scheduler.explain import explain_usage
 from scheduler.model import names
 from scheduler.service.replica import accountants, usage_records
+from tests.scenarios.differential import sites
 from tests.support import mock_clusters, scenarios
 
 pytestmark = pytest.mark.regression
@@ -142,3 +143,50 @@ def test_work_since_the_checkpoint_is_lost_once(tmp_path, monkeypatch, status, l
         assert "can't be read" in cluster.home.scheduler.loop.account_problem
 
     scenarios.run(tmp_path, monkeypatch, play, PLUGIN)
+
+
+@pytest.mark.parametrize(("sidecar", "exit_code", "lost"), [(False, 1, 1.6), (False, 0, 0), (True, 1, 0)])
+def test_a_crash_of_a_container_with_gpus_loses_work(tmp_path, monkeypatch, sidecar, exit_code, lost):
+    async def play(cluster):
+        cluster.submit(mock_clusters.Gang("train", "job", 2, 8, resource=mock_clusters.GPU))
+        await asyncio.sleep(360)
+        pod = cluster.pods("train")[0]
+        name = "proxy" if sidecar else pod["spec"]["containers"][0]["name"]
+        restarted = {"name": name, "restartCount": 1, "lastState": {"terminated": {"exitCode": exit_code}}}
+        cluster.patch("pods", pod["metadata"]["name"], {"status": {"containerStatuses": [restarted]}}, "status")
+        await asyncio.sleep(5)
+        assert statement(cluster).total["lostToFailures"] == pytest.approx(lost, rel=0.01)
+
+    scenarios.run(tmp_path, monkeypatch, play, PLUGIN)
+
+
+@pytest.mark.parametrize("job_is_deleted", [True, False])
+def test_a_pod_that_a_dead_node_never_ends_uses_nothing(tmp_path, monkeypatch, job_is_deleted):
+    async def play(cluster):
+        cluster.submit(mock_clusters.Gang("train", "job", 1, 8, resource=mock_clusters.GPU))
+        await asyncio.sleep(10)
+        [pod] = cluster.pods("train")
+        cluster.ready(pod["spec"]["nodeName"], False)
+        cluster.end("train") if job_is_deleted else cluster.delete("pods", pod["metadata"]["name"])
+        await asyncio.sleep(15)
+        before = statement(cluster).total
+        await asyncio.sleep(450)
+        after = statement(cluster).total
+        assert cluster.store.get("pods", "default", pod["metadata"]["name"])
+        assert (after["used"], after["unavailable"]) == pytest.approx((before["used"], before["unavailable"] + 1), 0.01)
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1@device-plugin")
+
+
+def test_a_service_and_a_sweep_have_one_row_each_and_a_failed_pod_loses_only_its_own_work():
+    async def play(site):
+        await site.serve("chat", 2)
+        sweep = await site.train("sweep", 3, 2, completions=9)
+        await site.wait(170)
+        site.cluster.patch("pods", sweep.running()[0]["metadata"]["name"], {"status": {"phase": "Failed"}}, "status")
+        await site.wait(20)
+        rows = {name: hours for (_, name, _), hours in statement(site.cluster, "workload").rows.items() if name}
+        assert rows.keys() == {"default/deployment-chat", "default/job-sweep"}
+        assert rows["default/job-sweep"]["lostToFailures"] == pytest.approx(0.1, rel=0.05)
+
+    sites.run(play, "a")

@@ -4,6 +4,7 @@ import math
 
 import pytest
 
+from scheduler.forecast import futures
 from scheduler.gang import events
 from scheduler.gang.queue_config import Quota
 from scheduler.gang.tenants import specs
@@ -115,3 +116,18 @@ def test_a_stored_pause_applies_to_its_service_also_in_the_form_of_an_earlier_re
     days.send(events.PreemptionPaused(stored, "train"))
     days.submit(replica_of("llama-2", "new", priority=9))
     assert set(days.running) == {running}
+
+
+@pytest.mark.parametrize("teams", TEAMS)
+@pytest.mark.parametrize("then", Activity)
+def test_an_old_reading_evicts_nobody_except_in_a_forecast(teams, then):
+    machine = core(limits=LIMIT, mode="quick", **TEAMS[teams])
+    machine.handle(events.GangSubmitted(gang("idle", 6, tenant="a")), 0)
+    machine.handle(events.ActivityChanged("idle", Activity.IDLE, 2), 0)
+    machine.handle(events.GangSubmitted(gang("train", 6, tenant="b")), 0)
+    machine.handle(events.Tick(), 100)
+    assert "idle" in machine.held and machine.notices.unconfirmed == {"idle"}
+    assert next(futures.Future(machine.copy(), lambda *_: 9000).starts()) == (100, "train")
+    machine.handle(events.ActivityChanged("idle", then, 2), 101)
+    assert ("train" in machine.held) == (then is Activity.IDLE)
+    assert not (machine.notices.unconfirmed or machine.notices.postponed)

@@ -107,7 +107,10 @@ async def test_gpu_hours_are_shown_as_a_table_json_and_csv(home: live.Cluster, s
     assert head.split()[:5] == ["TENANT", "MODEL", "USED", "IDLE", "LOST-TO-FAILURES"]
     assert row.startswith("default") and "n/a" in row and any("Idle hours are missing" in line for line in rest)
     answer = (await plugin.call("usage", "--price", "100", "-o", "json", "--server", server)).json
-    assert answer["cost"] == pytest.approx(100 * answer["total"]["total"], abs=0.001) and answer["cost"] > 0
+    assert (
+        answer["cost"] + answer["reservedCost"] == pytest.approx(100 * answer["total"]["total"], abs=0.001)
+        and answer["cost"] > 0
+    )
     said = await plugin.call("usage", "--by", "workload", "-o", "csv", "--server", server)
     assert said.out.startswith("since,until,workload,used,idle,") and "Z,default/gang-first," in said.out
     said = await plugin.call("usage", "--since", "7", "--server", server)

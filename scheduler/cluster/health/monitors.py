@@ -15,6 +15,12 @@ from scheduler.snapshot import topologies
 BLIP_S = 20.0
 """A node that is not ready for less than this has not failed. A kubelet's restart takes a few seconds."""
 
+PLUGIN_RESTART_S = 330.0
+"""For how long a stopped device plugin looks like the loss of all devices.
+
+After five minutes and its next report, the kubelet has withdrawn the capacity too. That of unhealthy devices stays.
+"""
+
 OF_STARTS = (health_signals.START_FAILED, health_signals.STARTS_KEEP_FAILING)
 
 
@@ -38,7 +44,9 @@ class HealthMonitor:
     Attributes
     ----------
     notices : dict of node to Unix time
-        The announced maintenance.
+        The announced maintenance that acts as a Reservation.
+    _all_lost_at : dict of node to Unix time
+        The nodes on which no device of some resource is allocatable, and from when on that is a fault.
     _counts_from : dict of node to dict of signal to Unix time
         The signals that fire, and from when on each is a failure. It never is if it began on a node out of service.
     _dirty : dict of node to Node or None
@@ -54,6 +62,7 @@ class HealthMonitor:
     starts: start_failures.StartFailures = field(default_factory=start_failures.StartFailures)
     next_change: float = math.inf
     _counts_from: dict[str, dict[str, float]] = field(default_factory=dict)
+    _all_lost_at: dict[str, float] = field(default_factory=dict)
     _dirty: dict[str, nodes.Node | None] = field(default_factory=dict)
     _without_gpus: set[str] = field(default_factory=set)
     _fleet: topologies.Topology | None = None
@@ -62,6 +71,8 @@ class HealthMonitor:
         """Start to follow the cluster, and yield the events that restore an earlier leader's records."""
         self.cache.listen(self._take)
         self._touch(*(name for _, name in self.cache.store["nodes"]))
+        for pod in filter(_has_started, self.cache.store["pods"].values()):
+            self.starts.add_start(pod.node, pod.template_digest)
         for name, record in sorted(records.items()):
             node = self.cache.live.node(name)
             if node is not None and (node.uid, node.faults_cleared) == (record.uid, record.faults_cleared):
@@ -95,7 +106,7 @@ class HealthMonitor:
         if earlier is not fleet:
             self._touch(*self._without_gpus)
         if self.next_change <= today:
-            self._touch(*self.starts.nodes)
+            self._touch(*self.starts.nodes, *self._all_lost_at)
             self.starts.expire(today)
         dirty, self._dirty = self._dirty, {}
         follows, unwell = list[events.Event](), {name for name in dirty if name in self._counts_from}
@@ -114,42 +125,53 @@ class HealthMonitor:
             )
             follows += self._changes(name, self._read(name, fleet, today), resumed or served, today)
         if dirty:
-            self.next_change = self.starts.next_change(today)
+            losses = (at for at in self._all_lost_at.values() if at > today)
+            self.next_change = min([self.starts.next_change(today), *losses])
         return follows, unwell | {name for name in dirty if name in self._counts_from or name in self.starts.nodes}
 
     def _read(self, name: str, fleet: topologies.Topology, today: float) -> list[str]:
         """Return the signals of a node, and update its notice."""
         self._without_gpus.discard(name)
         self.notices.pop(name, None)
+        all_lost_at = self._all_lost_at.pop(name, today + PLUGIN_RESTART_S)
         if (node := self.cache.live.node(name)) is None:
             return []
         found = {
             *node_signals.of(node, self.cache.indexed.on_node(name), self.table),
             *self.starts.signals(name, today),
         }
-        notice = node_signals.maintenance_at(node, self.table)
+        if node.ready and 0 in node_signals.degraded(node).values():
+            self._all_lost_at[name] = all_lost_at
+            if all_lost_at <= today:
+                found.add(health_signals.UNHEALTHY_GPUS)
+        notice = min(node_signals.announced_times(node, self.table, ("maintenance",)).values(), default=0)
         if (found or notice) and not (_has_gpus(fleet, name) or name in self._counts_from):
             self._without_gpus.add(name)
             return []
         if notice and name in fleet.row:
             self.notices[name] = notice
-        return sorted(found & self.table.keys())
+        return sorted(each for each in found if health_signals.applies(self.table, each, node.ignored_signals))
 
     def _changes(self, name: str, signals: list[str], in_service: bool, today: float) -> Iterator[events.Event]:
         before, node = self._counts_from.pop(name, {}), self.cache.live.node(name)
 
         def counts_from(signal: str) -> float:
-            if node is None or not in_service or signal in OF_STARTS or self.table[signal] == "maintenance":
+            if node is None or not in_service or signal in OF_STARTS or self.table[signal] in health_signals.PLANNED:
                 return math.inf
             if signal != health_signals.NOT_READY:
                 return today
-            announced = self.notices.get(name, math.inf) <= today or "maintenance" in map(self.table.get, signals)
+            planned = {each: 0 for each in signals if self.table[each] in health_signals.PLANNED}
+            planned |= node_signals.announced_times(node, self.table, health_signals.PLANNED)
+            announced = any(at <= today for at in planned.values())
             return math.inf if announced or node_signals.is_worked_on(node) else today + BLIP_S
 
         if signals:
             self._counts_from[name] = {each: before[each] if each in before else counts_from(each) for each in signals}
         if signals != list(before):
-            repaired = (signal for signal, since in before.items() if signal not in signals and since <= today)
+            ended = (signal for signal, since in before.items() if signal not in signals and since <= today)
+            repaired = (
+                each for each in ended if node and health_signals.applies(self.table, each, node.ignored_signals)
+            )
             yield events.NodeSignalsChanged(name, tuple(signals), tuple(repaired))
 
     def _touch(self, *names: str) -> None:
@@ -167,25 +189,22 @@ class HealthMonitor:
                 self._touch(*(pod.node for pod in (before, after) if pod and pod.node))
             elif before and before.plugin_devices and before.node in self._counts_from and (not after or after.gone):
                 self._touch(before.node)  # The healthy GPUs may now suffice for the other pods.
-            if before and after and after.node and (after.start_error or self.starts.nodes):
+            if before and after and after.template_digest:
                 self._follow_start(before, after)
 
     def _follow_start(self, before: pods.Pod, pod: pods.Pod) -> None:
         """Record whether a fresh pod or container has started. Only Muster's own pods count against a node."""
-        gang = self.cache.gang_of(pod)
         # A kubelet that restarts before its device plugin rejects the pods that were running.
         is_fresh = before.phase == "Pending" or before.start_error or pod.start_error in pod_health.NOT_STARTED
-        if gang is None or not pod.has_devices or not is_fresh:
+        if not is_fresh:
             return
-        workload = (pod.owner.uid if gang.kind == "Pod" else "") or gang.key
         if _has_started(pod):
             self._end_failed_starts(pod.node)
-            self._touch(*self.starts.acquit(workload))
+            self._touch(*self.starts.add_start(pod.node, pod.template_digest))
         elif pod.start_error and not before.start_error and pod.ungated and not pod.deleting:
             node = self.cache.live.node(pod.node)
             if node is not None and not node_signals.is_worked_on(node):
-                runs = any(map(_has_started, self.cache.gangs.members(gang.key)))
-                self._touch(*self.starts.add(pod.node, workload, runs, self.wall_clock()))
+                self._touch(*self.starts.add_failure(pod.node, pod.template_digest, self.wall_clock()))
 
     def _end_failed_starts(self, name: str) -> None:
         if name in self.starts.nodes:
@@ -195,7 +214,7 @@ class HealthMonitor:
 
 
 def _has_started(pod: pods.Pod) -> bool:
-    return pod.has_devices and pod.phase in ("Running", "Succeeded") and not pod.start_error
+    return bool(pod.template_digest) and pod.phase in ("Running", "Succeeded") and not pod.start_error
 
 
 def _has_gpus(fleet: topologies.Topology, name: str) -> bool:

@@ -1,7 +1,7 @@
 """Reads the health signals of a Node, and tells failures from planned work."""
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from scheduler.model import health_signals
 from scheduler.objects import nodes, pods
@@ -21,33 +21,30 @@ _UNIX_TIME = re.compile(r"[0-9]{10}")
 
 
 def of(node: nodes.Node, there: Iterable[pods.Pod], table: health_signals.Table) -> Iterator[str]:
-    """Yield the signals in a Node and in the status of its pods, except the notices that name a time."""
-    labelled = health_signals.firing(table, "label", node.labels)
-    yield from (signal for signal, value in labelled if not _is_notice(table[signal], value))
-    yield from (signal for signal, _ in health_signals.firing(table, "condition", node.conditions))
+    """Yield the signals in a Node and in the status of its pods, except those that act as a Reservation."""
+    labelled = health_signals.of_labels(table, node.labels)
+    yield from (each for each, value in labelled if not (table[each] == "maintenance" and _UNIX_TIME.fullmatch(value)))
+    yield from health_signals.of_conditions(table, node.conditions)
     if not node.ready:
         yield health_signals.NOT_READY
-    if degraded(node) or any(pod.unhealthy for pod in there):
+    if any(degraded(node).values()) or any(pod.unhealthy for pod in there):
         yield health_signals.UNHEALTHY_GPUS
 
 
-def maintenance_at(node: nodes.Node, table: health_signals.Table) -> int:
-    """Return the Unix time for which maintenance of a node is announced, or 0."""
-    labelled = health_signals.firing(table, "label", node.labels)
-    return min((int(value) for signal, value in labelled if _is_notice(table[signal], value)), default=0)
-
-
-def _is_notice(action: health_signals.Action, value: str) -> bool:
-    return action == "maintenance" and bool(_UNIX_TIME.fullmatch(value))
+def announced_times(node: nodes.Node, table: health_signals.Table, actions: Container[str]) -> dict[str, int]:
+    """Return the Unix times in a node's labels, by signal, for the signals with one of `actions`."""
+    return {
+        signal: int(value)
+        for signal, value in health_signals.of_labels(table, node.labels)
+        if table[signal] in actions and _UNIX_TIME.fullmatch(value)
+        if health_signals.applies(table, signal, node.ignored_signals)
+    }
 
 
 def degraded(node: nodes.Node) -> dict[str, int]:
-    """Return the allocatable amounts of the resources that have lost some of their devices.
-
-    A resource loses all of them whenever its plugin stops, which is no fault.
-    """
-    left = dict(node.extended) if RECONFIGURING.isdisjoint(node.labels) else {}
-    return {name: left[name] for name, capacity in node.accelerators if 0 < left.get(name, 0) < capacity}
+    """Return the allocatable amounts of the resources that have lost devices. A stopped plugin also shows as 0."""
+    left, every = dict(node.extended), node.accelerators if RECONFIGURING.isdisjoint(node.labels) else ()
+    return {name: left.get(name, 0) for name, capacity in every if left.get(name, 0) < capacity}
 
 
 def has_recovered(before: nodes.Node, after: nodes.Node) -> bool:

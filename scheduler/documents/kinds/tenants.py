@@ -11,6 +11,7 @@ from scheduler.gang import events
 from scheduler.gang.tenants import cluster_models, specs, summaries, tenant_trees
 from scheduler.gang.tenants.tenant_trees import WHOLE
 from scheduler.messages import tenant_messages
+from scheduler.model.causes import Cause
 from scheduler.policies import tenant_documents
 
 ACTIVE = "Active"
@@ -75,19 +76,23 @@ def admit(loop: interfaces.Loop, name: str, tenant: specs.Tenant) -> list[str]:
     first = [tenant_messages.FIRST_TENANT] if machine.config.preempt and not machine.ledger.quotas else []
     return first + [
         tenant_messages.describe([problem])
-        for problem in tree.problems.get(name, ())
+        for problem in (*tree.problems.get(name, ()), *_without_effect(loop, tenant))
         if problem.reason != condition_reasons.Tenant.UNKNOWN_PARENT
     ]
 
 
-def status(loop: interfaces.Loop, name: str, _tenant: specs.Tenant) -> dict[str, Any]:
+def _without_effect(loop: interfaces.Loop, tenant: specs.Tenant) -> list[Cause]:
+    return [Cause.of("NoPrometheus")] if tenant.times.idle_limit_s and not loop.detects_idle else []
+
+
+def status(loop: interfaces.Loop, name: str, tenant: specs.Tenant) -> dict[str, Any]:
     """Return a Tenant's status fields: its quota, usage, fair share and `Active` condition."""
     ledger = loop.machine.ledger
     if name not in ledger.quotas:
         return {}
     node, problems, own = (
         ledger.tree[name],
-        ledger.tree.problems.get(name, ()),
+        (*ledger.tree.problems.get(name, ()), *_without_effect(loop, tenant)),
         summaries.of(loop.machine, name, loop.clock()),
     )
     models = (

@@ -134,12 +134,17 @@ def end_back_offs(state: machine_state.MachineState, now: float) -> bool:
 
 
 def set_activity(state: machine_state.MachineState, event: events.ActivityChanged, now: float) -> bool:
-    """Record what a running gang's GPUs do. Return whether a scheduling pass is needed, to review its notice."""
-    if event.name in state.held and (holding := state.held[event.name]).activity is not event.activity:
-        holding = replace(holding, activity=event.activity, activity_since=now)
-        state.held.retime(run_limits.timed(holding, gang_times.limits(state, holding.gang), now))
-        return holding.past_idle_limit and event.name in state.notices.given
-    return False
+    """Record what a running gang's GPUs do. Return whether a scheduling pass is needed, to review its eviction."""
+    was_awaited = state.notices.take_reading(event.name)
+    if event.name not in state.held:
+        return False
+    holding = replace(state.held[event.name], activity_fresh_until=now + (event.fresh_s or math.inf))
+    if holding.activity is event.activity:
+        state.held.retime(holding)
+        return was_awaited
+    holding = replace(holding, activity=event.activity, activity_since=now)
+    state.held.retime(run_limits.timed(holding, gang_times.limits(state, holding.gang), now))
+    return was_awaited or (holding.past_idle_limit and event.name in state.notices.given)
 
 
 def check_limits(state: machine_state.MachineState, now: float) -> bool:

@@ -74,6 +74,8 @@ def _clear_for(state: machine_state.MachineState, event: events.GangChanged, now
         victims = [state.holders(now).running(state.held[other.name].gang) for other in leaving]
         if notice_periods.postpone(state, event.gang, leaving[-1].reason, victims, ()):
             return False
+    elif notice_periods.awaits_reading(state, (other.name for other in leaving)):
+        return False
     for other in leaving:
         state.preempt(state.held[other.name], other.pods, other.reason, now, by=effects.Claimant.of(event.gang))
     return bool(leaving)
@@ -188,6 +190,8 @@ def _preempt_one(state: machine_state.MachineState, event: events.GangChanged, k
             )
             answer = refilling.fill_in(state, free, asked, kept, gone=gone)
             if isinstance(answer, placements.Placement):
+                if notice_periods.awaits_reading(state, (victim.gang.name,)):
+                    return False
                 state.preempt(
                     holding,
                     _may_keep(state, victim, event.gang, kept, now),

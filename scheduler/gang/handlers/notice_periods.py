@@ -6,7 +6,7 @@ move is postponed instead. Nothing of it is final: each scheduling pass decides 
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from scheduler.gang import effects, events, eviction_search, holdings, machine_state, queues
@@ -51,12 +51,21 @@ def postpone(
         notice = notices.given[holding.gang.name] = Notice(why, began, until, effects.Claimant.of(gang))
         notices.restored.pop(holding.gang.name, None)
         waits |= not notice.is_over(holding.saved_at, now)
+    waits = waits or awaits_reading(state, (each.gang.name for each in victims))
     notices.growing.pop(gang.name, None)
     if waits:
         by_preemptor = notices.growing if gang.name in state.held else notices.postponed
         by_preemptor[gang.name] = Postponed(since, now, tuple(victims), tuple(grants))
         _reserve_idle(state, gang, victims, grants)
     return waits
+
+
+def awaits_reading(state: machine_state.MachineState, victims: Iterable[str]) -> bool:
+    """Return whether an idle victim may have resumed work since its GPUs were last read, and request a reading if so."""
+    idle = [each for name in victims if (each := state.held[name]).past_idle_limit and not each.ending]
+    stale = [each.gang.name for each in idle if each.activity_fresh_until < state.now and state.notices.gets_readings]
+    state.notices.unconfirmed.update(stale)
+    return bool(stale)
 
 
 def _preempted_as(holding: holdings.Holding, reason: effects.Eviction) -> effects.Eviction:

@@ -63,6 +63,10 @@ class Notices:
         Gangs with a new placement, whose time limit and nodes have yet to be checked.
     check_at, pass_at : float
         When all running gangs have to be checked, and when a scheduling pass is needed.
+    unconfirmed : set of str
+        Idle gangs whose eviction waits for a fresh `ActivityChanged`, which the driver of the machine has to send.
+    gets_readings : bool
+        False in a copy that predicts: nobody sends it such events.
     """
 
     given: dict[str, Notice] = field(default_factory=dict)
@@ -74,6 +78,8 @@ class Notices:
     unchecked: set[str] = field(default_factory=set)
     check_at: float = math.inf
     pass_at: float = math.inf
+    unconfirmed: set[str] = field(default_factory=set)
+    gets_readings: bool = True
 
     def copy(self) -> "Notices":
         return replace(
@@ -85,11 +91,24 @@ class Notices:
             growing=dict(self.growing),
             restored=dict(self.restored),
             unchecked=set(self.unchecked),
+            unconfirmed=set(self.unconfirmed),
         )
 
     def victims(self) -> dict[str, victim_search.Running]:
         """Return the victims of all queued preemptors, by name."""
         return {victim.gang.name: victim for each in self.postponed.values() for victim in each.victims}
+
+    def take_reading(self, name: str) -> bool:
+        """Note that a gang's activity was read again, and return whether an eviction has waited for that."""
+        was_awaited = name in self.unconfirmed
+        self.unconfirmed.discard(name)
+        return was_awaited
+
+    def assume_idleness(self, now: float) -> None:
+        """Make a copy take it that idle gangs stay idle."""
+        self.gets_readings = False
+        if self.unconfirmed:
+            self.unconfirmed, self.pass_at = set(), now
 
     def check(self, name: str) -> None:
         """Have one running gang checked at the end of this event."""

@@ -14,6 +14,15 @@ def _gpu_nodes(fleet: topologies.Topology) -> int:
     return sum(bool(node.gpus or node.accelerators) for node in fleet.nodes)
 
 
+@fleet_caches.per_fleet(1)
+def _pools(fleet: topologies.Topology) -> list[set[str]]:
+    """Return the nodes of each GPU model. An agent that misreads a model does so on all of them."""
+    by_model: dict[str, set[str]] = {}
+    for node in (node for node in fleet.nodes if node.gpus):
+        by_model.setdefault(node.gpus[0].model.name, set()).add(node.name)
+    return list(by_model.values())
+
+
 @dataclass(slots=True, eq=False)
 class NodeFaults:
     """The health signals that fire on each node, and the times of recent repairs.
@@ -67,8 +76,10 @@ class NodeFaults:
 
     def is_widespread(self, signal: str, fleet: topologies.Topology) -> bool:
         """Return whether a signal fires on so many nodes that its source is more likely at fault than they are."""
-        count, nodes = len(self.nodes_with(signal)), _gpu_nodes(fleet)
-        return 2 * count > nodes or (count > 2 and 3 * count > nodes)
+        firing, nodes = self._firing.get(signal, {}).keys(), _gpu_nodes(fleet)
+        if len(firing) <= 2:
+            return 2 * len(firing) > nodes
+        return 3 * len(firing) > nodes or any(len(pool) > 2 and firing >= pool for pool in _pools(fleet))
 
     def widespread(self, fleet: topologies.Topology) -> set[str]:
         return {signal for signal in self._firing if self.is_widespread(signal, fleet)}

@@ -37,7 +37,7 @@ def preferred(
         return other if isinstance(other, placements.Placement) and len(other.grants) == len(placed[1].grants) else None
 
     def as_good(gang: gangs.Gang) -> placements.Placement | None:
-        """Accept no slower placement: most repaired nodes do not fail again, but a lower bandwidth costs for sure."""
+        """Accept no slower placement: most such nodes do not fail, but a lower bandwidth costs for sure."""
         other, answer, levels = as_many(gang), placed[1], fleet.tree.levels
         if other is None or other.choices != answer.choices or other.bandwidth_mb_s < answer.bandwidth_mb_s:
             return None
@@ -47,7 +47,10 @@ def preferred(
     def is_up(node: str) -> bool:
         return node in fleet.row and bool(state.snapshot.up[fleet.row[node]])
 
-    placed = _avoiding(state, placed, sorted(filter(is_up, state.faults.failing(fleet))), as_many, kept)
+    failing = state.faults.failing(fleet)
+    placed = _avoiding(state, placed, sorted(filter(is_up, failing)), as_many, kept)
+    if widespread := state.faults.signals.keys() - failing:
+        placed = _avoiding(state, placed, sorted(filter(is_up, widespread)), as_good, kept)
     recent = state.faults.recent(state.now)
     repaired = sorted(filter(is_up, recent), key=lambda node: (-recent[node], node))
     if repaired and not kept and _goes_first(state, placed):

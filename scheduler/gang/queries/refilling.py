@@ -21,6 +21,7 @@ from scheduler.gang.constraints.label_values import Answer
 from scheduler.gang.queries import healthy_nodes, placing, replicas
 from scheduler.gang.replacements import Kept
 from scheduler.gang.reservations import followed_gangs
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine, placements
 from scheduler.placement.feasibility import node_capacity
@@ -62,6 +63,22 @@ def fits_now(state: state_views.StateView, holding: holdings.Holding, gang: gang
     """Return whether a running gang's missing pods fit now, counting the devices of its lost pods as free."""
     free = state.capacity.open_to(gang, not_kept(holding.placement, kept))
     return isinstance(fill_in(state, free, placing.restricted_request(state, gang), kept), placements.Placement)
+
+
+def nodes_for_replacements(
+    state: state_views.StateView, holding: holdings.Holding, ranks: Collection[int], but: Iterable[str]
+) -> list[str]:
+    """Return the nodes whose free capacity would hold replacements for some running pods, or none if not all fit."""
+    gang, grants = holding.counted(), holding.placement.grants
+    kept, closed = {rank: grant for rank, grant in enumerate(grants) if rank not in ranks}, set(but)
+    gone = () if kept else (gang.name,)
+    if gone:  # The replacements may form a new gang, which has to respect what is reserved for those that wait.
+        closed.update(*(each.nodes for each in state.reservations if each.purpose is not Purpose.CALENDAR))
+    asked = gangs.closed_to(placing.restricted_request(state, gang, gone=gone), closed)
+    answer = fill_in(state, state.capacity.open_to(gang).copy(), asked, kept, gone=gone)
+    if isinstance(answer, reasons.Rejection) or len(answer.grants) < len(grants):
+        return []
+    return state.capacity.nodes_of([grant for rank, grant in enumerate(answer.grants) if rank not in kept])
 
 
 def fits_elsewhere(state: state_views.StateView, gang: gangs.Gang, kept: Kept) -> bool:

@@ -1,28 +1,64 @@
-"""Evicts the pods that are on a faulty GPU or node, if their workload requests it."""
+"""Evicts the pods that are on a faulty GPU or node, if their workload requests it and gains from it."""
+
+from collections.abc import Sequence
 
 from scheduler.gang import effects
+from scheduler.gang.queries import refilling
 from scheduler.lifecycle import actions
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import faulty_pods
-from scheduler.lifecycle.views.eviction import last_checkpoints
-from scheduler.model import names
-from scheduler.workloads import replacements
+from scheduler.objects import pods
+from scheduler.workloads import replacements, services
 
 TIMER = "unhealthy"
 
 PERSIST_S = 30.0
 """How long a fault must last. A false alarm has time to end, or to turn out to be widespread."""
 
+RETRY_S = 10.0
+
+RECREATE_S = 60.0
+"""The time after a pod's grace period within which its controller is expected to have replaced it."""
+
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> actions.Step[None]:
-    fatal = (fault.pod for fault in faulty_pods.of(ctx, gang) if fault.fatal)
-    faulty = [pod for pod in fatal if pod.replaceable and pod.uid not in ctx.victims]
-    notes = last_checkpoints.annotations_of(ctx.view, gang.workload)
-    wanted = bool(faulty) and any(each.get(names.REPLACE_UNHEALTHY) == "true" for each in notes)
-    due = gang.since(TIMER, wanted, now) + PERSIST_S
+    fatal = (each for each in faulty_pods.of(ctx, gang) if each.fatal)
+    faults = [each for each in fatal if each.pod.replaceable and each.pod.uid not in ctx.victims]
+    due = gang.since(TIMER, bool(faults) and faulty_pods.wants_replacements(ctx, gang), now) + PERSIST_S
     if now < due:
         yield actions.WakeAt(gang, due)
-    elif replacements.retry_limit(faulty, ctx.objects, spare=0) is None:
+        return
+    broken = [each.pod for each in faults if not each.works]
+    leaving = broken or [each.pod for each in faults]
+    if replacements.retry_limit(leaving, ctx.objects, spare=0) is not None:
+        return
+    if broken or (_is_its_turn(ctx, leaving[0]) and _claim_capacity(ctx, gang, leaving, now)):
         gang.since(TIMER, False, now)
-        yield actions.request_eviction(gang, effects.Eviction.UNHEALTHY, only=faulty)
+        yield actions.request_eviction(gang, effects.Eviction.UNHEALTHY, only=leaving)
+    else:
+        yield actions.WakeAt(gang, now + RETRY_S)
+
+
+def _is_its_turn(ctx: Context, pod: pods.Pod) -> bool:
+    """Return whether all other replicas of the pod's service, if it has one, are there and ready."""
+    if (own := services.membership(pod)) is None:
+        return True
+    service = ctx.cache.services[own.service]
+    others = (each for each in service.replicas if each.name != own.replica)
+    complete = len(service.replicas) >= service.spec.wanted if service.spec else not service.terminating
+    return complete and all(each.ready and ctx.victims.isdisjoint(pod.uid for pod in each.members) for each in others)
+
+
+def _claim_capacity(ctx: Context, gang: TrackedGang, leaving: Sequence[pods.Pod], now: float) -> bool:
+    """Return whether replacements for some pods fit now, and keep other workloads from counting on the same nodes."""
+    holding, own, uids = ctx.holding(gang), services.membership(leaving[0]), {pod.uid for pod in leaving}
+    if holding is None or not ctx.victims.isdisjoint(gang.ranked):
+        return False
+    workload = own.service.key if own else gang.key
+    claims = ctx.replacement_nodes = {node: each for node, each in ctx.replacement_nodes.items() if now < each[1]}
+    taken = [node for node, (other, _) in claims.items() if other != workload]
+    ranks = [rank for rank, uid in enumerate(gang.ranked) if uid in uids]
+    nodes = refilling.nodes_for_replacements(ctx.machine, holding, ranks, taken)
+    claims.update(dict.fromkeys(nodes, (workload, now + max(pod.grace_s for pod in leaving) + RECREATE_S)))
+    return bool(nodes)

@@ -6,17 +6,30 @@ from scheduler.cluster.health import monitors, node_signals
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.model import health_signals
+from scheduler.lifecycle.views.eviction import last_checkpoints
+from scheduler.model import health_signals, names
 from scheduler.model.causes import Cause
-from scheduler.objects import pods
+from scheduler.objects import nodes, pods
+from scheduler.workloads import services
 
 
 class Fault(NamedTuple):
-    """`fatal` means that the pod itself is certainly affected, and that a replacement would avoid the node."""
+    """`fatal` means that there is evidence against the pod's own devices or, with `of_node`, against its node."""
 
     pod: pods.Pod
     cause: Cause
     fatal: bool
+    of_node: bool = False
+
+    @property
+    def works(self) -> bool:
+        """Whether the pod may be doing its work. The pod of a job has no probe, and stays ready on a dead GPU."""
+        return self.pod.ready and not self.pod.start_error and (self.of_node or bool(services.membership(self.pod)))
+
+
+def wants_replacements(ctx: Context, gang: TrackedGang) -> bool:
+    notes = last_checkpoints.annotations_of(ctx.view, gang.workload)
+    return any(each.get(names.REPLACE_UNHEALTHY) == "true" for each in notes)
 
 
 def of(ctx: Context, gang: TrackedGang) -> list[Fault]:
@@ -43,15 +56,24 @@ def _fault(ctx: Context, pod: pods.Pod) -> Fault | None:
     if pod.unhealthy:
         return Fault(pod, Cause.of("DevicesUnhealthy", devices=pod.unhealthy), lost_gpus)
     of_agents = [each for each in obeyed if each not in (*monitors.OF_STARTS, health_signals.UNHEALTHY_GPUS)]
-    if excluding := tuple(each for each in of_agents if ctx.health_table[each] == "exclude"):
-        return Fault(pod, Cause.of("NodeSignals", signals=excluding), True)
+    shortage = _shortage(ctx, pod, node, lost_gpus)
+    excluding = tuple(each for each in of_agents if ctx.health_table[each] == "exclude")
+    if excluding and not (shortage and shortage.fatal):
+        return Fault(pod, Cause.of("NodeSignals", signals=excluding), True, of_node=True)
     if pod.start_error:
         return Fault(pod, Cause.of("ContainerNotStarted", error=pod.start_error), health_signals.START_FAILED in obeyed)
+    hints = tuple(each for each in of_agents if ctx.health_table[each] == "avoid")
+    return shortage or (Fault(pod, Cause.of("NodeSignals", signals=hints), False) if hints else None)
+
+
+def _shortage(ctx: Context, pod: pods.Pod, node: nodes.Node, is_obeyed: bool) -> Fault | None:
+    """Return a fault if the node's pods hold more devices than are healthy, and the kubelet does not name the pod."""
+    if health_signals.UNHEALTHY_GPUS not in ctx.machine.faults.signals.get(node.name, ()):
+        return None
     own, there = dict(pod.plugin_devices), ctx.cache.live.plugins.pods_on(pod.node)
     for resource, healthy in node_signals.degraded(node).items():
         used = sum(dict(other.plugin_devices).get(resource, 0) for other in there)
         if resource in own and used > healthy and not any(other.unhealthy for other in there):
             cause = Cause.of("TooFewHealthy", resource=resource, used=used, healthy=healthy)
-            return Fault(pod, cause, lost_gpus and own[resource] > healthy)
-    warnings = tuple(each for each in of_agents if ctx.health_table[each] == "avoid")
-    return Fault(pod, Cause.of("NodeSignals", signals=warnings), False) if warnings else None
+            return Fault(pod, cause, is_obeyed and own[resource] > healthy)
+    return None

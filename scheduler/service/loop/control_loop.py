@@ -43,6 +43,7 @@ from scheduler.service.loop import (
     decisions,
     executors,
     gang_updates,
+    gpu_readings,
     health_updates,
     mix_updates,
     podless_groups,
@@ -97,6 +98,8 @@ class Settings:
         The timeout for kube-scheduler to bind ungated pods.
     scale_up_s : float
         The timeout for the next of the nodes that a gang has requested.
+    detects_idle : bool
+        Whether a Prometheus server is configured.
     """
 
     policy: scoring_policies.ScoringPolicy
@@ -104,6 +107,7 @@ class Settings:
     owned: bool = True
     bind_s: float = patience.BIND_S
     health_signals: str = field(default="", kw_only=True)
+    detects_idle: bool = field(default=False, kw_only=True)
     scale_up_s: float = patience.NODE_S
 
 
@@ -164,6 +168,7 @@ class ControlLoop:
     packed: journals.PackedFleet | None = field(default=None, init=False)
     account: accounts.Account = field(default_factory=accounts.Account, init=False)
     account_problem: str = field(default="", init=False)
+    gpu_metrics: gpu_readings.GpuMetrics = field(default_factory=gpu_readings.GpuMetrics, init=False)
     verifier: verifiers.Verifier = field(init=False)
     core: decisions.Decisions = field(init=False)
     _usage: usage_updates.UsageUpdates = field(init=False)
@@ -199,6 +204,10 @@ class ControlLoop:
     def machine(self) -> decision_machine.MachineView:
         """Return a read-only view of the decision machine, which queues and places gangs. Only this loop may send it events."""
         return self.core.machine
+
+    @property
+    def detects_idle(self) -> bool:
+        return self.settings.detects_idle
 
     def current_account(self) -> accounts.Account:
         """Return the account of GPU-hours, counted up to now."""

@@ -23,7 +23,7 @@ from scheduler.service.loop import budget_updates, executors, interpreter, mix_u
 TRIED_FIRST_S = 1e9
 """Subtracted from the deadline of a large gang, so that it sorts before all others of its priority."""
 
-ADDS_CAPACITY = events.Vacated | events.NodeUncordoned | events.TopologyChanged
+ADDS_CAPACITY = events.ActivityChanged | events.Vacated | events.NodeUncordoned | events.TopologyChanged
 """Events that may free capacity for the unplaced pods of running gangs."""
 
 FREES_CAPACITY = effects.Evict | effects.Expire | effects.Refill

@@ -48,6 +48,15 @@ class HealthUpdates:
             for at, nodes in sorted(by_time.items())
         ]
 
+    def excluded(self) -> dict[str, list[str]]:
+        """Return the nodes that get no new gang because of their health, each with the evidence."""
+        return {node: found for node in sorted(self.core.machine.faults.signals) if (found := self._evidence(node))}
+
+    def hinted(self) -> dict[str, list[str]]:
+        """Return the other nodes on which signals fire. They are used last."""
+        firing = sorted(self.core.machine.faults.signals.items())
+        return {node: list(signals) for node, signals in firing if not self._evidence(node)}
+
     def update(self, now: float) -> bool:
         """Handle the changes since the last call, and return whether the `notices` are among them."""
         faults, fleet = self.core.machine.faults, self.core.compiled.topology
@@ -73,9 +82,13 @@ class HealthUpdates:
             self._notices = dict(self.monitor.notices)
         return announced
 
+    def _evidence(self, node: str) -> list[str]:
+        obeyed = self.core.machine.faults.obeyed(node, self.core.compiled.topology)
+        return [signal for signal in obeyed if self.monitor.table[signal] == "exclude"]
+
     def _apply(self, node: str) -> None:
         obeyed = self.core.machine.faults.obeyed(node, self.core.compiled.topology)
-        excluding = [signal for signal in obeyed if self.monitor.table[signal] == "exclude"]
+        excluding = self._evidence(node)
         if self.core.cache.live.set_faulty(node, health_messages.state(excluding)):
             self.core.cache.pending.mark_fleet()
         if failed := excluding or [signal for signal in obeyed if self.monitor.has_failed(node, signal)]:

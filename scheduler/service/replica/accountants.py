@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 
 import structlog
 
@@ -10,14 +10,18 @@ from scheduler.accounting import accounts, gpu_meters
 from scheduler.cluster import mirror
 from scheduler.common.apiserver import paths
 from scheduler.gang import effects, events, holdings
+from scheduler.model import gangs
 from scheduler.objects import pods
 from scheduler.service.loop import control_loop
 from scheduler.service.replica import run_time_records, usage_records
-from scheduler.workloads import services
+from scheduler.workloads import identities, observed_gangs, services
 from scheduler.writer import fenced_client, observers
 
 READ_S = 0.5
 """Changes are collected for this long. Starts and ends are delayed alike."""
+
+TERMINATING_S = 10.0
+"""How often the nodes with terminating pods are read, because no event reports that such a pod is stuck."""
 
 SAVE_S, QUIET_SAVE_S = 60.0, 600.0
 """The shortest interval between writes, and the interval while no rate changes."""
@@ -32,15 +36,28 @@ log = structlog.get_logger()
 
 
 class LivePods(gpu_meters.Pods):
-    """Answers the meter's questions from the cache."""
+    """Answers the meter's questions from the cache. `terminating` collects the nodes whose pods may get stuck."""
 
     def __init__(self, loop: control_loop.ControlLoop) -> None:
         self._loop = loop
+        self.terminating: set[str] = set()
 
     def running(self, holding: holdings.Holding) -> Container[int]:
         cache, gang = self._loop.cache, self._loop.tracked.get(holding.gang.name)
         ranked = enumerate(gang.ranked if gang else ())
-        return {rank for rank, uid in ranked if uid in cache.plans.holders and _runs(cache.pod_of(uid))}
+        return {rank for rank, uid in ranked if uid in cache.plans.holders and self._works(cache.pod_of(uid))}
+
+    def idle_gpus(self, holding: holdings.Holding) -> Mapping[int, int]:
+        idle, gang = self._loop.gpu_metrics.idle_gpus, self._loop.tracked.get(holding.gang.name)
+        return {rank: idle[uid] for rank, uid in enumerate(gang.ranked if gang and idle else ()) if uid in idle}
+
+    def has_worked(self, name: str) -> bool:
+        return name not in self._loop.gpu_metrics.never_worked
+
+    def workload(self, gang: gangs.Gang) -> str:
+        tracked = self._loop.tracked.get(gang.name)
+        pod = next(iter(tracked.pods), tracked.last_pod) if tracked else None
+        return _workload(pod, tracked.workload.identity) if tracked and pod else super().workload(gang)
 
     def owner(self, holder: str) -> tuple[str, str] | None:
         cache, users = self._loop.cache, self._loop.foreign.consumers(holder)
@@ -49,11 +66,20 @@ class LivePods(gpu_meters.Pods):
         pod = next(filter(None, map(cache.pod_of, sorted(users))), None)
         if pod is None:
             return super().owner(holder)
-        if own := services.membership(pod):
-            return self._loop.view.tenant_of(pod), own.service.key
-        gang = cache.gangs.gang_of((pod.namespace, pod.name))
-        name = f"{pod.owner.kind.lower()}-{pod.owner.name}" if pod.owner.kind else f"pod-{pod.name}"
-        return self._loop.view.tenant_of(pod), gang.key if gang else f"{pod.namespace}/{name}"
+        if self._is_stuck(pod):
+            return None
+        return self._loop.view.tenant_of(pod), _workload(pod, cache.gangs.gang_of((pod.namespace, pod.name)))
+
+    def _works(self, pod: pods.Pod | None) -> bool:
+        return pod is not None and _runs(pod) and not self._is_stuck(pod)
+
+    def _is_stuck(self, pod: pods.Pod) -> bool:
+        """Return whether a deleted pod only still exists because its node does not end it."""
+        if not pod.deleting:
+            return False
+        self.terminating.add(pod.node)
+        node = self._loop.cache.live.node(pod.node)
+        return bool((node and not node.ready) or self._loop.core.overdue.any_of([pod]))
 
 
 class Accountant(observers.Listener):
@@ -65,12 +91,18 @@ class Accountant(observers.Listener):
         self._stale, self._unsaved = asyncio.Event(), asyncio.Event()
         self._began, self._inherited = loop.clock(), False
         loop.account = accounts.Account(loop.core.epoch_s + self._began, loop.core.epoch_s + self._began)
-        self.meter = gpu_meters.Meter(loop.machine, loop.account, LivePods(loop), loop.core.epoch_s)
+        self._pods = LivePods(loop)
+        self.meter = gpu_meters.Meter(loop.machine, loop.account, self._pods, loop.core.epoch_s)
         loop.executor.observer.listeners += (self,)
         loop.cache.listen(self._changed)
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
         self.meter.decided(event, follows, self._loop.machine.now)
+        self._stale.set()
+
+    def touch(self, node: str) -> None:
+        """Have a node read again soon."""
+        self.meter.touch(node)
         self._stale.set()
 
     async def run(self) -> None:
@@ -87,9 +119,13 @@ class Accountant(observers.Listener):
         async with asyncio.TaskGroup() as group:
             group.create_task(self._save(dict(self.meter.account.rates)), name="usage record")
             while True:
-                await self._stale.wait()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(TERMINATING_S if self._pods.terminating else None):
+                        await self._stale.wait()
                 await asyncio.sleep(READ_S)
                 self._stale.clear()
+                while self._pods.terminating:
+                    self.meter.touch(self._pods.terminating.pop())
                 if self.meter.update(self._loop.clock()):
                     self._unsaved.set()
 
@@ -98,10 +134,11 @@ class Accountant(observers.Listener):
         pod = after or before
         if not isinstance(pod, pods.Pod) or not (pod.node and pod.has_devices):
             return
-        if _runs(before) != _runs(after):
-            self.meter.touch(pod.node)
-            self._stale.set()
-        if after is not None and _runs(before) and (cause := _loss(after)) and not _loss(before):
+        if _runs(before) != _runs(after) or pod.deleting:
+            self.touch(pod.node)
+        if before is None or after is None or not _runs(before) or _loss(before):
+            return
+        if cause := accounts.State.LOST_TO_FAILURES if after.crashes > before.crashes else _loss(after):
             self.meter.lose_pod(self._loop.cache.plans.holders.get(pod.uid, ""), cause, self._loop.clock())
 
     async def _save(self, first_rates: accounts.Rates) -> None:
@@ -150,6 +187,15 @@ class Accountant(observers.Listener):
                 self.meter.account.inherit(usage_records.decode(text), first_rates, SAVE_S)
         except usage_records.UNREADABLE as error:
             log.warning("GPU-hours are counted from scratch", configmap=usage_records.NAME, problem=str(error))
+
+
+def _workload(pod: pods.Pod, gang: observed_gangs.Identity | None) -> str:
+    """Return one name for all pods of a service, of a workload with stages, or of a controller of standalone pods."""
+    if own := services.membership(pod):
+        return own.service.key
+    if gang and not (gang.kind == identities.STANDALONE and pod.owner.kind):
+        return identities.base(gang).key
+    return f"{pod.namespace}/{(pod.owner.kind or identities.STANDALONE).lower()}-{pod.owner.name or pod.name}"
 
 
 def _runs(pod: pods.Pod | None) -> bool:

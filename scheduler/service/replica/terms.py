@@ -39,6 +39,7 @@ from scheduler.service.replica import (
     missed_pods,
     node_autoscalers,
     pod_mixes,
+    prometheus_queries,
     run_time_records,
 )
 from scheduler.service.replica.activity import monitor, pauses, trends
@@ -250,7 +251,7 @@ class Term:
             elif self.config.audit_folder:
                 tasks.append(group.create_task(_keep_packed(loop), name="packed fleet"))
             if monitors:
-                tasks.append(group.create_task(self._monitor(loop), name="GPU activity"))
+                tasks.append(group.create_task(self._monitor(loop, accountant), name="GPU activity"))
                 tasks.append(group.create_task(pauses.keep(hasty, self.config.namespace, loop, paused), name="pauses"))
             tasks.append(group.create_task(loop.run(), name="control loop"))
             following = self.documents.mounted.follow(self.documents.changed, hasty if self.number else None)
@@ -259,9 +260,10 @@ class Term:
             for task in tasks:
                 task.cancel()
 
-    async def _monitor(self, loop: control_loop.ControlLoop) -> None:
+    async def _monitor(self, loop: control_loop.ControlLoop, accountant: accountants.Accountant) -> None:
         periods = trends.Periods(*map(time_limits.duration_s, (self.config.idle_after, self.config.idle_startup)))
-        await monitor.ActivityMonitor(loop, self.config.prometheus, periods).run()
+        server = prometheus_queries.Server(self.config.prometheus, self.config.prometheus_secret_folder)
+        await monitor.ActivityMonitor(loop, server, periods, accountant.touch).run()
 
     def _log_fleet(self, compiled: fleet.Compiled) -> None:
         log.info("synced", nodes=len(compiled.topology.nodes), left_out=len(compiled.rejected), leading=self.number > 0)
@@ -288,6 +290,7 @@ class Term:
             owned=self.config.owned,
             bind_s=self.config.bind_s,
             health_signals=self.config.health_signals,
+            detects_idle=bool(self.config.prometheus),
             scale_up_s=self.config.scale_up_s,
         )
 

@@ -109,6 +109,8 @@ def test_a_burst_waits_for_slow_bindings_but_not_for_ever(tmp_path, monkeypatch,
 def test_a_node_that_failed_starts_is_tried_again(tmp_path, monkeypatch):
     async def play(cluster):
         [bad] = broken = nodes(cluster)[:1]
+        cluster.submit(gang("control", "bare", 1, node=nodes(cluster)[1]))
+        await asyncio.sleep(5)
         fail_pods(cluster, broken, REJECTED)
         for name in "abc":
             cluster.submit(gang(name, "bare", 1, node=bad))
@@ -186,7 +188,7 @@ def test_a_widespread_signal_is_reported_and_not_obeyed(tmp_path, monkeypatch):
         assert "AcceleratedHardwareReady" in last_event(cluster, nodes(cluster)[0], "HealthSignalIgnored")
         assert not machine(cluster).faults
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(4))
+    scenarios.run(tmp_path, monkeypatch, play, fleet(4), health_signals="strict")
 
 
 def test_planned_work_is_no_failure_but_a_crash_is(tmp_path, monkeypatch):
@@ -236,7 +238,7 @@ def test_a_warning_ends_when_the_healthy_gpus_suffice_again(tmp_path, monkeypatc
 FAULTS = {
     "GPU-1 as Unhealthy": lambda cluster, pod, node: cluster.patch("pods", pod, {"status": XID}, "status"),
     "only 7 healthy": lambda cluster, pod, node: cluster.advertise(node, 7),
-    "GpuMemWatch": lambda cluster, pod, node: set_condition(cluster, node, "GpuMemWatch", "True"),
+    "GPUMissing": lambda cluster, pod, node: set_condition(cluster, node, "GPUMissing", "True"),
     "StartError": lambda cluster, pod, node: cluster.patch("pods", pod, {"status": CRASHING}, "status"),
     "is not ready": lambda cluster, pod, node: cluster.ready(node, False),
 }
@@ -279,7 +281,7 @@ def test_a_gang_with_waiting_pods_reports_its_fault_too(tmp_path, monkeypatch):
     scenarios.run(tmp_path, monkeypatch, play, fleet(2))
 
 
-def test_a_notice_of_maintenance_reserves_its_node_and_evicts_nobody(tmp_path, monkeypatch):
+def test_a_strict_notice_of_maintenance_reserves_its_node_and_evicts_nobody(tmp_path, monkeypatch):
     async def play(cluster):
         node, label = nodes(cluster)[0], "cloud.google.com/scheduled-maintenance-time"
         cluster.submit(gang("early", "bare", 1, 1, node=node))
@@ -294,4 +296,42 @@ def test_a_notice_of_maintenance_reserves_its_node_and_evicts_nobody(tmp_path, m
         await asyncio.sleep(5)
         assert nodes_of(cluster, "late") == [node] * 2 and not machine(cluster).faults
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2), health_signals="strict")
+
+
+def test_jobs_that_start_nowhere_close_no_node(tmp_path, monkeypatch):
+    async def play(cluster):
+        failed = fail_pods(cluster, broken := nodes(cluster), NOT_STARTED)
+        for number in range(12):
+            cluster.submit(gang(f"j{number}", "bare", 1, 1))
+        await asyncio.sleep(30)
+        broken.clear()
+        cluster.submit(gang("control", "job", 8))
+        await asyncio.sleep(10)
+        assert len(failed) == 12 and scenarios.count_running(cluster, "control") == 8
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(8))
+
+
+@pytest.mark.parametrize("plugin_stops", [False, True])
+def test_the_loss_of_the_last_gpu_is_told_from_a_stopped_plugin(tmp_path, monkeypatch, plugin_stops):
+    async def play(cluster):
+        for node in nodes(cluster):
+            cluster.advertise(node, 1, 1)
+        await asyncio.sleep(5)
+        cluster.submit(gang("train", "job", 1, 1))
+        cluster.patch("jobs.batch", "train", {"metadata": {"annotations": {names.REPLACE_UNHEALTHY: "true"}}})
+        await asyncio.sleep(10)
+        [node] = nodes_of(cluster, "train")
+        cluster.advertise(node, 0, 1)
+        await asyncio.sleep(310)
+        assert invariants.records(cluster)["job-train"][1] == "Running"
+        if plugin_stops:
+            cluster.advertise(node, 0, 0)
+        await asyncio.sleep(30)
+        assert invariants.records(cluster)["job-train"][1] == ("Running" if plugin_stops else "Unhealthy")
+        assert bool(last_event(cluster, "train", "GangUnhealthy")) != plugin_stops
+        await asyncio.sleep(60)
+        assert scenarios.count_running(cluster, "train") == 1 and (nodes_of(cluster, "train") == [node]) == plugin_stops
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(3))

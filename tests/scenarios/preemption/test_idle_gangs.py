@@ -73,3 +73,65 @@ def test_nobody_is_evicted_by_default_or_in_an_outage(tmp_path, monkeypatch):
         assert 120 < hours["idle"] * 3600 / 16 < 310, "only the time between the report and the outage is idle"
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(2), **SETTINGS)
+
+
+def hours(cluster):
+    return statements.of(cluster.home.scheduler.loop.current_account(), ()).total
+
+
+@pytest.mark.parametrize("then", [IDLE, BUSY, IDLE._replace(watts=420), None], ids=["idle", "busy", "power", "outage"])
+def test_the_gpus_are_read_again_just_before_an_eviction(tmp_path, monkeypatch, then):
+    async def play(cluster):
+        answers = serve(monkeypatch, cluster, notebook=IDLE)
+        cluster.submit(gang("notebook", "job", 2))
+        await asyncio.sleep(195)
+        assert scenarios.machine(cluster).held["default/job-notebook"].past_idle_limit
+        answers.update(notebook=then) if then else answers.clear()
+        cluster.submit(gang("train", "job", 1, 1))
+        await asyncio.sleep(15)
+        assert scenarios.running(cluster) == {"train" if then is IDLE else "notebook"}
+        assert not scenarios.machine(cluster).notices.postponed and hours(cluster)["lostToEvictions"] == 0
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2), idle_time_limit="20s", **SETTINGS)
+
+
+@pytest.mark.parametrize("then", [IDLE, BUSY], ids=["idle", "busy"])
+def test_they_are_read_again_for_the_replacement_of_a_lost_pod_too(tmp_path, monkeypatch, then):
+    async def play(cluster):
+        answers = serve(monkeypatch, cluster, notebook=IDLE, train=BUSY)
+        cluster.submit(gang("notebook", "job", 1))
+        cluster.submit(gang("train", "job", 2))
+        await asyncio.sleep(190)
+        answers["notebook"], pod = then, cluster.pods("train")[0]
+        cluster.patch("nodes", pod["spec"]["nodeName"], {"spec": {"unschedulable": True}})
+        cluster.delete("pods", pod["metadata"]["name"], 0)
+        await asyncio.sleep(30)
+        assert scenarios.count_running(cluster, "train") == (2 if then is IDLE else 1)
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(3), idle_time_limit="20s", **SETTINGS)
+
+
+def test_a_pod_that_uses_one_gpu_of_eight_is_booked_as_mostly_idle_and_stays(tmp_path, monkeypatch):
+    async def play(cluster):
+        serve(monkeypatch, cluster, notebook=BUSY._replace(unused=7, unused_watts=70))
+        for name in ("notebook", "train"):
+            cluster.submit(gang(name, "job", 1))
+            await asyncio.sleep(100)
+        before = hours(cluster)
+        await asyncio.sleep(360)
+        assert [hours(cluster)[state] - before[state] for state in ("used", "idle")] == pytest.approx([0.1, 0.7], 0.01)
+        assert scenarios.running(cluster) == {"notebook"}
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(1), idle_time_limit="20s", **SETTINGS)
+
+
+@pytest.mark.parametrize(("settings", "reason"), [({}, "NoPrometheus"), (SETTINGS, "Ready")])
+def test_a_tenant_shows_that_its_idle_time_limit_needs_prometheus(tmp_path, monkeypatch, settings, reason):
+    async def play(cluster):
+        serve(monkeypatch, cluster)
+        cluster.create("tenants.muster.dev", {"metadata": {"name": "default"}, "spec": {"idleTimeLimit": "3m"}})
+        await asyncio.sleep(20)
+        [tenant] = cluster.of("tenants.muster.dev")
+        assert [each["reason"] for each in tenant["status"]["conditions"] if each["type"] == "Active"] == [reason]
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(1), **settings)

@@ -94,6 +94,12 @@ spec:
             - --audit-mib={{ .Values.scheduler.decisions.size | trimSuffix "Gi" | int | mul 768 }}
             # The weight in kube-scheduler.yaml.
             - --extender-weight=13
+            {{- if .Values.scheduler.prometheusSecret }}
+            {{- if not (.Values.scheduler.settings | default dict).prometheus }}
+            {{- fail "scheduler.prometheusSecret has no server: set scheduler.settings.prometheus too" }}
+            {{- end }}
+            - --prometheus-secret-folder=/etc/muster/prometheus
+            {{- end }}
             {{- if .Values.bindPods }}
             - --bind-pods
             {{- end }}
@@ -147,7 +153,15 @@ spec:
             {{- if .Values.scheduler.documents }}
             - {name: documents, mountPath: /etc/muster/documents, readOnly: true}
             {{- end }}
+            {{- if .Values.scheduler.prometheusSecret }}
+            - {name: prometheus, mountPath: /etc/muster/prometheus, readOnly: true}
+            {{- end }}
       volumes:
+        {{- with .Values.scheduler.prometheusSecret }}
+        # Optional, because gangs must be scheduled without GPU metrics too.
+        - name: prometheus
+          secret: {secretName: {{ quote . }}, defaultMode: 0440, optional: true}
+        {{- end }}
         {{- if eq .Values.certificates.source "muster" }}
         - name: tmp
           emptyDir: {medium: Memory, sizeLimit: 16Mi}

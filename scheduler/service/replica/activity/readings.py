@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from scheduler.service.replica import memory_uses
+from scheduler.service.replica import prometheus_queries
 
 WINDOW_S = 120
 """The range of each query. It holds two samples at Prometheus's default scrape interval."""
@@ -18,7 +18,17 @@ UTILISATION = {
 }
 """Each metric with its factor to percent. Muster's driver uses dcgm-exporter's names. A MIG device has only the second."""
 
-VIDEO = {"DCGM_FI_DEV_ENC_UTIL": 1, "DCGM_FI_DEV_DEC_UTIL": 1}
+OTHER_WORK = {
+    "DCGM_FI_DEV_ENC_UTIL": 1,
+    "DCGM_FI_DEV_DEC_UTIL": 1,
+    "DCGM_FI_DEV_MEM_COPY_UTIL": 1,
+    "DCGM_FI_PROF_SM_ACTIVE": 100,
+    "DCGM_FI_PROF_PIPE_TENSOR_ACTIVE": 100,
+    "gpu_umc_activity": 1,
+    "amd_gpu_umc_activity": 1,
+}
+"""Metrics that can show work, but not its absence."""
+
 POWER = ("DCGM_FI_DEV_POWER_USAGE", "gpu_power_usage", "amd_gpu_power_usage")
 MEMORY = ("DCGM_FI_DEV_FB_USED", "gpu_used_vram", "amd_gpu_used_vram")
 
@@ -29,7 +39,7 @@ DEVICE = "UUID,GPU_I_ID,gpu_id,gpu_partition_id"
 
 
 class Reading(NamedTuple):
-    """The metrics of one pod in one window. Each but `gpus` is the highest value among its GPUs, or NaN if it is missing.
+    """The metrics of one pod in one window. Each but the counts is the highest value among its GPUs, or NaN if it is missing.
 
     Attributes
     ----------
@@ -39,6 +49,8 @@ class Reading(NamedTuple):
         A GPU's highest and lowest utilisation, in percent.
     moved_mib : float
         The difference between a GPU's highest and lowest use of memory.
+    unused, unused_watts : float
+        How many GPUs showed no utilisation, and the most that one of them drew.
     """
 
     gpus: float = 0
@@ -46,6 +58,8 @@ class Reading(NamedTuple):
     sustained: float = math.nan
     watts: float = math.nan
     moved_mib: float = math.nan
+    unused: float = 0
+    unused_watts: float = math.nan
 
 
 def queries() -> dict[str, str]:
@@ -54,13 +68,18 @@ def queries() -> dict[str, str]:
     def over(function: str, metric: str) -> str:
         return f'{function}_over_time({metric}{{pod!=""}}[{WINDOW_S}s])'
 
+    gpu = f"{POD},{DEVICE}"
     # A range includes series that have since gone stale, and an instant selector looks back five minutes.
-    current = _highest((f"{name} >= 0 and {over('count', name)}" for name in UTILISATION), f"{POD},{DEVICE}")
+    current = _highest((f"{name} >= 0 and {over('count', name)}" for name in UTILISATION), gpu)
+    peaks = [f"{over('max', name)} * {factor}" for name, factor in (UTILISATION | OTHER_WORK).items()]
+    watts, unused = [over("max", name) for name in POWER], f"{_highest(peaks, gpu)} == 0"
     return {
         "gpus": f"count by ({POD}) ({current})",
-        "peak": _highest(f"{over('max', name)} * {factor}" for name, factor in (UTILISATION | VIDEO).items()),
+        "unused": f"count by ({POD}) ({unused})",
+        "unused_watts": f"max by ({POD}) ({_highest(watts, gpu)} and {unused})",
+        "peak": _highest(peaks),
         "sustained": _highest(f"{over('min', name)} * {factor}" for name, factor in UTILISATION.items()),
-        "watts": _highest(over("max", name) for name in POWER),
+        "watts": _highest(watts),
         "moved_mib": _highest(f"{over('max', name)} - {over('min', name)}" for name in MEMORY),
     }
 
@@ -71,13 +90,13 @@ def _highest(terms: Iterable[str], by: str = POD) -> str:
     return f"max by ({by}) ({' or '.join(distinct)})"
 
 
-async def fetch(url: str) -> Mapping[str, Reading]:
-    """Return the readings by ``namespace/name`` of the pod. Raises one of `memory_uses.FAILED`."""
+async def fetch(server: prometheus_queries.Server) -> Mapping[str, Reading]:
+    """Return the readings by ``namespace/name`` of the pod. Raises `QueryError`."""
     found: dict[str, dict[str, float]] = defaultdict(dict)
     for field, query in queries().items():
-        for sample in await memory_uses.query(url, query):
-            labels, value = sample.metric, float(sample.value[1])
+        for sample in await server.query(query):
+            labels, value = sample.metric, sample.number
             pod = "/".join(labels.get(f"exported_{key}") or labels.get(key, "") for key in ("namespace", "pod"))
-            if math.isfinite(value):
+            if value is not None:
                 found[pod][field] = max(value, found[pod].get(field, value))
     return {pod: Reading(**fields) for pod, fields in found.items()}

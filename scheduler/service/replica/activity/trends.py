@@ -2,22 +2,33 @@
 
 import math
 import re
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import NamedTuple
 
 from scheduler.model.activities import Activity
 from scheduler.service.replica.activity import readings
 
-IDLE_PERCENT, FULL_PERCENT = 0.1, 99.0
+FULL_PERCENT = 99.0
 
 LOADING_MIB = 16
 """A larger change of the used memory means that a program is loading something."""
 
-HUNG_WATTS = {r"V100": 80, r"A[18]00": 110, r"G?H[128]00": 160, r"MI3[02][05]X": 230, r"G?B[23]00": 280}
-"""By GPU model, an estimate of the most that a GPU draws while it only waits for its peers."""
+WAITING_WATTS = {
+    r"T4|L4": 40,
+    r"A30": 60,
+    r"A10|V100": 80,
+    r"A[18]00": 110,
+    r"A40|L[24]0|A6000|6000.Ada|MI2[15]0": 130,
+    r"G?H[128]00|H20": 160,
+    r"MI3[02][05]X": 230,
+    r"G?B[23]00": 280,
+}
+"""By GPU model, an estimate of the most that a GPU draws while it is idle or only waits for its peers."""
 
-HUNG_SHARE = 0.4
-"""For other models, the same as a fraction of the most that a GPU of the workload has drawn."""
+IDLE_WATTS, HUNG_SHARE = 100, 0.4
+"""For other models: the most that an idle GPU draws, and a waiting one as a fraction of the workload's highest draw."""
 
 
 class Periods(NamedTuple):
@@ -38,7 +49,10 @@ class PodUse(NamedTuple):
 
 
 class Trend(NamedTuple):
-    """What is remembered of a workload between readings: its GPUs have had these `looks` from `since` to `read_at`."""
+    """What is remembered of a workload between readings: its GPUs have had these `looks` from `since` to `read_at`.
+
+    `unused` has an entry (pod UID, n) with the time since which more than n of that pod's GPUs have been unused.
+    """
 
     looks: Activity = Activity.UNKNOWN
     since: float = 0.0
@@ -46,6 +60,17 @@ class Trend(NamedTuple):
     started_at: float = -math.inf
     most_watts: float = 0.0
     uids: frozenset[str] = frozenset()
+    unused: Mapping[tuple[str, int], float] = MappingProxyType({})
+
+    @property
+    def never_worked(self) -> bool:
+        """Whether the GPUs have looked idle since the first window that followed the start."""
+        return self.looks is Activity.IDLE and self.since <= self.started_at + readings.WINDOW_S
+
+    def idle_gpus(self, periods: Periods) -> Counter[str]:
+        """Count by pod UID the GPUs that have been unused for as long as an idle workload's."""
+        earliest, latest = self.started_at + periods.startup_s, self.read_at - periods.after_s
+        return Counter(uid for (uid, _), since in self.unused.items() if max(since, earliest) <= latest)
 
     def activity(self, periods: Periods) -> Activity:
         """Return the verdict. A workload counts as active until it has looked idle or hung for long enough."""
@@ -60,8 +85,11 @@ def advance(before: Trend, pods: Sequence[PodUse], now: float) -> Trend:
     most_watts = max([before.most_watts, *(pod.reading.watts for pod in pods if pod.reading.watts > 0)])
     started_at = max([before.started_at, *(now - (pod.age_s or 0.0) for pod in pods)])
     looks = _looks(pods, most_watts)
-    continues = (looks, uids) == (before.looks, before.uids) and now - before.read_at <= readings.WINDOW_S
-    return Trend(looks, before.since if continues else now, now, started_at, most_watts, uids)
+    if now - before.read_at > readings.WINDOW_S:
+        before = Trend()
+    since = before.since if (looks, uids) == (before.looks, before.uids) else now
+    unused = {(pod.uid, n): before.unused.get((pod.uid, n), now) for pod in pods for n in range(_unused_gpus(pod))}
+    return Trend(looks, since, now, started_at, most_watts, uids, unused)
 
 
 def _looks(pods: Sequence[PodUse], most_watts: float) -> Activity:
@@ -69,11 +97,11 @@ def _looks(pods: Sequence[PodUse], most_watts: float) -> Activity:
         return Activity.UNKNOWN
     if any(pod.reading.moved_mib > LOADING_MIB for pod in pods):
         return Activity.ACTIVE
-    if all(pod.reading.peak < IDLE_PERCENT for pod in pods):
+    if all(pod.reading.peak == 0 and not _shows_work(pod.model, pod.reading.watts) for pod in pods):
         return Activity.IDLE
     # The rank that the others wait for often shows no utilisation, so one spinning GPU is enough.
     spins = sum(pod.gpus for pod in pods) > 1 and any(pod.reading.sustained >= FULL_PERCENT for pod in pods)
-    if spins and all(0 < pod.reading.watts <= _hung_watts(pod.model, most_watts) for pod in pods):
+    if spins and all(0 < pod.reading.watts <= _waiting_watts(pod.model, HUNG_SHARE * most_watts) for pod in pods):
         return Activity.HUNG
     return Activity.ACTIVE
 
@@ -83,6 +111,17 @@ def _is_measured(pod: PodUse) -> bool:
     return pod.age_s is not None and reading.gpus >= pod.gpus and reading.peak >= 0 and reading.moved_mib >= 0
 
 
-def _hung_watts(model: str, most_watts: float) -> float:
-    known = (watts for name, watts in HUNG_WATTS.items() if re.search(rf"{name}(?!\d)", model, re.IGNORECASE))
-    return next(known, HUNG_SHARE * most_watts)
+def _unused_gpus(pod: PodUse) -> int:
+    is_certain = _is_measured(pod) and not _shows_work(pod.model, pod.reading.unused_watts)
+    working = int(pod.reading.gpus - pod.reading.unused)
+    return pod.gpus - working if is_certain else 0
+
+
+def _shows_work(model: str, watts: float) -> bool:
+    """Return whether a GPU draws too much to be idle. Exporters are known to report no utilisation for busy GPUs."""
+    return watts > _waiting_watts(model, IDLE_WATTS)
+
+
+def _waiting_watts(model: str, default: float) -> float:
+    known = (watts for name, watts in WAITING_WATTS.items() if re.search(rf"({name})(?!\d)", model, re.IGNORECASE))
+    return next(known, default)

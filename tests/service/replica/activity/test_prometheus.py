@@ -9,6 +9,7 @@ import pytest
 
 from dra_driver.metrics import dcgm
 from scheduler.model.activities import Activity
+from scheduler.service.replica import prometheus_queries
 from scheduler.service.replica.activity import monitor, readings
 from tests.patience import patient
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
@@ -82,6 +83,13 @@ async def test_only_idle_gangs_are_reclaimed_and_none_in_an_outage(tmp_path, mon
         cluster.settings |= {"prometheus": server.url, "idle_after": "4s", "idle_startup": "0", "idle_time_limit": "1s"}
         await cluster.restart()
         await until(verdicts, expected)
+        found = await readings.fetch(prometheus_queries.Server(server.url))
+        for exporter in EXPORTERS:
+            idle, hung = (
+                found[f"default/{cluster.pods(f'{exporter}-{case}')[0]['metadata']['name']}"]
+                for case in ("idle", "hung")
+            )
+            assert (idle.unused, idle.unused_watts, hung.unused) == (2, 110, 0)
         warned = [(f"{each}-{case}", f"Gang{case.title()}") for each in EXPORTERS for case in ("idle", "hung")]
         await until(lambda: all(scenarios.last_event(cluster, *each) for each in warned), True)
 

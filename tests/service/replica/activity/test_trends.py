@@ -34,6 +34,14 @@ CASES = {
     "after an outage": ([[pod()]] * 11 + [[pod(gpus=0)], [pod()]], "Active"),
     "after missed polls": ([[pod()]] * 11 + [None, None, [pod()]], "Active"),
     "another pod": ([[pod()]] * 11 + [[pod("b")]], "Active"),
+    "no utilisation at full power": ([[pod(watts=420)]] * 11, "Active"),
+    "the same on a small GPU": ([[pod(watts=68, model="L4")]] * 11, "Active"),
+    "the same on an unknown GPU": ([[pod(watts=200, model="")]] * 11, "Active"),
+    "a loaded model": ([[pod(watts=115)]] * 11, "Idle"),
+    "a lightly used server": ([[pod(peak=0.08)]] * 11, "Active"),
+    "an L40S hangs from its start": ([[spinning(100, model="NVIDIA-L40S")]] * 11, "Hung"),
+    "an L40S works": ([[spinning(300, model="NVIDIA-L40S")]] * 11, "Active"),
+    "an unknown GPU hangs": ([[spinning(300, model="")]] + [[spinning(90, model="")]] * 11, "Hung"),
     "hung": ([[spinning(120)]] * 11, "Hung"),
     "waits for a stuck rank": ([[spinning(120), pod("b")]] * 11, "Hung"),
     "waits for a working rank": ([[spinning(120), spinning(600, uid="b")]] * 11, "Active"),
@@ -49,3 +57,13 @@ def test_the_verdict_after_one_reading_a_minute(case):
     for minute, pods in enumerate(polls):
         trend = trend if pods is None else trends.advance(trend, pods, 60.0 * minute)
     assert trend.activity(trends.Periods(600, 3600)) is Activity(expected)
+
+
+@pytest.mark.parametrize(
+    ("unused", "watts", "idle"), [([7] * 11, 70, 7), ([7] * 9 + [2, 7], 70, 2), ([7] * 11, 420, 0)]
+)
+def test_some_gpus_of_a_pod_are_idle_after_the_same_time(unused, watts, idle):
+    trend = trends.Trend()
+    for minute, count in enumerate(unused):
+        trend = trends.advance(trend, [spinning(600, unused=count, unused_watts=watts)], 60.0 * minute)
+    assert trend.idle_gpus(trends.Periods(600, 3600))["a"] == idle

@@ -1,0 +1,134 @@
+"""A hint makes a node the last choice, only evidence closes it, and a working pod is evicted only for a gain."""
+
+import time
+
+import pytest
+
+from scheduler.model import names
+from tests.scenarios.device_plugin.test_node_health import NOT_STARTED, fail_pods
+from tests.scenarios.differential import sites
+from tests.scenarios.differential.node_pools import name_of
+from tests.scenarios.differential.service_controllers import ROLLING, STATEFUL
+from tests.support import scenarios
+
+pytestmark = pytest.mark.regression
+
+STALE = "NetworkingReady", "False", "IPAMDNotReady"
+FATAL = "AcceleratedHardwareReady", "False", "NvidiaXID79Error"
+
+
+def report(site, node, kind, status, reason=""):
+    conditions = [{"type": "Ready", "status": "True"}, {"type": kind, "status": status, "reason": reason}]
+    site.cluster.patch("nodes", node, {"status": {"conditions": conditions}}, "status")
+
+
+async def announce(site, nodes):
+    labels = {"cloud.google.com/scheduled-maintenance-time": str(int(time.time()) + 3 * 3600)}
+    for node in nodes:
+        site.cluster.patch("nodes", node, {"metadata": {"labels": labels}})
+    await site.wait(2)
+
+
+def request_replacements(site, pods):
+    for pod in pods:
+        site.cluster.patch("pods", name_of(pod), {"metadata": {"annotations": {names.REPLACE_UNHEALTHY: "true"}}})
+
+
+def nodes_of(job):
+    return {pod["spec"]["nodeName"] for pod in job.running()}
+
+
+@pytest.mark.parametrize(
+    ("condition", "rows", "closes"),
+    [
+        (STALE, "", False),
+        ((*FATAL[:2], "DCGMError"), "", False),
+        (FATAL, "", True),
+        (STALE, "strict", True),
+        (STALE, "strict,condition:NetworkingReady=False/IPAMDNotReady:avoid", False),
+        (FATAL, "condition:AcceleratedHardwareReady=False:avoid", False),
+    ],
+)
+def test_only_evidence_closes_a_node_and_one_command_opens_it(condition, rows, closes):
+    async def play(site):
+        report(site, "a0", *condition)
+        await site.wait(2)
+        assert nodes_of(await site.train("first", 2, 8)) == {"a1", "a2"}
+        last, health = await site.train("last", 1, 8), site.cluster.home.scheduler.loop.health
+        assert bool(last.running()) != closes
+        assert ([*health.excluded()], [*health.hinted()]) == ((["a0"], []) if closes else ([], ["a0"]))
+        key, value = site.events("NodeUnhealthy")[-1].split()[-1].split("=")
+        site.cluster.patch("nodes", "a0", {"metadata": {"annotations": {key: value}}})
+        await site.wait(10)
+        assert nodes_of(last) == {"a0"} and not scenarios.machine(site.cluster).faults
+
+    sites.run(play, "aaa", health_signals=rows)
+
+
+def test_a_replica_returns_although_all_nodes_have_a_notice():
+    async def play(site):
+        chat = await site.serve("chat", 1)
+        await announce(site, ["a0", "a1"])
+        site.cluster.delete("pods", name_of(chat.ready()[0]))
+        await site.wait(20)
+        assert len(chat.ready()) == 1
+
+    sites.run(play, "aa")
+
+
+def test_notices_are_avoided_but_nobody_is_preempted_for_that():
+    async def play(site):
+        await announce(site, noticed := {"a0", "a1", "a2", "a3"})
+        train = await site.train("train", 4, 8)
+        chat = await site.serve("chat", 1, priority=1000)
+        assert len(nodes_of(train) - noticed) == 4 and len(chat.ready()) == 1 and not site.events("GangEvicted")
+
+    sites.run(play, "a" * 8, preempt="execute")
+
+
+@pytest.mark.parametrize(
+    ("condition", "strategy", "moves"),
+    [(("ReadonlyFilesystem", "True"), ROLLING, False), (FATAL, ROLLING, True), (FATAL, STATEFUL, True)],
+)
+def test_ready_replicas_go_on_evidence_with_capacity_and_one_at_a_time(condition, strategy, moves):
+    async def play(site):
+        rest = await site.train("rest", 2, 8)
+        chat = await site.serve("chat", 4, 2, strategy=strategy)
+        [node] = chat.nodes()
+        request_replacements(site, chat.ready())
+        report(site, node, *condition)
+        await site.wait(60)
+        assert chat.nodes() == {node: 4}
+        assert ("free capacity" if moves else "does not replace") in site.events("GangUnhealthy")[-1]
+        rest.delete()
+        for _ in range(60):
+            await site.wait(2)
+            assert len(chat.ready()) >= 3
+        assert len(chat.ready()) == 4 and chat.nodes()[node] == (0 if moves else 4)
+
+    sites.run(play, "aaa")
+
+
+def test_two_jobs_do_not_count_on_the_same_free_gpus():
+    async def play(site):
+        jobs = [await site.train(name, 1, 4) for name in ("one", "two")]
+        [node] = nodes_of(jobs[0]) | nodes_of(jobs[1])
+        await site.train("rest", 3, 4)
+        request_replacements(site, [pod for job in jobs for pod in job.running()])
+        report(site, node, *FATAL)
+        await site.wait(160)
+        assert all(job.running() for job in jobs) and sum(node in nodes_of(job) for job in jobs) == 1
+
+    sites.run(play, "aaa")
+
+
+@pytest.mark.parametrize("bad", [0, 1])
+def test_a_sweep_loses_few_pods_to_a_node_that_starts_none(bad):
+    async def play(site):
+        await site.train("rest", 2, 8)
+        failed = fail_pods(site.cluster, [sorted(site.idle_nodes())[bad]], NOT_STARTED)
+        sweep = await site.train("sweep", 4, 4, completions=20, retries=99, run_s=6)
+        await site.wait(160)
+        assert len(failed) in (2, 3) and sweep.end == "Completed"
+
+    sites.run(play, "aaaa")
