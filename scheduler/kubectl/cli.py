@@ -333,7 +333,7 @@ def top(limit: int, **values: Any) -> None:
     "--price",
     multiple=True,
     metavar="[MODEL=]PRICE",
-    help="Price of a GPU-hour, for one model or for all others. Adds the columns model and cost. Can be repeated.",
+    help="Price of a GPU-hour, for one model or for all others. Adds the columns model, cost and reservedCost. Can be repeated.",
 )
 @functools.partial(common, formats=(*FORMATS, "csv"))
 def usage(since: str, by: str, price: tuple[str, ...], **values: Any) -> None:

@@ -23,7 +23,10 @@ def test_only_errors_that_a_node_can_cause_count(reason, message, error):
 
 
 def test_later_rows_override_earlier_ones():
-    assert health_signals.table("*:ignore, label:example.com/bad:avoid,") == {"label:example.com/bad": "avoid"}
+    table = health_signals.table("*:ignore, label:example.com/bad:avoid,")
+    assert {signal: action for signal, action in table.items() if health_signals.applies(table, signal, ())} == {
+        "label:example.com/bad": "avoid"
+    }
 
 
 @pytest.mark.parametrize("row", ["condition:Fan=True", "condition:Fan=true:avoid", "Fan:avoid", "label:a=b:drain"])
