@@ -217,3 +217,13 @@ def test_the_driver_runs_where_node_feature_discovery_finds_gpus(helm):
 def test_only_bind_pods_lets_the_scheduler_bind(helm, values):
     text = str(objects(helm, **values))
     assert ("pods/binding" in text) == ("--bind-pods" in text) == (values == {"bindPods": True})
+
+
+@pytest.mark.testbed
+def test_the_secret_for_prometheus_is_mounted_where_the_scheduler_reads_it(helm):
+    assert "scheduler.settings.prometheus" in render(helm, scheduler={"prometheusSecret": "metrics"}).stderr
+    found = objects(helm, scheduler={"prometheusSecret": "metrics", "settings": {"prometheus": "https://metrics"}})
+    pod = found["Deployment", "muster-scheduler"]["spec"]["template"]["spec"]
+    [volume] = (each["name"] for each in pod["volumes"] if each.get("secret", {}).get("secretName") == "metrics")
+    [folder] = (each["mountPath"] for each in pod["containers"][0]["volumeMounts"] if each["name"] == volume)
+    assert f"--prometheus-secret-folder={folder}" in pod["containers"][0]["args"]

@@ -5,7 +5,6 @@ import time
 import pytest
 
 from scheduler.model import names
-from tests.scenarios.device_plugin.test_node_health import NOT_STARTED, fail_pods
 from tests.scenarios.differential import sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.scenarios.differential.service_controllers import ROLLING, STATEFUL
@@ -120,15 +119,3 @@ def test_two_jobs_do_not_count_on_the_same_free_gpus():
         assert all(job.running() for job in jobs) and sum(node in nodes_of(job) for job in jobs) == 1
 
     sites.run(play, "aaa")
-
-
-@pytest.mark.parametrize("bad", [0, 1])
-def test_a_sweep_loses_few_pods_to_a_node_that_starts_none(bad):
-    async def play(site):
-        await site.train("rest", 2, 8)
-        failed = fail_pods(site.cluster, [sorted(site.idle_nodes())[bad]], NOT_STARTED)
-        sweep = await site.train("sweep", 4, 4, completions=20, retries=99, run_s=6)
-        await site.wait(160)
-        assert len(failed) in (2, 3) and sweep.end == "Completed"
-
-    sites.run(play, "aaaa")

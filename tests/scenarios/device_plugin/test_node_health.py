@@ -9,6 +9,7 @@ from scheduler.gang.parts import node_faults
 from scheduler.model import names
 from scheduler.writer import pod_writer
 from tests.scenarios.device_plugin.plugin_clusters import GPU, all_gated, fleet, gang
+from tests.scenarios.differential import sites
 from tests.support import invariants, mock_clusters, scenarios
 from tests.support.scenarios import last_event, machine, message, nodes, nodes_of
 
@@ -335,3 +336,15 @@ def test_the_loss_of_the_last_gpu_is_told_from_a_stopped_plugin(tmp_path, monkey
         assert scenarios.count_running(cluster, "train") == 1 and (nodes_of(cluster, "train") == [node]) == plugin_stops
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(3))
+
+
+@pytest.mark.parametrize("bad", [0, 1])
+def test_a_sweep_loses_few_pods_to_a_node_that_starts_none(bad):
+    async def play(site):
+        await site.train("rest", 2, 8)
+        failed = fail_pods(site.cluster, [sorted(site.idle_nodes())[bad]], NOT_STARTED)
+        sweep = await site.train("sweep", 4, 4, completions=20, retries=99, run_s=6)
+        await site.wait(160)
+        assert len(failed) in (2, 3) and sweep.end == "Completed"
+
+    sites.run(play, "aaaa")

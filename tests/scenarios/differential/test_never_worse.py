@@ -5,8 +5,9 @@ import os
 import pytest
 
 from scheduler.lifecycle.holds import early_leaders
+from scheduler.model import health_signals
 from scheduler.workloads import independent_pods, replacements
-from tests.scenarios.differential import cases, runs
+from tests.scenarios.differential import cases, false_signals, runs
 from tests.scenarios.differential.cases import IN_A_ZONE, Case, Fault, Workload
 
 IN_CI = (3, 9, 17, 29, 36)
@@ -46,4 +47,19 @@ def test_the_comparison_notices_a_missing_cure(cure, monkeypatch):
     case, function = CURES[cure]
     assert not worse(case)
     monkeypatch.setattr(*function, lambda *_, **__: None)
+    assert worse(case)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_false_signals_harm_no_job(monkeypatch, seed):
+    false_signals.draw(monkeypatch, seed)
+    assert not worse(cases.of(seed))
+
+
+@pytest.mark.parametrize(("conditions", "notices"), [(["a0"], []), ([], ["a0"])])
+def test_the_comparison_notices_a_hint_that_closes_its_node(monkeypatch, conditions, notices):
+    false_signals.add(monkeypatch, conditions.__contains__, notices.__contains__)
+    case = Case("aaa", (Workload("w0", (3,)),))
+    assert not worse(case)
+    monkeypatch.setattr(health_signals, "BUILT_IN", health_signals.table("strict"))
     assert worse(case)

@@ -11,8 +11,9 @@ import pytest
 
 from scheduler.lifecycle.phases import replica_starts
 from scheduler.lifecycle.services import replica_sizes, vacancies
+from scheduler.model import health_signals
 from scheduler.node_rules import served_pools
-from tests.scenarios.differential import node_pools, sites
+from tests.scenarios.differential import false_signals, node_pools, sites
 from tests.scenarios.differential.cases import Workload
 from tests.scenarios.differential.node_pools import name_of
 from tests.scenarios.differential.service_controllers import RECREATE, STRATEGIES, Controller, Service
@@ -190,4 +191,19 @@ def test_the_comparison_notices_a_resize_that_loses_gpus(old, new, cure, monkeyp
     case = Case((chat,), SWEEP, (Change("resize", "chat", new, 8 // new),), nodes="a")
     assert not worse(case)
     monkeypatch.setattr(*cure)
+    assert worse(case)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_false_signals_harm_no_service(monkeypatch, seed):
+    false_signals.draw(monkeypatch, seed)
+    assert not worse(case_of(seed))
+
+
+@pytest.mark.parametrize(("conditions", "notices"), [(["a0"], []), ([], ["a0"])])
+def test_the_comparison_notices_a_hint_that_closes_its_node(monkeypatch, conditions, notices):
+    false_signals.add(monkeypatch, conditions.__contains__, notices.__contains__)
+    case = Case((Service("chat", 3, 8),), (), (Change("delete", "chat"),), nodes="aaa")
+    assert not worse(case)
+    monkeypatch.setattr(health_signals, "BUILT_IN", health_signals.table("strict"))
     assert worse(case)
