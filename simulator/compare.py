@@ -77,6 +77,10 @@ class Comparison:
         """Return one measure of a policy, per seed."""
         return [sample[measure] for sample in self.samples[policy]]
 
+    def mean(self, policy: str, measure: str) -> float:
+        """Return the mean of a measure over the seeds."""
+        return interval(self.values(policy, measure)).mean
+
     def difference(self, policy: str, measure: str) -> Interval:
         """Return the paired difference of a policy to the first one."""
         done = min(len(self.samples[policy]), len(self.samples[self.policies[0]]))

@@ -4,9 +4,8 @@ What is plain is said by `refusal`. The decision log and the words of refusals n
 the outcome only; for one decision in full there is ``muster-sim explain``.
 """
 
-import contextlib
 import dataclasses
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Self
 
 import numpy as np
@@ -27,7 +26,7 @@ from simulator.collectives.speeds import EQUAL, Speeds
 from simulator.trace import jobs
 
 if kernel.AVAILABLE:
-    from simulator.kernel import arrays, backfill, gangs, notices, rows, slowdowns, tree
+    from simulator.kernel import arrays, backfill, gangs, rows, slowdowns, tree
     from simulator.kernel.quick import drains, queues, replays, states
     from simulator.kernel.quick.run_times import RunTimes, new_run_times
     from simulator.kernel.replay import (
@@ -137,13 +136,6 @@ def _is_uneven(gang: Gang, node_gpus: int) -> bool:
         and dataclasses.replace(small, **sizes) == large
         and small.gpus + large.gpus > node_gpus
     )
-
-
-@contextlib.contextmanager
-def announcing(say: Callable[[], None]) -> Iterator[None]:
-    """Call `say` before this process first compiles a function that is not on disk yet."""
-    with notices.before_compiling(say) if kernel.AVAILABLE else contextlib.nullcontext():
-        yield
 
 
 class Compiled:

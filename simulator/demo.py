@@ -29,11 +29,9 @@ POLICIES = ("muster", "kueue-tas-best-fit", "dra-first-fit")
 if TYPE_CHECKING:
     from simulator.trace.jobs import Trace
 
-JOBS = 800
-SEEDS = (0, 1, 2)
+JOBS = 150
+SEEDS = (0, 1, 2, 3)
 RUNTIME = "collectives"
-MEASURES = ("wait, mean (s)", "wait, p90 (s)", "utilisation (%)", "bandwidth (% of the best)")
-"""What the terminal shows; the report has all."""
 NOTE = "Each scheduler has its default queue. The jobs declare one to three times their run time."
 TITLE = "Muster demonstration"
 

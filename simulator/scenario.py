@@ -9,16 +9,20 @@ from types import FrameType
 
 import numpy as np
 
+from scheduler.common import lazy_imports
 from scheduler.gang import effects, events, holdings, queue_config
 from scheduler.messages import calendar_states, refusal_messages
 from scheduler.model import fabrics
 from scheduler.placement import scoring_policies, scorings
 from scheduler.placement.pricing import targets
 from scheduler.snapshot import snapshots, topologies
-from simulator import compiled, faults, outcomes, pieces, replay
+from simulator import faults, outcomes, pieces, replay
 from simulator.collectives import runtimes
 from simulator.collectives.speeds import EQUAL, Speeds
 from simulator.trace import jobs
+
+with lazy_imports.deferred():  # It imports numba.
+    from simulator import compiled
 
 CHUNKS = 500
 """Looks at a replay from outside, about: for progress, for an interrupt, and for its busiest moment."""
@@ -129,6 +133,7 @@ def run(
     log: replay.Log | None = None,
     progress: pieces.Progress | None = None,
     stopped: Callable[[], bool] = lambda: False,
+    accounted: bool = True,
 ) -> Run:
     """Replay a scenario; when `stopped` says so, between two events, end with a partial result."""
     waited: dict[str, Waited] = {}
@@ -140,7 +145,7 @@ def run(
             )
 
     running = made.replay(log, note)
-    running.accounted = True
+    running.accounted = accounted
     busiest = Busiest(running.machine.snapshot.copy())
     booked = calendar_states.every(running.machine, 0.0)
 

@@ -15,6 +15,8 @@ from concurrent import futures
 from multiprocessing.synchronize import Event
 from typing import Any, TypeVar
 
+from scheduler.common import heap
+
 Item = TypeVar("Item")
 Answer = TypeVar("Answer")
 Stopped = Callable[[], bool]
@@ -117,6 +119,8 @@ def _begin(work: Work[Item, Answer], stop: Event) -> None:
     """Prepare a spawned process; Ctrl-C reaches it too, but only its parent decides."""
     global _work, _stop
     signal.signal(signal.SIGINT, signal.SIG_IGN)
+    heap.freeze()
+    heap.collect_seldom()
     _work, _stop = work, stop
 
 

@@ -94,7 +94,7 @@ def command(
     if as_json:
         console.put_json(results.of_comparison(made, record, [each.as_json() for each in partings]))
     else:
-        for sentence in comparison_sheets.answer(made) if made.seeds else ():
+        for sentence in comparison_sheets.verdict(made):
             click.echo(sentence)
         console.show([*summary(made, partings), record.sheet(16)])
     replay.finish(made.partial, out)
@@ -133,7 +133,7 @@ class Replaying:
         with contextlib.ExitStack() as stack:
             log = stack.enter_context(replay.decisions(self.logs / f"{name}.jsonl")) if seed == self.first else None
             step = stack.enter_context(replay.progress(f"{name}, seed {seed}")) if self.shown else None
-            run = scenario.run(self.scenario_of(each, seed), log, step, stopped)
+            run = scenario.run(self.scenario_of(each, seed), log, step, stopped, accounted=seed == self.first)
         measures = {} if run.outcome.partial else figures.measures(run.outcome)
         return Replayed(measures, run if seed == self.first else None, run.outcome.partial)
 

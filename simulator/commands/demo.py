@@ -75,6 +75,9 @@ def command(out: Path, seeds: int, jobs: int, workers: workers.Processes, as_jso
     if as_json:
         console.put_json(results.of_comparison(comparison, record, [each.as_json() for each in partings]))
     else:
-        console.show([comparison_sheets.measures(comparison, demo.MEASURES)] if comparison.seeds else [])
+        for sentence in comparison_sheets.verdict(comparison):
+            click.echo(f"\n{sentence}")
+        headlines = list(comparison_sheets.HEADLINES)
+        console.show([comparison_sheets.measures(comparison, headlines)] if comparison.seeds else [])
         click.echo(f"report: {out / 'report.html'}")
     replay.finish(comparison.partial, out if as_json or comparison.partial else None)

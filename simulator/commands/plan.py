@@ -40,6 +40,7 @@ with lazy_imports.deferred():
         quota_proposals,
         searches,
         tables,
+        unstartable_jobs,
     )
     from simulator.report import page, results, sheet, units
     from simulator.trace import cell_values, jobs, pods, samples, synthetic, traces
@@ -248,10 +249,11 @@ def command(trace: str, workers: workers.Processes, as_json: bool, out: Path | N
     goal = goals.parse(spec.goal) if spec.goal else None
     if (spec.kinds or spec.growth_percent) and goal is None:
         console.refuse('--grow and --growth need a --goal, such as "wait p90 < 1h"')
-    planner = _Planner(Reading(spec, given), goal, slow_paths.Preparation(workers))
+    planner = _Planner(Reading(spec, given), goal)
     if out:
         results.check(out)
-    with scenario.interruptible() as stopped, slow_paths.announcing_compilation():
+    workers = planner.prepare(workers, with_report=out is not None)
+    with scenario.interruptible() as stopped:
         running = (workers, stopped)
         answered = planner.answer(running)
         if out:
@@ -423,8 +425,8 @@ def _values(measuring: Measuring, draws: int, running: Running) -> list[list[dic
 class _Planner:
     """Reads the cases of a plan, then calibrates, searches and measures; purchases that it finds become cases too."""
 
-    def __init__(self, reading: Reading, goal: goals.Goal | None, preparation: slow_paths.Preparation) -> None:
-        self.reading, self.spec, self.goal, self.preparation = reading, reading.spec, goal, preparation
+    def __init__(self, reading: Reading, goal: goals.Goal | None) -> None:
+        self.reading, self.spec, self.goal = reading, reading.spec, goal
         spec = reading.spec
         made = [reading.case("today", spec), *(reading.case(case.name, case) for case in spec.cases)]
         terms = machine_terms.of_plan(spec, [case.fleet for case in made])
@@ -446,7 +448,6 @@ class _Planner:
 
     def answer(self, running: Running) -> tuple[list[str], sheet.Sheet, dict[str, Any]]:
         """Return the sentences, the table, and everything for programs."""
-        self._prepare()
         sentences = self._calibrate(running)
         today, spec, goal = self.made[0], self.spec, self.goal
         shop, others = mixes.Shop(today, self.traces), self.made[1:]
@@ -464,7 +465,9 @@ class _Planner:
         said = plan_answers.of_cases(self.made, rows, values)
         if goal and not searched:
             said.insert(0, plan_answers.of_goal(goal, by_name))
-        sentences += [*searched, *said[bool(searched) :]]
+        answers = [*searched, *said[bool(searched) :]]
+        stuck = unstartable_jobs.of_cases(self.made, [own[0][tables.NEVER] for own in values], goal, running[1])
+        sentences += [*answers[:1], *stuck, *answers[1:], *plan_answers.of_backlog(today.trace)]
         if spec.propose_quotas:
             shares = units.listing([f"{quota.tenant} {quota.nominal}" for quota in self.proposed], 10)
             sentences.append(
@@ -482,10 +485,20 @@ class _Planner:
         table = tables.table(rows, [case.name for case in self.made], values)
         return sentences, table, _as_json(sentences, self.made, values) | result
 
-    def _prepare(self) -> None:
-        shop = mixes.Shop(self.made[0], self.traces)
-        bought = (replace(shop.case({kind: purchases.unit(kind)}), name=f"more {kind}") for kind in self.traces)
-        self.preparation.prepare([*self.made, *bought])
+    def prepare(self, processes: workers.Processes, with_report: bool) -> workers.Processes:
+        """Choose between the engine and compiled code by the replays to come, and return the processes for them."""
+        today, demands_, kinds = self.made[0], 1 + self.draws, len(self.traces)
+        search = searches.FIRST_REPLAYS + searches.NEAR_REPLAYS * self.draws
+        own = demands_ * (1 + searches.POINTS * with_report) + search * bool(self.spec.growth_percent)
+        own += len(calibrations.RULES) * (today.trace.recorded_wait_s is not None)
+        work = [(today, own), *((case, demands_ + searches.FIRST_REPLAYS * kinds) for case in self.made[1:])]
+        for kind in self.traces:
+            bought = mixes.Shop(today, self.traces).case({kind: purchases.unit(kind)})
+            work.append((replace(bought, name=f"more {kind}"), search + demands_))
+        with replay.progress("compiling", "loops") as step:
+            compiles, processes = slow_paths.prepare(work, processes, step)
+        self.made = [replace(case, compiles=compiles) for case in self.made]
+        return processes
 
     def _calibrate(self, running: Running) -> list[str]:
         """Compare with the recorded starts. The cases whose queue is `FITTED` get the one that fits best."""
@@ -500,7 +513,7 @@ class _Planner:
             plain = replace(today.queue, mode=defaults.PEER_MODE, least_bandwidth=0, patience_s=0.0)
             today = replace(today, queue=plain)
         with replay.progress("calibration", "rules") as step:
-            self.calibration = calibrations.calibrate(today, running[1], step)
+            self.calibration = calibrations.calibrate(replace(today, compiles=self.made[0].compiles), running[1], step)
         if self.calibration is None:
             return []
         said, best = self.calibration.sentences(), self.calibration.best.rule
@@ -510,7 +523,6 @@ class _Planner:
             self.made = [
                 replace(case, queue=replace(case.queue, mode=best)) if case in fitted else case for case in self.made
             ]
-            self._prepare()
         used = self.made[0].queue.mode
         if any(fit.rule == used and fit.error > self.calibration.best.error for fit in self.calibration.fits):
             if spec.queue is None:

@@ -17,7 +17,7 @@ with lazy_imports.deferred():
     from scheduler.placement import expected_pods, scoring_policies
     from scheduler.policies import proposals
     from simulator.report import sheet
-    from simulator.trace import traces
+    from simulator.trace import pods, traces
 
 
 @click.group()
@@ -96,8 +96,8 @@ def expect(trace: Path, name: str) -> None:
     """
     read = traces.read(trace)
     console.note(read.notes)
-    pods = expected_pods.most_frequent(read.requests())
-    made = (replace(each, policy=scoring_policies.expecting(each.policy, pods)) for each in proposals.load(name))
+    expected = expected_pods.most_frequent(pods.recorded(read).requests())
+    made = (replace(each, policy=scoring_policies.expecting(each.policy, expected)) for each in proposals.load(name))
     click.echo(yaml.safe_dump_all(map(proposals.as_object, made), sort_keys=False, default_flow_style=None), nl=False)
 
 

@@ -106,13 +106,14 @@ def command(given: inputs.Arguments, name: str, seed: int, out: Path | None, bac
         results.check(out)
     record = read.record(chosen, [seed])
     made = read.scenario(chosen[0], seed)
-    fast = is_compiled(made, backend)
+    if fast := is_compiled(made, backend):
+        with progress("compiling", "loops") as step:
+            slow_paths.compile_once(step)
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(results.exchanging(out)) if out else None
         with contextlib.ExitStack() as inner:
             log = inner.enter_context(decisions(folder / "decisions.jsonl")) if folder and not fast else None
             stopped = inner.enter_context(scenario.interruptible())
-            inner.enter_context(slow_paths.announcing_compilation())
             step = inner.enter_context(progress(name))
             run = scenario.run_compiled(made, step, stopped) if fast else scenario.run(made, log, step, stopped)
         console.note([_booking(each) for each in run.reservations])

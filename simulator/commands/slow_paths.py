@@ -1,46 +1,45 @@
-"""Says what will take long before it begins: replays that need the engine, and the first compilation."""
+"""Chooses between the engine and compiled code for a command, and says what will take long before it begins."""
 
-import contextlib
-from collections.abc import Iterable
-from dataclasses import dataclass, field
+from collections.abc import Sequence
 
-from simulator import compiled, workers
+import click
+
+from simulator import compilation, pieces, workers
 from simulator.commands import console
 from simulator.planning import cases
 from simulator.report import units
 
-ENGINE_S = 0.002
-"""For each job of a replay in the engine, about."""
+COMPILING = "compiling the simulator, which takes one or two minutes; the result is kept for all later runs"
 
-COMPILING = "compiling the simulator, which takes two to five minutes; the result is kept for later runs"
-
-
-def announcing_compilation() -> contextlib.AbstractContextManager[None]:
-    """Return a context in which the first compilation is announced."""
-    return compiled.announcing(lambda: console.note([COMPILING]))
+SPAWNING_S = 10.0
+"""Less work than this is done before worker processes have paid for their imports."""
 
 
-@dataclass(slots=True, eq=False)
-class Preparation:
-    """Names each reason for the engine once, and compiles here what every worker would otherwise compile by itself."""
+def compile_once(progress: pieces.Progress) -> None:
+    """Compile here what every worker would otherwise compile by itself, unless it is cached."""
+    if not compilation.is_cached():
+        console.note([COMPILING])
+        compilation.ensure(progress)
 
-    processes: workers.Processes
-    replays: int = cases.OFTEN
-    _reasons: set[str] = field(default_factory=set)
-    _modes: set[str] = field(default_factory=set)
 
-    def prepare(self, made: Iterable[cases.Case]) -> None:
-        """Prepare the replays of some cases."""
-        fast: dict[str, cases.Ready] = {}
-        for case in made:
-            ready = cases.Ready(case, self.replays)
-            if ready.fast:
-                fast.setdefault(case.queue.mode, ready)
-            elif ready.refusal and ready.refusal not in self._reasons:
-                self._reasons.add(ready.refusal)
-                each = units.duration(max(1, round(len(case.trace) * case.load * ENGINE_S)))
-                why = f"compiled code can't replay this ({ready.refusal})"
-                console.note([f"{case.name}: {why}; the engine takes about {each} for each replay"])
-        for mode in fast.keys() - self._modes if not isinstance(self.processes, str) else ():
-            fast[mode].compile()
-            self._modes.add(mode)
+def prepare(
+    work: Sequence[tuple[cases.Case, float]], processes: workers.Processes, progress: pieces.Progress
+) -> tuple[bool, workers.Processes]:
+    """Return whether to use compiled code for some cases with their numbers of replays, and on which processes.
+
+    Each reason why a long replay needs the engine is named once.
+    """
+    replayed: dict[str, float] = {}
+    for case, replays in work:
+        refusal, count = cases.Ready(case).refusal, len(case.trace) * case.load
+        if refusal and refusal not in replayed and count * replays >= cases.FAST_JOBS:
+            each = units.duration(max(1, round(count * compilation.ENGINE_S)))
+            why = f"compiled code can't replay this ({refusal})"
+            console.note([f"{case.name}: {why}; the engine takes about {each} for each replay"])
+        replayed[refusal] = replayed.get(refusal, 0.0) + count * replays
+    compiles = compilation.pays(replayed.get("", 0.0))
+    if compiles and not isinstance(processes, str):
+        compile_once(progress)
+    context = click.get_current_context(silent=True)
+    is_default = context is not None and context.get_parameter_source("workers") is click.core.ParameterSource.DEFAULT
+    return compiles, 1 if is_default and sum(replayed.values()) * compilation.ENGINE_S < SPAWNING_S else processes

@@ -18,11 +18,12 @@ with lazy_imports.deferred():
     from simulator import whole_files
     from simulator.fleet import fleets
     from simulator.report.sheets import trace_sheets
-    from simulator.trace import column_maps, jobs, samples, summary, synthetic, traces
+    from simulator.trace import column_maps, jobs, pods, samples, summary, synthetic, traces
     from simulator.trace.formats import muster_columns
 
 file = click.argument("file", type=click.Path(path_type=Path))
 SUFFIXES = (".csv", ".parquet")
+ASSUMED = "the column assumed names what was not read from the source; each replay fills it in for its fleet"
 
 
 @click.group()
@@ -129,8 +130,8 @@ def convert(file: Path, output: Path, head: int | None, factor: float, **given: 
     muster-sim trace convert openb_pod_list_default.csv jobs.parquet --head 1000
     """
     check_suffix(output)
-    trace = read(file, **given)
-    console.note(trace.notes)
+    trace = traces.read(file, inputs.trace_options(**given, size=pods.PodSize(splits=False)))
+    console.note([*trace.notes, *[ASSUMED] * any(shape.assumed for shape in trace.shapes)])
     trace = trace.head(head) if head else trace
     write(trace.scale_load(factor) if factor != 1.0 else trace, output)
 

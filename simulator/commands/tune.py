@@ -103,10 +103,9 @@ def command(
     live = config.Config(queue=given["queue"], patience_s=given["patience"])
     case = tunings.as_live(case, live.patience, given["least_bandwidth"])
     goals.check(goals.Goal(measure, 0.0, words), case.trace)
-    with scenario.interruptible() as stopped, slow_paths.announcing_compilation():
-        _prepare(case, workers)
-        with replay.progress("tune", "replays") as step:
-            verdict = tunings.tuned(case, measure, (workers, stopped), step)
+    compiles, workers = _prepare(case, workers)
+    with scenario.interruptible() as stopped, replay.progress("tune", "replays") as step:
+        verdict = tunings.tuned(replace(case, compiles=compiles), measure, (workers, stopped), step)
     assumptions = plan_answers.of_replays(case)
     if verdict is None:
         raise click.Abort
@@ -122,14 +121,16 @@ def command(
         click.echo(f"{out / 'values.yaml'}" if verdict.is_worth_it else "nothing was written", err=True)
 
 
-def _prepare(case: cases.Case, processes: workers.Processes) -> None:
-    """Say which queue rules need the engine, and compile the others."""
+def _prepare(case: cases.Case, processes: workers.Processes) -> tuple[bool, workers.Processes]:
+    """Return `slow_paths.prepare` for the settings that are known to be tried."""
     searched = replace(case, trace=tunings.split(case.trace)[0].trace)
     base = tunings.Setting(case.queue, case.policy)
-    queues = {setting.queue.mode: setting.queue for setting in (*tunings.queues(base), base)}
-    made = [replace(searched, name=f"queue {mode}", queue=queue) for mode, queue in queues.items()]
-    plain = [replace(each, queue=replace(each.queue, patience_s=0.0, least_bandwidth=0)) for each in made]
-    slow_paths.Preparation(processes, replays=1).prepare([*made, *plain])
+    queues = [setting.queue for setting in (base, *tunings.queues(base), *tunings.bandwidths(base))]
+    work = [(replace(searched, name=f"queue {queue.mode}", queue=queue), 1) for queue in queues]
+    plain = replace(searched, queue=replace(case.queue, patience_s=0.0, least_bandwidth=0))
+    work.append((plain, len(list(tunings.weights(base, case.trace, case.learns)))))
+    with replay.progress("compiling", "loops") as step:
+        return slow_paths.prepare(work, processes, step)
 
 
 def write(folder: Path, best: tunings.Setting) -> None:

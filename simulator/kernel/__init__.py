@@ -16,7 +16,9 @@ slowdowns      -- run times by placement
 replay         -- the clock, and the queues ``fifo`` and ``skip``
 quick          -- the queue ``quick``
 backfill       -- the queues ``easy`` and ``backfill``
-notices        -- reports that a compilation begins
+notices        -- reports the progress of a compilation
+references     -- passes tuples by reference
+linking        -- has each loop optimised once
 inflate        -- the FGD study's protocol
 """
 

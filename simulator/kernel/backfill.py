@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from scheduler.gang import queue_config, timetables
 from scheduler.model.gangs import Gang
-from simulator.kernel import jit, replay
+from simulator.kernel import jit, references, replay
 from simulator.kernel.quick import states
 from simulator.kernel.replay import NO_ROOM, NOBODY, NOW
 
@@ -71,6 +71,7 @@ def new_backfill(config: queue_config.QueueConfig, examples: Sequence[Gang], dec
 @jit.outer
 def advance(s, b, steps, slowed):  # type: ignore[no-untyped-def]
     """Do what ``replay.advance`` does, for a `states.State` and a `Backfill`."""
+    s, b = references.to(s), references.to(b)
     run, jobs = s.run, s.jobs
     for _ in range(steps):
         if not replay.schedule_ends(run, jobs, s.nodes, s.fabric, slowed):

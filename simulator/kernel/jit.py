@@ -11,10 +11,12 @@ from typing import Any
 import numba
 from numba.core import config
 
+from simulator.kernel import linking
+
 njit: Any = numba.njit  # its annotations know no `_nrt`
 
 
-def _kept(**options: bool) -> Callable[[Any], Any]:
+def _kept(**options: object) -> Callable[[Any], Any]:
     """Return a decorator that compiles a function and keeps the result on disk for other processes and the next run."""
 
     def compiled(function: Any) -> Any:
@@ -38,21 +40,17 @@ def _keep_for_this_run() -> None:
         config.reload_config()
 
 
-outer = _kept()
+outer = _kept(pipeline_class=linking.WholeCompiler, no_cfunc_wrapper=True)
 """For loops that are called from Python and may allocate."""
 
 _INSIDE = {"_nrt": False, "no_cpython_wrapper": True, "no_cfunc_wrapper": True}
 """No reference counting, and nothing by which Python could call the function: that took half of the time of compiling."""
 
-inner = _kept(**_INSIDE)
+inner: Callable[[Any], Any] = njit(**_INSIDE, pipeline_class=linking.PartCompiler)
 """For what the loops call, never Python itself: no reference counting, so nothing may be allocated or kept.
 
 Without it every call counts references of all arrays in the tuples it is given: a run takes three to five times as long.
 """
 
-hot = _kept(**_INSIDE, forceinline=True)
-"""Also inlined: every call passes all arrays of its tuples, some hundreds of words, which costs more than most work does.
-
-A run takes half to a quarter of the time; only for functions with one or two callers, as each of them is compiled into all
-of its callers.
-"""
+hot: Callable[[Any], Any] = njit(**_INSIDE, pipeline_class=linking.PartCompiler, forceinline=True)
+"""Also inlined; only for small functions or those with few callers, as each is compiled into all of its callers."""

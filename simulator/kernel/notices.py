@@ -1,4 +1,4 @@
-"""Notifies a caller when numba starts compiling, which takes minutes. Loading cached code does not count."""
+"""Notifies a caller whenever numba starts to compile a function. Loading cached code does not count."""
 
 import contextlib
 from collections.abc import Callable, Iterator
@@ -9,20 +9,19 @@ from numba.core import event
 _events: Any = event  # it has no annotations
 
 
-class _First(event.Listener):
-    def __init__(self, say: Callable[[], None]) -> None:
-        self.pending = [say]
+class _Listener(event.Listener):
+    def __init__(self, notify: Callable[[], None]) -> None:
+        self._notify = notify
 
     def on_start(self, _: object) -> None:
-        if self.pending:
-            self.pending.pop()()
+        self._notify()
 
     def on_end(self, _: object) -> None:
         pass
 
 
 @contextlib.contextmanager
-def before_compiling(say: Callable[[], None]) -> Iterator[None]:
-    """Call `say` once, when the first compilation begins."""
-    with _events.install_listener("numba:compile", _First(say)):
+def before_compiling(notify: Callable[[], None]) -> Iterator[None]:
+    """Call `notify` before each function is compiled. If it raises, the function is not compiled."""
+    with _events.install_listener("numba:compile", _Listener(notify)):
         yield

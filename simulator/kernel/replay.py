@@ -10,7 +10,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from simulator.kernel import gangs, jit, peer_rules, rows, rules, slowdowns, tree, uneven_gangs
+from simulator.kernel import gangs, jit, peer_rules, references, rows, rules, slowdowns, tree, uneven_gangs
 
 Ints = NDArray[np.int64]
 Floats = NDArray[np.float64]
@@ -126,7 +126,7 @@ def new_run(jobs: Jobs, classes: Classes, urgencies: int, samples: int, wakes: i
 @jit.outer
 def begin(run, nodes, rule, scored):  # type: ignore[no-untyped-def]
     """Read the fleet: at first, and whenever the rule has changed."""
-    rows.start(scored, nodes, rule)
+    rows.start(references.to(scored), references.to(nodes), references.to(rule))
     scored.seen[:] = -1
     run.totals[FREE] = 0
     run.untouched[:] = 0
@@ -143,6 +143,9 @@ def advance(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, gange
 
     It returns early where `slowed`, a table of `slowdowns`, lacks the place of a job that has begun.
     """
+    run, jobs, classes = references.to(run), references.to(jobs), references.to(classes)
+    nodes, pods, rule, scored = references.to(nodes), references.to(pods), references.to(rule), references.to(scored)
+    fabric, counts, ganged = references.to(fabric), references.to(counts), references.to(ganged)
     for _ in range(steps):
         if not schedule_ends(run, jobs, nodes, fabric, slowed):
             return True

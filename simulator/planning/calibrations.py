@@ -143,7 +143,7 @@ def calibrate(
     if case.trace.recorded_wait_s is None:
         return None
     plain = replace(case, load=1.0, runtime=runtimes.RecordedRuntimes(), terms=machine_terms.Terms())
-    trace = case.trace.head(MOST_JOBS if cases.Ready(plain).fast else MOST_JOBS_IN_THE_ENGINE)
+    trace = _as_recorded(case.trace.head(MOST_JOBS_IN_THE_ENGINE if cases.Ready(plain).refusal else MOST_JOBS))
     assert trace.recorded_wait_s is not None
     known = np.isfinite(trace.recorded_wait_s)
     if not known.any():
@@ -154,6 +154,8 @@ def calibrate(
         result = cases.Ready(replace(plain, trace=trace, queue=queue)).run(0, stopped)
         if result is None or stopped():
             return None
+        if trace.waited_s is not None:  # Both sides count a wait only as far as the record goes.
+            result = replace(result, wait_s=np.fmin(result.wait_s, trace.waited_s))
         replayed[queue.mode] = result
         progress(len(replayed), len(queues))
     fits = [_fit(rule, trace.recorded_wait_s[known], result.wait_s[known]) for rule, result in replayed.items()]
@@ -161,6 +163,14 @@ def calibrate(
     best = replayed[fits[0].rule]
     cause = _never_started(best) or ("" if fits[0].agrees else unexplained_waits.likely_cause(best))
     return Calibration(int(known.sum()), len(case.trace), _waits(trace.recorded_wait_s[known]), tuple(fits), cause)
+
+
+def _as_recorded(trace: jobs.Trace) -> jobs.Trace:
+    """Return a trace in which the jobs that never started have their waits so far, and use no GPU time."""
+    if trace.waited_s is None or trace.recorded_wait_s is None:
+        return trace
+    waits = np.fmin(trace.recorded_wait_s, trace.waited_s)
+    return replace(trace, duration_s=np.where(trace.backlog(), 0.0, trace.duration_s), recorded_wait_s=waits)
 
 
 def _queues(own: queue_config.QueueConfig, trace: jobs.Trace) -> Sequence[queue_config.QueueConfig]:

@@ -46,6 +46,8 @@ class Case:
         Whether such a policy learns the mix from the jobs so far, as in a live scheduler.
     mix_of : Trace, optional
         With `knows_mix`, another trace whose pods it is given instead.
+    compiles : bool
+        Whether compiled code may replay it. The results are the same without.
     """
 
     name: str
@@ -61,6 +63,7 @@ class Case:
     notes: tuple[str, ...] = ()
     learns: bool = False
     mix_of: jobs.Trace | None = None
+    compiles: bool = True
 
     def demand(self, seed: int) -> jobs.Trace:
         """Return the jobs of a seed: as recorded for seed 0, else with resampled weeks."""
@@ -107,6 +110,10 @@ class Result:
         seconds = self.wait_s if measure.kind == "wait" else self.completion_s
         return measure.of(seconds[measure.rows(self.trace)])
 
+    def for_goal(self, measure: goals.Measure) -> float:
+        """Return a measure, or infinity if one of its jobs never starts: a percentile would hide that job."""
+        return np.inf if np.isinf(self.wait_s[measure.rows(self.trace)]).any() else self.value(measure)
+
     def utilisation(self) -> float:
         """Return GPU time in use over that in service while jobs arrived; to the last end where all arrive at once."""
         if self.in_use is not None:
@@ -131,7 +138,7 @@ class Result:
 class Ready:
     """A case whose policy is compiled for its fleet, so that it can be replayed often: `replays` times, about.
 
-    `refusal` says why it needs the engine; "" if it does not, or is too small for that to matter.
+    `refusal` says why it needs the engine; "" if it does not.
     """
 
     case: Case
@@ -144,12 +151,8 @@ class Ready:
         case = self.case
         self.scored = self.as_scenario().scored()
         is_small = len(case.trace) * self.replays < FAST_JOBS
-        self.refusal = "" if is_small else compiled.refusal(case.trace, self.scored, case.queue, case.broken)
-        self.fast = not (is_small or self.refusal)
-
-    def compile(self) -> None:
-        """Load or compile the code of the case's queue rule, by replaying one event."""
-        compiled.Compiled(self.case.trace.head(1), self.scored, self.case.queue).advance(1)
+        self.refusal = compiled.refusal(case.trace, self.scored, case.queue, case.broken)
+        self.fast = case.compiles and not (is_small or self.refusal)
 
     def as_scenario(self) -> scenario.Scenario:
         """Return the case as a scenario, with the demand as recorded."""
@@ -186,6 +189,9 @@ class Ready:
         if made.partial:
             return None
         rows = made.jobs
+        if not self.refusal:  # Computed as above, the figures are also rounded alike.
+            run_s = np.nan_to_num(rows.end_s - rows.start_s)
+            return self._result(trace, rows.start_s - trace.submit_s, run_s, rows.start_s, rows.end_s)
         waited = np.where((rows.starts > 0) & (rows.state != outcomes.State.REJECTED), rows.wait_s, np.nan)
         result = self._result(trace, waited, rows.run_s, rows.start_s, rows.end_s)
         return replace(result, in_use=figures.utilisation(made), lost_s=rows.lost_s, useful=_useful(made))

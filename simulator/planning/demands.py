@@ -57,6 +57,10 @@ def standing(trace: jobs.Trace) -> Mask:
     submit, span = trace.submit_s, _span_s(trace)
     if span < LEAST_BLOCKS * DAY_S:
         return np.zeros(len(trace), dtype=np.bool_)
+    if (waiting := trace.backlog()).any():  # They never ran, and their ends are guesses.
+        ran = ~waiting
+        ran[~waiting] = standing(trace.take(np.flatnonzero(ran), "ran"))
+        return ran
     end = _ends(trace)
     at_once = np.unique(submit, return_counts=True)[1]
     first_end = _first_regular_end(end)

@@ -1,5 +1,6 @@
 """Goals such as ``wait p90 of 64 GPUs < 30min``: what is measured, over which jobs, and how much is enough."""
 
+import functools
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -143,6 +144,21 @@ def check(goal: Goal, trace: jobs.Trace) -> None:
     sizes = ", ".join(f"{size:g}" for size in np.unique(figures.sizes(trace)))
     remedy = f"the trace has jobs of {sizes} GPUs, of tenants {', '.join(trace.tenants[:20])}"
     raise GoalError("no job is meant", value=goal.words, remedy=remedy)
+
+
+CHECKED = 8
+"""Up to this answer, `fewest` tries every smaller number."""
+
+
+def fewest(enough: Callable[[int], bool], most: int) -> int | None:
+    """Return what `least` does, where more may be worse: a new node can let a large job in that blocks small ones.
+
+    >>> fewest(lambda number: number in (3, 7, 8), 100), fewest(lambda number: number == 0, 100)
+    (3, 0)
+    """
+    tried = functools.cache(enough)
+    found = 0 if tried(0) else least(tried, most)
+    return next(filter(tried, range(found + 1))) if found and found <= CHECKED else found
 
 
 def least(enough: Callable[[int], bool], most: int, start: int = 1) -> int | None:

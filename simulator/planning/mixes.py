@@ -83,7 +83,7 @@ class Search:
     def run(self) -> Cheapest:
         """Search."""
         kinds = list(self.shop.traces)
-        alone = {kind: self._least({}, kind, math.inf, 1) for kind in kinds}
+        alone = {kind: self._least({}, kind, math.inf) for kind in kinds}
         found = [{kind: count} for kind, count in alone.items() if count is not None]
         best = min(found, key=self.shop.cost, default=None)
         # The model with the cheapest unit fills up each combination of the others.
@@ -93,7 +93,7 @@ class Search:
             each for each in itertools.count(1) if math.prod(n // each + 1 for n in most.values()) <= MOST_MIXES
         )
         for others_bought in _combinations(most, step):
-            count = self._least(others_bought, filler, self._budget(best), None)
+            count = self._least(others_bought, filler, self._budget(best))
             if count is not None:
                 best = {kind: (others_bought | {filler: count})[kind] for kind in kinds}
         return Cheapest(None if best is None else {kind: count for kind, count in best.items() if count}, alone, step)
@@ -112,12 +112,16 @@ class Search:
         first = goals.least(is_too_much, most)
         return most if first is None else first - 1
 
-    def _least(self, bought: Purchase, kind: str, budget: float, near: int | None) -> int | None:
-        """Return the least machines of a model that meet the goal beside a purchase; begin at the most, or `near` a number."""
+    def _least(self, bought: Purchase, kind: str, budget: float) -> int | None:
+        """Return the least machines of a model that meet the goal beside a purchase."""
         unit, most = purchases.unit(kind), self._most(bought, kind, budget)
         if most < 0:
             return None
-        units = goals.least(lambda units: self._meets(bought | {kind: units * unit}), most, near or most)
+
+        def enough(units: int) -> bool:
+            return self._meets(bought | {kind: units * unit})
+
+        units = goals.least(enough, most, most) if bought else goals.fewest(enough, most)
         return None if units is None else units * unit
 
     def _meets(self, bought: Purchase) -> bool:
@@ -125,7 +129,7 @@ class Search:
         if key not in self._met:
             ordered = {kind: bought.get(kind, 0) for kind in self.shop.traces}
             result = None if self.stopped() else cases.Ready(self.shop.case(ordered), cases.OFTEN).run(0, self.stopped)
-            self._met[key] = result is None or self.goal.met(result.value(self.goal.measure))
+            self._met[key] = result is None or self.goal.met(result.for_goal(self.goal.measure))
             self.progress(len(self._met), len(self._met) + 1)
         return self._met[key]
 

@@ -141,6 +141,18 @@ def of_goal(goal: goals.Goal, values: Mapping[str, Drawn]) -> str:
     return f"{goal.words}: {'; '.join(parts)}."
 
 
+def of_backlog(trace: jobs.Trace) -> Iterator[str]:
+    """Say how much of the demand never ran on the cluster, and so is an estimate."""
+    waiting, hours = trace.backlog(), trace.gpus() * trace.duration_s / cases.HOUR_S
+    if trace.waited_s is not None and waiting.any():
+        yield (
+            f"The demand includes {units.counted(int(waiting.sum()), 'job')} that waited for up to"
+            f" {units.duration(float(trace.waited_s[waiting].max()))} and never started on the cluster"
+            f" ({units.listing(trace.names[waiting].tolist(), 3)}). So {tables.amount(float(hours[waiting].sum()))} of its"
+            f" {tables.amount(float(hours.sum()))} GPU-hours are estimated, from similar jobs and declared run times."
+        )
+
+
 def of_replays(case: cases.Case) -> list[str]:
     """Return what every replay of a case assumes."""
     said = [f"{summary.declarations(case.trace)}."]

@@ -11,7 +11,7 @@ from simulator import scenario, workers
 from simulator.fleet import machines
 from simulator.planning import cases, goals, searches
 from simulator.report import calls, fleetmap, page, plots, sheet, units
-from simulator.trace import jobs
+from simulator.trace import jobs, summary
 
 SLICES = 60
 """Stretches of time of a plot, at most; none is shorter than an hour."""
@@ -128,10 +128,8 @@ def hours(made: Plan) -> page.Drawing:
     """Draw the GPU-hours of the largest tenants over the calendar."""
     result = made.result
     edges, amounts = gpu_hours(result)
-    order = np.argsort(-amounts.sum(axis=1), kind="stable")
-    series = [
-        (result.trace.tenants[tenant], amounts[tenant]) for tenant in order[:SHOWN].tolist() if amounts[tenant].any()
-    ]
+    order = np.array([result.trace.tenants.index(name) for name in summary.largest_tenants(result.trace)])
+    series = [(result.trace.tenants[tenant], amounts[tenant]) for tenant in order[:SHOWN].tolist()]
     if len(order) > SHOWN:
         series.append((f"{len(order) - SHOWN} others", amounts[order[SHOWN:]].sum(axis=0)))
     began = result.trace.began_s
@@ -157,7 +155,12 @@ def gpu_hours(result: cases.Result) -> tuple[jobs.Floats, jobs.Floats]:
 def _map(run: scenario.Run, command: str) -> page.Drawing:
     title = f"Who holds what at the busiest moment, after {units.duration(run.busiest_s)}"
     return page.Drawing(
-        title, fleetmap.draw(run.busiest, holders=fleetmap.holders(run.holds)), wide=True, command=command
+        title,
+        fleetmap.draw(
+            run.busiest, holders=fleetmap.holders(run.holds), tenants=summary.largest_tenants(run.outcome.trace)[:SHOWN]
+        ),
+        wide=True,
+        command=command,
     )
 
 
@@ -213,7 +216,7 @@ def page_of(
     answers, table, call = answered
     ready = cases.Ready(question.case, cases.OFTEN)
     today = ready.run(0, running[1])
-    quick = ready.fast or len(question.case.trace) * cases.OFTEN < cases.FAST_JOBS
+    quick = not ready.refusal or len(question.case.trace) * cases.OFTEN < cases.FAST_JOBS
     shown = question if quick else replace(question, draws=0)  # the engine would take a minute for each draw and size
     by_size = question.is_about_time and (question.grow or question.lasting is None)
     swept = _swept(shown, running, progress) if by_size else None

@@ -18,6 +18,12 @@ LEAST_GPUS = 512
 
 MOST_MONTHS = 120
 
+FIRST_REPLAYS, NEAR_REPLAYS = 8, 4
+"""About so many replays find the answer for the recorded demand, and then that for each redrawn one."""
+
+POINTS = 6
+"""Larger fleets that a report plots."""
+
 MOST_LOAD, MOST_JOBS = 99, 5_000_000
 """Growth is followed up to so many times the recorded jobs, and up to so many jobs."""
 
@@ -91,9 +97,9 @@ class Growing:
 
         def enough(number: int) -> bool:
             result = self.ready_with(number * unit).run(seed, stopped)
-            return result is None or self.goal.met(result.value(self.goal.measure))
+            return result is None or self.goal.met(result.for_goal(self.goal.measure))
 
-        number = goals.least(enough, most, self.near // unit)
+        number = goals.least(enough, most, self.near // unit) if seed else goals.fewest(enough, most)
         return None if number is None else number * unit
 
     def ready_with(self, machines: int) -> cases.Ready:
@@ -140,7 +146,7 @@ class Lasting:
             self.ready.append(cases.Ready(self.case, cases.OFTEN))
         self.ready[0].case = replace(self.case, load=self.case.load * (1 + self.monthly) ** month)
         result = self.ready[0].run(seed, stopped)
-        return None if result is None else result.value(self.goal.measure)
+        return None if result is None else result.for_goal(self.goal.measure)
 
     def months(self, answer: int | None, points: int = 8) -> list[int]:
         """Return months to show: up to a little after the answer, with it and the one before."""
@@ -159,10 +165,10 @@ class Sized:
         """Return the measure for a number of machines and a seed."""
         machines, seed = item
         result = self.growing.ready_with(machines).run(seed, stopped)
-        return None if result is None else result.value(self.growing.goal.measure)
+        return None if result is None else result.for_goal(self.growing.goal.measure)
 
 
-def sizes(growing: Growing, answer: int | None, points: int = 6) -> list[int]:
+def sizes(growing: Growing, answer: int | None, points: int = POINTS) -> list[int]:
     """Return numbers of machines to show: from none to half more than the answer, or than a quarter of the fleet."""
     unit = purchases.unit(growing.kind)
     nodes = sum(1 for _ in growing.case.fleet.nodes())
@@ -179,7 +185,7 @@ def search(
 ) -> Answer:
     """Answer for the demand as recorded, then for others near that answer."""
     first = looking(0, stopped)
-    near = replace(looking, near=1 if first is None else max(first, 1))
+    near = replace(looking, near=1 if first is None else first)
     if not workers.is_alone(processes, draws):
         near.ready.clear()  # cheaper to make again than to send to every process
     seeds: Sequence[int] = range(1, draws + 1)

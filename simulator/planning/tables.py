@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import numpy as np
 
@@ -71,8 +71,9 @@ def rows(trace: jobs.Trace, price: float, extras: Extras = Extras()) -> list[Row
     """Return the figures that managers ask for: waits, completion, what never starts, GPU-hours and their cost."""
     made = [_of(goals.Measure("wait", statistic), f"wait, {statistic}") for statistic in ("mean", "p50", "p90", "p99")]
     if extras.goal:
-        row = _of(extras.goal.measure, goal_row(extras.goal))
-        made.insert(0, replace(row, write=units.percent) if extras.goal.measure.kind == "utilisation" else row)
+        measure = extras.goal.measure
+        write = units.percent if measure.kind == "utilisation" else _time
+        made.insert(0, Row(goal_row(extras.goal), lambda result: result.for_goal(measure), write))
     for low, high in cases.sizes(trace):
         made.append(Row(f"wait p90, {_size(low, high)}", _sized(low, high), _time))
     tenants = _largest(trace)

@@ -11,6 +11,7 @@ from simulator import compare, workers
 from simulator.planning import cases, demands, goals
 from simulator.report import figures, units
 from simulator.trace import jobs
+from simulator.trace.pods import recorded
 
 LEAST_BLOCKS = 4
 """Two weeks, or days, to search on and two to validate on."""
@@ -204,7 +205,7 @@ def bandwidths(base: Setting) -> Iterator[Setting]:
 
 def expecting(base: Setting, trace: jobs.Trace) -> Setting:
     """Return a setting whose policy expects the pods of a trace."""
-    policy = scoring_policies.expecting(_with(base, {}).policy, expected_pods.most_frequent(trace.requests()))
+    policy = scoring_policies.expecting(_with(base, {}).policy, expected_pods.most_frequent(recorded(trace).requests()))
     return replace(base, policy=policy)
 
 

@@ -1,14 +1,19 @@
 """An outcome reduced to figures and curves."""
 
+from __future__ import annotations
+
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 import numpy as np
 from numpy.typing import NDArray
 
+from scheduler.common import lazy_imports
 from simulator import metrics, outcomes, scenario
-from simulator.report import plots
 from simulator.trace import jobs, summary
+
+with lazy_imports.deferred():  # Workers compute figures, and draw nothing.
+    from simulator.report import plots
 
 Rows = NDArray[np.bool_]
 

@@ -72,9 +72,10 @@ class Box:
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """Who holds which GPU, and the colours of tenants."""
+    """Who holds which GPU, and the colours of tenants: in the order of `tenants`, or else by the GPUs they hold."""
 
     holders: Sequence[Holder] = ()
+    tenants: Sequence[str] = ()
 
     @property
     def by_gpu(self) -> dict[tuple[int, int], int]:
@@ -87,14 +88,16 @@ class Held:
         gpus = Counter[str]()
         for holder in self.holders:
             gpus[holder.tenant] += len(holder.gpus)
-        largest = sorted(gpus, key=lambda tenant: (-gpus[tenant], tenant))[:TENANTS]
+        largest = (self.tenants or sorted(gpus, key=lambda tenant: (-gpus[tenant], tenant)))[:TENANTS]
         return {tenant: f"h-{number}" for number, tenant in enumerate(largest)}
 
 
-def draw(snapshot: snapshots.Snapshot, limit: int = GPU_LIMIT, holders: Sequence[Holder] = ()) -> str:
+def draw(
+    snapshot: snapshots.Snapshot, limit: int = GPU_LIMIT, holders: Sequence[Holder] = (), tenants: Sequence[str] = ()
+) -> str:
     """Draw the fleet as it is in the snapshot; GPUs that somebody holds have the colour of the tenant, and say the job."""
     coarse = snapshot.topology.total_gpus > limit
-    held = Held(() if coarse else holders)
+    held = Held(() if coarse else holders, tenants)
     boxes = list(_shaded(snapshot) if coarse else _detailed(snapshot))
     x = y = shelf = 0
     parts: list[str] = []

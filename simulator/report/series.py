@@ -47,6 +47,7 @@ def jobs(run: scenario.Run) -> pl.DataFrame:
             "blocked_by_words": pl.Series(
                 [refusal_messages.summary(r) if r else None for r in refusals], dtype=pl.String
             ),
+            "run_time_estimated": trace.backlog(),
         }
     )
     return frame.with_columns(pl.col("start_s", "end_s").fill_nan(None))

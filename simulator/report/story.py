@@ -1,11 +1,13 @@
 """The report of a replay or a comparison: which figures, drawings and tables, in which order."""
 
+import functools
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from simulator import compare, scenario
 from simulator.report import calls, figures, fleetmap, page, plots, provenance, sheet, units, usage
 from simulator.report.sheets import comparison_sheets, run_sheets
+from simulator.trace import summary
 
 WAITS = "Waits"
 
@@ -25,6 +27,10 @@ class Lead:
         Tables and drawings that belong to them.
     call : Call
         The command that made it.
+    tiles : sequence of Tile
+        Means over several seeds. The rest of the page is then marked as that of the first seed.
+    details : sequence of Block
+        How the policies differ on that seed.
     """
 
     answers: Sequence[str]
@@ -32,6 +38,8 @@ class Lead:
     call: calls.Call
     title: str = ""
     partial: str = ""
+    tiles: Sequence[page.Tile] = ()
+    details: Sequence[page.Block] = ()
 
 
 def of_run(run: scenario.Run, record: provenance.Provenance, call: calls.Call = calls.Call()) -> str:
@@ -50,14 +58,18 @@ def of_comparison(
     """Return the page of a comparison, with any tables about its fleet; detail is shown of the first seed."""
     runs = list(made.runs.values())
     measured = comparison_sheets.sheets(made) if made.seeds else []
-    blocks: list[page.Block] = [
-        *measured[:1],
-        drawings(runs)["waits"],
-        *measured[1:],
-        *(each for pair in parted for each in pair),
-    ]
-    answers = comparison_sheets.answer(made) if made.seeds else []
-    return _page(runs, record, Lead(answers, blocks, call, title, made.partial), fleet)
+    details: list[page.Block] = [drawings(runs)["waits"], *(each for pair in parted for each in pair)]
+    tiles = _mean_tiles(made) if len(made.seeds) > 1 else []
+    lead = Lead(comparison_sheets.verdict(made), measured, call, title, made.partial, tiles, details)
+    return _page(runs, record, lead, fleet)
+
+
+def _mean_tiles(made: compare.Comparison) -> list[page.Tile]:
+    tiles = []
+    for name, words in comparison_sheets.HEADLINES.items():
+        ours = comparison_sheets.with_units(name, [made.mean(policy, name) for policy in made.policies])[0]
+        tiles.append(page.Tile(words.capitalize(), ours, f"{made.policies[0]}, mean of {len(made.seeds)} seeds"))
+    return tiles
 
 
 def _page(
@@ -70,21 +82,23 @@ def _page(
     names = ", ".join(run.outcome.policy for run in runs)
     subtitle = f"{units.count(len(first.trace))} jobs on {fleet}; policy {names}"
     warning = (page.Paragraph(f"Partial result: {lead.partial}. Figures cover only what had happened by then.", True),)
+    one = f", on seed {runs[0].seed} only" if lead.tiles else ""
     sections = [
         page.Section("Incomplete", warning if lead.partial else ()),
         page.Section("Comparison", tuple(lead.blocks)),
-        page.Section("Who holds what", tuple(_map(run, several) for run in runs[:3])),
-        page.Section("Over time", _curves(runs)),
-        page.Section("Waiting", _waiting(runs)),
-        page.Section("GPU-hours", tuple(usage.by_tenant(run.outcome) for run in runs)),
-        page.Section("Gangs and bandwidth", _gangs(runs)),
+        page.Section(f"Where the policies differ{one}", tuple(lead.details)),
+        page.Section(f"Who holds what{one}", tuple(_map(run, several) for run in runs[:3])),
+        page.Section(f"Over time{one}", _curves(runs)),
+        page.Section(f"Waiting{one}", _waiting(runs)),
+        page.Section(f"GPU-hours{one}", tuple(usage.by_tenant(run.outcome) for run in runs)),
+        page.Section(f"Gangs and bandwidth{one}", _gangs(runs)),
         page.Section("Fleet", tuple(machines)),
         page.Section("Provenance", (record.sheet(),)),
     ]
     named = [
         replace(section, blocks=tuple(_called(block, lead.call) for block in section.blocks)) for section in sections
     ]
-    return page.write(heading, subtitle, _tiles(runs[0], several), named, lead.answers)
+    return page.write(heading, subtitle, lead.tiles or _tiles(runs[0], several), named, lead.answers)
 
 
 def _called(block: page.Block, call: calls.Call) -> page.Block:
@@ -131,12 +145,21 @@ def _tiles(run: scenario.Run, several: bool) -> list[page.Tile]:
 def _map(run: scenario.Run, several: bool) -> page.Drawing:
     name = f"{run.outcome.policy}: " if several else ""
     when = units.duration(run.busiest_s)
-    drawn = fleetmap.draw(run.busiest, holders=fleetmap.holders(run.holds))
+    drawn = fleetmap.draw(
+        run.busiest, holders=fleetmap.holders(run.holds), tenants=summary.largest_tenants(run.outcome.trace)
+    )
     return page.Drawing(f"{name}the fleet at its busiest, after {when}", drawn, wide=True)
 
 
 def drawings(runs: Sequence[scenario.Run]) -> dict[str, page.Drawing]:
     """Return the curves by the name of their file."""
+    return dict(_drawn(tuple(runs)))
+
+
+@functools.lru_cache(
+    maxsize=1
+)  # A report asks for them four times, and each drawing takes a tenth of a second or more.
+def _drawn(runs: tuple[scenario.Run, ...]) -> dict[str, page.Drawing]:
     parts = {
         "utilisation": ("GPUs in use", "allocated_gpus", "GPUs in use (%)", 100.0),
         "fragmentation": ("Fragmentation", "fragmented_gpus", "GPUs free but unusable (%)", None),

@@ -3,10 +3,12 @@
 Nothing here reads files or draws random numbers.
 """
 
+import dataclasses
 import functools
 import hashlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, fields, is_dataclass, replace
+from enum import StrEnum
 from typing import Any, Required, TypedDict, Unpack
 
 import numpy as np
@@ -16,6 +18,7 @@ from scheduler.common import bad_input
 from scheduler.model import gangs
 from scheduler.model.machine_models import catalog, gpu_models
 from scheduler.model.requests import PodRequest
+from simulator.trace import backlogs, caveats
 
 Floats = NDArray[np.float64]
 Ints = NDArray[np.int32]
@@ -48,6 +51,15 @@ class TraceError(bad_input.BadInput):
     """Input that is no valid trace."""
 
 
+class Assumed(StrEnum):
+    """What a reader made up about a job because its record does not say it."""
+
+    PODS = "pods"  # how its GPUs are divided into pods
+    DIVISIBLE = "divisible"  # that a pod which is too large for the machines can be split
+    RESOURCES = "resources"  # CPU and memory
+    TRAFFIC = "traffic"  # its collectives
+
+
 @dataclass(frozen=True, slots=True)
 class JobShape:
     """What many jobs of a trace have in common.
@@ -64,6 +76,8 @@ class JobShape:
         Kind of machine on which the run times were recorded; "" if the trace does not say.
     recorded_gpus : str
         The GPU model on which they were recorded, where no kind of machine has it.
+    assumed : frozenset of Assumed
+        Which of its values are no facts. No replay reads it.
     """
 
     gang: gangs.Gang
@@ -71,6 +85,7 @@ class JobShape:
     message_bytes: int = 0
     recorded_on: str = ""
     recorded_gpus: str = ""
+    assumed: frozenset[Assumed] = dataclasses.field(default=frozenset(), compare=False)
 
     def __post_init__(self) -> None:
         if not 0 <= self.communication_milli <= 1000:
@@ -111,6 +126,8 @@ class Trace:
         it, and it is no part of the hash.
     has_eligible_times : bool
         Whether the file said when dependencies and holds ended.
+    waited_s : ndarray of float64, shape (J,), optional
+        The wait so far of a job that never started, whose `duration_s` is an estimate. NaN for the others.
     """
 
     name: str
@@ -128,6 +145,7 @@ class Trace:
     began_s: float = 0.0
     recorded_wait_s: Floats | None = None
     has_eligible_times: bool = False
+    waited_s: Floats | None = None
 
     def __len__(self) -> int:
         return len(self.submit_s)
@@ -141,6 +159,10 @@ class Trace:
             priority=int(self.priority[job]),
             expected_s=float(self.expected_s[job]),
         )
+
+    def backlog(self) -> NDArray[np.bool_]:
+        """Return which jobs never started on the real cluster."""
+        return np.zeros(len(self), dtype=np.bool_) if self.waited_s is None else ~np.isnan(self.waited_s)
 
     def shape_counts(self) -> NDArray[np.int64]:
         """Return how many jobs have each shape."""
@@ -178,6 +200,7 @@ class Trace:
             tenant=_frozen(tenant),
             priority=_frozen(priority),
             recorded_wait_s=None if self.recorded_wait_s is None else _frozen(self.recorded_wait_s[rows]),
+            waited_s=None if self.waited_s is None else _frozen(self.waited_s[rows]),
         )
 
     def on_any_gpus(self) -> "Trace":
@@ -207,6 +230,8 @@ class Columns(TypedDict, total=False):
         Without it no job declares a run time.
     eligible_s, start_s : array
         When dependencies and holds ended, and when the job started, on the clock of `submit_s`; NaN where unknown.
+    waited_s : array
+        The wait so far of a job that never started, NaN for others. Such a job's run time is estimated.
     sha256 : str
         Without it the columns are hashed.
     """
@@ -218,6 +243,7 @@ class Columns(TypedDict, total=False):
     expected_s: ArrayLike | None
     eligible_s: ArrayLike | None
     start_s: ArrayLike | None
+    waited_s: ArrayLike | None
     tenant: ArrayLike | None
     priority: ArrayLike | None
     tenants: Sequence[str]
@@ -244,12 +270,13 @@ def build(name: str, shapes: Sequence[JobShape], **given: Unpack[Columns]) -> Tr
             notes.append(f"{held} job{'s' * (held > 1)} {HELD}")
         submit = np.where(until > submit, until, submit)
     duration = np.asarray(given["duration_s"], dtype=np.float64)
+    waited = np.asarray(given.get("waited_s"), dtype=np.float64)
     expected, tenant, priority = given.get("expected_s"), given.get("tenant"), given.get("priority")
     tenants = given.get("tenants", ("default",))
     columns = {
         "names": np.asarray(given["names"], dtype=TEXT),
         "submit_s": submit,
-        "duration_s": duration,
+        "duration_s": np.where(np.isnan(waited), duration, 0.0),
         "expected_s": np.zeros(len(submit)) if expected is None else np.asarray(expected, dtype=np.float64),
         "shape": np.asarray(given["shape"], dtype=np.int32),
         "tenant": _zeros(submit) if tenant is None else np.asarray(tenant, dtype=np.int32),
@@ -259,7 +286,7 @@ def build(name: str, shapes: Sequence[JobShape], **given: Unpack[Columns]) -> Tr
     order = np.argsort(submit, kind="stable")
     columns = {field: _frozen(column[order]) for field, column in columns.items()}
     digest = given.get("sha256") or _digest(columns, map(_text, shapes), tenants)
-    return Trace(
+    trace = Trace(
         name=name,
         sha256=digest,
         shapes=tuple(shapes),
@@ -269,6 +296,23 @@ def build(name: str, shapes: Sequence[JobShape], **given: Unpack[Columns]) -> Tr
         recorded_wait_s=None if start is None else _frozen(np.maximum(start - submit, 0.0)[order]),
         has_eligible_times=eligible is not None,
         **columns,
+    )
+    return trace if np.isnan(waited).all() else with_backlog(trace, waited[order])
+
+
+def with_backlog(trace: Trace, waited_s: Floats) -> Trace:
+    """Return a trace in which the jobs with a wait so far have an estimated run time, no start, and a note."""
+    waiting = ~np.isnan(waited_s)
+    if not waiting.any():
+        return trace
+    known = np.where(waiting, np.nan, trace.duration_s)
+    started = np.where(waiting, np.nan, np.nan if trace.recorded_wait_s is None else trace.recorded_wait_s)
+    return replace(
+        trace,
+        duration_s=_frozen(backlogs.with_estimates(known, trace.expected_s, trace.gpus(), trace.tenant)),
+        recorded_wait_s=None if np.isnan(started).all() else _frozen(started),
+        waited_s=_frozen(waited_s),
+        notes=(*trace.notes, *caveats.note("job", backlogs.ESTIMATED, trace.names[waiting].tolist())),
     )
 
 
@@ -392,6 +436,7 @@ def _text(value: Any) -> str:
     there = [
         row
         for row in fields(value)
+        if (kind, row.name) != ("JobShape", "assumed")
         if LATER.isdisjoint((row.name, f"{kind}.{row.name}")) or getattr(value, row.name) != row.default
     ]
     arguments = ", ".join(f"{row.name}={_text(getattr(value, row.name))}" for row in there)

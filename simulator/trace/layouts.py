@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from simulator.trace import jobs
+from simulator.trace import bad_rows, jobs
 
 SEPARATORS = (",", ";", "\t", "|")
 
@@ -100,13 +100,15 @@ def _header(records: Sequence[Record]) -> int:
     return next(named, 0)
 
 
-def rows(file: str, words: str, layout: Layout, width: int) -> tuple[list[Record], list[int]]:
+def rows(
+    file: str, words: str, layout: Layout, width: int, skipped: bad_rows.Skipped | None = None
+) -> tuple[list[Record], list[int]]:
     """Return the records below the header of an irregular table, and the line of each; rows without values are left out.
 
     Raises
     ------
     TraceError
-        A row has more or fewer values than the header has names.
+        A row has more or fewer values than the header has names, unless `skipped` collects such rows.
     """
     reader = csv.reader(
         io.StringIO(words[layout.start :]), delimiter=layout.separator, strict=True, skipinitialspace=True
@@ -120,21 +122,26 @@ def rows(file: str, words: str, layout: Layout, width: int) -> tuple[list[Record
                 continue
             if len(record) != width:
                 if any(cell.strip() for cell in record[width:]) or len(record) < width:
-                    raise ragged(file, line, len(record), width)
+                    if skipped is None:
+                        raise ragged(file, line, len(record), width)
+                    skipped.errors.append(ragged(file, line, len(record), width))
+                    continue
                 record = record[:width]
             records.append(record)
             lines.append(line)
     except csv.Error as error:
         raise jobs.TraceError(f"not a CSV row ({error})", file=file, line=layout.line + last, remedy=ROWS) from error
+    if skipped:
+        skipped.check(len(records) - 1)
     return records[1:], lines[1:]
 
 
 ROWS = "write one row per line, with as many fields as the header has"
 
 
-def ragged(file: str, line: int, fields: int, width: int) -> jobs.TraceError:
+def ragged(file: str, line: int, fields: int, width: int) -> bad_rows.RowError:
     """Return the error that a row of another width deserves."""
-    return jobs.TraceError(f"{fields} fields, the header has {width}", file=file, line=line, remedy=ROWS)
+    return bad_rows.RowError(f"{fields} fields, the header has {width}", file=file, line=line, remedy=ROWS)
 
 
 def is_total(last: Sequence[str | None], above: Iterable[Iterable[str | None]]) -> bool:

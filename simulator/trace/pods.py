@@ -8,6 +8,7 @@ import numpy as np
 from scheduler.model import gangs, nodes, plugin_resources, requests
 from scheduler.model.machine_models import gpu_models
 from simulator.trace import jobs
+from simulator.trace.jobs import Assumed
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +28,8 @@ class PodSize:
         Slices per GPU of the fleet's nodes, if some advertise slices: see `gpu_slices`.
     spellings : tuple of str
         The fleet's own names of GPU models that have capitals: Slurm's job records have them in lower case.
+    splits : bool
+        Whether recorded pods with more GPUs are split. They are not where the fleet is still unknown.
     """
 
     gpus_per_node: int = 8
@@ -35,6 +38,11 @@ class PodSize:
     gpu_models: tuple[str, ...] = ()
     slices: tuple[tuple[str, int], ...] = ()
     spellings: tuple[str, ...] = ()
+    splits: bool = True
+
+    def holds(self, gpus: float) -> bool:
+        """Return whether a recorded pod with so many GPUs stays whole."""
+        return gpus <= self.gpus_per_node or not self.splits
 
     def request(self, gpus: int) -> requests.PodRequest:
         """Return the request of one pod with whole GPUs."""
@@ -126,7 +134,7 @@ def training(gpus: int, size: PodSize = DEFAULT, traffic: Traffic | None = None)
             gangs.Role("worker", full, size.request(size.gpus_per_node)),
             gangs.Role("last", 1, size.request(rest)),
         )
-    return _job(gangs.Gang(name=f"training-{gpus}", roles=roles), gpus, traffic)
+    return _job(gangs.Gang(name=f"training-{gpus}", roles=roles), gpus, traffic, Assumed.PODS)
 
 
 def equal(count: int, gpus: float, size: PodSize = DEFAULT) -> jobs.JobShape:
@@ -139,12 +147,62 @@ def equal(count: int, gpus: float, size: PodSize = DEFAULT) -> jobs.JobShape:
     """
     request = size.request(int(gpus)) if gpus >= 1 else size.share(max(1, round(gpus * 1000)))
     template = gangs.Gang(name=f"training-{count}x{gpus:g}", roles=(gangs.Role("worker", count, request),))
-    return _job(template, count * int(gpus), None)
+    return _job(template, count * int(gpus), None, Assumed.DIVISIBLE)
 
 
-def _job(template: gangs.Gang, gpus: int, traffic: Traffic | None) -> jobs.JobShape:
+def _job(template: gangs.Gang, gpus: int, traffic: Traffic | None, layout: Assumed) -> jobs.JobShape:
     """Return a job whose whole GPUs talk with each other, if it has several."""
     if gpus <= 1:
-        return jobs.JobShape(template)
+        return jobs.JobShape(template, assumed=frozenset({layout, Assumed.RESOURCES}))
     wanted = traffic or Traffic()
-    return jobs.JobShape(template, wanted.communication_milli, wanted.message_bytes)
+    assumed = frozenset({layout, Assumed.RESOURCES, *(() if traffic else (Assumed.TRAFFIC,))})
+    return jobs.JobShape(template, wanted.communication_milli, wanted.message_bytes, assumed=assumed)
+
+
+def recorded(trace: jobs.Trace) -> jobs.Trace:
+    """Return a trace without the CPU, memory and traffic that its reader assumed, for whatever is written down."""
+    return replace(trace, shapes=tuple(map(_recorded, trace.shapes)))
+
+
+def _recorded(shape: jobs.JobShape) -> jobs.JobShape:
+    if Assumed.TRAFFIC in shape.assumed:
+        shape = replace(shape, communication_milli=0, message_bytes=0)
+    return _with_resources(shape, PodSize(cpu_milli=0, memory_mib=0)) if Assumed.RESOURCES in shape.assumed else shape
+
+
+def completed(shape: jobs.JobShape, size: PodSize) -> jobs.JobShape:
+    """Undo `recorded` for a fleet: assume what the first reader would have. Values that somebody has filled in stay."""
+    if not shape.assumed:
+        return shape
+    pods, assumed = [role.request for role in shape.gang.roles], set(shape.assumed)
+    if Assumed.RESOURCES in assumed and any(pod.cpu_milli or pod.memory_mib for pod in pods):
+        assumed &= {Assumed.TRAFFIC}
+    if shape.communication_milli or shape.message_bytes:
+        assumed.discard(Assumed.TRAFFIC)
+    if Assumed.TRAFFIC in assumed:
+        usual = Traffic()
+        shape = replace(shape, communication_milli=usual.communication_milli, message_bytes=usual.message_bytes)
+    too_large = Assumed.DIVISIBLE in assumed and not size.holds(max(pod.gpus for pod in pods))
+    if (Assumed.PODS in assumed or too_large) and all(pod.kind is requests.RequestKind.WHOLE for pod in pods):
+        named = {model for pod in pods for model in pod.gpu_models}
+        named |= {name for name in size.spellings if name.lower() in map(str.lower, named)}
+        cut = training(round(jobs.gpus_of(shape.gang)), replace(size, gpu_models=tuple(sorted(named))))
+        roles = tuple(replace(role, request=replace(role.request, nics=pods[0].nics)) for role in cut.gang.roles)
+        shape = replace(shape, gang=replace(shape.gang, roles=roles))
+        assumed.add(Assumed.RESOURCES)
+    shape = replace(shape, assumed=frozenset(assumed))
+    return _with_resources(shape, size) if Assumed.RESOURCES in assumed else shape
+
+
+def _with_resources(shape: jobs.JobShape, size: PodSize) -> jobs.JobShape:
+    roles = []
+    for role in shape.gang.roles:
+        cpu, memory = (each * role.request.total_gpu_milli // 1000 for each in (size.cpu_milli, size.memory_mib))
+        roles.append(replace(role, request=replace(role.request, cpu_milli=cpu, memory_mib=memory)))
+    return replace(shape, gang=replace(shape.gang, roles=tuple(roles)))
+
+
+def with_assumed_resources(trace: jobs.Trace, size: PodSize) -> jobs.Trace:
+    """Return a trace whose pods have the CPU and memory of `size`, marked as assumed."""
+    shapes = (replace(_with_resources(shape, size), assumed=frozenset({Assumed.RESOURCES})) for shape in trace.shapes)
+    return replace(trace, shapes=tuple(shapes))

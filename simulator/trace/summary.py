@@ -61,6 +61,8 @@ class Summary:
         What the reader assumed or left out.
     declared : int
         Jobs that declared a run time.
+    never_started, estimated_gpu_hours
+        The jobs that only waited, and their part of `gpu_hours`.
     """
 
     name: str
@@ -78,6 +80,8 @@ class Summary:
     arrival_cv: float
     notes: tuple[str, ...] = ()
     declared: int = 0
+    never_started: int = 0
+    estimated_gpu_hours: float = 0.0
 
     def offered_load(self, fleet_gpus: int) -> float:
         """Return GPU-hours asked for over GPU-hours that a fleet has while the jobs arrive; infinite for one instant."""
@@ -112,14 +116,21 @@ def summarise(trace: jobs.Trace) -> Summary:
         arrival_cv=float(between.std()) / mean if mean else 0.0,
         notes=trace.notes,
         declared=int(np.count_nonzero(trace.expected_s)),
+        never_started=int(trace.backlog().sum()),
+        estimated_gpu_hours=float(hours[trace.backlog()].sum()),
     )
+
+
+def largest_tenants(trace: jobs.Trace) -> list[str]:
+    """Return the tenants by the GPU time that they request. No replay changes this order, so it fixes their colours."""
+    return [name for name, _, _ in _tenants(trace, trace.gpus() * trace.duration_s)]
 
 
 def declarations(trace: jobs.Trace) -> str:
     """Say how many jobs declared a run time: a queue knows no more than that, and the run times of jobs that have ended."""
     declared = trace.expected_s > 0
     words = f"{int(declared.sum())} of {len(trace)} jobs declared a run time"
-    if exact := int((declared & (trace.expected_s == trace.duration_s)).sum()):
+    if exact := int((declared & ~trace.backlog() & (trace.expected_s == trace.duration_s)).sum()):
         words += f" ({exact} exactly the true one)"
     if longer := int((declared & (trace.duration_s > 2 * trace.expected_s)).sum()):
         words += f" ({longer} ran more than twice as long)"

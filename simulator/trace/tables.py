@@ -1,7 +1,6 @@
 """Strict tables from CSV and Parquet files: every bad cell is reported with file, line, field and remedy.
 
 Everything is read as text and converted here, because a reader that guesses types turns bad input into other numbers.
-Nothing is returned from a file that is not good from its first byte to its last.
 """
 
 import csv
@@ -19,7 +18,7 @@ import polars as pl
 import python_calamine
 from numpy.typing import ArrayLike, NDArray
 
-from simulator.trace import caveats, cell_values, content, jobs, layouts, spreadsheets
+from simulator.trace import bad_rows, caveats, cell_values, content, jobs, layouts, spreadsheets
 
 MAX_ROWS = 20_000_000
 
@@ -50,6 +49,8 @@ class Table:
         Whether numbers have decimal commas; None where nothing shows it.
     notes : list of str
         What was left out or assumed, for people; shared by tables that are made of this one.
+    skipped : Skipped
+        The invalid rows that were left out.
     """
 
     file: str
@@ -59,6 +60,7 @@ class Table:
     odd_lines: NDArray[np.int64] | None = None
     commas: bool | None = False
     notes: list[str] = dataclasses.field(default_factory=list)
+    skipped: bad_rows.Skipped = dataclasses.field(default_factory=bad_rows.Skipped)
 
     def __len__(self) -> int:
         return self.frame.height
@@ -72,6 +74,26 @@ class Table:
         value = self.frame[field][row] if field in self.frame.columns else None
         words = "" if value is None else str(value)
         return jobs.TraceError(problem, file=self.file, line=self.line(row), field=field, value=words, remedy=remedy)
+
+    def refuse(self, field: str, bad: ArrayLike, problem: str, remedy: str = "") -> None:
+        """Raise a `RowError` for the rows of a mask, if there are any."""
+        if len(rows := np.flatnonzero(bad)):
+            first = self.error(int(rows[0]), field, problem)
+            error = bad_rows.RowError(
+                problem, file=self.file, line=first.line, field=field, value=first.value, remedy=remedy
+            )
+            error.others = tuple(self.lines()[rows[1:]].tolist())
+            raise error
+
+    def lines(self) -> NDArray[np.int64]:
+        """Return the line of every row."""
+        if self.odd_lines is None:
+            return np.arange(len(self), dtype=np.int64) + self.first_line
+        return self.odd_lines[: len(self)]
+
+    def take(self, rows: NDArray[np.int64]) -> "Table":
+        """Return some rows, by number."""
+        return replace(self, frame=self.frame[rows], odd_lines=self.lines()[rows])
 
     def note(self, rows: ArrayLike, reason: str) -> None:
         """Add a note about the rows of a mask, if there are any."""
@@ -109,11 +131,10 @@ class Table:
 
     def without(self, rows: pl.Series) -> "Table":
         """Return the table without some rows; the others keep their lines."""
-        lines = np.arange(len(self), dtype=np.int64) + self.first_line if self.odd_lines is None else self.odd_lines
         kept = ~rows
         if not kept.any():
             raise jobs.TraceError("the table has no rows", file=self.file)
-        return replace(self, frame=self.frame.filter(kept), odd_lines=lines[kept.to_numpy()])
+        return replace(self, frame=self.frame.filter(kept), odd_lines=self.lines()[kept.to_numpy()])
 
     def emptied(self, field: str, words: Iterable[str]) -> "Table":
         """Return the table with a column in which cells with one of these words are empty."""
@@ -138,7 +159,7 @@ class Table:
             floats = self._floats(field, cells)
             values = floats.set(floats != floats.floor(), None).cast(pl.Int64, strict=False)
         bad = cells.is_not_null() & (values.is_null() | (values < low) | (values > high)).fill_null(True)
-        self._refuse(field, bad, f"not a whole number from {low} to {high}")
+        self.refuse(field, bad, f"not a whole number from {low} to {high}")
         return (values if default is None else values.fill_null(default)).to_numpy()
 
     def numbers(self, field: str, low: float, high: float, default: float | None = None) -> NDArray[np.float64]:
@@ -235,20 +256,15 @@ class Table:
         """Refuse values that are missing or outside of bounds."""
         outside = values.is_null() | values.is_nan() | (values < low) | (values > high)
         bad = self.frame[field].is_not_null() & outside.fill_null(True)
-        self._refuse(field, bad, f"not a number from {low:g} to {high:g}")
+        self.refuse(field, bad, f"not a number from {low:g} to {high:g}")
         return (values if default is None else values.fill_null(default)).to_numpy()
 
     def _cells(self, field: str, may_be_empty: bool) -> pl.Series:
         """Return a column, stripped; refuse empty cells unless they may be."""
         cells = self.frame[field]
         if not may_be_empty:
-            self._refuse(field, cells.is_null(), "empty")
+            self.refuse(field, cells.is_null(), "empty")
         return cells
-
-    def _refuse(self, field: str, bad: pl.Series, problem: str) -> None:
-        row = bad.arg_max()
-        if row is not None and bad[row]:
-            raise self.error(row, field, problem)
 
 
 def read(path: Path) -> Table:
@@ -262,8 +278,8 @@ def read(path: Path) -> Table:
     return of_bytes(str(path), content.read(path))
 
 
-def of_bytes(file: str, data: bytes) -> Table:
-    """Make a table of a file's content."""
+def of_bytes(file: str, data: bytes, skipped: bad_rows.Skipped | None = None) -> Table:
+    """Make a table of a file's content. With `skipped`, a few rows of another width are left out and collected there."""
     if data.startswith(PARQUET_MAGIC) or file.endswith(".parquet"):
         return _parquet(file, data)
     if data.startswith(WORKBOOK_MAGIC):
@@ -271,7 +287,7 @@ def of_bytes(file: str, data: bytes) -> Table:
         table = _csv(file, text)
         table.notes.extend(caveats.note("sheet", "left out: only the first one is read", others))
         return replace(table, sha256=content.sha256(data))
-    return _csv(file, data)
+    return _csv(file, data, skipped)
 
 
 def plain(name: str) -> str:
@@ -296,7 +312,7 @@ def rows_of(
     return Table(file, digest, frame, first_line, odd_lines)
 
 
-def _csv(file: str, data: bytes) -> Table:
+def _csv(file: str, data: bytes, skipped: bad_rows.Skipped | None = None) -> Table:
     words = content.text(file, data).rstrip("\n") + "\n"
     layout = layouts.of(file, words)
     header = _header(file, words, layout)
@@ -310,7 +326,7 @@ def _csv(file: str, data: bytes) -> Table:
         except pl.exceptions.PolarsError as error:
             raise jobs.TraceError(f"not a CSV table ({_first_line(error)})", file=file, remedy=TRAILING_ROWS) from error
     else:
-        records, numbers = layouts.rows(file, words, layout, len(header))
+        records, numbers = layouts.rows(file, words, layout, len(header), skipped)
         lines = np.array(numbers, dtype=np.int64)
         columns = [list(column) for column in zip(*records, strict=True)] or [[] for _ in header]
         frame = pl.DataFrame(dict(zip(header, columns, strict=True)), schema=dict.fromkeys(header, pl.String))
@@ -318,9 +334,8 @@ def _csv(file: str, data: bytes) -> Table:
         frame = spreadsheets.unescaped(frame)
     may_have_commas = quoted or layout.separator != ","
     notes = [content.WESTERN_NOTE] if content.is_western(data) else []
-    return _finished(
-        Table(file, content.sha256(data), _tidy(frame, file), layout.line + 1, lines, notes=notes), may_have_commas
-    )
+    table = Table(file, content.sha256(data), _tidy(frame, file), layout.line + 1, lines, notes=notes)
+    return _finished(table if skipped is None else replace(table, skipped=skipped), may_have_commas)
 
 
 def _fast(rows: str, separator: str, header: list[str]) -> pl.DataFrame:
@@ -334,6 +349,10 @@ def _fast(rows: str, separator: str, header: list[str]) -> pl.DataFrame:
 def _finished(table: Table, may_have_commas: bool) -> Table:
     """Leave out columns without name and values, and a row of totals; see whether numbers have decimal commas."""
     empty = table.frame.select(pl.all_horizontal(pl.all().is_null())).to_series()
+    # Files that were joined with cat repeat their header.
+    headers = [(cells == cells.name).fill_null(False) for cells in table.frame if not cells.name.startswith(NAMELESS)]
+    if len(headers) > 1:
+        empty |= pl.select(pl.all_horizontal(headers)).to_series()
     table = table.without(empty) if empty.any() else table
     frame = table.frame
     for name in frame.columns:

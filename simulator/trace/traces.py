@@ -2,12 +2,15 @@
 
 import functools
 import json
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from simulator.trace import column_maps, content, jobs, pods, pools, tables
+import numpy as np
+
+from simulator.trace import bad_rows, column_maps, content, jobs, pods, pools, tables
 from simulator.trace.formats import (
     alibaba,
     azure,
@@ -58,12 +61,16 @@ class Options:
 Reader = Callable[[tables.Table, str, Options], jobs.Trace]
 
 READERS: dict[tuple[str, ...], Reader] = {
-    muster_columns.REQUIRED: lambda source, name, _: muster_columns.read(source, name),
+    muster_columns.REQUIRED: lambda source, name, o: muster_columns.read(source, name, o.pod_size),
     openb.COLUMNS: lambda source, name, _: openb.read(source, name),
     elasticflow.COLUMNS: lambda source, name, o: elasticflow.read(source, name, o.pod_size),
     gavel.COLUMNS: lambda source, name, o: gavel.read(source, name, o.pod_size),
-    azure.COLUMNS: lambda source, name, o: azure.read(source, name, o.capacity),
-    burstgpt.COLUMNS: lambda source, name, o: burstgpt.read(source, name, o.capacity),
+    azure.COLUMNS: lambda source, name, o: pods.with_assumed_resources(
+        azure.read(source, name, o.capacity), o.pod_size
+    ),
+    burstgpt.COLUMNS: lambda source, name, o: pods.with_assumed_resources(
+        burstgpt.read(source, name, o.capacity), o.pod_size
+    ),
     alibaba.TASKS_2020: lambda source, name, _: alibaba.tasks_2020(source, name),
     alibaba.INSTANCES_2025: lambda source, name, _: alibaba.instances_2025(source, name),
 }
@@ -102,20 +109,24 @@ def _read(path: Path, chosen: Options) -> jobs.Trace:
     unread_formats.refuse(file, head)
     first = _first_line(head)
     if path.suffix == ".swf" or _is_swf(first):
-        return swf.read(swf.split(file, data), name, chosen.pod_size, chosen.processors_per_gpu)
+        return _noted(
+            swf.split(file, data), lambda own: swf.read(own, name, chosen.pod_size, chosen.processors_per_gpu)
+        )
     if slurm.is_table(head):
         return _of_records(slurm.split(file, data), name, chosen)
     if separator := alibaba.separator_2020(first):
         headed = f"{separator.join(alibaba.TASKS_2020)}\n{content.text(file, data)}".encode()
-        return _noted(tables.of_bytes(file, headed), lambda source: alibaba.tasks_2020(source, name))
+        return _noted(
+            tables.of_bytes(file, headed, bad_rows.Skipped()), lambda source: alibaba.tasks_2020(source, name)
+        )
     if "".join(first.split("\t")[2:3]).startswith("-"):  # Gavel's files have the flag of a command there, and no header
-        return gavel.read(gavel.raw(file, data), name, chosen.pod_size)
-    return _of_table(tables.of_bytes(file, data), name, chosen)
+        return _noted(gavel.raw(file, data), lambda own: gavel.read(own, name, chosen.pod_size))
+    return _of_table(tables.of_bytes(file, data, bad_rows.Skipped()), name, chosen)
 
 
 def columns_of(path: Path, given: Mapping[str, str]) -> tuple[tables.Table, dict[str, str]]:
     """Return a table and the columns that its fields would be taken from."""
-    source = tables.of_bytes(str(path), content.read(path))
+    source = tables.of_bytes(str(path), content.read(path), bad_rows.Skipped())
     return source, column_maps.guess(source.frame.columns, column_maps.check(source, given))
 
 
@@ -149,7 +160,7 @@ def _check_head(path: Path, chosen: Options, head: bytes) -> None:
     if _is_swf(first):
         swf.split(file, head)
     elif not slurm.is_table(text) and not alibaba.separator_2020(first) and "\t" not in first:
-        _reader(tables.of_bytes(file, head), chosen)
+        _reader(tables.of_bytes(file, head, bad_rows.Skipped()), chosen)
 
 
 def _is_object(line: bytes) -> bool:
@@ -164,15 +175,26 @@ def _of_documents(file: str, data: bytes, name: str, options: Options) -> jobs.T
     words = content.text(file, data)
     first = words.lstrip().partition("\n")[0]
     if _is_object(first.encode()) and (words.strip() != first.strip() or mooncake.FIELDS[1] in first):
-        return mooncake.read(file, data, name, options.capacity)
+        return pods.with_assumed_resources(mooncake.read(file, data, name, options.capacity), options.pod_size)
     try:
-        tops = content.documents(file, words, jobs.TraceError)
+        tops = _joined_json(words) or content.documents(file, words, jobs.TraceError)
     except jobs.TraceError:
         if '"timestamp"' in first:
-            return mooncake.read(file, data, name, options.capacity)
+            return pods.with_assumed_resources(mooncake.read(file, data, name, options.capacity), options.pod_size)
         raise
+    if all(isinstance(each, dict) and isinstance(each.get("jobs"), list) for each in tops) and len(tops) > 1:
+        tops = [{"jobs": [job for each in tops for job in each["jobs"]]}]
     top = tops[0] if len(tops) == 1 else {"items": [item for each in tops for item in _items(each)]}
     return _of_document(file, top, name, content.sha256(data), options)
+
+
+def _joined_json(words: str) -> list[Any]:
+    """Return the objects of indented JSON files that were joined with cat; none for any other text."""
+    parts = re.split(r"(?<=\n\})\s*(?=\{)", words) if re.search(r"\n\}\s*\{", words) else []
+    try:
+        return [json.loads(part) for part in parts]
+    except (ValueError, RecursionError):
+        return []
 
 
 def _items(top: Any) -> Any:
@@ -217,9 +239,20 @@ def _of_table(source: tables.Table, name: str, options: Options) -> jobs.Trace:
 
 
 def _noted(source: tables.Table, make: Callable[[tables.Table], jobs.Trace]) -> jobs.Trace:
-    """Return a trace with the notes of its table."""
-    trace = make(source)
-    return replace(trace, notes=(*trace.notes, *source.notes))
+    """Return a trace with the notes of its table, and without the few rows that its reader refuses."""
+    while True:
+        attempt = replace(source, notes=list(source.notes))
+        try:
+            trace = make(attempt)
+        except bad_rows.RowError as error:
+            source.skipped.errors.append(error)
+            source = source.take(np.flatnonzero(~np.isin(source.lines(), (error.line, *error.others))))
+            source.skipped.check(len(source))
+        except jobs.TraceError:
+            source.skipped.check(0)  # The rows that were skipped may be the cause.
+            raise
+        else:
+            return replace(trace, notes=(*trace.notes, *attempt.notes, *source.skipped.notes()))
 
 
 def _reader(source: tables.Table, options: Options) -> Reader:

@@ -60,3 +60,17 @@ def test_only_what_is_certain_is_called_better() -> None:
     equal = comparison([10.0, 100.0], [10.0, 100.0])
     assert comparison_sheets.answer(equal) == ["Jobs wait equally long under b and under a, on average."]
     assert comparison_sheets.answer(luck) == ["Whether jobs wait less under b or under a is undecided."]
+
+
+def test_a_verdict_separates_gains_and_costs_from_luck() -> None:
+    seeds = {
+        "a": [(60, 0, 90, 50, 10), (3600, 0, 90, 60, 30), (600, 0, 90, 70, 20)],
+        "b": [(7260, 0, 90, 55, 20), (10_810, 0, 90, 65, 21), (7790, 0, 90, 75, 22)],
+    }
+    samples = {
+        name: [dict(zip(comparison_sheets.HEADLINES, row, strict=True)) for row in seeds[name]] for name in seeds
+    }
+    assert comparison_sheets.verdict(compare.Comparison(("a", "b"), (0, 1, 2), samples, {})) == [
+        "a against b. Gains: mean wait 0.4 h against 2.4 h. Costs: utilisation 60.0 % against 65.0 %."
+        " Not significant: fragmentation 20.0 % against 21.0 % (better on 2 of 3 seeds)."
+    ]

@@ -1,8 +1,12 @@
 """The demonstration needs nothing and leaves a report."""
 
+import html
 import json
+import re
 import time
 from pathlib import Path
+
+import pytest
 
 from scheduler.model.machine_models import catalog
 from simulator import cli, demo
@@ -32,6 +36,16 @@ def test_demo_writes_the_report_in_under_a_minute_of_one_core(tmp_path: Path, ca
     assert all(name in report for name in demo.POLICIES)
     assert result["provenance"]["config"]["queue"] == "muster: quick, kueue-tas-best-fit: skip, dra-first-fit: skip"
     printed = capsys.readouterr().out
-    assert "wait, mean" in printed and len(printed.splitlines()) < 16
+    assert "wait, mean" in printed and len(printed.splitlines()) < 20
     for table in ("Jobs that changed", "First divergent decision", "<h2>Fleet</h2>", "makespan"):
         assert table in report and table not in printed
+
+
+@pytest.mark.slow
+def test_the_terminal_and_the_report_have_one_verdict_one_basis_and_fixed_colours(tmp_path: Path, capsys) -> None:
+    assert cli.main(["demo", "--out", str(tmp_path / "demo"), "--seeds", "2", "--jobs", "40", "--workers", "1"]) == 0
+    printed, report = capsys.readouterr().out, (tmp_path / "demo/report.html").read_text()
+    answers, tiles = re.findall('<p class="answer">(.*?)</p>', report), re.findall("<dd>(.*?)</dd>", report)
+    assert (len(answers), len(tiles)) == (2, 5) and all(html.unescape(each) in printed for each in answers + tiles)
+    colours = set(re.findall(r'<i class="(h-\d)"></i>(\w+)', report))
+    assert len(colours) == len(dict(colours)) == 5

@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from simulator.kernel import jit, replay
+from simulator.kernel import jit, references, replay
 from simulator.kernel.quick import drains, queues, reservations, run_times, states
 from simulator.kernel.quick.states import AGAINST_LOWER, ENDLESS_AT, IDLE_GPU_S, JOB, SEARCH_AT, WAKES_AT
 from simulator.kernel.replay import NO_ROOM, NOBODY, NOW
@@ -11,6 +11,7 @@ from simulator.kernel.replay import NO_ROOM, NOBODY, NOW
 @jit.outer
 def advance(s, steps, slowed):  # type: ignore[no-untyped-def]
     """Do what ``replay.advance`` does, for a `states.State`."""
+    s = references.to(s)
     run, time = s.run, s.plans.time
     for _ in range(steps):
         if not replay.schedule_ends(run, s.jobs, s.nodes, s.fabric, slowed):

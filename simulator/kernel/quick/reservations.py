@@ -1,7 +1,4 @@
-"""Reserves nodes for a starving job, compiled: twin of ``reserved_nodes`` and ``endless_gangs``.
-
-Each function that can reach a placement search adds much to the compilation, so only two of them do.
-"""
+"""Reserves nodes for a starving job, compiled: twin of ``reserved_nodes`` and ``endless_gangs``."""
 
 import numpy as np
 

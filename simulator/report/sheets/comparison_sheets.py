@@ -9,11 +9,83 @@ from simulator.report import figures, sheet, units
 
 SHOWN = 10
 
+HEADLINES = {
+    "wait, mean (s)": "mean wait",
+    "wait of jobs of 8 GPUs and more, mean (s)": "mean wait of large jobs",
+    "bandwidth (% of the best)": "predicted bandwidth",
+    "utilisation (%)": "utilisation",
+    "fragmentation (% of GPUs)": "fragmentation",
+}
+"""The measures of a verdict. They are fixed beforehand, so that it cannot pick the favourable ones."""
+
+OF_LOST_WORK = ("goodput (%)", "effective training time (%)", "GPU-hours lost")
+"""Shown only if work was lost. They cover other periods than the utilisation, which their labels say."""
+
+LABELS = {
+    "goodput (%)": "goodput (% of the fleet, to the last end)",
+    "effective training time (%)": "effective training time (% of started jobs' time)",
+}
+
 
 def sheets(made: compare.Comparison) -> list[sheet.Sheet]:
     """Return the measures and their differences."""
     others = made.policies[1:] if len(made.seeds) > 1 else ()
     return [measures(made), *(differences(made, other) for other in others)]
+
+
+def verdict(made: compare.Comparison) -> list[str]:
+    """Say for each other policy what the first one gains and what it costs. The terminal and the report both show this."""
+    if len(made.seeds) < 2:
+        return answer(made) if made.seeds else []
+    return [_against(made, other) for other in made.policies[1:]]
+
+
+def _against(made: compare.Comparison, other: str) -> str:
+    first = made.policies[0]
+    found: dict[str, list[str]] = {first: [], other: [], "": []}
+    for name, words in HEADLINES.items():
+        if made.values(first, name) == made.values(other, name):
+            continue
+        means = with_units(name, [made.mean(policy, name) for policy in made.policies])
+        ours, theirs = means[0], means[made.policies.index(other)]
+        winner = _winner(made, other, name)
+        seeds = "" if winner else f" ({_seeds_won(made, other, name)})"
+        found[winner].append(f"{words} {ours} against {theirs}{seeds}")
+    if not any(found.values()):
+        return f"Waits, bandwidth and utilisation are the same under {first} and {other}."
+    gains, costs = ("; ".join(found[each]) or "none that is significant" for each in (first, other))
+    unsure = f" Not significant: {'; '.join(found[''])}." if found[""] else ""
+    return f"{first} against {other}. Gains: {gains}. Costs: {costs}.{unsure}"
+
+
+def _winner(made: compare.Comparison, other: str, name: str) -> str:
+    """Return which policy is better, the first or the other; "" if the interval of the paired seeds includes zero."""
+    gap = made.difference(other, name)
+    if not gap.decided:
+        return ""
+    return other if (gap.mean > 0) == (name in figures.HIGHER) else made.policies[0]
+
+
+def _seeds_won(made: compare.Comparison, other: str, name: str) -> str:
+    pairs = zip(made.values(made.policies[0], name), made.values(other, name), strict=True)
+    won = sum(ours > theirs if name in figures.HIGHER else ours < theirs for ours, theirs in pairs)
+    return f"better on {won} of {len(made.seeds)} seeds"
+
+
+def _shown(made: compare.Comparison) -> list[str]:
+    lost = any(sample.get(OF_LOST_WORK[-1]) for samples in made.samples.values() for sample in samples)
+    return [name for name in made.samples[made.policies[0]][0] if lost or name not in OF_LOST_WORK]
+
+
+def with_units(name: str, numbers: Sequence[float], signed: bool = False) -> list[str]:
+    """Write values of one measure that stand side by side, all in the same unit."""
+    sign = "+" if signed else ""
+    if name.endswith("(s)"):
+        unit = units.time_unit(max((abs(number) for number in numbers if not math.isnan(number)), default=0.0))
+        return [f"{number / unit.seconds:{sign}.1f} {unit.name}" for number in numbers]
+    if "%" in name:
+        return [f"{number:+.2f}" if signed else f"{number:.1f} %" for number in numbers]
+    return [value(name, number, signed) for number in numbers]
 
 
 def answer(made: compare.Comparison) -> list[str]:
@@ -37,11 +109,11 @@ def answer(made: compare.Comparison) -> list[str]:
 
 def measures(made: compare.Comparison, only: Sequence[str] = ()) -> sheet.Sheet:
     """Return the mean of each measure by policy, the best value marked where it is certainly better than all others."""
-    names = list(only or made.samples[made.policies[0]][0])
+    names = list(only or _shown(made))
     rows, best = [], []
     for r, name in enumerate(names):
-        means = [sum(made.values(p, name)) / len(made.values(p, name)) for p in made.policies]
-        rows.append((label(name), *(value(name, mean) for mean in means)))
+        means = [made.mean(p, name) for p in made.policies]
+        rows.append((label(name), *with_units(name, means)))
         target = max(means) if name in figures.HIGHER else min(means)
         first = means.index(target)
         others = [policy for policy in made.policies if policy != made.policies[first]]
@@ -57,33 +129,26 @@ def measures(made: compare.Comparison, only: Sequence[str] = ()) -> sheet.Sheet:
 def differences(made: compare.Comparison, other: str) -> sheet.Sheet:
     """Return the paired difference of another policy to the first, with its interval."""
     rows = []
-    for name in made.samples[other][0]:
+    for name in _shown(made):
         gap = made.difference(other, name)
         if gap.mean == 0 and gap.half_width == 0:
             continue
-        rows.append((label(name), value(name, gap.mean, True), *_span(name, gap)))
-    equal = len(made.samples[other][0]) - len(rows)
+        mean, low, high = with_units(name, (gap.mean, gap.low, gap.high), signed=True)
+        unsure = f"not significant; {made.policies[0]} is {_seeds_won(made, other, name)}"
+        winner = _winner(made, other, name)
+        rows.append(
+            (label(name), mean, f"{low} … {high}" if gap.n > 1 else "-", f"{winner} is better" if winner else unsure)
+        )
+    equal = len(_shown(made)) - len(rows)
     note = f"Student's t over {len(made.seeds)} pairs; a pair has the same jobs, failures and order of equal nodes."
     note += f" {equal} measures are equal on every seed." if equal else ""
-    title = f"{other} against {made.policies[0]}: paired difference"
+    title = f"{other} minus {made.policies[0]}: paired difference"
     return sheet.sheet(title, "<measure|difference|95 % interval|<verdict", rows, note)
-
-
-def _span(name: str, gap: compare.Interval) -> tuple[str, str]:
-    """Write an interval and what it says."""
-    if gap.n < 2:
-        return "-", "not known"
-    if gap.half_width == 0:
-        return "none", "same on every seed"
-    better = (gap.mean > 0) == (name in figures.HIGHER)
-    direction = "better" if better else "worse"
-    verdict = direction if gap.decided else "undecided"
-    return f"{value(name, gap.low, True)} … {value(name, gap.high, True)}", verdict
 
 
 def label(name: str) -> str:
     """Return a measure's name; times say their unit in the cell."""
-    return name.removesuffix(" (s)")
+    return LABELS.get(name, name.removesuffix(" (s)"))
 
 
 def value(name: str, number: float, signed: bool = False) -> str:
@@ -104,7 +169,7 @@ def changed(first: str, other: str, changes: Sequence[compare.Change], jobs: int
         (
             change.job,
             f"{change.gpus:g}",
-            _arrow([units.duration(wait) for wait in change.wait_s]),
+            _arrow(with_units("wait (s)", change.wait_s)),
             _arrow([str(nodes) for nodes in change.nodes]),
             _arrow([units.bandwidth(mb_s) for mb_s in change.bandwidth_mb_s]),
         )
@@ -129,7 +194,7 @@ def parted(first: str, other: str, divergence: compare.Divergence | None) -> she
     rows = [(key, sides[0].get(key, "-"), sides[1].get(key, "-")) for key in dict.fromkeys((*sides[0], *sides[1]))]
     title = f"First divergent decision, number {divergence.number} of the log"
     return sheet.sheet(
-        title, f"<|<{first}|<{other}", rows, "Score terms are integers, lower is better, in their order."
+        title, f"<|<{first}|<{other}", rows, "Each policy has its own scale of scores; muster-sim explain shows them."
     )
 
 
@@ -147,9 +212,6 @@ def _described(line: dict[str, Any] | None) -> dict[str, str]:
         places = [f"{node} [{','.join(map(str, gpus))}]" for node, gpus, *_ in line["pods"]]
         entry |= {"domain": line["domain"], "devices": units.listing(places, 4)}
         entry["bandwidth"] = units.bandwidth(line["bandwidth_mb_s"])
-        entry["terms"] = (
-            ", ".join(f"{name} {number:,}" for name, number in line["terms"].items()) or "order of the rule"
-        )
     if "says" in line:
         entry["reason"] = line["says"]
     return entry

@@ -34,6 +34,7 @@ def _whole(made: summary.Summary, fleet_gpus: int) -> sheet.Sheet:
         ("pods", units.count(made.pods)),
         ("kinds", ", ".join(f"{units.count(n)} {kind}" for kind, n in made.kinds)),
         ("GPU-hours", units.count(round(made.gpu_hours))),
+        *[("of these, estimated", units.count(round(made.estimated_gpu_hours)))] * bool(made.never_started),
         ("span of arrivals", units.duration(made.span_s)),
         ("run time", ", ".join(f"p{p} {units.duration(s)}" for p, s in made.duration_s)),
         ("jobs that declared a run time", units.count(made.declared)),

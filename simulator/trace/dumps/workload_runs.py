@@ -7,12 +7,15 @@ from typing import Any
 
 from scheduler.model import gangs, names
 from scheduler.workloads import independent_pods
-from simulator.trace import caveats, jobs
+from simulator.trace import backlogs, caveats, jobs
 from simulator.trace.dumps import gpu_requests, object_groups, pod_runs, times
 from simulator.trace.dumps.times import Item
 from simulator.trace.formats import job_lists
 
 QUEUE_LABEL = "kueue.x-k8s.io/queue-name"
+
+QUEUE_GATES = ("kueue.x-k8s.io/", names.GATE)
+"""A pod behind these scheduling gates waits for capacity. Any other gate is a hold."""
 
 WITHOUT_PODS = "had no pods in the dump, so the run time is an estimate that may include Pending time; add the pods"
 EVICTED = "ran before an eviction by Kueue, estimated as one more job from the admitted time"
@@ -26,7 +29,8 @@ UNEVEN = "had pods that held GPUs at different times, replayed as gangs with the
 class Workload:
     """One run of a workload: its pods by role, and its times in seconds since 1970.
 
-    `eligible_s` is 0 if nothing held it back, `expected_s` if it declared no run time.
+    `eligible_s` is 0 if nothing held it back, `expected_s` if it declared no run time. A workload that never started
+    has `waited_s` instead of a start and an end.
     """
 
     name: str
@@ -38,6 +42,7 @@ class Workload:
     priority: int = 0
     eligible_s: float = 0.0
     expected_s: float = 0.0
+    waited_s: float | None = None
 
 
 class Reader:
@@ -59,9 +64,10 @@ class Reader:
         base = _described(group)
         requested = [run for pod in group.pods for run in self._of_pod(pod, found)]
         runs = [run for run in requested if 0 < run.start_s < run.end_s]
+        pending = [run for pod in filter(_is_pending, group.pods) for run in self._of_pod(pod, found)]
         if requested or SHARED in found:
             made = self._of_runs(group, base, runs, found)
-            found += [IDLE_PODS] * (0 < len(runs) < len(requested))
+            found += [IDLE_PODS] * (0 < len(runs) < len(requested) - len(pending))
         else:
             made = self._of_owners(group, base, found)
         ran = [each for each in made if 0 < each.start_s < each.end_s]
@@ -72,11 +78,38 @@ class Reader:
                     replace(each, submit_s=max(each.submit_s, min(earlier.end_s, each.start_s))) for each in ran
                 )
                 ran = [earlier, *requeued]
+        if not _is_held(group):
+            ran += self._waiting(group, base, pending, ran, found)
         if not ran and (requested or made):
             found.append(f"left out: {job_lists.NEVER_RAN}")
         elif not (ran or found):
             found.append(f"left out: {job_lists.WITHOUT_GPUS}")
         return ran
+
+    def _waiting(
+        self,
+        group: object_groups.Group,
+        base: Workload,
+        pending: list[pod_runs.Run],
+        ran: list[Workload],
+        found: list[str],
+    ) -> list[Workload]:
+        """Return what waits for GPUs: the pending pods, or else the owner of a workload that has never had any."""
+        made, end_s = [], 0.0
+        if pending:
+            for part in [[run] for run in pending] if _is_sweep(group) else [pending]:
+                since_s = base.submit_s if _is_queued(group) and not ran else max(run.created_s for run in part)
+                made.append(replace(base, roles=pod_runs.roles([[run] for run in part]), submit_s=since_s))
+        elif not (ran or group.pods):
+            owner = (group.of_kind("Workload") or [group.top])[-1]
+            made = [] if times.span(owner)[0] else [replace(base, roles=self._roles(owner, found))]
+            end_s = times.condition(owner, "Finished", "Failed", "Complete", "Completed")
+        waits = ((each, max(0.0, (end_s or self._now) - max(each.submit_s, each.eligible_s))) for each in made)
+        return [
+            replace(each, waited_s=waited_s)
+            for each, waited_s in waits
+            if each.roles and each.submit_s and (not end_s or waited_s > backlogs.WITHDRAWN_S)
+        ]
 
     def _span(self, item: Item, found: list[str]) -> tuple[float, float]:
         start, end = times.span(item)
@@ -101,9 +134,7 @@ class Reader:
         self, group: object_groups.Group, base: Workload, runs: Sequence[pod_runs.Run], found: list[str]
     ) -> list[Workload]:
         made: list[Workload] = []
-        annotations = group.pods[0]["metadata"].get("annotations") or {}
-        is_sweep = group.top["kind"] == "Job" and independent_pods.are_standalone(group.top, annotations)
-        parts = [[run] for run in sorted(runs, key=lambda run: run.start_s)] if is_sweep else [list(runs)]
+        parts = [[run] for run in sorted(runs, key=lambda run: run.start_s)] if _is_sweep(group) else [list(runs)]
         for gang in (gang for part in parts for gang in pod_runs.gangs_of(part)):
             created, start = [slot[0].created_s for slot in gang], gang[-1][0].start_s
             duration = pod_runs.duration_s(gang)
@@ -184,6 +215,25 @@ def _described(group: object_groups.Group) -> Workload:
     resumed.append(0.0 if _is_queued(group) else times.condition(top, "Suspended", state="False"))
     declared = _declared([top, *group.pods[:1]])
     return Workload(group.name, str(tenant), (), times.created(top), 0.0, 0.0, priority, max(resumed), declared)
+
+
+def _is_sweep(group: object_groups.Group) -> bool:
+    annotations = group.pods[0]["metadata"].get("annotations") or {}
+    return group.top["kind"] == "Job" and independent_pods.are_standalone(group.top, annotations)
+
+
+def _is_pending(pod: Item) -> bool:
+    """Return whether a pod waits for a node."""
+    gates = (str(gate["name"]) for gate in pod["spec"].get("schedulingGates") or ())
+    unscheduled = times.status(pod).get("phase") in (None, "Pending") and not times.span(pod)[0]
+    return unscheduled and all(gate.startswith(QUEUE_GATES) for gate in gates)
+
+
+def _is_held(group: object_groups.Group) -> bool:
+    """Return whether a workload is deactivated, or suspended by anyone but Kueue."""
+    specs = [owner.get("spec") or {} for owner in group.owners]
+    suspended = any(spec.get("suspend") for spec in specs) or times.condition(group.top, "Suspended") > 0
+    return any(spec.get("active") is False for spec in specs) or (suspended and not _is_queued(group))
 
 
 def _is_queued(group: object_groups.Group) -> bool:

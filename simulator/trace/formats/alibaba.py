@@ -11,7 +11,7 @@ import numpy as np
 import polars as pl
 
 from scheduler.model import gangs, requests
-from simulator.trace import jobs, layouts, tables
+from simulator.trace import backlogs, jobs, layouts, repeats, tables
 from simulator.trace.formats import job_lists
 
 TASKS_2020 = (
@@ -54,7 +54,7 @@ def tasks_2020(source: tables.Table, name: str) -> jobs.Trace:
     -----
     ``plan_gpu`` is per cent of a GPU for each instance. More than one GPU is rounded up to whole ones.
     """
-    source = source.need(TASKS_2020)
+    source = repeats.identical_once(source.need(TASKS_2020), "job_name")
     start = source.numbers("start_time", 0, job_lists.MAX_SUBMIT_S, 0)
     end = source.numbers("end_time", 0, job_lists.MAX_SUBMIT_S, 0)
     runs = (source.text("status", "") == "Running").to_numpy() & (start > 0) & (end <= 0)
@@ -62,7 +62,9 @@ def tasks_2020(source: tables.Table, name: str) -> jobs.Trace:
     percent = source.numbers("plan_gpu", 0, 100 * 64, 0)
     count = source.numbers("inst_num", 0, job_lists.MAX_GPUS, 1)
     cpu, memory = source.numbers("plan_cpu", 0, 1e6, 0), source.numbers("plan_mem", 0, 1e6, 0)
-    kept = np.flatnonzero((percent > 0) & (count > 0) & (start > 0) & (end > start))
+    waits = (source.text("status", "") == "Waiting").to_numpy() & (end <= 0)
+    waited = np.where(waits, backlogs.latest(start, end) - start, np.nan)
+    kept = np.flatnonzero((percent > 0) & (count > 0) & (start > 0) & ((end > start) | waits))
     names = source.frame["job_name"].fill_null("") + "/" + source.frame["task_name"].fill_null("")
     pods = [
         (int(count[row]), _pod(float(percent[row]) / 100, float(cpu[row]) * 10, float(memory[row]) * 1024))
@@ -73,7 +75,7 @@ def tasks_2020(source: tables.Table, name: str) -> jobs.Trace:
         source.notes.append(job_lists.still_ran(running, "task"))
     source.note((percent > 100) & (percent % 100 > 0), "rounded up to whole GPUs")
     source.notes.append(SUBMITTED_2020)
-    return _trace(source, name, names, kept, (start, end - start, None), pods)
+    return _trace(source, name, names, kept, (start, end - start, None, waited), pods)
 
 
 def instances_2025(source: tables.Table, name: str) -> jobs.Trace:
@@ -83,7 +85,7 @@ def instances_2025(source: tables.Table, name: str) -> jobs.Trace:
     -----
     An instance without a scheduling was there before the trace if it has no creation either; else it never ran.
     """
-    source = source.need(INSTANCES_2025, MORE_2025)
+    source = repeats.identical_once(source.need(INSTANCES_2025, MORE_2025), "instance_sn")
     created = source.numbers("creation_time", 0, job_lists.MAX_SUBMIT_S, 0)
     waits = source.frame["creation_time"].is_not_null() & source.frame["scheduled_time"].is_null()
     scheduled = source.numbers("scheduled_time", 0, job_lists.MAX_SUBMIT_S, 0)
@@ -92,10 +94,13 @@ def instances_2025(source: tables.Table, name: str) -> jobs.Trace:
     ended = np.where(np.isnan(deleted), last, deleted)
     gpus = source.numbers("gpu_request", 0, 64, 0)
     cpu = source.numbers("cpu_request", 0, 1e6, 0) if source.has("cpu_request") else np.zeros(len(source))
-    kept = np.flatnonzero((gpus > 0) & (ended > scheduled) & ~waits.to_numpy())
+    waited = backlogs.waited_s(created, np.where(waits, np.where(np.isnan(deleted), np.inf, deleted), np.nan), last)
+    kept = np.flatnonzero((gpus > 0) & np.where(waits, ~np.isnan(waited), ended > scheduled))
     pods = [(1, _pod(float(gpus[row]), float(cpu[row]) * 1000, 0)) for row in kept.tolist()]
     source.notes.append(WINDOW_2025)
-    return _trace(source, name, source.frame["instance_sn"], kept, (created, ended - scheduled, scheduled), pods)
+    return _trace(
+        source, name, source.frame["instance_sn"], kept, (created, ended - scheduled, scheduled, waited), pods
+    )
 
 
 def _trace(
@@ -103,7 +108,7 @@ def _trace(
     name: str,
     names: pl.Series,
     kept: np.ndarray,
-    times: tuple[jobs.Floats, jobs.Floats, jobs.Floats | None],
+    times: tuple[jobs.Floats, jobs.Floats, jobs.Floats | None, jobs.Floats],
     pods: Sequence[tuple[int, requests.PodRequest]],
 ) -> jobs.Trace:
     if not len(kept):
@@ -112,7 +117,7 @@ def _trace(
     if len(kept) < len(source):
         source.notes.append(f"{len(source) - len(kept)} rows were left out: they had no GPUs or never ran")
     tenants, tenant = source.codes("app_name", "default") if source.has("app_name") else (("default",), None)
-    submit, duration, start = times
+    submit, duration, start, waited = times
     first = submit[kept].min()
     return jobs.build(
         name,
@@ -121,6 +126,7 @@ def _trace(
         submit_s=submit[kept] - first,
         duration_s=duration[kept],
         start_s=None if start is None else start[kept] - first,
+        waited_s=waited[kept],
         shape=[distinct[pod] for pod in pods],
         tenants=tenants,
         tenant=None if tenant is None else tenant[kept],
@@ -137,4 +143,6 @@ def _pod(gpus: float, cpu_milli: float, memory_mib: float) -> requests.PodReques
 def _shape(count: int, pod: requests.PodRequest) -> jobs.JobShape:
     gang = gangs.Gang(f"{count}x{pod.total_gpu_milli / 1000:g}", (gangs.Role("worker", count, pod),))
     together = count * pod.gpus > 1 and pod.gpu_milli == 1000
-    return jobs.JobShape(gang, 250 * together, (64 << 20) * together)
+    return jobs.JobShape(
+        gang, 250 * together, (64 << 20) * together, assumed=frozenset([jobs.Assumed.TRAFFIC] * together)
+    )

@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from simulator.trace import jobs, pods, tables
+from simulator.trace import jobs, pods, repeats, tables
 
 COLUMNS = ("job_id", "submission_time", "duration", "num_gpu")
 MORE = ("deadline", "model_name", "batch_size")
@@ -15,7 +15,7 @@ MAX_DURATION_S = 10 * 365 * 86_400.0
 
 def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> jobs.Trace:
     """Make a trace of a job list; gangs become pods of up to `size.gpus_per_node` GPUs."""
-    source = source.need(COLUMNS, MORE)
+    source = repeats.identical_once(source.need(COLUMNS, MORE), "job_id")
     gpus, shape = np.unique(source.integers("num_gpu", 1, MAX_GPUS), return_inverse=True)
     return jobs.build(
         name,

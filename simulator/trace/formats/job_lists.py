@@ -1,4 +1,4 @@
-"""Lists of jobs with submission, run time and GPUs, as traces; those that never ran on GPUs are left out and named."""
+"""Lists of jobs with submission, run time and GPUs, as traces; those that neither used nor awaited GPUs are left out."""
 
 import functools
 from dataclasses import dataclass, field, replace
@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 
 from scheduler.model.machine_models import catalog, gpu_products
-from simulator.trace import caveats, jobs, pods
+from simulator.trace import backlogs, caveats, jobs, pods
 
 MAX_GPUS = 65_536
 MAX_SUBMIT_S = 4e9
@@ -51,6 +51,10 @@ class JobList:
         When dependencies and holds ended, and when the job started; NaN where the file does not say.
     notes : list of str
         What the reader has skipped or estimated so far.
+    waited_until_s : ndarray of float64, optional
+        When a job that never ran was cancelled; infinite if it is still pending, NaN if neither.
+    without_gpus : str
+        The remedy if no job has GPUs.
     """
 
     names: list[str]
@@ -66,6 +70,8 @@ class JobList:
     eligible_s: jobs.Floats | None = None
     start_s: jobs.Floats | None = None
     notes: list[str] = field(default_factory=list)
+    waited_until_s: jobs.Floats | None = None
+    without_gpus: str = ""
 
 
 def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str) -> jobs.Trace:
@@ -78,6 +84,8 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
     """
     ran = np.nan_to_num(listed.duration_s) > 0
     submitted = np.isfinite(listed.submit_s)
+    waited = _waited_s(listed, ran)
+    ran |= ~np.isnan(waited)
     kept = ran & (listed.gpus > 0) & submitted
     notes = [
         f"{int(count)} job{'s' * bool(count > 1)} left out: {why}"
@@ -91,6 +99,7 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
     ]
     notes += listed.notes
     if not kept.any():
+        notes += [listed.without_gpus] * bool(listed.without_gpus and not (listed.gpus > 0).any())
         raise jobs.TraceError("no job of this file ran on GPUs", file=file, remedy="; ".join(notes))
     rows = np.flatnonzero(kept)
     models = [listed.gpu_models[row] for row in rows.tolist()] if listed.gpu_models else [""] * len(rows)
@@ -113,6 +122,7 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
         expected_s=None if listed.expected_s is None else np.nan_to_num(listed.expected_s[rows], posinf=0.0),
         eligible_s=None if listed.eligible_s is None else listed.eligible_s[rows] - began_s,
         start_s=None if listed.start_s is None else listed.start_s[rows] - began_s,
+        waited_s=waited[rows],
         shape=[distinct[kind] for kind in kinds],
         tenant=[tenant_indexes[tenant] for tenant in tenants],
         tenants=list(tenant_indexes),
@@ -123,12 +133,26 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
     )
 
 
+def _waited_s(listed: JobList, ran: np.ndarray) -> jobs.Floats:
+    """Return the waits so far of the jobs that never ran, and NaN for those that were held or asked for no GPUs."""
+    if listed.waited_until_s is None:
+        return np.full(len(ran), np.nan)
+    until = np.where(ran | ~(listed.gpus > 0), np.nan, listed.waited_until_s)
+    since, start = listed.submit_s, listed.submit_s if listed.start_s is None else listed.start_s
+    # The start of a pending job may be a forecast, and its eligible time a begin time in the future.
+    now = backlogs.latest(since, (start + listed.duration_s)[ran], until[np.isfinite(until)])
+    if listed.eligible_s is not None:
+        empty_is_held = np.isfinite(listed.eligible_s[ran]).all()
+        since = np.maximum(since, listed.eligible_s) if empty_is_held else np.fmax(since, listed.eligible_s)
+    return backlogs.waited_s(since, until, now)
+
+
 def shape(gpus: float, model: str, size: pods.PodSize, pod_gpus: float = 0) -> jobs.JobShape:
     """Return a job of some GPUs that was recorded on the machines with GPUs of this model.
 
     Its pods have `pod_gpus` each, if that is known and a machine of the fleet holds them.
     """
-    known_pods = 0 < pod_gpus <= size.gpus_per_node
+    known_pods = pod_gpus > 0 and size.holds(pod_gpus)
     made = pods.equal(round(gpus / pod_gpus), pod_gpus, size) if known_pods else pods.training(int(gpus), size)
     known = gpu_products.model(model) if model else None
     name = known.name if known else model

@@ -97,7 +97,8 @@ def _trace(name: str, ran: list[Workload], sha256: str, size: pods.PodSize, note
         duration_s=[each.end_s - each.start_s for each in ran],
         expected_s=[each.expected_s for each in ran],
         eligible_s=[each.eligible_s - first if each.eligible_s else np.nan for each in ran],
-        start_s=[each.start_s - first for each in ran],
+        start_s=[each.start_s - first if each.start_s else np.nan for each in ran],
+        waited_s=[np.nan if each.waited_s is None else each.waited_s for each in ran],
         shape=[distinct[made] for made in shapes],
         tenant=[tenants[each.tenant] for each in ran],
         tenants=list(tenants),
@@ -113,15 +114,16 @@ def shape(roles: tuple[gangs.Role, ...], size: pods.PodSize) -> jobs.JobShape:
     named = {model for role in roles for model in role.request.gpu_models}
     machine = job_lists.machine_with(*named) if len(named) == 1 else ""
     whole = all(role.request.kind is requests.RequestKind.WHOLE for role in roles)
-    if whole and max(role.request.gpus for role in roles) > size.gpus_per_node:
+    if whole and not size.holds(max(role.request.gpus for role in roles)):
         cut = pods.training(
             sum(role.count * role.request.gpus for role in roles), replace(size, gpu_models=tuple(sorted(named)))
         )
-        return jobs.JobShape(cut.gang, cut.communication_milli, cut.message_bytes, machine)
+        return replace(cut, recorded_on=machine)
     gpus = sum(role.count * role.request.gpus for role in roles)
     traffic = pods.Traffic() if gpus > 1 and whole else pods.Traffic(0, 0)
     gang = gangs.Gang(f"{sum(role.count for role in roles)} pods, {gpus} GPUs", roles)
-    return jobs.JobShape(gang, traffic.communication_milli, traffic.message_bytes, machine)
+    assumed = frozenset((jobs.Assumed.DIVISIBLE, jobs.Assumed.TRAFFIC) if traffic.message_bytes else ())
+    return jobs.JobShape(gang, traffic.communication_milli, traffic.message_bytes, machine, assumed=assumed)
 
 
 def role(name: str, count: int, spec: Item, slices: gpu_slices.Slices | None = None) -> gangs.Role:

@@ -1,12 +1,13 @@
 """Any table of jobs, by a map from fields to its columns."""
 
+import re
 from collections.abc import Mapping
 
 import numpy as np
 import polars as pl
 
 from scheduler.model.machine_models import gpu_products
-from simulator.trace import cell_values, jobs, pods, tables, tres
+from simulator.trace import cell_values, jobs, pods, repeats, tables, tres
 from simulator.trace.formats import job_lists, slurm
 
 URGENCY = {"spot": 0, "be": 0, "low": 0, "normal": 0, "hp": 10, "high": 10}
@@ -22,6 +23,11 @@ STATES = ("state", "status", "job_state", "phase")
 WAITING = ("pending", "waiting", "queued", "pd")
 RUNNING = ("running", "run", "r", "active", "1", "")
 """States in which a job without an end still runs. Slurm's database has numbers."""
+
+WITHDRAWN = r"^(cancel|ca$|killed|deleted|aborted|deadline)"
+
+ID = re.compile(r"(^|_|job)(uu?)?id(raw)?($|_)")
+"""The name of a column whose values are unique. The jobs of a sweep may share any other kind of name."""
 
 SPOT_2026 = ("organization", "gpu_model", "gpu_request", "worker_num", "job_type")
 """Columns of Alibaba's trace of spot jobs, whose GPU model is the one that a job asked for; other tables have that it got."""
@@ -47,6 +53,7 @@ def read(source: tables.Table, name: str, columns: Mapping[str, str], size: pods
         source = source.without(source.text(columns["name"]).str.contains(STEP))
     for field in ("submit", "eligible", "start", "end", "duration"):
         source = source.emptied(columns[field], MISSING) if field in columns else source
+    source = _once(source, columns)
     submit = _moments(source, columns, "submit")
     start, end = _moments(source, columns, "start"), _moments(source, columns, "end")
     begin = start if submit is None else submit
@@ -59,7 +66,7 @@ def read(source: tables.Table, name: str, columns: Mapping[str, str], size: pods
     else:
         assert end is not None
         duration = end - (begin if start is None else start)
-        _refuse_negative(source, columns["end"], duration)
+        source.refuse(columns["end"], duration < 0, "the job ends before it starts")
     if start is not None and end is not None:
         duration = _with_running(source, duration, (begin, start, end))
     gpus, pod_gpus = _gpus(source, columns)
@@ -79,10 +86,35 @@ def read(source: tables.Table, name: str, columns: Mapping[str, str], size: pods
         expected_s=_declared(source, columns["expected"]) if "expected" in columns else None,
         eligible_s=_moments(source, columns, "eligible"),
         start_s=None if submit is None else start,
+        waited_until_s=None if submit is None else _waited_until(source, start, end),
     )
     used = ", ".join(f"{field}={column}" for field, column in columns.items())
     source.notes.append(f"columns were taken so: {used}")
     return job_lists.trace(name, listed, size, source.sha256, source.file)
+
+
+def _once(source: tables.Table, columns: Mapping[str, str]) -> tables.Table:
+    if "name" not in columns or source.frame[columns["name"]].n_unique() == len(source):
+        return source
+    if not ID.search(tables.plain(columns["name"])):
+        return repeats.identical_once(source, columns["name"])
+    unknown = np.full(len(source), np.nan)
+    moments = (_moments(source, columns, field) for field in ("submit", "start", "end"))
+    submit, start, end = (unknown if each is None else each for each in moments)
+    duration = source.spans_or_null(columns["duration"]).to_numpy() if "duration" in columns else unknown
+    ids = source.text(columns["name"]) + "@" + (source.text(columns["tenant"], "") if "tenant" in columns else "")
+    return repeats.runs_once(
+        source, ids, submit, np.where(_states(source).is_in(WAITING), np.nan, start), end, duration
+    )
+
+
+def _waited_until(source: tables.Table, start: jobs.Floats | None, end: jobs.Floats | None) -> jobs.Floats:
+    """Return `JobList.waited_until_s`. Where there are no states, a job without a start is pending until its end."""
+    states = _states(source)
+    until = np.full(len(source), np.nan) if end is None else end
+    unstarted = (states == "").to_numpy() & (False if start is None else np.isnan(start))
+    pending = states.is_in(WAITING).to_numpy() | (unstarted & np.isnan(until))
+    return np.where(pending, np.inf, np.where(unstarted | states.str.contains(WITHDRAWN).to_numpy(), until, np.nan))
 
 
 def _moments(source: tables.Table, columns: Mapping[str, str], field: str) -> jobs.Floats | None:
@@ -142,12 +174,6 @@ def _run_times(
     return np.where(waited, end - start, duration)
 
 
-def _refuse_negative(source: tables.Table, field: str, duration: jobs.Floats) -> None:
-    late = np.nan_to_num(duration) < 0
-    if late.any():
-        raise source.error(int(late.argmax()), field, "the job ends before it starts")
-
-
 def _names(source: tables.Table, columns: Mapping[str, str]) -> list[str]:
     if "name" not in columns:
         return [f"job-{row:06d}" for row in range(len(source))]
@@ -174,9 +200,7 @@ def _gpus(source: tables.Table, columns: Mapping[str, str]) -> tuple[np.ndarray,
 def _shares(source: tables.Table, field: str, most: int) -> jobs.Floats:
     """Return numbers of GPUs: whole ones, or a share of one. An empty cell gives NaN."""
     values = source.numbers(field, 0, most, float("nan"))
-    odd = (values > 1) & (values % 1 > 0)
-    if odd.any():
-        raise source.error(int(odd.argmax()), field, "neither whole GPUs nor a share of one")
+    source.refuse(field, (values > 1) & (values % 1 > 0), "neither whole GPUs nor a share of one")
     return values
 
 

@@ -16,10 +16,21 @@ import pydantic
 from scheduler.model import gangs, node_constraints, requests
 from scheduler.model.machine_models import gpu_products
 from simulator import whole_files
-from simulator.trace import jobs, spreadsheets, tables
+from simulator.trace import jobs, pods, repeats, spreadsheets, tables
 
 REQUIRED = ("name", "submit_s", "duration_s", "gpus")
-JOB_COLUMNS = ("name", "submit_s", "duration_s", "expected_s", "tenant", "priority", "eligible_s", "start_s")
+JOB_COLUMNS = (
+    "name",
+    "submit_s",
+    "duration_s",
+    "expected_s",
+    "tenant",
+    "priority",
+    "eligible_s",
+    "start_s",
+    "waited_s",
+    "origin_s",
+)
 
 POD_COLUMNS = {
     "pods": (1, 1, 100_000),
@@ -44,12 +55,13 @@ TEXT_COLUMNS = (
     *("shape", "role", "mig", "gpu_models", "accelerators", "required_level", "preferred_level", "roles"),
     "recorded_on",
     "recorded_gpus",
+    "assumed",
 )
 SHAPE_COLUMNS = (*POD_COLUMNS, *GANG_COLUMNS, *TEXT_COLUMNS)
 
 MAX_SUBMIT_S = 4e9
 MAX_DURATION_S = 10 * 365 * 86_400.0
-MAX_PRIORITY = 1_000_000_000
+MAX_PRIORITY = 2**31 - 1
 
 ANYWHERE = node_constraints.NodeConstraints()
 ROLES = pydantic.TypeAdapter(tuple[gangs.Role, ...])
@@ -66,36 +78,70 @@ PARTS = {
 }
 
 
-def read(source: tables.Table, name: str) -> jobs.Trace:
-    """Make a trace of a table in our columns.
+def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> jobs.Trace:
+    """Make a trace of a table in our columns. `size` fills in what the column ``assumed`` names.
 
     Raises
     ------
     TraceError
     """
-    source = source.need(REQUIRED, (*JOB_COLUMNS, *SHAPE_COLUMNS))
+    source = _once(_on_one_clock(source.need(REQUIRED, (*JOB_COLUMNS, *SHAPE_COLUMNS))))
     shapes, shape = _shapes(source)
     by_roles = source.frame["roles"].is_not_null() if source.has("roles") else False
     source.note(~(source.frame["gpus"].is_not_null() | by_roles), "with an empty cell for gpus, counted without GPUs")
     tenants, tenant = source.codes("tenant", "default") if source.has("tenant") else (("default",), None)
     submit = source.since("submit_s", MAX_SUBMIT_S)
     began_s = float(source.instants("submit_s", MAX_SUBMIT_S)[0] - submit[0])
+    duration, waited = _run_or_wait(source)
+    origin_s = float(source.numbers("origin_s", 0, MAX_SUBMIT_S, 0).min()) if source.has("origin_s") else 0.0
     return jobs.build(
         name,
-        shapes,
+        [pods.completed(each, size) for each in shapes],
         names=source.names("name"),
         submit_s=submit,
-        duration_s=source.spans("duration_s", MAX_DURATION_S),
+        duration_s=duration,
+        waited_s=waited,
         expected_s=_expected(source),
         eligible_s=_moments(source, "eligible_s", began_s),
         start_s=_moments(source, "start_s", began_s),
-        began_s=began_s,
+        began_s=began_s or origin_s,
         shape=shape,
         tenant=tenant,
         tenants=tenants,
-        priority=source.integers("priority", -MAX_PRIORITY, MAX_PRIORITY, 0) if source.has("priority") else None,
+        priority=source.integers("priority", -MAX_PRIORITY - 1, MAX_PRIORITY, 0) if source.has("priority") else None,
         sha256=source.sha256,
     )
+
+
+def _on_one_clock(source: tables.Table) -> tables.Table:
+    """Return a table whose times count from its earliest ``origin_s``. Joined files have several."""
+    if not source.has("origin_s") or source.frame["origin_s"].n_unique() == 1:
+        return source
+    origin = source.numbers("origin_s", 0, MAX_SUBMIT_S)
+    times = {
+        field: source.instants(field, MAX_SUBMIT_S, np.nan) + (origin - origin.min())
+        for field in ("submit_s", "eligible_s", "start_s")
+        if source.has(field)
+    }
+    shifted = pl.DataFrame(times | {"origin_s": np.full(len(source), origin.min())}).fill_nan(None).cast(pl.String)
+    return replace(source, frame=source.frame.with_columns(shifted.get_columns()))
+
+
+def _once(source: tables.Table) -> tables.Table:
+    """Count repeated records once. Without starts, two different rows of one name are more likely a mistake."""
+    if (start := _moments(source, "start_s", 0.0)) is None:
+        return repeats.identical_once(source, "name")
+    submit = source.instants("submit_s", MAX_SUBMIT_S)
+    return repeats.runs_once(source, source.text("name"), submit, start, *_run_or_wait(source))
+
+
+def _run_or_wait(source: tables.Table) -> tuple[jobs.Floats, jobs.Floats]:
+    """Return the run times, and the waits so far of the jobs that have none."""
+    duration = source.spans("duration_s", MAX_DURATION_S, np.nan)
+    waited = source.spans("waited_s", MAX_SUBMIT_S, np.nan) if source.has("waited_s") else np.full(len(source), np.nan)
+    remedy = "give a run time, or waited_s for a job that never started"
+    source.refuse("duration_s", np.isnan(duration) & np.isnan(waited), "empty", remedy)
+    return duration, np.where(np.isnan(duration), waited, np.nan)
 
 
 def write(trace: jobs.Trace, path: Path) -> Path:
@@ -110,13 +156,13 @@ def write(trace: jobs.Trace, path: Path) -> Path:
 
 
 def frame(trace: jobs.Trace) -> pl.DataFrame:
-    """Return a trace as a data frame in our columns."""
+    """Return a trace as a data frame in our columns, without the values that were assumed or estimated."""
     tenants = pl.Series("tenant", trace.tenants, dtype=pl.String)
     jobs = pl.DataFrame(
         {
             "name": pl.Series(trace.names.tolist(), dtype=pl.String),
             "submit_s": trace.submit_s,
-            "duration_s": trace.duration_s,
+            "duration_s": pl.Series(np.where(trace.backlog(), np.nan, trace.duration_s)).fill_nan(None),
             "expected_s": trace.expected_s,
             "tenant": tenants.gather(trace.tenant),
             "priority": trace.priority,
@@ -124,7 +170,13 @@ def frame(trace: jobs.Trace) -> pl.DataFrame:
     )
     if trace.recorded_wait_s is not None:
         jobs = jobs.with_columns(pl.Series("start_s", trace.submit_s + trace.recorded_wait_s).fill_nan(None))
-    rows = [_row(shape) for shape in trace.shapes]
+    if trace.has_eligible_times:
+        jobs = jobs.with_columns(pl.Series("eligible_s", trace.submit_s))
+    if trace.waited_s is not None:
+        jobs = jobs.with_columns(pl.Series("waited_s", trace.waited_s).fill_nan(None))
+    if trace.began_s:
+        jobs = jobs.with_columns(origin_s=pl.lit(trace.began_s))
+    rows = [_row(shape) for shape in pods.recorded(trace).shapes]
     kinds = dict.fromkeys((*POD_COLUMNS, *GANG_COLUMNS), pl.Int64) | dict.fromkeys(TEXT_COLUMNS, pl.String)
     per_shape = pl.DataFrame(rows, schema=kinds, orient="row")
     columns = [field for field in per_shape.columns if field in REQUIRED or not _is_default(per_shape[field])]
@@ -151,7 +203,8 @@ def _moments(source: tables.Table, field: str, began_s: float) -> jobs.Floats | 
 def _row(shape: jobs.JobShape) -> dict[str, Any]:
     """Return a shape as a row."""
     own, first = shape.gang, shape.gang.roles[0]
-    plain = len(own.roles) == 1 and first == gangs.Role(first.name, first.count, replace(first.request, nodes=ANYWHERE))
+    in_columns = {name: getattr(first.request, name) for name in KNOWN[requests.PodRequest] & set(SHAPE_COLUMNS)}
+    plain = own.roles == (gangs.Role(first.name, first.count, requests.PodRequest(**in_columns, nodes=ANYWHERE)),)
     pod = first.request if plain else requests.PodRequest()
     row = {name: getattr(pod, name) for name in ("gpus", "gpu_milli", "nics", "cpu_milli", "memory_mib", "mig")}
     row |= {
@@ -169,6 +222,7 @@ def _row(shape: jobs.JobShape) -> dict[str, Any]:
         "preferred_level": own.constraint.preferred,
         "recorded_on": shape.recorded_on,
         "recorded_gpus": shape.recorded_gpus,
+        "assumed": " ".join(sorted(shape.assumed)),
         "roles": "" if plain else ROLES.dump_json(own.roles, exclude_defaults=True).decode(),
     }
     return {field: None if value == "" else value for field, value in row.items()}
@@ -205,7 +259,7 @@ def _shape(source: tables.Table, row: int, numbers: dict[str, int], texts: dict[
             preemptible=bool(numbers["preemptible"]),
             notice_s=float(numbers["notice_s"]),
         )
-        recorded = (texts["recorded_on"], texts["recorded_gpus"])
+        recorded = (texts["recorded_on"], texts["recorded_gpus"], _assumed(texts["assumed"]))
         return jobs.JobShape(template, numbers["communication_milli"], numbers["message_bytes"], *recorded)
     except pydantic.ValidationError as error:
         fault = error.errors()[0]
@@ -214,6 +268,13 @@ def _shape(source: tables.Table, row: int, numbers: dict[str, int], texts: dict[
     except ValueError as error:
         field = "roles" if texts["roles"] else _blamed(str(error))
         raise source.error(row, field, str(error)) from error
+
+
+def _assumed(words: str) -> frozenset[jobs.Assumed]:
+    try:
+        return frozenset(map(jobs.Assumed, words.lower().split()))
+    except ValueError as error:
+        raise ValueError(f"assumed: write any of {', '.join(jobs.Assumed)}, with spaces between them") from error
 
 
 def _blamed(words: str) -> str:

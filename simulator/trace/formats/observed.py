@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from pathlib import Path
 
 import msgspec
 import numpy as np
@@ -9,7 +10,7 @@ import polars as pl
 
 from scheduler.model import gangs, requests
 from scheduler.observer import records
-from simulator.trace import caveats, gpu_slices, jobs, pods, tables
+from simulator.trace import backlogs, caveats, content, gpu_slices, jobs, pods, repeats, tables
 from simulator.trace.dumps import gpu_requests, workload_runs
 from simulator.trace.formats import job_lists, muster_columns
 
@@ -17,6 +18,7 @@ COLUMNS = (*muster_columns.REQUIRED, "first_start_s", "start_s", "end_s", "estim
 
 ESTIMATED = "lost pods while the observer was down, so the run time is an estimate"
 MERGED = "had too many pods to record each, so the run time is an estimate that includes the pauses between them"
+NOT_QUEUED = f"left out: suspended or gated, and no {records.STATE} beside the trace shows that Kueue queued them"
 
 _decode = msgspec.json.Decoder(list[records.PodRun]).decode
 
@@ -32,6 +34,12 @@ def runs_of(table: tables.Table, row: int) -> list[records.PodRun]:
 def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> jobs.Trace:
     """Make a trace in which each job has the GPU time of its pods, or raise `TraceError`."""
     source = source.need(COLUMNS, (*records.COLUMNS, *muster_columns.SHAPE_COLUMNS))
+    submit, first, end = (_times(source, field) for field in ("submit_s", "first_start_s", "end_s"))
+    so_far = source.spans("duration_s", job_lists.MAX_DURATION_S)
+    source = repeats.runs_once(
+        source, source.text("name"), submit, first, end, _times(source, "start_s"), so_far, _times(source, "eligible_s")
+    )
+    waited, held_back = _waits(source)
     known = {*muster_columns.JOB_COLUMNS, *muster_columns.SHAPE_COLUMNS}
     plain = source.frame.select(pl.col(column) for column in source.frame.columns if column in known)
     trace = muster_columns.read(replace(source, frame=plain), name)
@@ -46,20 +54,22 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
     duration, shape = np.zeros(len(trace)), np.zeros(len(trace), dtype=np.int32)
     for job, own in enumerate(trace.names.tolist()):
         row, recorded = rows[own], trace.shapes[trace.shape[job]]
-        if not (runs := runs_of(source, row)):
-            found.add(own, f"left out: {job_lists.NEVER_RAN}")
+        if not (runs := runs_of(source, row)) and np.isnan(waited[row]):
+            found.add(own, NOT_QUEUED if held_back[row] else f"left out: {job_lists.NEVER_RAN}")
             continue
         ran.append(job)
         duration[job] = _duration_s(recorded.gang, runs, (start[row] or first[row]) + trace.duration_s[job])
         roles = tuple(
-            replace(role, request=_counted(role.request, runs[0].node, slices)) for role in recorded.gang.roles
+            replace(role, request=_counted(role.request, runs[0].node if runs else "", slices))
+            for role in recorded.gang.roles
         )
         shape[job] = shapes.setdefault(replace(recorded, gang=replace(recorded.gang, roles=roles)), len(shapes))
         applies = {
-            job_lists.STILL_RAN: not end[row],
+            job_lists.STILL_RAN: np.isnan(waited[row]) and not end[row],
             ESTIMATED: estimated[row],
             MERGED: len(runs) >= records.most_runs(recorded.gang.size),
-            workload_runs.UNEVEN: abs(duration[job] - trace.duration_s[job]) > job_lists.UNEVEN_S,
+            workload_runs.UNEVEN: np.isnan(waited[row])
+            and abs(duration[job] - trace.duration_s[job]) > job_lists.UNEVEN_S,
         }
         found.add(own, *(reason for reason, is_true in applies.items() if is_true))
         found.add(
@@ -70,7 +80,27 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
             "no job of this record ran", file=source.file, remedy="let the observer record for longer"
         )
     held = replace(trace, shapes=tuple(shapes), shape=shape, duration_s=duration).take(np.array(ran), "ran")
-    return replace(held, sha256=trace.sha256, notes=(*trace.notes, *found.notes(), *slices.notes()))
+    held = replace(held, sha256=trace.sha256, notes=(*trace.notes, *found.notes(), *slices.notes()))
+    return jobs.with_backlog(held, waited[[rows[own] for own in held.names.tolist()]])
+
+
+def _times(source: tables.Table, field: str) -> jobs.Floats:
+    return source.instants(field, job_lists.MAX_SUBMIT_S, np.nan) if source.has(field) else np.full(len(source), np.nan)
+
+
+def _waits(source: tables.Table) -> tuple[jobs.Floats, np.ndarray]:
+    """Return the wait so far of each job without a started pod, and which jobs never waited for a scheduler or Kueue."""
+    path, state = Path(source.file).with_name(records.STATE), records.State(records.VERSION)
+    if path.is_file():
+        state = records.read_state(content.text(str(path), content.read(path)), str(path))
+    fields = ("submit_s", "eligible_s", "first_start_s", "start_s", "end_s")
+    submit, eligible, first, start, end = (_times(source, field) for field in fields)
+    ran_until = np.fmax(first, start) + source.spans("duration_s", job_lists.MAX_DURATION_S)
+    now = backlogs.latest(submit, eligible, end, ran_until, state.observed)
+    in_kueue = np.array([name.partition("/")[0] in state.kueue_namespaces for name in source.text("name")])
+    since = np.where(np.isnan(eligible) & in_kueue, submit, eligible)
+    until = np.where(np.isnan(first), np.where(np.isnan(end), np.inf, end), np.nan)
+    return backlogs.waited_s(since, until, now), np.isnan(since)
 
 
 def _duration_s(gang: gangs.Gang, runs: Sequence[records.PodRun], until_s: float) -> float:

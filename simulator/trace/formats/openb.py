@@ -8,7 +8,7 @@ Weng et al., "Beware of Fragmentation: Scheduling GPU-Sharing Workloads with Fra
 import numpy as np
 
 from scheduler.model import gangs, requests
-from simulator.trace import jobs, tables
+from simulator.trace import jobs, repeats, tables
 
 COLUMNS = ("name", "cpu_milli", "memory_mib", "num_gpu", "gpu_milli")
 TIMES = ("creation_time", "deletion_time", "scheduled_time")
@@ -32,10 +32,10 @@ def read(source: tables.Table, name: str) -> jobs.Trace:
 
     Notes
     -----
-    A pod arrives when it was created and runs from its scheduling, or from its creation if it never was scheduled, to
-    its deletion. In five-column files pods arrive one a second in file order and stay.
+    A pod arrives when it was created and runs from its scheduling to its deletion. One that was never scheduled
+    waited until its deletion. In five-column files pods arrive one a second in file order and stay.
     """
-    source = source.need(COLUMNS, MORE)
+    source = repeats.identical_once(source.need(COLUMNS, MORE), "name")
     shapes, shape = _shapes(source)
     submit, duration = _times(source)
     classes, quality = source.codes("qos", "BE") if source.has("qos") else (("BE",), np.zeros(len(source), np.int32))
@@ -47,6 +47,7 @@ def read(source: tables.Table, name: str) -> jobs.Trace:
         submit_s=submit,
         duration_s=duration,
         start_s=_scheduled(source) if source.has("scheduled_time") else None,
+        waited_s=np.where(np.isnan(_scheduled(source)), duration, np.nan) if source.has("scheduled_time") else None,
         shape=shape,
         priority=urgency[quality],
         sha256=source.sha256,
@@ -94,7 +95,7 @@ def _scheduled(source: tables.Table) -> jobs.Floats:
 
 
 def _times(source: tables.Table) -> tuple[jobs.Floats, jobs.Floats]:
-    """Return submission and run time of every pod."""
+    """Return submission and run time of every pod, or its wait if it was never scheduled."""
     given = [field for field in TIMES if source.has(field)]
     if not given:
         rows = len(source)
@@ -104,8 +105,5 @@ def _times(source: tables.Table) -> tuple[jobs.Floats, jobs.Floats]:
     deleted = source.numbers("deletion_time", 0, MAX_SECONDS)
     scheduled = _scheduled(source)
     started = np.where(np.isnan(scheduled), created, scheduled)
-    source.note(np.isnan(scheduled), "of pods that were never scheduled, counted as running from their creation")
-    late = deleted < started
-    if late.any():
-        raise source.error(int(late.argmax()), "deletion_time", "the pod ends before it starts")
+    source.refuse("deletion_time", deleted < started, "the pod ends before it starts")
     return created, deleted - started

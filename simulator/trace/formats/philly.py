@@ -32,6 +32,9 @@ def read(file: str, top: list[Any], name: str, sha256: str, size: pods.PodSize =
     TraceError
     """
     try:
+        newest = {(job["jobid"], job["submitted_time"]): job for job in top}
+        repeated = [job["jobid"] for job in top if newest[job["jobid"], job["submitted_time"]] is not job]
+        top = list(newest.values())
         now = max((_time(attempt["end_time"]) for job in top for attempt in job["attempts"]), default=0.0)
         rows = [_row(job, now) for job in top]
         starts = [next(filter(None, (_time(each["start_time"]) for each in job["attempts"])), np.nan) for job in top]
@@ -44,6 +47,7 @@ def read(file: str, top: list[Any], name: str, sha256: str, size: pods.PodSize =
         list(names), np.array(submit), np.array(duration), np.array(gpus, dtype=np.int64), list(tenants)
     )
     notes = caveats.note("job", "had attempts without a start or an end, whose GPU time is missing", gaps)
+    notes += caveats.note("record", "left out: the log has the same job again", repeated)
     trace = job_lists.trace(name, replace(listed, notes=notes, start_s=np.array(starts)), size, sha256, file)
     return replace(trace, notes=(*trace.notes, job_lists.still_ran(running))) if running else trace
 

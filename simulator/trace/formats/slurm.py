@@ -1,8 +1,9 @@
 """Job records of Slurm: ``sacct`` as table, with separators or as JSON.
 
-Steps of jobs are no jobs. A job that still runs counts with the time that it has run.
+Steps of jobs are no jobs. A job that still runs counts with the time that it has run, and one that waits as demand.
 """
 
+import itertools
 import re
 from collections.abc import Iterable
 from dataclasses import replace
@@ -12,7 +13,7 @@ import numpy as np
 import polars as pl
 
 from scheduler.model.machine_models import gpu_products
-from simulator.trace import cell_values, content, jobs, layouts, pods, tables, tres
+from simulator.trace import bad_rows, cell_values, content, jobs, layouts, pods, repeats, tables, tres
 from simulator.trace.formats import job_lists
 
 RESOURCES = ("alloctres", "reqtres", "allocgres", "reqgres")
@@ -34,6 +35,20 @@ PRIORITY_CLASSES = 32
 """More distinct priorities than this were computed from age and fair share, which a replay would change."""
 
 VARYING_PRIORITIES = "priorities were not used: they vary with age and fair share"
+
+UNTRACKED = (
+    "Slurm records GPUs only if AccountingStorageTRES in slurm.conf has gres/gpu; check it with scontrol show config,"
+    " and export jobs that ran after it was set"
+)
+
+PENDING_TASKS = re.compile(r"^(\d+)_\[(\d{1,9}(?:-\d{1,9}(?::[1-9]\d*)?)?(?:,\d{1,9}(?:-\d{1,9})?)*)(?:%(\d+))?\]$")
+"""The one record that the tasks of an array have until they start: its id, their indexes, and how many may run at once."""
+
+MOST_TASKS = 100_000
+
+PENDING, WITHDRAWN = r"(?i)^(pending|pd)$", r"(?i)^(cancelled|ca\b|deadline|dl$)"
+HELD = r"(?i)^(JobHeld|JobHold|Dependency|BeginTime|JobArrayTaskLimit)"
+"""The reasons of pending jobs that do not wait for resources."""
 
 RUNNING = ("RUNNING", "SUSPENDED")
 NEVER = ("unknown", "none", "n/a", "", "invalid", "unlimited", "partition_limit", "partition limit")
@@ -69,10 +84,14 @@ def split(file: str, data: bytes) -> tables.Table:
             raise jobs.TraceError(
                 "commas part the columns, and the resources in them too", file=file, line=2, remedy=WHOLE
             )
-        return tables.of_bytes(file, data)
+        return tables.of_bytes(file, data, bad_rows.Skipped(bad_rows.OF_A_LOG))
     places = [match.span() for match in re.finditer("-+", lines[rule])]
     header = _cells(lines[rule - 1], places)
-    rows = [(number, _cells(line, places)) for number, line in enumerate(lines[rule + 1 :], rule + 2) if line.strip()]
+    rows = [
+        (number, _cells(line, places))
+        for number, line in enumerate(lines[rule + 1 :], rule + 2)
+        if line.strip() and line not in lines[rule - 1 : rule + 1]
+    ]
     cells = {str(name): [row[index] for _, row in rows] for index, name in enumerate(header)}
     numbers = np.array([number for number, _ in rows], dtype=np.int64)
     table = tables.rows_of(file, content.sha256(data), cells, rule + 2, numbers)
@@ -124,7 +143,7 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
     source.note(source.frame[jobid].is_null(), f"left out: {jobid} is empty")
     orphans = ~source.frame[jobid].str.replace(r"\..*", "").is_in(source.frame[jobid].implode())
     source.note(orphans.fill_null(False), "left out: steps of jobs that the file does not have")
-    source = source.without(steps)
+    source, throttled = _once(source.without(steps), fields, jobid)
     had, asked = [tres.Gpus(0, "")] * len(source), [""] * len(source)
     for field in reversed(resources):
         own = [tres.gpus(words) for words in source.text(field, "").to_list()]
@@ -152,8 +171,67 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
         priority=_priorities(source, fields),
         eligible_s=_eligible(source, fields, start),
         start_s=start,
+        waited_until_s=np.where(throttled, np.nan, _waited_until(source, fields, start)),
+        without_gpus=UNTRACKED,
     )
     return job_lists.trace(name, _whole(listed), size, source.sha256, source.file)
+
+
+def _once(source: tables.Table, fields: dict[str, str], jobid: str) -> tuple[tables.Table, np.ndarray]:
+    """Return one record for each run or pending task, and which tasks the limit of their array holds back."""
+    ids = source.text(jobid).to_list()
+    arrays = {row: match for row, name in enumerate(ids) if (match := PENDING_TASKS.match(name))}
+    cut = [("[" in name and row not in arrays) for row, name in enumerate(ids)]
+    source.note(cut, "with a cut list of array tasks, counted as one job; export with SLURM_BITSTR_LEN=0")
+    if arrays:
+        tasks = [_tasks(arrays[row]) if row in arrays else [name] for row, name in enumerate(ids)]
+        source.refuse(jobid, [not 0 < len(own) <= MOST_TASKS for own in tasks], f"not 1 to {MOST_TASKS} array tasks")
+        source = source.take(np.repeat(np.arange(len(ids)), list(map(len, tasks))))
+        named = pl.Series(jobid, list(itertools.chain.from_iterable(tasks)))
+        source = replace(source, frame=source.frame.with_columns(named))
+    if source.frame[jobid].n_unique() < len(source):
+        source = _newest(source, fields, jobid)
+    free = {match[1]: int(match[3]) for match in arrays.values() if int(match[3] or 0)}
+    throttled = np.zeros(len(source), dtype=np.bool_)
+    if free:
+        ids, running = source.text(jobid).to_list(), _text(source, fields, "state").is_in(RUNNING).to_numpy()
+        for row in (*np.flatnonzero(running), *np.flatnonzero(~running & ~(_duration(source, fields) > 0))):
+            if (array := ids[row].partition("_")[0]) in free:
+                free[array] -= 1
+                throttled[row] = free[array] < 0
+    return source, throttled
+
+
+def _tasks(array: re.Match[str]) -> list[str]:
+    spans = re.findall(r"(\d+)(?:-(\d+))?(?::(\d+))?", array[2])
+    indexes = (n for first, last, step in spans for n in range(int(first), int(last or first) + 1, int(step or 1)))
+    return [f"{array[1]}_{index}" for index in itertools.islice(indexes, MOST_TASKS + 1)]
+
+
+def _newest(source: tables.Table, fields: dict[str, str], jobid: str) -> tables.Table:
+    """Return the newest record of each run. A job that has ended keeps its record, so that one is the newest."""
+    submit, start, eligible, end = (
+        _moments(source, fields[field]) if field in fields else np.full(len(source), np.nan)
+        for field in ("submit", "start", "eligible", "end")
+    )
+    state, duration = _text(source, fields, "state"), _duration(source, fields)
+    ended = np.where(state.is_in(RUNNING) | state.str.contains(PENDING), np.nan, np.nan_to_num(end))
+    ids = source.text(jobid) + "@" + _text(source, fields, "cluster")
+    return repeats.runs_once(source, ids, submit, np.where(duration > 0, start, np.nan), ended, duration, eligible)
+
+
+def _waited_until(source: tables.Table, fields: dict[str, str], start: jobs.Floats | None) -> jobs.Floats:
+    """Return `JobList.waited_until_s`. Older versions give a job that was cancelled while pending a start at its end."""
+    start = np.full(len(source), np.nan) if start is None else start
+    end = _moments(source, fields["end"]) if "end" in fields else start
+    state = _text(source, fields, "state")
+    pending, withdrawn = (state.str.contains(words).to_numpy() for words in (PENDING, WITHDRAWN))
+    if "state" not in fields and "start" in fields:
+        pending, withdrawn = np.isnan(start) & np.isnan(end), np.isnan(start)
+    until = np.where(pending, np.inf, np.where(withdrawn, end, np.nan))
+    if "eligible" in fields:  # It is surer than the reason, which stays in the record after a hold has ended.
+        return np.where(np.isnan(_moments(source, fields["eligible"])), np.nan, until)
+    return np.where(_text(source, fields, "reason").str.contains(HELD), np.nan, until)
 
 
 def note_uncounted(source: tables.Table, resources: list[str]) -> None:
@@ -196,6 +274,8 @@ def _whole(listed: job_lists.JobList) -> job_lists.JobList:
         priority=None if listed.priority is None else listed.priority[largest],
         eligible_s=None if listed.eligible_s is None else np.array([np.max(listed.eligible_s[each]) for each in rows]),
         start_s=None if listed.start_s is None else listed.start_s[largest],
+        waited_until_s=None if listed.waited_until_s is None else listed.waited_until_s[largest],
+        without_gpus=listed.without_gpus,
     )
 
 
@@ -205,7 +285,7 @@ def of_json(file: str, digest: str, listed: list[Any]) -> tables.Table:
         name: []
         for name in (
             *("JobID", "Account", "Submit", "Eligible", "Start", "ElapsedRaw", "TimelimitRaw", "Priority", "State"),
-            *("AllocTRES", "ReqTRES"),
+            *("End", "AllocTRES", "ReqTRES"),
         )
     }
     for number, job in enumerate(listed):
@@ -222,6 +302,7 @@ def of_json(file: str, digest: str, listed: list[Any]) -> tables.Table:
         rows["Submit"].append(str(_value(time.get("submission", 0))))
         rows["Eligible"].append(_moment(time.get("eligible")))
         rows["Start"].append(_moment(time.get("start")))
+        rows["End"].append(_moment(time.get("end")))
         rows["Priority"].append(str(_value(job.get("priority")) or 0))
         rows["ElapsedRaw"].append(str(_value(time.get("elapsed", 0))))
         rows["State"].append(str(state[0] if isinstance(state, list) and state else state) or None)
@@ -257,7 +338,10 @@ def _eligible(source: tables.Table, fields: dict[str, str], start: jobs.Floats |
     if "eligible" in fields:
         return _moments(source, fields["eligible"])
     waited = fields.get("planned") or fields.get("reserved")  # the time from eligible to start, by its two names
-    return start - _spans(source, waited) if waited and start is not None else None
+    if not waited or start is None:
+        return None
+    spans = _spans(source, waited)
+    return np.where(np.isnan(start) & (spans > 0), _moments(source, fields["submit"]), start - spans)
 
 
 def _priorities(source: tables.Table, fields: dict[str, str]) -> np.ndarray | None:
@@ -286,14 +370,13 @@ def _duration(source: tables.Table, fields: dict[str, str]) -> jobs.Floats:
     if "elapsed" in fields:
         cells = source.emptied(fields["elapsed"], NEVER).text(fields["elapsed"], "0:00")
         values = cell_values.spans(cells, elapsed)
-        bad = values.is_null()
-        if bad.any():
-            raise source.error(int(bad.arg_max() or 0), fields["elapsed"], "no duration such as 1-04:30:00")
+        source.refuse(fields["elapsed"], values.is_null(), "no duration such as 1-04:30:00")
         return values.to_numpy()
     if "start" not in fields:
         problem = "the records do not have it"
         raise jobs.TraceError(problem, file=source.file, line=1, field="Start", remedy=f"write them with {COMMAND}")
     start, end = _moments(source, fields["start"]), _moments(source, fields["end"])
+    source.refuse(fields["end"], end < start, "the job ends before it starts")
     return np.where(np.isnan(end), np.nanmax([*start, *end, 0.0]), end) - start  # a job without an end still runs
 
 

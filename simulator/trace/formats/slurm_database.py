@@ -23,6 +23,8 @@ BY_ID = r"^,?[0-9]{1,9}=[0-9]{1,20}(,[0-9]{1,9}=[0-9]{1,20})*$"
 LAST_BUILT_IN = 1000
 """Greater ids are those of a site's own resources: GPUs, but also licenses and GPU memory."""
 
+STATES = {"0": "pending", "4": "cancelled"}
+
 REMEDY = "find gres/gpu with sacctmgr show tres, and pass --columns gpus={}:ID, or ID+ID to add up several types"
 
 
@@ -41,6 +43,12 @@ def read(source: tables.Table, name: str, given: Mapping[str, str], size: pods.P
     for field, column in columns.items():
         is_time = field in ("eligible", "start", "end", "expected")
         source = source.emptied(column, (*NULL, *NO_TIME) if is_time else NULL)
+    plain = {tables.plain(each): each for each in source.frame.columns}
+    if "tres_req" in plain and columns.get("gpus", "") == plain.get("tres_alloc"):  # A pending job has no allocation.
+        requested = source.emptied(plain["tres_req"], NULL).frame[plain["tres_req"]]
+        source = _with(source, columns["gpus"], source.frame[columns["gpus"]].fill_null(requested))
+    if "state" in plain:
+        source = _with(source, plain["state"], tables.whole_numbers(source.frame[plain["state"]]).replace(STATES))
     if "gpus" in columns and source.frame[columns["gpus"]].str.contains(BY_ID).any():
         source = _with(
             source, columns["gpus"], _gpus(source, columns["gpus"], with_ids[2].split("+") if with_ids else [])
@@ -66,13 +74,14 @@ def _with(source: tables.Table, column: str, cells: pl.Series) -> tables.Table:
 def _gpus(source: tables.Table, column: str, ids: list[str]) -> pl.Series:
     """Return the GPUs in lists such as ``1=8,2=64000,4=1,1001=2``."""
     cells = source.text(column, "1=0")
-    if (bad := ~cells.str.contains(BY_ID)).any():
-        raise source.error(int(bad.arg_max() or 0), column, "no list of resources such as 1=8,1001=2")
+    source.refuse(column, ~cells.str.contains(BY_ID), "no list of resources such as 1=8,1001=2")
     amounts = [dict(re.findall(r"(\d+)=(\d+)", cell)) for cell in cells]
     own = sorted({key for each in amounts for key in each if int(key) > LAST_BUILT_IN})
     if set(own).isdisjoint(ids) if ids else len(own) != 1:
         problem = f"Slurm's database does not say which of the site's resources ({', '.join(own) or 'none'}) are GPUs"
-        raise jobs.TraceError(problem, file=source.file, field=column, remedy=REMEDY.format(column))
+        raise jobs.TraceError(
+            problem, file=source.file, field=column, remedy=REMEDY.format(column) if own else slurm.UNTRACKED
+        )
     if not ids:
         source.notes.append(
             f"resource {own[0]} of {column} is assumed to be gres/gpu; check it with sacctmgr show tres"

@@ -9,10 +9,11 @@ Feitelson et al., "The Standard Workload Format", version 2.2.
 """
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 import numpy as np
 
-from simulator.trace import content, jobs, pods, tables
+from simulator.trace import backlogs, bad_rows, content, jobs, pods, repeats, tables
 
 FIELDS = (
     "job number",
@@ -35,6 +36,7 @@ FIELDS = (
     "think time",
 )
 UNKNOWN = -1
+CANCELLED = 5
 BURSTS = ("2", "3", "4")
 """Status of a line that is one of the bursts of a job: to be continued, the last, or the last of a job that failed."""
 
@@ -57,24 +59,27 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, pro
     Lines of single bursts of a job that was swapped out are left out: the job's own line sums them up.
 
     The requested processors count where the allocated are unknown. Jobs of which one or the run time is unknown never
-    ran, as far as the log shows; they are left out, and the notes of the trace say how many.
+    ran, as far as the log shows; they are left out with a note, unless they were cancelled after a wait.
     """
     bursts = source.frame["status"].is_in(BURSTS) & source.frame["job number"].is_in(
         source.frame["job number"].filter(~source.frame["status"].is_in(BURSTS)).implode()
     )
     source = source.without(bursts) if bursts.any() else source
+    source = repeats.identical_once(source, "job number")
     numbers = {field: source.numbers(field, UNKNOWN, _bound(field), UNKNOWN) for field in FIELDS}
     wanted = np.where(numbers["allocated processors"] > 0, numbers["allocated processors"], numbers[FIELDS[7]])
     run = numbers["run time"]
-    ran = (run >= 0) & (wanted > 0)
-    late = numbers["submit time"] < 0
-    if late.any():
-        raise source.error(int(late.argmax()), "submit time", "every job needs a submit time")
+    submit = numbers["submit time"]
+    source.refuse("submit time", submit < 0, "every job needs a submit time")
+    start = np.where(numbers["wait time"] >= 0, submit + numbers["wait time"], np.nan)
+    eligible = _after_preceding(numbers, start)
+    cancelled_at = np.where((numbers["status"] == CANCELLED) & (run <= 0), start, np.nan)
+    waited = backlogs.waited_s(np.fmax(submit, eligible), cancelled_at, backlogs.latest(start))
+    ran = ((run >= 0) | ~np.isnan(waited)) & (wanted > 0)
     if not ran.any():
         raise jobs.TraceError("no job of this log ran", file=source.file)
     gpus, shape = np.unique(-(-wanted[ran] // processors_per_gpu).astype(np.int64), return_inverse=True)
     groups, group = np.unique(numbers["group"][ran].astype(np.int64), return_inverse=True)
-    start = np.where(numbers["wait time"] >= 0, numbers["submit time"] + numbers["wait time"], np.nan)
     return jobs.build(
         name,
         [pods.training(count, size) for count in gpus.tolist()],
@@ -82,7 +87,8 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, pro
         submit_s=numbers["submit time"][ran],
         duration_s=run[ran],
         expected_s=np.maximum(numbers["requested time"][ran], 0),
-        eligible_s=_after_preceding(numbers, start)[ran],
+        eligible_s=eligible[ran],
+        waited_s=waited[ran],
         start_s=start[ran],
         shape=shape,
         tenant=group,
@@ -105,16 +111,19 @@ def _after_preceding(numbers: dict[str, jobs.Floats], start: jobs.Floats) -> job
 def split(file: str, data: bytes) -> tables.Table:
     """Split a log into its fields, without the comments of its header."""
     lines, records = [], []
-    for number, record in _records(file, data):
+    skipped = bad_rows.Skipped(bad_rows.OF_A_LOG)
+    for number, record in _records(file, data, skipped):
         lines.append(number)
         records.append(record)
+    skipped.check(len(records))
     if not records:
         raise jobs.TraceError("the log has a header and no jobs", file=file)
     columns: dict[str, list[str | None]] = dict(zip(FIELDS, map(list, zip(*records, strict=True)), strict=True))
-    return tables.rows_of(file, content.sha256(data), columns, 1, np.array(lines, dtype=np.int64))
+    table = tables.rows_of(file, content.sha256(data), columns, 1, np.array(lines, dtype=np.int64))
+    return replace(table, skipped=skipped)
 
 
-def _records(file: str, data: bytes) -> Iterator[tuple[int, list[str]]]:
+def _records(file: str, data: bytes, skipped: bad_rows.Skipped) -> Iterator[tuple[int, list[str]]]:
     """Yield the line number and the fields of every job."""
     for number, line in enumerate(content.text(file, data).split("\n"), start=1):
         record = line.split()
@@ -122,7 +131,8 @@ def _records(file: str, data: bytes) -> Iterator[tuple[int, list[str]]]:
             continue
         if len(record) != len(FIELDS):
             problem = f"{len(record)} fields, the standard workload format has {len(FIELDS)}"
-            raise jobs.TraceError(problem, file=file, line=number, remedy="comments begin with ;")
+            skipped.errors.append(bad_rows.RowError(problem, file=file, line=number, remedy="comments begin with ;"))
+            continue
         yield number, record
 
 

@@ -24,7 +24,6 @@ QUOTAS = "apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {{tenants: [{}]}}
 @pytest.fixture(autouse=True)
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(cases, "FAST_JOBS", 10_000)  # these tests compile nothing
 
 
 def plan(jobs: str, nodes: int, *options: object) -> dict[str, Any]:

@@ -50,8 +50,11 @@ def test_every_pbs_run_counts_once_or_is_named(tmp_path, order):
         ("1#2", 3600, 7200),
         ("2[1]", 0, 3600),
         ("3", 0, 3600),
+        ("4", 0, 3600),
     ]
-    assert all(text in str(trace.notes) for text in ("until then (3)", "says (4)", "missing (5)", "not counted (6)"))
+    assert all(
+        text in str(trace.notes) for text in ("until then (3)", "run time (4)", "missing (5)", "not counted (6)")
+    )
 
 
 @pytest.mark.parametrize("columns", [{}, {"submit": "time_submit", "start": "time_start", "end": "time_end"}])

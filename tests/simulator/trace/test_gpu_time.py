@@ -18,8 +18,13 @@ def dump(tmp_path):
     return lambda *items: record_files.read(tmp_path, {"kind": "List", "items": items})
 
 
+def held_hours(trace):
+    made = summary.summarise(trace)
+    return made.gpu_hours - made.estimated_gpu_hours
+
+
 def hours(trace):
-    return pytest.approx(summary.summarise(trace).gpu_hours)
+    return pytest.approx(held_hours(trace))
 
 
 def test_pending_time_is_a_wait(dump):
@@ -196,13 +201,13 @@ def test_a_history_has_the_same_gpu_hours_in_every_form(tmp_path, dump, seed):
     draw.shuffle(every)
     forms = [dump(*(each for each in every if each["kind"] == "Pod")), dump(*every)]
     forms.append(record_files.read(tmp_path, cluster.files()[records.TRACE].decode()))
-    assert [summary.summarise(each).gpu_hours for each in forms] == pytest.approx([held_s / 3600] * 3, rel=1e-5)
+    assert [held_hours(each) for each in forms] == pytest.approx([held_s / 3600] * 3, rel=1e-5)
 
 
 def test_a_record_names_what_is_not_exact(tmp_path):
     cluster = clusters.busy_hour(tmp_path).job("waits", 1).stop().delete("pods", "old").at(4000).start()
     notes = str(record_files.read(tmp_path, cluster.files()[records.TRACE].decode()).notes)
-    assert all(text in notes for text in ("estimate (ml/pod-old", "same GPU-hours (ml/job-b", "says (ml/job-waits"))
+    assert all(text in notes for text in ("estimate (ml/pod-old", "same GPU-hours (ml/job-b", "run time (ml/job-waits"))
 
 
 def places(value):

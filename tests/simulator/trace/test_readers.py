@@ -25,7 +25,7 @@ def test_openb_pods_arrive_when_created_and_run_from_their_scheduling() -> None:
     trace = read(DATA / "openb_pods_11.csv")
     assert trace.names.tolist() == ["pod-b", "pod-c", "pod-a", "pod-d"]
     assert trace.submit_s.tolist() == [10, 20, 50, 50]
-    assert trace.duration_s.tolist() == [30, 5, 190, 35]
+    assert trace.duration_s.tolist() == [30, 35, 190, 35] and trace.waited_s[1] == 5
     assert trace.priority.tolist() == [0, 3, 2, 1]
     assert trace.gang(0).roles[0].request == requests.PodRequest(
         6000, 12288, gpus=1, gpu_milli=460, gpu_models=("P100", "V100M32")

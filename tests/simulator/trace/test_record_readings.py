@@ -195,20 +195,22 @@ c,u,64,CANCELLED,2023-05-17 11:28:42+00:00,,2023-05-17 11:30:04+00:00,82
 def test_durations_that_count_the_wait_are_not_run_times(tmp_path: Path) -> None:
     """Acme's cluster Kalos has them, whatever its description says; its jobs without a start never ran."""
     trace = read(tmp_path, KALOS)
-    assert [row[2] for row in facts(trace)] == [8, 70]
+    assert trace.duration_s[~trace.backlog()].tolist() == [8, 70]
     assert "duration counts the wait too" in " ".join(trace.notes)
 
 
 def test_jobs_that_waited_when_the_table_was_written_never_ran(tmp_path: Path) -> None:
     """Programs have many words for a time that there is not."""
     rows = "a,Running,2026-01-01 00:00:00,3600,8\nb,PENDING,2026-01-01 00:00:00,3600,8\nc,Failed,NaT,NaN,8\n"
-    assert [row[0] for row in facts(read(tmp_path, "job_id,state,submit_time,duration,gpu_num\n" + rows))] == ["a"]
+    trace = read(tmp_path, "job_id,state,submit_time,duration,gpu_num\n" + rows)
+    assert (trace.names.tolist(), trace.backlog().tolist()) == (["a", "b"], [False, True])
 
 
 def test_instances_of_alibaba_2025_run_from_their_scheduling(tmp_path: Path) -> None:
     rows = "a,HN,x,1,,,\nb,HN,x,1,100,400,1000\nc,HN,x,1,200,,900\n"
     trace = read(tmp_path, f"instance_sn,role,app_name,gpu_request,creation_time,scheduled_time,deletion_time\n{rows}")
-    assert facts(trace) == [("a", 0, 1000, 1, "x"), ("b", 100, 600, 1, "x")]
+    assert facts(trace) == [("a", 0, 1000, 1, "x"), ("b", 100, 600, 1, "x"), ("c", 200, 800, 1, "x")]
+    assert trace.waited_s[2] == 700
 
 
 def test_tasks_of_alibaba_2020_still_ran_at_the_end(tmp_path: Path) -> None:

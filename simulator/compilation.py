@@ -1,0 +1,52 @@
+"""Whether compiled code is worth its wait, and the one compilation that serves every trace, queue and worker."""
+
+import functools
+
+from scheduler import policies
+from scheduler.gang import queue_config
+from scheduler.placement import scorings
+from scheduler.snapshot import topologies
+from simulator import compiled, kernel, pieces
+from simulator.fleet import fleets
+from simulator.trace import jobs, pods
+
+if kernel.AVAILABLE:
+    from simulator.kernel import notices
+
+ENGINE_S, LOADING_S, COMPILING_S = 0.002, 2.0, 90.0
+"""Rough processor times: of one job in the engine, of loading the cached code, and of compiling it."""
+
+LOOPS: tuple[queue_config.Mode, ...] = ("skip", "backfill", "quick")
+"""A queue mode for each compiled loop. The loops share most of their functions, so they are compiled together."""
+
+
+class _NotCached(Exception):
+    pass
+
+
+def pays(replayed_jobs: float) -> bool:
+    """Return whether compiled code replays so many jobs, over all replays, sooner than the engine."""
+    engine_s = replayed_jobs * ENGINE_S
+    return kernel.AVAILABLE and (engine_s > COMPILING_S or (engine_s > LOADING_S and is_cached()))
+
+
+def is_cached() -> bool:
+    """Load the code if that needs no compilation. Only numba knows whether its files suit this version and processor."""
+
+    def refuse(done: int, count: int) -> None:
+        raise _NotCached
+
+    try:
+        ensure(refuse)
+    except _NotCached:
+        return False
+    return True
+
+
+def ensure(progress: pieces.Progress) -> None:
+    """Load or compile all loops. `progress` gets the number of finished loops before each function is compiled."""
+    trace = jobs.build("sample", [pods.training(1)], names=["job"], submit_s=[0], duration_s=[1], shape=[0])
+    scored = scorings.compile_scoring(policies.load(policies.DEFAULT), topologies.compile_topology(fleets.read("80x8")))
+    for done, mode in enumerate(LOOPS):
+        with notices.before_compiling(functools.partial(progress, done, len(LOOPS))):
+            compiled.Compiled(trace, scored, queue_config.QueueConfig(mode)).advance(1)

@@ -1,0 +1,61 @@
+"""Has LLVM optimise and translate each loop once, together with everything that it calls.
+
+By itself, numba does both for every function, each time with a copy of all functions below it. The placement search
+would be compiled a dozen times. The methods that are overridden here are private to numba: if it stops calling them,
+compilation is slower and the results are the same.
+"""
+
+from typing import Any
+
+from numba.core import codegen, compiler
+
+# numba has no annotations for these.
+_codegen: Any = codegen
+_compiler: Any = compiler
+_Library: Any = _codegen.JITCodeLibrary
+_Compiler: Any = _compiler.Compiler
+_llvm = _codegen.ll
+
+
+class _Part(_Library):  # type: ignore[misc]
+    """A function that only compiled code calls. Its callers link it unoptimised, and it gets no machine code."""
+
+    def _optimize_final_module(self) -> None:
+        self._shared_module = self._final_module.clone()
+        _relink(self._shared_module, "external", "linkonce_odr")
+        _relink(self._final_module, "external", "internal")
+        passes = _llvm.create_new_module_pass_manager()
+        passes.add_global_dead_code_eliminate_pass()
+        passes.run(self._final_module, self._codegen._module_pass_manager()[1])
+
+
+class _Whole(_Library):  # type: ignore[misc]
+    """A loop with its parts. They are made private to it, so that LLVM drops the arguments that they do not read."""
+
+    def _optimize_final_module(self) -> None:
+        _relink(self._final_module, "linkonce_odr", "internal")
+        super()._optimize_final_module()
+
+
+def _relink(module: Any, before: str, after: str) -> None:
+    for function in module.functions:
+        if not function.is_declaration and function.linkage.name == before:
+            function.linkage = after
+
+
+class WholeCompiler(_Compiler):  # type: ignore[misc]
+    """The ``pipeline_class`` for a function that Python calls."""
+
+    library: Any = _Whole
+
+    def define_pipelines(self) -> Any:
+        """Return numba's own passes, which then fill our kind of library."""
+        self.state.library = self.library(self.state.targetctx.codegen(), self.state.func_id.func_qualname)
+        self.state.library.enable_object_caching()
+        return super().define_pipelines()
+
+
+class PartCompiler(WholeCompiler):
+    """The ``pipeline_class`` for a function that only compiled code calls."""
+
+    library = _Part
