@@ -21,7 +21,7 @@ from scheduler.cluster import caches, fleet, mirrored_objects
 from scheduler.forecast import past_gangs, start_times
 from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.diagnosis import diagnoses
-from scheduler.messages import cause_finders, forecast_grounds, refusal_messages, waits, wording
+from scheduler.messages import cause_finders, forecast_grounds, wait_summaries, waits
 from scheduler.objects import pods
 from scheduler.service.loop import capacity_offers
 from scheduler.service.replica import forecast_workers, forecasts
@@ -130,7 +130,7 @@ def message(machine: decision_machine.Machine, cache: caches.ClusterCache, name:
         cooldown_end=lambda _: 0.0,
         overdue=lambda _: "",
     )
-    return refusal_messages.message(refusal) + wording.suffix(cause_finders.find(wait, cause_finders.WAITING))
+    return wait_summaries.summarize(wait, cause_finders.find(wait, cause_finders.WAITING), lambda _: None).message
 
 
 def inside(expected: Mapping[str, start_times.Expected], starts: Mapping[str, float], now: float) -> tuple[float, str]:

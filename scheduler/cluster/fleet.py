@@ -5,6 +5,7 @@ changed its hardware or topology position, the same `Scoring` object is returned
 `scheduler.cluster.machines`.
 """
 
+import enum
 import itertools
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
@@ -135,6 +136,17 @@ class Compiled:
     @property
     def topology(self) -> topologies.Topology:
         return self.scoring.topology
+
+
+class Exclusion(enum.StrEnum):
+    """The kinds of reason for which a node is unschedulable. Each has another remedy."""
+
+    DELETED = "Deleted"
+    NOT_READY = "NotReady"
+    CORDONED = "Cordoned"
+    TAINTED = "Tainted"
+    NO_DEVICES = "NoDevices"
+    UNHEALTHY = "Unhealthy"
 
 
 Value = (
@@ -366,6 +378,20 @@ class Fleet:
     def machine(self, name: str) -> NodeDevices | None:
         """Return a node's decoded devices, or None if the node is unknown or was rejected."""
         return None if name in self._places.rejected else self._decoder.machines.get(name)
+
+    def exclusion(self, name: str) -> Exclusion:
+        """Return what kind of reason `Compiled.closed` has for an unschedulable node."""
+        node = self.node(name)
+        if node is not None and name in self._decoder.gaps and not node.away:
+            return Exclusion.NO_DEVICES
+        if node is None or node.deleting:
+            return Exclusion.DELETED
+        if not node.ready:
+            return Exclusion.NOT_READY
+        if node.unschedulable:
+            return Exclusion.CORDONED
+        is_tainted = nodes.closed(node, nodes.opened(node, self._facts.tolerations))
+        return Exclusion.TAINTED if is_tainted else Exclusion.UNHEALTHY
 
     def lacks_driver(self, name: str) -> bool:
         """Return whether a node of the fleet publishes no devices, as of the last `compile`."""

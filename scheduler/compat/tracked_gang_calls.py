@@ -8,7 +8,7 @@ from scheduler.compat import record_views
 from scheduler.lifecycle import gang_phases
 from scheduler.lifecycle.detectors import unstartable_pods
 from scheduler.lifecycle.tracked_gangs import State, TrackedGang
-from scheduler.messages import step_messages, wording
+from scheduler.messages import wording
 
 
 def _field(part: str, name: str, default: Any = None, kind: type[Any] = object, start: Any = None) -> property:
@@ -60,7 +60,10 @@ recorded = _field("status", "recorded")
 reason = _field("status", "reason")
 offer = _field("status", "offer")
 shown_at = _field("status", "conditions_at")
-avoided = property(step_messages.avoided, lambda gang, text: setattr(gang.status, "avoided", wording.note(text)))
+avoided = property(
+    lambda gang: wording.suffix(gang.status.avoided),
+    lambda gang, text: setattr(gang.status, "avoided", wording.note(text)),
+)
 tried_at = _field("status", "retry_at")
 growth = _field("status", "growth")
 

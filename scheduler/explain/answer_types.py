@@ -109,7 +109,8 @@ class GangLine(Value, frozen=True):
     forecast, which takes a few seconds. `pool` is the kind and name of the inference pool of which the gang is a
     replica, or "". With `linksAssumed`, the bandwidth is derived from a machine model; it is 0 if the links are
     unknown. `policy` is the scoring policy that chose the placement, or would choose it now. Of the `wanted` pods,
-    `pods` exist, and `placed` have a node and are not terminating.
+    `pods` exist, and `placed` have a node and are not terminating. `why` has the deciding cause of a wait, and
+    `furtherCauses` the others. `workload` is the object that the user created, such as "Deployment ml/chat".
     """
 
     namespace: str
@@ -133,6 +134,8 @@ class GangLine(Value, frozen=True):
     links_assumed: bool = False
     policy: str = ""
     placed: int = 0
+    further_causes: list[str] = []
+    workload: str = ""
 
 
 class Gangs(Value, frozen=True):

@@ -22,7 +22,7 @@ from scheduler.gang.queries import gang_times
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import held_devices
-from scheduler.messages import gang_messages, refusal_messages
+from scheduler.messages import gang_messages, refusal_messages, workload_names
 from scheduler.model import gangs, names, reasons
 from scheduler.objects import node_selection, nodes, pods
 from scheduler.placement import explanations, placements, scorings
@@ -208,8 +208,11 @@ class Explain:
     def find(self, namespace: str, kind: str, name: str) -> tracked_gangs.TrackedGang | None:
         """Look up a current gang by its name or its owner's name, or return None. The kind "gang" matches any kind."""
         here = {gang.workload.identity: gang for gang in self.seen()}
-        identity = _named(here, namespace, kind, name)
-        return here[identity] if identity else None
+        if identity := _named(here, namespace, kind, name):
+            return here[identity]
+        # A Deployment, or a Job whose pods start separately, has several gangs. One that waits is of most interest.
+        own = (gang for gang in here.values() if _is_part_of(gang.workload, namespace, kind, name))
+        return min(own, key=lambda gang: (gang.plan is not None, gang.key), default=None)
 
     def _ended(self, namespace: str, kind: str, name: str) -> answer_types.Gang:
         """Explain a finished gang from the in-memory history. Raises `NotFound` if the history does not have it."""
@@ -275,6 +278,8 @@ class Explain:
             bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
             links_assumed=bool(place and place.links_assumed),
             why=_why(answered),
+            further_causes=list(answered.status.about.further) if answered.status.message else [],
+            workload=str(workload_names.of(workload, whole=True)),
             since=self._since(tracked),
             starts=expected_start(tracked.key, self.loop, self.clock().timestamp() - self.loop.clock()),
             pool=gang.replica.pool if gang and gang.replica else "",
@@ -536,6 +541,11 @@ def _named(
         listed = ", ".join(sorted(identity.name for identity in named)[:8])
         raise Ambiguous(f"{kind} {namespace}/{name} is several gangs: {listed}; name one of them")
     return named[0] if named else None
+
+
+def _is_part_of(workload: observed_gangs.ObservedGang, namespace: str, kind: str, name: str) -> bool:
+    parent = workload_names.parent(workload) if workload.identity.namespace == namespace else None
+    return parent is not None and parent.name == name and kind.lower() in ("gang", parent.kind.lower())
 
 
 def _why(gang: tracked_gangs.TrackedGang) -> str:

@@ -256,7 +256,7 @@ def _names(context: click.Context, _parameter: click.Parameter, begun: str) -> l
 def explain_gang(name: str, kind: str, **values: Any) -> None:
     """Show why a gang was placed on its nodes, or why it is pending.
 
-    NAME is the name of its GangPlacement or of its owner, such as a JobSet.
+    NAME is the name of its GangPlacement or of its owner, such as a JobSet. For a Deployment, it shows a waiting replica.
     """
     call = Call(values)
     space = call.namespace

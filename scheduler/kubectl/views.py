@@ -55,6 +55,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
         },
     )
     _refusal(paper, answer["refusal"])
+    _further_causes(paper, gang)
     _kept(paper, answer.get("kept", ()))
     _members(paper, answer["members"])
     _compared(paper, answer["compared"])
@@ -83,6 +84,7 @@ def pod(paper: tables.Paper, answer: Answer) -> None:
             "devices": ", ".join(each["device"] for each in member["devices"]) if member else "",
         },
     )
+    _further_causes(paper, gang or {})
     if answer["nodes"]:
         paper.line()
         best = f"; the best are {', '.join(answer['best'])}" if answer["best"] else ""
@@ -305,6 +307,15 @@ def _refusal(paper: tables.Paper, refusal: Answer | None) -> None:
         return  # a cluster-wide or quota rejection has no closest domain
     lacks = reasons.amount(refusal["missing"], refusal["resource"])
     paper.line(f"  The closest fit is {refusal['nearest']}, which lacks {lacks}.")
+
+
+def _further_causes(paper: tables.Paper, gang: Answer) -> None:
+    """Print the causes that a gang's message only counts. Older schedulers put all into the message."""
+    if further := gang.get("furtherCauses"):
+        paper.line()
+        paper.line("Further causes:", "bold")
+        for cause in further:
+            paper.line(f"  - {cause}")
 
 
 def _clearing(paper: tables.Paper, clearing: Answer | None) -> None:

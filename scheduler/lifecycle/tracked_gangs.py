@@ -66,12 +66,15 @@ class MessageFacts:
         The actions by others that would let the gang start, in the format of the status.
     status : str
         The message for the status, where the reason has its own field. Empty to use the Event's message.
+    further : tuple of str
+        The causes that the message only counts.
     """
 
     refusal: reasons.Rejection | None = None
     progress: str = ""
     offer: JsonDict | None = None
     status: str = ""
+    further: tuple[str, ...] = ()
 
     @property
     def reason(self) -> reasons.Reason | None:
@@ -607,6 +610,7 @@ class TrackedGang:
                 frozenset(self.uids),
                 False,
             )
+        if changed or about is not NO_FACTS:  # The further causes can change behind the same message.
             self.status.about = about
         return changed
 

@@ -11,8 +11,10 @@ from scheduler.model import activities, gangs, time_limits
 from scheduler.model.causes import Cause
 
 wording.define(
-    EvictedAsIdle="its workload was evicted as idle, so it reserves nothing and preempts nobody until gang "
-    "{preemptor} ends, for at most " + time_limits.duration(activities.PAUSE_S)
+    EvictedAsIdle=lambda preemptor: (
+        f"its workload was evicted as idle, so it reserves nothing and preempts nobody until {wording.gang(preemptor)} "
+        f"ends, for at most {time_limits.duration(activities.PAUSE_S)}"
+    )
 )
 
 

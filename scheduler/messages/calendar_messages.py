@@ -31,7 +31,7 @@ def excluding(name: str, nodes: int, tenant: str, start: float | None, end: floa
         f"Reservation {name} holds {reasons.counted(nodes, 'node')} for {'another tenant' if tenant else 'maintenance'}"
     )
     if start is None:
-        return f"{held} until {moment(end)}"
+        return f"{held} until {moment(end)}: wait until then"
     remedy = f"set {names.EXPECTED_S} or {names.TIME_LIMIT} if it ends earlier"
     return f"{held} from {moment(start)} until {moment(end)} and the gang is not known to end before then: {remedy}"
 

@@ -1,7 +1,7 @@
 """The registry of finders: functions that explain a gang's wait with causes the decision machine cannot see.
 
-They are listed in message order. To add a cause, write a module with a finder and its wording (see `quota_advice`), and
-list the finder here.
+To add a cause, write a module with a finder and its wording (see `quota_advice`), and list the finder here. If the cause
+can decide a wait, also rank it in `deciding_causes`.
 """
 
 from collections.abc import Iterable
@@ -24,6 +24,7 @@ from scheduler.messages import (
     silent_nodes,
     small_domains,
     unavailable_nodes,
+    unschedulable_nodes,
     waits,
 )
 from scheduler.model.causes import Cause
@@ -70,11 +71,12 @@ WAITING: tuple[waits.Finder, ...] = (
     eviction_advice.not_preempted,
     eviction_advice.protected,
     retry_advice.not_moved,
-    unavailable_nodes.unschedulable,
+    unschedulable_nodes.of_waiting,
+    unavailable_nodes.stuck_pods,
     _remedies,
 )
 
-REJECTED: tuple[waits.Finder, ...] = (_remedies, empty_domains.of_rejection)
+REJECTED: tuple[waits.Finder, ...] = (unschedulable_nodes.of_rejected, _remedies, empty_domains.of_rejection)
 
 
 def find(wait: waits.Wait, finders: Iterable[waits.Finder]) -> tuple[Cause, ...]:

@@ -65,10 +65,12 @@ wording.define(
         "can be preempted, so none is"
     ),
     ReservedGPUs=lambda count, gang, until: (
-        f"{reasons.counted(count, 'GPU is', 'GPUs are')} reserved for gang {gang}, which "
+        f"{reasons.counted(count, 'GPU is', 'GPUs are')} reserved for {wording.gang(gang)}, which "
         + ("is missing pods" if until is None else f"loses them unless its pods start by {timestamps.timestamp(until)}")
     ),
-    ReservedSlices="gang {gang}, which is missing pods, has reserved {count} {resource}",
+    ReservedSlices=lambda gang, count, resource: (
+        f"{wording.gang(gang)}, which is missing pods, has reserved {count} {resource}"
+    ),
     TerminatingCounted="the GPUs of pods that were terminating count as in use until the next attempt",
     NeverEnoughDevices="it can never run on these nodes: too few of their devices match its claims",
     OwnPodOnNode="its own pod {pod} uses CPU and memory on {node}: if the other pods need them, recreate it on another node",
@@ -173,7 +175,7 @@ def reserved_slices(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 @waits.when({reasons.Reason.RESOURCE})
 def published_twice(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
     """Return a cause if the gang needs a device that several nodes publish and a claim already holds."""
-    return wording.note(foreign_devices.doubles_text(wait.cache, gang))
+    return wording.advice(foreign_devices.doubles_text(wait.cache, gang))
 
 
 @waits.when(CPU_OR_MEMORY)

@@ -23,7 +23,7 @@ NAMED = 3
 LACKS_CAPACITY = reasons.SHORTAGES | {Reason.DOMAIN}
 
 
-def _staying(names: Sequence[str], never: bool, by_pods: bool, until: float | None, partly: bool) -> str:
+def _staying(gangs: Sequence[str], never: bool, by_pods: bool, until: float | None, partly: bool) -> str:
     why = "they are not preemptible"
     if never:
         why = f"{'it' if by_pods else 'the priority class of its PodGroup'} has preemptionPolicy: Never"
@@ -32,14 +32,14 @@ def _staying(names: Sequence[str], never: bool, by_pods: bool, until: float | No
     elif partly:
         why += "; a label or annotation such as volcano.sh/preemptable on some pods protects their gang's minimum"
         why += " and all earlier ranks"
-    return f"lower-priority gangs are not preempted ({why}): {reasons.some(names, NAMED)}"
+    return f"lower-priority gangs are not preempted ({why}): {reasons.some(gangs, NAMED)}"
 
 
 wording.define(
     LowerPriorityStays=_staying,
-    BorrowersStay=lambda names: (
+    BorrowersStay=lambda gangs: (
         "gangs of borrowing tenants are not preempted (they are not preemptible, and fit in the nominal quota): "
-        f"{reasons.some(names, NAMED)}"
+        f"{reasons.some(gangs, NAMED)}"
     ),
     Cooldown=lambda ends: (
         "gangs are not preempted during their cooldown: "
@@ -184,7 +184,7 @@ def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if staying and preemptible_gangs.if_unprotected(machine, gang):
         until = evicts_from if delayed and any(each.preemptible for each in staying) else None
         names, partly = tuple(sorted(each.name for each in staying)), any(each.protected_pods for each in staying)
-        yield Cause.of("LowerPriorityStays", names=names, never=never, by_pods=by_pods, until=until, partly=partly)
+        yield Cause.of("LowerPriorityStays", gangs=names, never=never, by_pods=by_pods, until=until, partly=partly)
 
 
 def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
@@ -201,7 +201,7 @@ def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     by_users = [each.gang for each in staying if each.user_protected and each.gang.name not in overridden]
     of_others = tuple(each.name for each in by_users if each.tenant != gang.tenant and not each.preemptible)
     if of_others and machine.ledger.quotas:
-        yield Cause.of("BorrowersStay", names=of_others)
+        yield Cause.of("BorrowersStay", gangs=of_others)
     if ends := tuple((each.name, at) for each in by_users if (at := wait.cooldown_end(each.name)) > time.time()):
         yield Cause.of("Cooldown", ends=ends)
     if until := tuple(

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Container, Mapping, Sequence
+from dataclasses import replace
 
 from scheduler import policies
 from scheduler.cluster import fleet
@@ -9,12 +10,11 @@ from scheduler.common import bad_input
 from scheduler.gang import effects, eviction_search
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views.binding import scheduler_signs
-from scheduler.messages import refusal_messages, step_messages
-from scheduler.model import fabrics, gangs, names, node_constraints, plugin_resources, reasons, requests
+from scheduler.messages import deciding_causes, refusal_messages, step_messages, workload_names
+from scheduler.model import fabrics, names, plugin_resources, reasons, requests
 from scheduler.objects import pods
 from scheduler.placement import placements
 from scheduler.placement.packing import separate_shares
-from scheduler.snapshot import node_masks
 from scheduler.workloads import operators, outlines
 
 SPARED = {
@@ -53,6 +53,9 @@ WORK = (("hour", 3600), ("minute", 60), ("second", 1))
 
 NAMED = 6
 """The maximum number of names listed in a message."""
+
+VICTIMS = 2
+"""The maximum number of gangs listed in an offer. `status.offer` has more."""
 
 EXAMPLES = 3
 """The maximum number of unschedulable nodes listed per reason."""
@@ -121,27 +124,15 @@ def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection
     if refusal is None:
         return f"{runs}, and {more} more can be added"
     lacking = "quota" if refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED) else "capacity"
+    refusal = replace(refusal, gang=workload_names.of(gang.workload))
     why = refusal_messages.text(refusal) if named else refusal_messages.message(refusal)
-    return f"{runs}, and there is no {lacking} for {more} more: {why}"
+    return f"{runs}, and there is no {lacking} for {more} more: {why}; {deciding_causes.remedy(refusal)}"
 
 
 def not_ungated(waiting: list[pods.Pod], after_s: float, why: str) -> str:
     """Format the message that planned pods could not be ungated for `after_s` seconds."""
     which = _some([pod.name for pod in waiting])
     return f"{reasons.counted(len(waiting), 'pod')} could not be ungated for {after_s:.0f} s, {which}: {why}"
-
-
-def remedy(rejection: reasons.Rejection, gang: tracked_gangs.TrackedGang | None = None) -> str:
-    """Return a message suffix with advice on an unknown topology level or an oversized Job, else "".
-
-    Without Muster, a Job's pods start independently, so its author may not have intended a gang.
-    """
-    if rejection.reason is reasons.Reason.NO_SUCH_LEVEL:
-        return "; to use another node label as a level, list it with all other levels in --level-labels"
-    asked = gang.workload.gang if gang and operators.of(gang.workload.identity).uniform else None
-    if rejection.reason is reasons.Reason.TOO_LARGE and asked and asked.minimum == asked.size > 1:
-        return f"; if the pods of the Job need not start together, set {names.MIN_MEMBER} on it"
-    return ""
 
 
 def planned(gang: tracked_gangs.TrackedGang) -> str:
@@ -220,17 +211,17 @@ def _served(placement: placements.Placement) -> str:
     return f"; {kind} of {replica.family}{f': {placement.wish}' if placement.wish else ''}"
 
 
-def offered(offer: eviction_search.Offer) -> str:
+def offered(offer: eviction_search.Offer, named: Callable[[str], str] = str) -> str:
     """Describe a proposed preemption or defragmentation that would let a gang start, and the flag that enables it."""
     place = f"{OFFERED} {offer.placement.where} if"
     if offer.way == "defragment":
-        moves = [f"{entry.running.gang.name} to {entry.placement.where}" for entry in offer.moves]
-        return f"{place} other gangs moved: {_some(moves)}; --defragment execute does that"
+        moves = [f"{named(entry.running.gang.name)} to {entry.placement.where}" for entry in offer.moves]
+        return f"{place} other gangs moved: {reasons.some(moves, VICTIMS)}; --defragment execute does that"
     victims = []
     for entry, lost, keeps in zip(offer.gone, offer.lost_gpu_s, offer.keeps or (0,) * len(offer.gone), strict=True):
-        name, pods = f"{entry.gang.name} (priority {entry.gang.priority})", len(entry.placement.grants)
+        name, pods = f"{named(entry.gang.name)} (priority {entry.gang.priority})", len(entry.placement.grants)
         victims.append(f"{pods - keeps} of the {pods} pods of {name}" if keeps else f"{name} at a loss of {work(lost)}")
-    return f"{place} other gangs were preempted: {_some(victims)}; --preempt execute does that"
+    return f"{place} other gangs were preempted: {reasons.some(victims, VICTIMS)}; --preempt execute does that"
 
 
 def work(gpu_s: int) -> str:
@@ -248,33 +239,6 @@ def _some(words: list[str]) -> str:
     return reasons.some(words, NAMED)
 
 
-def closed(compiled: fleet.Compiled, gang: gangs.Gang | None = None) -> str:
-    """Return a message suffix listing unschedulable GPU nodes and GPUs, and ignored nodes, with reasons, or "".
-
-    With `gang`, unschedulable nodes and GPUs count only if the gang selects their node.
-    """
-    topology = compiled.topology
-    wanted = _wanted(compiled, gang) if compiled.closed or compiled.closed_gpus_at else {}
-    nodes = [
-        (node, reason)
-        for node, reason in compiled.closed.items()
-        if node in topology.row and topology.gpus[topology.row[node]]
-        if any(suits[topology.row[node]] and compiled.closes(node, asked) for asked, suits in wanted.items())
-    ]
-    gpus = [at for at in compiled.closed_gpus_at if any(suits[topology.row[at[0]]] for suits in wanted.values())]
-    phrases = (("GPU nodes", nodes), ("GPUs", gpus))
-    listed = (f"; unschedulable {what}: {_counted(why)}" for what, why in phrases if why)
-    return "".join(listed) + left_out(compiled)
-
-
-def _wanted(
-    compiled: fleet.Compiled, gang: gangs.Gang | None
-) -> dict[node_constraints.NodeConstraints, node_masks.Mask]:
-    """Map each distinct set of a gang's node constraints to a mask of the nodes it selects. None selects all nodes."""
-    asked = node_masks.asked_by(gang) if gang else {node_constraints.NodeConstraints()}
-    return {nodes: node_masks.admitted(compiled.topology, nodes).selected for nodes in asked}
-
-
 def left_out(compiled: fleet.Compiled) -> str:
     """Return a message suffix listing the nodes that Muster ignores and why, or ""."""
     listed = _some([f"{node} ({reason})" for node, reason in sorted(compiled.rejected.items())])
@@ -284,10 +248,10 @@ def left_out(compiled: fleet.Compiled) -> str:
 def unread(compiled: fleet.Compiled) -> str:
     """Return a message suffix listing the nodes whose devices Muster could not read reliably, or ""."""
     flawed = [(node, reason) for node, reason in compiled.closed.items() if node in compiled.flawed]
-    return (f"; unschedulable GPU nodes: {_counted(flawed)}" if flawed else "") + left_out(compiled)
+    return (f"; unschedulable GPU nodes: {by_reason(flawed)}" if flawed else "") + left_out(compiled)
 
 
-def _counted(why: list[tuple[str, str]]) -> str:
+def by_reason(why: list[tuple[str, str]]) -> str:
     """Summarize (node, reason) pairs as a count and a few example nodes per reason, most frequent first."""
     phrases = []
     for reason, count in sorted(Counter(reason for _, reason in why).items(), key=lambda each: (-each[1], each[0])):

@@ -28,7 +28,7 @@ def group_minimum(wait: waits.Wait) -> tuple[Cause, ...]:
     return (
         ()
         if wait.planned
-        else wording.note("".join(each.minimum_advice(wait.workload) for each in operators.registry().all))
+        else wording.advice("".join(each.minimum_advice(wait.workload) for each in operators.registry().all))
     )
 
 
@@ -37,12 +37,12 @@ def assignment(wait: waits.Wait) -> tuple[Cause, ...]:
     workload, refusal, compiled = wait.workload, wait.refusal, wait.compiled
     unusable = assigned_domains.advice(workload, compiled.topology, compiled.spellings)
     if unusable or wait.refusal.ends_soon:  # Kueue may have evicted the terminating pods for this gang
-        return wording.note(unusable)
+        return wording.advice(unusable)
     uncounted, roles = kueue_domains.advice(workload, refusal), workload.gang.roles if workload.gang else ()
     # The devices of an unschedulable node may well be free: advice on how Kueue counts them would mislead.
     if uncounted and all(compiled.closes_within(refusal.nearest, role.request.nodes) for role in roles):
         return ()
-    return wording.note(uncounted)
+    return wording.advice(uncounted)
 
 
 def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from scheduler.gang.tenants import specs, tenant_trees
 from scheduler.messages import waits, wording
-from scheduler.model import gangs, names, reasons
+from scheduler.model import causes, gangs, names, reasons
 from scheduler.model.causes import Cause
 from scheduler.workloads import operators, outlines
 
@@ -66,6 +66,8 @@ def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Report if a pending gang must borrow quota, and fair sharing puts another tenant first for the same GPU models."""
     machine, ledger = wait.machine, wait.machine.ledger
     if not ledger.tree.fair or gang.name not in machine.queue.waiting or ledger.entitled(gang):
+        return
+    if causes.TOO_FEW_NODES in wait.refusal.causes:  # Its turn would not help it.
         return
     if not ledger.allows(gang) and ledger.scope(gang).node == gang.tenant:
         return

@@ -36,8 +36,8 @@ def message(refusal: Rejection) -> str:
     if refusal.nearest != WHOLE_FLEET or refusal.reason is Reason.QUOTA:
         return _of_fleet(refusal) + _bracketed(refusal)
     where = "among" if requests.decoded(refusal.resource).kind in requests.SINGLE else "on"
-    lacks = f"gang {refusal.gang} lacks {_lack(refusal.missing, refusal.resource)} {where} the nodes that it may use"
-    return lacks + ", even when empty" * refusal.permanent + _bracketed(refusal)
+    lacks = f"{wording.gang(refusal.gang)} lacks {_lack(refusal.missing, refusal.resource)}"
+    return f"{lacks} {where} the nodes that it may use" + ", even when empty" * refusal.permanent + _bracketed(refusal)
 
 
 def detail(refusal: Rejection) -> str:
@@ -59,22 +59,22 @@ def _of_fleet(refusal: Rejection) -> str:
 
     It mentions capacity only if that is the reason, since devices may be free.
     """
-    gang, missing = refusal.gang, refusal.missing
+    gang, missing = wording.gang(refusal.gang), refusal.missing
     match refusal.reason:
         case Reason.QUOTA:
             lacks = f"lacks {amount(missing, refusal.resource)}" if missing else "is too small"
             when = "even when unused" if refusal.permanent else "now"
-            words = f"the quota of {refusal.nearest or 'its tenant'} {lacks} for gang {gang} {when}"
+            words = f"the quota of {refusal.nearest or 'its tenant'} {lacks} for {gang} {when}"
         case Reason.QUEUED:
-            words = f"gang {gang} waits for its turn"
+            words = f"{gang} waits for its turn"
         case Reason.SLOW:
-            words = f"gang {gang} could start now, but on slow links"
+            words = f"{gang} could start now, but on slow links"
         case Reason.SEARCH_LIMIT:
-            words = f"no placement was found for gang {gang}, though one may exist"
+            words = f"no placement was found for {gang}, though one may exist"
         case _:
             place = f"no {refusal.level} can" if refusal.level else "the cluster cannot"
             place = "the assigned domains cannot" if refusal.confined else place
-            words = f"{place} hold gang {gang} {'even when empty' if refusal.permanent else 'now'}"
+            words = f"{place} hold {gang} {'even when empty' if refusal.permanent else 'now'}"
             who = "it" if refusal.nearest == WHOLE_FLEET else f"the closest fit is {refusal.nearest}, which"
             words += f"; {who} lacks {_lack(missing, refusal.resource)}" * bool(refusal.nearest)
     return words
@@ -243,9 +243,11 @@ wording.define(
     ),
     AssignedTooMany="{pods} pods are assigned to {domain}, which allows only {most}",
     # The queue and quotas.
-    Behind="behind gang {gang}",
-    BehindQuota="behind gang {gang}, for which the quota of tenant {tenant} is reserved",
-    NodesReserved=lambda nodes: f"reserved for it as they become free: {some(nodes, reserved_capacity.NAMED)}",
+    Behind=lambda gang: f"behind {wording.gang(gang)}",
+    BehindQuota=lambda gang, tenant: f"behind {wording.gang(gang)}, for which the quota of tenant {tenant} is reserved",
+    NodesReserved=lambda nodes: (
+        f"nodes are reserved for it as they become free: {some(nodes, reserved_capacity.NAMED)}"
+    ),
     FasterLinks=lambda wait_s, wanted_mb_s, free_mb_s: (
         f"waits up to {run_times.span(wait_s)} "
         f"for {wanted_mb_s / 1000:.0f} GB/s; {free_mb_s / 1000:.0f} GB/s is free now"

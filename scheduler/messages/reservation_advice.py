@@ -3,15 +3,18 @@
 import math
 from collections.abc import Iterator
 
-from scheduler.gang.reservations import endless_gangs, idle_budget, reserved_capacity
+from scheduler.gang.reservations import endless_gangs, idle_budget
 from scheduler.messages import calendar_messages, waits, wording
 from scheduler.model import reasons
 from scheduler.model.causes import Cause
 
+NAMED = 2
+"""The maximum number of workloads listed in a message."""
+
 wording.define(
     NoProspect=lambda gangs: (
-        "nothing is reserved for it, because it needs capacity of services or other workloads with no end in sight: "
-        f"{reasons.some(gangs, reserved_capacity.NAMED)}; stop or move these, let it preempt them, or add capacity"
+        "it needs capacity of workloads with no end in sight: "
+        f"{reasons.some(gangs, NAMED)}; stop or move these, let it preempt them, or add capacity"
     ),
     ReservationDebt=lambda until, percent: (
         f"gangs of its priority may overtake it until {calendar_messages.moment(until)}, because earlier reservations "

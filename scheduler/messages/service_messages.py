@@ -1,6 +1,7 @@
 """Explains rollouts that lack capacity, and pods that have exceeded a quota without Muster."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from scheduler.gang import quotas
 from scheduler.messages import refusal_messages, waits, wording
@@ -33,7 +34,8 @@ def blocked_rollout(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 def rollout_blocked(service: services.Service, refusal: reasons.Rejection) -> str:
     """Format the Event for a service whose updated replica waits because of `refusal`."""
-    return wording.describe([_cause(service, refusal)], f"a new replica waits: {refusal_messages.message(refusal)}")
+    lacks = refusal_messages.message(replace(refusal, gang=wording.Named("a new replica"), causes=()))
+    return wording.describe([_cause(service, refusal)], lacks)
 
 
 def _cause(service: services.Service, refusal: reasons.Rejection) -> Cause:

@@ -32,7 +32,7 @@ def rounded_up(wait: waits.Wait, _: gangs.Gang) -> list[Cause]:
 def shared_claim(wait: waits.Wait) -> tuple[Cause, ...]:
     """Return a cause if pods that share a claim are placed as one, so that the rejection shows their summed requests."""
     if wait.refusal.permanent or wait.refusal.reason in (reasons.Reason.CPU, reasons.Reason.MEMORY):
-        return wording.note(shared_claims.advice([member.pod for member in wait.workload.members], wait.cache))
+        return wording.advice(shared_claims.advice([member.pod for member in wait.workload.members], wait.cache))
     return ()
 
 

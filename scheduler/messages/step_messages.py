@@ -20,11 +20,6 @@ def awaited(gang: TrackedGang) -> str:
     return workload.waiting_for or text(workload.held) or counted(workload.missing, "more pod")
 
 
-def avoided(gang: TrackedGang) -> str:
-    """Return a message suffix on the nodes that a gang avoids after failures, and why it does not preempt, or ""."""
-    return wording.suffix(gang.status.avoided)
-
-
 def unknown_scheduler(scheduler: str) -> str:
     """Format the warning that a scheduler may not exist, because it has never bound or refused a pod."""
     return (

@@ -6,10 +6,10 @@ from scheduler.gang.tenants import tenant_trees
 from scheduler.messages import wording
 from scheduler.model import names
 from scheduler.model.causes import Cause
-from scheduler.model.reasons import some
+from scheduler.model.reasons import counted, some
 
 NAMED = 8
-"""The maximum number of GPU models or nodes listed in a message."""
+"""The maximum number of GPU models listed in a message."""
 
 
 FIRST_TENANT = (
@@ -33,8 +33,8 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
     NoQuota=lambda tenant, model: f"tenant {tenant} has no quota for {_gpus(model)}: add one to its spec.quotas",
     NotLent=lambda model: f"the idle {_gpus(model)} belong to tenants whose lendingLimit does not lend them",
     OwnerWaits=lambda gang, tenant, nodes: (
-        f"the gang has to borrow, and the idle GPUs of {some(nodes, NAMED)} are not lent while gang {gang} waits for "
-        f"them within the nominal quota of tenant {tenant}"
+        f"the gang has to borrow, and the idle GPUs of {counted(len(nodes), 'node')} are not lent while "
+        f"{wording.gang(gang)} waits for them within the nominal quota of tenant {tenant}"
     ),
     TenantHasChildren="tenant {tenant} is a parent, and only its children run gangs: name one with the label "
     + names.TENANT,

@@ -1,21 +1,40 @@
-"""Find nodes that a gang cannot use now: reserved for other gangs, unschedulable, or with pods stuck terminating."""
+"""Find nodes that a gang cannot use now: reserved for other gangs, or with pods stuck terminating."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from scheduler.gang import preemptible_gangs
+from scheduler.gang.diagnosis import probes
 from scheduler.gang.queries import exclusions, placing, wait_reasons
 from scheduler.gang.reservations import reserved_capacity
-from scheduler.messages import gang_messages, waits, wording
-from scheduler.model import reasons
+from scheduler.messages import waits, wording
+from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 
 NOT_FOR_CAPACITY = frozenset({reasons.Reason.QUOTA, reasons.Reason.QUEUED})
 """Rejection reasons that do not depend on nodes."""
 
+RESERVATIONS = frozenset(
+    {
+        "AdvanceReservation",
+        "OwnerWaits",
+        "ReservedForGang",
+        "ReservedForPreemptor",
+        "ReservedForMissingPods",
+        "ReservedForFollowers",
+    }
+)
+"""The causes that name a reservation against the gang."""
+
+NAMED = 2
+"""The maximum number of nodes listed in a message."""
+
 wording.define(
+    PodsStuck="{pods}",
+    AwaitedPodsStuck="{pods}",
     ReservedForGang=lambda gang, nodes: (
-        f"nodes are reserved for gang {gang}, which is past its starvation deadline: "
-        f"{reasons.some(nodes, reserved_capacity.NAMED)}"
+        f"nodes are reserved for {wording.gang(gang)}, which is past its starvation deadline: "
+        f"{reasons.some(nodes, NAMED)}"
     ),
     ReservedForPreemptor="capacity is reserved for {gang}, whose victims have notice of eviction",
     ReservedForMissingPods=lambda gangs: (
@@ -52,10 +71,33 @@ def booked(wait: waits.Wait) -> Iterator[Cause]:
             yield from causes
 
 
-def unschedulable(wait: waits.Wait) -> Iterator[Cause]:
-    """Yield causes listing the unschedulable nodes and the pods stuck terminating that affect the waiting gang."""
+def stuck_pods(wait: waits.Wait) -> Iterator[Cause]:
+    """Report the pods that are stuck terminating on nodes that the gang may use."""
+    if pods := wording.clause(wait.overdue(wait.gang)):
+        yield Cause.of("AwaitedPodsStuck", pods=pods) if wait.refusal.ends_soon else Cause.of("PodsStuck", pods=pods)
+
+
+def reserved_against(wait: waits.Wait) -> frozenset[str]:
+    """Return the nodes that are reserved against a gang in the queue."""
     entry = wait.machine.queue.waiting.get(wait.refusal.gang)
-    gang = wait.workload.gang or (entry.gang if entry else None)  # its pods may be being recreated
-    if wait.refusal.reason not in NOT_FOR_CAPACITY:
-        yield from wording.note(gang_messages.closed(wait.compiled, gang))
-    yield from wording.note(wait.overdue(gang))
+    return exclusions.against(wait.machine, entry.gang, entry.key).nodes if entry else frozenset()
+
+
+def without_incidental(wait: waits.Wait, found: Sequence[Cause]) -> Sequence[Cause]:
+    """Return the causes without the reservations, unless the gang needs the reserved nodes."""
+    others = [each for each in found if each.reason not in RESERVATIONS]
+    is_booked = any(each.reason == "AdvanceReservation" for each in found)
+    return found if len(others) == len(found) or _needs_reserved_nodes(wait, is_booked) else others
+
+
+def _needs_reserved_nodes(wait: waits.Wait, is_booked: bool) -> bool:
+    """Return whether the gang would fit on the reserved nodes now, or the others could not hold it even when idle."""
+    entry, reason = wait.machine.queue.waiting.get(wait.refusal.gang), wait.refusal.reason
+    # The diagnosis leaves a shortage only if the reserved nodes would not end it. Only a booking outlasts a shortage.
+    if entry is None or reason in NOT_FOR_CAPACITY or (reason in reasons.SHORTAGES and not is_booked):
+        return reason is reasons.Reason.CLOSED
+    probe, nodes = probes.Probe(wait.machine, entry.gang, entry), reserved_against(wait)
+    relaxed = gangs.with_nodes(
+        probe.asked, lambda own: replace(own, closed=tuple(name for name in own.closed if name not in nodes))
+    )
+    return (not probe.may_fit_when_idle(probe.asked) and probe.may_fit_when_idle(relaxed)) or probe.fits(relaxed)

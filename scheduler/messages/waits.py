@@ -61,6 +61,12 @@ class Wait:
     epoch_s: float = 0.0
     retry_limit: Cause | None = None
 
+    @property
+    def gang(self) -> gangs.Gang | None:
+        """The gang's requests. While its pods are being recreated, only the queue has them."""
+        entry = self.machine.queue.waiting.get(self.refusal.gang)
+        return self.workload.gang or (entry.gang if entry else None)
+
 
 Finder = Callable[[Wait], Iterable[Cause]]
 GangFinder = Callable[[Wait, gangs.Gang], Iterable[Cause]]

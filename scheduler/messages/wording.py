@@ -7,8 +7,19 @@ from scheduler.model.causes import Cause
 Template = str | Callable[..., str]
 """A format string or a function; either gets the facts of a cause by name."""
 
-TEMPLATES: dict[str, tuple[str, Template]] = {"Note": ("", "{text}")}
+TEMPLATES: dict[str, tuple[str, Template]] = {"Note": ("", "{text}"), "Advice": ("; ", "{text}")}
 """The leading separator and the message template for each `Cause.reason`."""
+
+
+class Named(str):
+    """The name of a workload with its kind, such as "Job ml/train", in place of the key of its gang."""
+
+    __slots__ = ()
+
+
+def gang(name: str) -> str:
+    """Format a gang, given its key or its `Named` workload."""
+    return name if isinstance(name, Named) else f"gang {name}"
 
 
 def define(separator: str = "; ", /, **templates: Template) -> None:
@@ -35,3 +46,13 @@ def suffix(causes: Iterable[Cause]) -> str:
 def note(text: str) -> tuple[Cause, ...]:
     """Wrap preformatted text, with its separator, as a structured reason that is rendered verbatim. "" gives no reason."""
     return (Cause.of("Note", text=text),) if text else ()
+
+
+def clause(suffix: str) -> str:
+    """Return a message suffix without its separator, so that it can be the fact of a cause."""
+    return suffix.removeprefix("; ")
+
+
+def advice(suffix: str) -> tuple[Cause, ...]:
+    """Wrap what an operator or a node rule says about its own case as a cause. "" gives no cause."""
+    return (Cause.of("Advice", text=clause(suffix)),) if suffix else ()

@@ -22,12 +22,11 @@ from scheduler.messages import (
     gang_messages,
     job_advice,
     level_advice,
-    refusal_messages,
     resource_quotas,
     share_advice,
     standalone_advice,
-    step_messages,
 )
+from scheduler.messages.wait_summaries import Summary
 from scheduler.model import names, reasons
 from scheduler.workloads import identities, operators
 from scheduler.writer import (
@@ -215,36 +214,36 @@ class GangReports:
         advice = f"annotation {key} {text[:80]!r} is not a valid time: use the format 2026-12-01T08:30:00Z"
         self.record(gang, kubernetes_events.Reason.ANNOTATION_NOT_READ, advice)
 
-    def report_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str = "") -> None:
+    def report_waiting(self, gang: tracked_gangs.TrackedGang, summary: Summary) -> None:
         """Report in the status, and in an Event if that is news, why a gang or its remaining pods wait for capacity."""
         if gang.lone and gang.has_old_pods:  # its only pod is being deleted; the replacement gets the Event
             return
         if gang.plan is not None:
             self.lacking.add(gang.key)
-        text, about = _waiting(gang, rejection, closed)
-        before, word, reason = gang.status.about, rejection.reason.value, kubernetes_events.Reason.GANG_WAITING
+        text, about = _refused(summary, gang_messages.running(gang))
+        before, word, reason = gang.status.about, summary.refusal.reason.value, kubernetes_events.Reason.GANG_WAITING
         same = gang.status.reason == word and about.progress in ("", before.progress)
         # A standalone pod has no `status.reason` to compare with.
-        again = gang.lone and before.reason is rejection.reason and not before.progress
+        again = gang.lone and before.reason is summary.refusal.reason and not before.progress
         if same and gang.has_unreported_waiters():  # new pods get an Event even if the message is unchanged
             changed = gang.set_message(text, about)
             self._record_seldom(gang, reason, word, text)
             if changed:
                 self._write_status(gang, word, text)
         elif _lacks_a_part(gang) or again or (same and gang.plan is not None):
-            self.renew_waiting(gang, rejection, closed)
+            self.refresh_waiting(gang, summary)
         else:
             self.publish(gang, Channel(reason, word, Limit.NONE if gang.plan is None else Limit.INTERVAL), text, about)
 
-    def renew_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> None:
+    def refresh_waiting(self, gang: tracked_gangs.TrackedGang, summary: Summary) -> None:
         """Refresh the wait reason in a gang's status without recording an Event.
 
         A standalone pod has no status, so it gets an Event if more than the numbers have changed.
         """
         if _lacks_a_part(gang):
             return
-        text, about = _waiting(gang, rejection, closed)
-        word, reason = rejection.reason.value, kubernetes_events.Reason.GANG_WAITING
+        text, about = _refused(summary, gang_messages.running(gang))
+        word, reason = summary.refusal.reason.value, kubernetes_events.Reason.GANG_WAITING
         if gang.lone and gang.plan is None and not gang.has_old_pods and _is_news(gang, text):
             self.publish(gang, Channel(reason, word, Limit.INTERVAL), text, about)
         elif gang.set_message(text, about):
@@ -253,12 +252,7 @@ class GangReports:
                 self._record_seldom(gang, reason, word, text)
 
     def report_offered(
-        self,
-        gang: tracked_gangs.TrackedGang,
-        rejection: reasons.Rejection,
-        offer: eviction_search.Offer,
-        closed: str = "",
-        quiet: bool = False,
+        self, gang: tracked_gangs.TrackedGang, summary: Summary, offer: eviction_search.Offer, quiet: bool = False
     ) -> None:
         """Report that a waiting gang could start if the gangs in `offer` were preempted or moved.
 
@@ -266,12 +260,14 @@ class GangReports:
         """
         if _lacks_a_part(gang):
             return
-        text, about = _waiting(gang, rejection, f"; {gang_messages.offered(offer)}{closed}")
+        text, about = _refused(summary, gang_messages.running(gang))
         about = replace(about, offer=gang_placement.offer(offer))
         if not quiet and gang.status.about.offer is None:
-            self.publish(gang, Channel(kubernetes_events.Reason.ROOM_OFFERED, rejection.reason.value), text, about)
+            self.publish(
+                gang, Channel(kubernetes_events.Reason.ROOM_OFFERED, summary.refusal.reason.value), text, about
+            )
         elif gang.set_message(text, about):
-            self._write_status(gang, rejection.reason.value, text)
+            self._write_status(gang, summary.refusal.reason.value, text)
 
     def report_expected(
         self, gang: tracked_gangs.TrackedGang, expected: start_times.Expected, now: float, quiet: bool = False
@@ -290,15 +286,12 @@ class GangReports:
         if gang.status.recorded:
             self.tasks.later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, None))
 
-    def report_rejected(
-        self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = ""
-    ) -> None:
-        """Report that the gang can never fit the cluster or its quota. `left_out` describes currently unusable nodes."""
-        after = f"{gang_messages.remedy(rejection, gang)}{left_out}{gang_messages.older_pods(gang)}"
+    def report_rejected(self, gang: tracked_gangs.TrackedGang, summary: Summary) -> None:
+        """Report that the gang can never fit the cluster or its quota."""
         self.publish(
             gang,
-            Channel(kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, Limit.NEWS),
-            *_refused(rejection, "", after),
+            Channel(kubernetes_events.Reason.GANG_REJECTED, summary.refusal.reason.value, Limit.NEWS),
+            *_refused(summary),
         )
 
     def report_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
@@ -506,18 +499,13 @@ def _is_news(gang: tracked_gangs.TrackedGang, text: str) -> bool:
     return NUMBERS.sub("", text) != NUMBERS.sub("", gang.status.message)
 
 
-def _waiting(gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> tuple[str, MessageFacts]:
-    after = f"{step_messages.avoided(gang)}{closed}{gang_messages.older_pods(gang)}"
-    return _refused(rejection, gang_messages.running(gang), after)
-
-
-def _refused(rejection: reasons.Rejection, progress: str, after: str) -> tuple[str, MessageFacts]:
-    """Return the Event message for a rejection between `progress` and `after`, and its `MessageFacts`.
+def _refused(summary: Summary, progress: str = "") -> tuple[str, MessageFacts]:
+    """Return the Event message of a gang that waits, after its `progress`, and its `MessageFacts`.
 
     Unlike the status message, it includes the reason code, for which an Event has no separate field.
     """
-    status = f"{progress}{refusal_messages.message(rejection)}{after}"
-    return f"{progress}{refusal_messages.text(rejection)}{after}", MessageFacts(rejection, progress, status=status)
+    about = MessageFacts(summary.refusal, progress, status=progress + summary.message, further=summary.further)
+    return progress + summary.text, about
 
 
 def _lacks_a_part(gang: tracked_gangs.TrackedGang) -> bool:

@@ -58,6 +58,10 @@ class Probe:
         wanted = [self.machine.scoring.demand(role.request) for role in gang.roles]
         return refusals.refuse(free or self.free, gang, wanted, within)
 
+    def may_fit_when_idle(self, gang: gangs.Gang) -> bool:
+        """Return whether counting resources leaves it possible that `gang` fits once nothing else runs."""
+        return self.refuse(gang, self.idle).reason is reasons.Reason.SEARCH_LIMIT
+
     def short(self, gang: gangs.Gang, within: int = 0) -> reasons.Rejection | None:
         """Return the combined shortage of the gang's roles on their usable nodes, whichever alternatives they get, or None."""
         wanted = [role_pools.least(role.request, self.machine.scoring.demand) for role in gang.roles]

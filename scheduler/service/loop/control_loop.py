@@ -556,9 +556,9 @@ class ControlLoop:
             if gang is None or refusal is None:
                 continue
             if offer is not None:
-                self.executor.reports.report_offered(gang, refusal, offer, self.core.reporter.beside(gang, refusal))
+                self.executor.reports.report_offered(gang, self.core.reporter.summary(gang, refusal, offer), offer)
             else:
-                self.executor.reports.renew_waiting(gang, refusal, self.core.reporter.beside(gang, refusal))
+                self.executor.reports.refresh_waiting(gang, self.core.reporter.summary(gang, refusal))
 
     def _show_again(self, now: float) -> None:
         """Update the PodScheduled conditions for the gangs whose status message changed in this iteration."""

@@ -1,28 +1,29 @@
 """Makes the reports that need a diagnosis from the decision machine, or that also go to Kueue or to the observer."""
 
+import functools
 from dataclasses import dataclass, field
 
 from scheduler.claims import needs
 from scheduler.cluster import shared_claims
+from scheduler.gang import eviction_search
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import context, cooldowns, tracked_gangs
 from scheduler.lifecycle.holds import stale_gangs
-from scheduler.lifecycle.views import faulty_pods
 from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.messages import (
     cause_finders,
     gang_messages,
-    health_messages,
     overdue_messages,
-    refusal_messages,
     reservation_answer,
     scale_up_messages,
+    tracked_causes,
+    wait_summaries,
     waits,
-    wording,
 )
 from scheduler.model import reasons
 from scheduler.service.loop import executors
 from scheduler.snapshot import snapshots
+from scheduler.workloads import observed_gangs
 from scheduler.writer import gang_reports, report_channels
 
 
@@ -87,18 +88,24 @@ class Reporter:
         """Diagnose and report why a gang waits, if it does."""
         refusal = diagnoses.why(self.ctx.machine, gang.key)
         if refusal is not None:
-            self.reports.report_waiting(gang, refusal, self.beside(gang, refusal))
+            self.reports.report_waiting(gang, self.summary(gang, refusal))
 
-    def beside(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> str:
-        """Return a message suffix with the causes, other than `refusal`, that keep the gang waiting, and its faults."""
-        causes = cause_finders.find(self._circumstances(gang, refusal), cause_finders.WAITING)
-        unhealthy = faulty_pods.report(self.ctx, gang) if gang.plan else None
-        fault = f"; {health_messages.unhealthy(self.ctx, unhealthy)}" if unhealthy else ""
-        stalled = scale_up_messages.stalled(gang.scale_up, refusal, self.epoch_s)
-        return wording.suffix(causes) + stalled + self._unseen_topology(gang) + fault
+    def summary(
+        self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection, offer: eviction_search.Offer | None = None
+    ) -> wait_summaries.Summary:
+        """Find all causes that keep the gang waiting, and summarize them."""
+        wait = self._circumstances(gang, refusal)
+        found = (
+            *([tracked_causes.offered(offer, self._workload)] if offer else []),
+            *gang.status.avoided,
+            *cause_finders.find(wait, cause_finders.WAITING),
+            *tracked_causes.find(self.ctx, gang, wait),
+        )
+        return wait_summaries.summarize(wait, found, self._workload)
 
-    def _unseen_topology(self, gang: tracked_gangs.TrackedGang) -> str:
-        return scale_up_messages.unseen_topology(gang.scale_up, gang.workload.gang, self.ctx.cache.admission.autoscaler)
+    def _workload(self, key: str) -> observed_gangs.ObservedGang | None:
+        gang = self.ctx.registry.gangs.get(key)
+        return gang.workload if gang else None
 
     def _circumstances(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> waits.Wait:
         is_short = gang.plan is not None and gang.count_ranked(gang.workload) < gang.workload.needed
@@ -140,34 +147,37 @@ class Reporter:
 
     def report_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
         """Report why a gang can't start on the present nodes, in its status and to Kueue's admission check."""
-        left_out = "" if rejection.reason is reasons.Reason.QUOTA else gang_messages.unread(self.ctx.compiled)
         rejection = shared_claims.restated(rejection, [each.pod for each in gang.workload.members], self.ctx.cache)
-        advice = wording.suffix(cause_finders.find(self._circumstances(gang, rejection), cause_finders.REJECTED))
-        self._publish_rejected(gang, rejection, left_out + advice)
-        text = refusal_messages.text(rejection) + advice
-        self.answer(gang, reservation_answer.Wait(text))  # it may fit after the cluster changes
-
-    def _publish_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, advice: str) -> None:
-        stalled = scale_up_messages.stalled(gang.scale_up, rejection, self.epoch_s)
-        autoscaler, about = self.ctx.cache.admission.autoscaler, tracked_gangs.MessageFacts(rejection)
-        unseen = self._unseen_topology(gang)
-        if not gang.scale_up.expected:
-            self.reports.report_rejected(gang, rejection, advice + stalled)
-        elif stalled:
-            # During a pause, advice would be about the nodes that the autoscaler has rightly removed.
-            text = refusal_messages.message(rejection) + ("" if gang.scale_up.held else advice) + stalled
-            text += gang_messages.remedy(rejection, gang)
-            self.reports.publish(gang, report_channels.SCALE_UP_STALLED, text + unseen, about)
+        wait, scale_up, autoscaler = (
+            self._circumstances(gang, rejection),
+            gang.scale_up,
+            self.ctx.cache.admission.autoscaler,
+        )
+        advice, own = cause_finders.find(wait, cause_finders.REJECTED), tuple(tracked_causes.find(self.ctx, gang, wait))
+        summary = wait_summaries.summarize(wait, advice + own, self._workload)
+        self.answer(gang, reservation_answer.Wait(summary.text))  # it may fit after the cluster changes
+        if not scale_up.expected:
+            self.reports.report_rejected(gang, summary)
+            return
+        if any(cause.reason == "ScaleUpStalled" for cause in own):
+            channel = report_channels.SCALE_UP_STALLED
+            if (
+                scale_up.held
+            ):  # During a pause, advice would be about the nodes that the autoscaler has rightly removed.
+                summary = wait_summaries.summarize(wait, own, self._workload)
         else:
-            text = scale_up_messages.waiting(gang.scale_up, rejection, autoscaler) + ("" if autoscaler else advice)
-            self.reports.publish(gang, report_channels.WAITS_FOR_NODES, text + unseen, about)
+            channel = report_channels.WAITS_FOR_NODES
+            outlook = functools.partial(scale_up_messages.waiting, scale_up, autoscaler=autoscaler)
+            summary = wait_summaries.summarize(wait, own if autoscaler else advice + own, self._workload, outlook)
+        about = tracked_gangs.MessageFacts(rejection, further=summary.further)
+        self.reports.publish(gang, channel, summary.message, about)
 
     def report_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
         """Report why a gang must wait, in its status and to Kueue's admission check."""
-        beside = self.beside(gang, rejection)
+        summary = self.summary(gang, rejection)
         if not gang.left:
-            self.reports.report_waiting(gang, rejection, beside)
-        self.answer(gang, reservation_answer.Wait(refusal_messages.text(rejection) + beside, soon=rejection.ends_soon))
+            self.reports.report_waiting(gang, summary)
+        self.answer(gang, reservation_answer.Wait(summary.text, soon=rejection.ends_soon))
 
     def answer(self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer) -> None:
         """Queue a refusal for the gang's Kueue admission check, or update the message of a check that has already passed."""

@@ -7,7 +7,7 @@ from scheduler.cluster import mirror
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.kueue import unannotated_pods
 from scheduler.lifecycle import kueue_reservations, patience, tracked_gangs, transitions
-from scheduler.messages import gang_messages, kueue_messages, refusal_messages, reservation_answer
+from scheduler.messages import kueue_messages, refusal_messages, reservation_answer
 from scheduler.model import names, reasons
 from scheduler.objects import kueue
 from scheduler.service.loop import capacity_offers, decisions, gang_updates
@@ -144,13 +144,11 @@ class ReservationRequests:
         refusal = diagnoses.why(self.core.machine, gang.key) if offer is not None else None
         if offer is None or refusal is None:
             return answer
-        beside = self.core.reporter.beside(gang, refusal)
+        summary = self.core.reporter.summary(gang, refusal, offer)
         gist = offer.way, offer.placement.where, *sorted(entry.gang.name for entry in offer.gone)
-        self.core.executor.reports.report_offered(
-            gang, refusal, offer, beside, quiet=self._offered.get(gang.reserver) == gist
-        )
+        self.core.executor.reports.report_offered(gang, summary, offer, quiet=self._offered.get(gang.reserver) == gist)
         self._offered[gang.reserver] = gist
-        return replace(answer, message=f"{refusal_messages.text(refusal)}; {gang_messages.offered(offer)}{beside}")
+        return replace(answer, message=summary.text)
 
     def _forget_ended(self) -> None:
         """Delete the GangPlacements of declined Workloads that have ended. Their owners may exist for much longer."""
@@ -253,7 +251,7 @@ class ReservationRequests:
         if gang.placement is not None:
             self.core.executor.reserved(gang, more)
         elif refusal is not None:
-            text = refusal_messages.text(refusal) + self.core.reporter.beside(gang, refusal)
+            text = self.core.reporter.summary(gang, refusal).text
             self.core.reporter.refuse(gang.key, reservation_answer.Wait(text, soon=refusal.ends_soon))
         elif not self.core.machine.knows(gang.key) and workload.gang is not None:
             gang.see(workload)

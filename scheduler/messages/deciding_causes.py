@@ -1,0 +1,190 @@
+"""Ranks the causes of a wait, and gives each its remedy.
+
+A message has one cause. What lasts until somebody acts comes before what passes by itself, because the gang cannot
+start until the former is gone. A cause without a row here appears only in `kubectl muster explain`.
+"""
+
+from collections.abc import Container, Iterable
+from typing import NamedTuple
+
+from scheduler.model import causes, gangs, names, reasons
+from scheduler.model.causes import Cause, Source
+from scheduler.model.reasons import Reason, Rejection
+
+ANY = frozenset(Reason)
+OF_NODES = ANY - {Reason.QUOTA, Reason.QUEUED, Reason.SLOW}
+OF_CAPACITY = reasons.SHORTAGES | {Reason.DOMAIN, Reason.SEGMENT, Reason.SEARCH_LIMIT}
+OF_USE = OF_CAPACITY | {Reason.QUOTA}
+
+OWN = ""
+"""The wording of the cause includes its remedy, or the time at which it ends."""
+
+AFTER_IT = "wait for that one, or give this one a higher priority"
+
+
+class Rule(NamedTuple):
+    """How a cause appears in a message.
+
+    It can decide only the reasons `among`. If it stands `alone`, the message omits what the gang lacks. A `remedy` of
+    None is that of the reason.
+    """
+
+    among: Container[Reason] = OF_NODES
+    remedy: str | None = OWN
+    alone: bool = False
+
+
+RULES = {
+    # A search has proved that these remedies start the gang.
+    "Offer": Rule(ANY),
+    "NotMoved": Rule(ANY),
+    "RestartForbidden": Rule(ANY),
+    # The gang starts next, unless the pods that it waits for are stuck.
+    "NoticeGiven": Rule(ANY),
+    "AwaitedPodsStuck": Rule(ANY, alone=True),
+    "PodsTerminating": Rule(ANY, "it starts when they are gone"),
+    "DaemonsExpected": Rule(ANY),
+    "VolumesDetaching": Rule(ANY),
+    # Waiting does not help.
+    "UnknownTenant": Rule(ANY, alone=True),
+    "NoQuota": Rule(ANY, alone=True),
+    "TenantHasChildren": Rule(ANY, alone=True),
+    "TenantLabelIgnored": Rule({Reason.QUOTA}),
+    "ScaleUpStalled": Rule(ANY),
+    "UnseenTopology": Rule(),
+    "OlderPods": Rule(ANY),
+    "EmptyTerm": Rule(alone=True),
+    "PluginBesideDriver": Rule(alone=True),
+    "NoDevicePlugin": Rule(alone=True),
+    "SelectedWithoutGPUs": Rule(alone=True),
+    "SelectedWithoutDriver": Rule(alone=True),
+    "OwnDomainTooSmall": Rule(alone=True),
+    "DomainsTooSmall": Rule(alone=True),
+    "PinnedSpread": Rule(alone=True),
+    "TooFewDomains": Rule(remedy="lower minDomains, or add nodes", alone=True),
+    "NeverEnoughDevices": Rule(remedy="correct their selectors, or add such devices", alone=True),
+    # The gang needs nodes that it may not use. Their finders check that.
+    "NodesUnschedulable": Rule(alone=True),
+    "GPUsUnschedulable": Rule(alone=True),
+    "UnusableDomains": Rule(alone=True),
+    "VolumeNotProvisioned": Rule(alone=True),
+    "NodesRefused": Rule(remedy="see the Events of its pods"),
+    "AdvanceReservation": Rule(alone=True),
+    "OwnerWaits": Rule(remedy="wait for that one, or raise this tenant's nominal quota", alone=True),
+    "ReservedForGang": Rule(remedy=AFTER_IT, alone=True),
+    "ReservedForPreemptor": Rule(remedy=AFTER_IT, alone=True),
+    "ReservedForMissingPods": Rule(remedy=AFTER_IT, alone=True),
+    "ReservedForFollowers": Rule(remedy=AFTER_IT, alone=True),
+    # Capacity exists, but somebody has to free it.
+    "Advice": Rule(),
+    "RolloutLacksCapacity": Rule(OF_USE, alone=True),
+    "OlderReplicas": Rule(),
+    "RolloutBlocked": Rule(),
+    "PlacedOneByOne": Rule(),
+    "IdleSparkDrivers": Rule(),
+    "PodsStuck": Rule(OF_CAPACITY | {Reason.CLOSED}),
+    "UnusedClaim": Rule(),
+    "UnreleasedClaim": Rule(),
+    "OwnPodOnNode": Rule(),
+    "DevicePluginNodes": Rule(),
+    "InstanceTypeWithGPUs": Rule(),
+    "IgnoredNodes": Rule({Reason.TOO_LARGE, Reason.NO_SUCH_DEVICE, Reason.NO_SUCH_NODE}, "correct these nodes"),
+    "GPUsInMigMode": Rule(),
+    "OtherSharingMode": Rule(),
+    "NoProspect": Rule(OF_USE),
+    "NeverAllPods": Rule(remedy="request fewer pods, or add nodes"),
+    # The gang's own rules.
+    "AffinityToTerminating": Rule(),
+    "AntiAffinityToTerminating": Rule(),
+    "FullDomains": Rule(remedy="free capacity there, or relax the topologySpreadConstraints", alone=True),
+    "FullLabelValues": Rule(remedy=None),
+    "TopologyKeyMissing": Rule(remedy="label the nodes, or change that key"),
+    "OnePodPerDomain": Rule(remedy="add or free nodes, or relax that rule", alone=True),
+    "TiedToDomain": Rule(),
+    # Why it does not preempt, and what happens meanwhile.
+    "PodPriorityTooLow": Rule(),
+    "OnlyGangsPreempted": Rule(),
+    "NoPreemptionAboveMinimum": Rule(OF_USE),
+    "NoPreemptionWhileStalled": Rule(OF_USE),
+    "MinRuntime": Rule(OF_USE),
+    "Cooldown": Rule(OF_USE),
+    "LowerPriorityStays": Rule(OF_USE, "wait for them to end"),
+    "BorrowersStay": Rule(OF_USE, "wait for them to end"),
+    "EvictedAsIdle": Rule(OF_USE),
+    "ReservedGPUs": Rule(remedy="wait for that one, or delete it"),
+    "ReservedSlices": Rule(remedy="wait for that one, or delete it"),
+    "FewSuitableGPUs": Rule(remedy="wait, or relax its selector"),
+    "NodesReserved": Rule(OF_CAPACITY),
+    "QuotaReserved": Rule({Reason.QUOTA}),
+    "ReservationDebt": Rule(OF_USE),
+    "OverFairShare": Rule({Reason.QUEUED}, alone=True),
+}
+
+RANKS = {reason: rank for rank, reason in enumerate(RULES)}
+
+CONTINUES = {
+    "NoticeEnds": "NoticeGiven",
+    "HigherPriorityFirst": "NodesReserved",
+    "TooFewRetries": "NotMoved",
+    "OneAttempt": "NotMoved",
+    "NoController": "NotMoved",
+}
+"""Causes that are no causes of their own, and the cause whose sentence each continues."""
+
+WAIT = "wait for running workloads to end"
+LEVEL = f"use {names.PREFERRED_LEVEL} instead of a required level"
+
+REMEDIES = {
+    Reason.TOO_LARGE: "request less, or add nodes",
+    Reason.POD_TOO_LARGE: "request less for each pod, or add a larger node",
+    Reason.NO_SUCH_DEVICE: "correct the request, or check the nodes' driver or device plugin",
+    Reason.NO_SUCH_LEVEL: "to use another node label as a level, list it with all other levels in --level-labels",
+    Reason.NO_SUCH_NODE: "correct its nodeSelector or affinity, or label nodes",
+    Reason.TAINTS: "add a toleration, or remove the taint",
+    Reason.CLOSED: "free or add nodes that it may use, or relax that rule",
+    Reason.SHAPE: f"{WAIT}, or use smaller pods",
+    Reason.PARTITION: f"{WAIT}, or request a smaller MIG profile",
+    Reason.PODS: "move other pods off these nodes, or raise the kubelet's maxPods",
+    Reason.DOMAIN: f"wait, or {LEVEL}",
+    Reason.SEGMENT: f"{WAIT}, or use smaller segments or groups",
+    Reason.SPREAD: "relax that rule, or free or add nodes in other domains",
+    Reason.QUOTA: f"{WAIT}, or raise the quota",
+    Reason.QUEUED: "wait, or give it a higher priority",
+    Reason.SEARCH_LIMIT: "Muster searches again when capacity changes",
+    Reason.SLOW: "no action is needed",
+}
+
+PERMANENT_REMEDIES = REMEDIES | {
+    Reason.SHAPE: "use smaller pods, or add nodes",
+    Reason.PARTITION: "request fewer or smaller MIG partitions, or add GPUs",
+    Reason.DOMAIN: f"request less, or {LEVEL}",
+    Reason.SEGMENT: "use smaller segments or groups, or a larger level",
+    Reason.SPREAD: "relax that rule, or add nodes in other domains",
+    Reason.QUOTA: "raise the quota, or request less",
+}
+
+
+def choose(refusal: Rejection, found: Iterable[Cause]) -> Cause | None:
+    """Return the deciding cause among those `found`, or None if the rejection itself says it best."""
+    able = (each for each in found if each.reason in RULES and refusal.reason in RULES[each.reason].among)
+    return min(able, key=lambda each: RANKS[each.reason], default=None)
+
+
+def remedy(refusal: Rejection, divisible: gangs.Gang | None = None) -> str:
+    """Return the remedy for a rejection. `divisible` is its gang, if that is a Job whose pods could start separately."""
+    if refusal.fact("Companions", "count"):
+        return OWN
+    if refusal.reason is Reason.TOO_LARGE and divisible and divisible.minimum == divisible.size > 1:
+        return f"add nodes, or if the pods of the Job need not start together, set {names.MIN_MEMBER} on it"
+    if refusal.permanent:
+        return PERMANENT_REMEDIES.get(refusal.reason, REMEDIES[Reason.TOO_LARGE])
+    if refusal.reason is Reason.CLOSED and causes.TOO_FEW_NODES in refusal.causes:
+        return "restore or add nodes"
+    if refusal.reason is Reason.CLOSED and (refusal.comes_from(Source.VOLUMES) or _is_confined(refusal)):
+        return "wait, or free capacity on the nodes that it may use"
+    return REMEDIES.get(refusal.reason, f"{WAIT}, or request less")
+
+
+def _is_confined(refusal: Rejection) -> bool:
+    """Return whether no rule about other pods excludes nodes, so that there is none to relax."""
+    return not any(cause.reason in ("Excluded", "AllExcluded") for cause in refusal.causes)

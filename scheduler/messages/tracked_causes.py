@@ -1,0 +1,31 @@
+"""Finds the causes of a wait that only the gang's life cycle knows."""
+
+from collections.abc import Iterator
+
+from scheduler.gang import eviction_search
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import faulty_pods
+from scheduler.messages import gang_messages, health_messages, scale_up_messages, waits, wording, workload_names
+from scheduler.model.causes import Cause
+
+wording.define(
+    Offer="{text}", ScaleUpStalled="{text}", UnseenTopology="{text}", OlderPods="{text}", PodUnhealthy="{text}"
+)
+
+
+def find(ctx: Context, gang: TrackedGang, wait: waits.Wait) -> Iterator[Cause]:
+    """Yield what hinders a gang's scale-up, its pods of an older template, and the faults of its running pods."""
+    if stalled := scale_up_messages.stalled(gang.scale_up, wait.refusal, wait.epoch_s):
+        yield Cause.of("ScaleUpStalled", text=wording.clause(stalled))
+    if unseen := scale_up_messages.unseen_topology(gang.scale_up, gang.workload.gang, ctx.cache.admission.autoscaler):
+        yield Cause.of("UnseenTopology", text=wording.clause(unseen))
+    if older := gang_messages.older_pods(gang):
+        yield Cause.of("OlderPods", text=wording.clause(older))
+    if gang.plan and (unhealthy := faulty_pods.report(ctx, gang)):
+        yield Cause.of("PodUnhealthy", text=health_messages.unhealthy(ctx, unhealthy))
+
+
+def offered(offer: eviction_search.Offer, lookup: workload_names.Lookup) -> Cause:
+    """Return the cause that names the gangs whose preemption or move would let a gang start."""
+    return Cause.of("Offer", text=gang_messages.offered(offer, lambda key: workload_names.of_key(key, lookup)))

@@ -1,0 +1,151 @@
+"""Finds the unschedulable nodes and GPUs that a gang selects, and whether it waits because of them."""
+
+from collections.abc import Iterable, Iterator, Sequence
+
+import numpy as np
+
+from scheduler.cluster import fleet
+from scheduler.cluster.fleet import Exclusion
+from scheduler.gang.diagnosis import probes
+from scheduler.messages import gang_messages, unavailable_nodes, waits, wording
+from scheduler.model import causes, gangs, node_constraints, reasons
+from scheduler.model.causes import Cause
+from scheduler.placement import engine
+from scheduler.placement.feasibility import node_capacity
+from scheduler.snapshot import node_masks
+
+NAMED = 2
+"""The maximum number of nodes listed in a message."""
+
+REMEDIES = {
+    Exclusion.DELETED: "add a node",
+    Exclusion.NOT_READY: "repair or replace the node",
+    Exclusion.CORDONED: "run kubectl uncordon {node} when it is fit for use",
+    Exclusion.TAINTED: "add a toleration, or remove the taint",
+    Exclusion.NO_DEVICES: "check the GPU driver there",
+    Exclusion.UNHEALTHY: "repair the node",
+}
+
+
+def describe(nodes: Sequence[str], why: str, kind: Exclusion, only: str = "") -> str:
+    """Format why nodes are unschedulable, and the remedy. `only` is a selector that no other node matches."""
+    several = len(nodes) > 1
+    which = f"{'each of the nodes' if several else 'node'} {reasons.some(nodes, NAMED)}"
+    which += f", the only {'ones' if several else 'one'} with {only}," if only else ""
+    state = f"is excluded ({why})" if kind is Exclusion.NO_DEVICES else why
+    return f"{which} {state}; {REMEDIES[kind].format(node='NODE' if several else nodes[0])}"
+
+
+def _gpus(count: int, nodes: Sequence[str], why: str) -> str:
+    which = f"{reasons.counted(count, 'GPU')} of {reasons.some(nodes, NAMED)} {'is' if count == 1 else 'are'}"
+    return f"{which} unschedulable ({why}); have an administrator restore {'it' if count == 1 else 'them'}"
+
+
+wording.define(
+    NodesUnschedulable=describe,
+    OtherNodesUnschedulable=describe,
+    GPUsUnschedulable=_gpus,
+    OtherGPUsUnschedulable=_gpus,
+    IgnoredNodes="{nodes}",
+)
+
+
+def of_waiting(wait: waits.Wait) -> Iterator[Cause]:
+    """Yield a cause for each reason that makes nodes or GPUs unschedulable which a waiting gang selects."""
+    compiled, gang = wait.compiled, wait.gang
+    if wait.refusal.reason in unavailable_nodes.NOT_FOR_CAPACITY:
+        return
+    if gang is not None and (compiled.closed or compiled.closed_gpus_at):
+        topology, row = compiled.topology, compiled.topology.row
+        selected = {each: node_masks.admitted(topology, each).selected for each in node_masks.asked_by(gang)}
+        nodes = [
+            node
+            for node in compiled.closed
+            if node in row and topology.gpus[row[node]]
+            if any(mask[row[node]] and compiled.closes(node, each) for each, mask in selected.items())
+        ]
+        yield from _of_nodes(wait, gang, nodes)
+        yield from _of_gpus(
+            wait, (at for at in compiled.closed_gpus_at if any(mask[row[at[0]]] for mask in selected.values()))
+        )
+    yield from _ignored(compiled)
+
+
+def of_rejected(wait: waits.Wait) -> Iterator[Cause]:
+    """Yield causes for the nodes whose devices Muster cannot read, and which might hold a rejected gang."""
+    compiled = wait.compiled
+    if wait.refusal.reason is not reasons.Reason.QUOTA:
+        for why, nodes in by_reason(each for each in compiled.closed.items() if each[0] in compiled.flawed):
+            yield Cause.of("OtherNodesUnschedulable", nodes=nodes, why=why, kind=Exclusion.NO_DEVICES, only="")
+        yield from _ignored(compiled)
+
+
+def by_reason(found: Iterable[tuple[str, str]]) -> list[tuple[str, tuple[str, ...]]]:
+    """Group pairs of a node and a reason by the reason, the most frequent first."""
+    groups: dict[str, list[str]] = {}
+    for node, why in sorted(found):
+        groups.setdefault(why, []).append(node)
+    return sorted(((why, tuple(nodes)) for why, nodes in groups.items()), key=lambda each: -len(each[1]))
+
+
+def _ignored(compiled: fleet.Compiled) -> Iterator[Cause]:
+    if compiled.rejected:
+        yield Cause.of("IgnoredNodes", nodes=wording.clause(gang_messages.left_out(compiled)))
+
+
+def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iterator[Cause]:
+    """Yield the causes for unschedulable nodes. Tainted ones are usually meant for others, so they count last."""
+    live, too_few = wait.cache.live, causes.TOO_FEW_NODES in wait.refusal.causes
+    usable = _usable(wait, gang, closed)
+    untainted = [node for node in usable if live.exclusion(node) is not Exclusion.TAINTED]
+    needed = set(untainted or usable) if too_few or (untainted and _fits_with(wait, gang, untainted)) else set()
+    for why, nodes in by_reason((node, wait.compiled.closed[node]) for node in closed):
+        kind = live.exclusion(nodes[0])
+        if own := tuple(node for node in nodes if node in needed):
+            yield Cause.of("NodesUnschedulable", nodes=own, why=why, kind=kind, only=_only(wait.refusal, own))
+        else:
+            yield Cause.of("OtherNodesUnschedulable", nodes=nodes, why=why, kind=kind, only="")
+
+
+def _of_gpus(wait: waits.Wait, closed: Iterable[tuple[str, str]]) -> Iterator[Cause]:
+    for why, each in by_reason(closed):
+        nodes = tuple(dict.fromkeys(each))
+        if causes.TOO_FEW_NODES in wait.refusal.causes:
+            yield Cause.of("GPUsUnschedulable", count=len(each), nodes=nodes, why=why)
+        else:
+            yield Cause.of("OtherGPUsUnschedulable", count=len(each), nodes=nodes, why=why)
+
+
+def _only(refusal: reasons.Rejection, nodes: Sequence[str]) -> str:
+    """Return the gang's node selector if it matches just these nodes, else ""."""
+    selector: node_constraints.NodeConstraints | None = refusal.fact("Selected", "nodes")
+    return str(selector) if refusal.fact("Selected", "count") == len(nodes) else ""
+
+
+def _usable(wait: waits.Wait, gang: gangs.Gang, nodes: Sequence[str]) -> list[str]:
+    """Return the nodes that could hold a pod of the gang if they were schedulable and empty."""
+    if not nodes:
+        return []
+    probe = probes.Probe(wait.machine, gang)
+    asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
+    pods = probe.when_empty(*(each.with_nodes(lambda own: own.lasting) for each in asked))
+    return [node for node in nodes if node in probe.fleet.row and pods[probe.fleet.row[node]]]
+
+
+def _fits_with(wait: waits.Wait, gang: gangs.Gang, nodes: Sequence[str]) -> bool:
+    """Return whether a waiting gang, or one more pod of a running gang, would fit if these nodes were schedulable."""
+    machine, refusal = wait.machine, wait.refusal
+    entry, topology = machine.queue.waiting.get(refusal.gang), machine.scoring.topology
+    rows = [topology.row[node] for node in nodes]
+    if entry is not None and refusal.resource == "GPUs" and refusal.missing > topology.gpus[rows].sum():
+        return False
+    free = machine.capacity.open_to(gang).copy()
+    for row in rows:
+        free.set_up(row, True)
+    if entry is not None:
+        return engine.fits(free, probes.Probe(machine, entry.gang, entry).asked, machine.scoring, machine.tiers)
+    # The running pods may tie the gang to the domain that its rejection names.
+    domain = node_masks.rows_of(topology, refusal.nearest) or slice(None)
+    within = np.intersect1d(rows, np.arange(len(topology.nodes))[domain])
+    demands = (machine.scoring.demand(role.request) for role in gang.roles)
+    return any(node_capacity.pods_that_fit(free, pod)[within].any() for pod in demands)

@@ -1,0 +1,113 @@
+"""Composes the message of a waiting gang: its deciding cause, the remedy, and the number of further causes."""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from scheduler.messages import deciding_causes, refusal_messages, unavailable_nodes, waits, wording, workload_names
+from scheduler.messages.deciding_causes import CONTINUES, RULES
+from scheduler.model import causes, reasons
+from scheduler.model.causes import Cause
+from scheduler.model.reasons import Reason, Rejection
+from scheduler.workloads import operators
+
+LENGTH = 200
+"""A message that would be longer, in characters, leaves the details of a shortage to `kubectl muster explain`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """Why a gang waits. `further` has a sentence for each cause that the `message` only counts."""
+
+    refusal: Rejection
+    message: str
+    further: tuple[str, ...] = ()
+
+    @property
+    def text(self) -> str:
+        """The message after its reason code, for Events and other places that have no field for the code."""
+        return f"{self.refusal.reason.value}: {self.message}"
+
+
+def summarize(
+    wait: waits.Wait,
+    found: Sequence[Cause],
+    lookup: workload_names.Lookup,
+    outlook: Callable[[Rejection], str] | None = None,
+) -> Summary:
+    """Summarize a gang's rejection and the other causes `found`.
+
+    `outlook` words the rejection of a gang that needs no remedy, because nodes are on their way.
+    """
+    details, separate = _split(wait)
+    others = [workload_names.in_cause(each, lookup) for each in (*separate, *found)]
+    named = tuple(workload_names.in_cause(each, lookup) for each in details)
+    refusal = replace(wait.refusal, gang=workload_names.of(wait.workload), causes=named)
+    deciding = deciding_causes.choose(refusal, unavailable_nodes.without_incidental(wait, others))
+    present = {each.reason for each in others}
+    rest = (each for each in others if each != deciding and CONTINUES.get(each.reason) not in present)
+    further = list(dict.fromkeys(_sentence(each, others) for each in rest))
+
+    uniform = operators.of(wait.workload.identity).uniform
+    remedy = "" if outlook else deciding_causes.remedy(wait.refusal, wait.workload.gang if uniform else None)
+    headline = outlook or _headline
+    if deciding is None:
+        message = _joined(headline(refusal), remedy)
+    elif RULES[deciding.reason].alone and not outlook:
+        message = f"{refusal.gang} cannot start: {_sentence(deciding, others, remedy)}"
+    else:
+        ending = _sentence(deciding, others, remedy)
+        message = _joined(headline(refusal), ending)
+        if len(message) > LENGTH and named and refusal.nearest and refusal.reason in deciding_causes.OF_USE:
+            message = _joined(headline(replace(refusal, causes=())), ending)
+            further.insert(0, refusal_messages.detail(refusal))
+    if further:
+        message += f" ({reasons.counted(len(further), 'more cause')}: kubectl muster explain)"
+    return Summary(wait.refusal, message, tuple(further))
+
+
+def _split(wait: waits.Wait) -> tuple[list[Cause], list[Cause]]:
+    """Divide the causes of a rejection into the details of its reason, and causes of their own."""
+    details, separate = list[Cause](), list[Cause]()
+    reason, after_quota = wait.refusal.reason, False
+    for cause in _without_reserved(wait):
+        after_quota |= cause.reason in ("QuotaAndNodes", "QuotaAndSize")  # The rest is about nodes.
+        is_aside = cause.reason == "Tainted" and reason is not Reason.TAINTS
+        is_own = after_quota or is_aside or cause.reason in RULES or cause.reason in CONTINUES
+        (separate if is_own else details).append(cause)
+    return details, separate
+
+
+def _without_reserved(wait: waits.Wait) -> Iterator[Cause]:
+    """Yield the causes of a rejection without the reserved nodes, for which the engine knows no reason."""
+    for cause in wait.refusal.causes:
+        if cause.reason != "Excluded":
+            yield cause
+            continue
+        reserved = unavailable_nodes.reserved_against(wait)
+        domains = tuple(name for name in cause.fact("domains") if name not in reserved)
+        if domains or cause.fact("causes"):
+            yield Cause.of("Excluded", domains=domains, causes=cause.fact("causes"))
+
+
+def _headline(refusal: Rejection) -> str:
+    """Format what a gang lacks, or else what rules out the nodes."""
+    if elsewhere := next((each for each in refusal.causes if each.reason == "CapacityElsewhere"), None):
+        detail = refusal_messages.detail(refusal.without(elsewhere))
+        return f"{refusal.gang} fits only on nodes that it may not use{detail and f' ({detail})'}"
+    if refusal.reason is Reason.NO_SUCH_DEVICE and not refusal.causes and refusal.resource != "pods":
+        return f"{refusal.gang} requests {reasons.called(refusal.resource)}, which no node has"
+    of_rules = refusal.reason in deciding_causes.OF_NODES - {Reason.SEARCH_LIMIT, Reason.DOMAIN, Reason.SEGMENT}
+    if of_rules and refusal.causes and not refusal.nearest:
+        return f"{refusal.gang} cannot start: {refusal_messages.detail(refusal)}"
+    return refusal_messages.message(refusal.without(causes.TOO_FEW_NODES))
+
+
+def _sentence(cause: Cause, others: Sequence[Cause], default: str = "") -> str:
+    """Format a cause with those of `others` that continue it, and with its own remedy or the `default`."""
+    words = wording.describe([cause, *(each for each in others if CONTINUES.get(each.reason) == cause.reason)])
+    remedy = RULES[cause.reason].remedy if cause.reason in RULES else None
+    return _joined(words, default if remedy is None else remedy)
+
+
+def _joined(first: str, second: str) -> str:
+    return f"{first}; {second}" if second else first

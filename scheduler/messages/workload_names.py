@@ -1,0 +1,60 @@
+"""Names a gang after the object that its user created, such as a Job or a Deployment."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import NamedTuple
+
+from scheduler.messages.wording import Named
+from scheduler.model.causes import Cause
+from scheduler.workloads import identities, observed_gangs, services
+
+Lookup = Callable[[str], observed_gangs.ObservedGang | None]
+"""Returns the gang that has a key, if there is one."""
+
+
+class Parent(NamedTuple):
+    """A workload that consists of several gangs. `part` is the word for one of them."""
+
+    kind: str
+    name: str
+    part: str
+
+
+def parent(workload: observed_gangs.ObservedGang) -> Parent | None:
+    """Return the service of a replica, or the controller of a standalone pod."""
+    if not workload.members:
+        return None
+    pod = workload.members[0].pod
+    if member := services.membership(pod):
+        return Parent(member.service.kind, member.service.name, "replica")
+    is_owned = workload.identity.kind == identities.STANDALONE and pod.owner.kind not in ("", "Pod")
+    return Parent(pod.owner.kind, pod.owner.name, "pod") if is_owned else None
+
+
+def of(workload: observed_gangs.ObservedGang, whole: bool = False) -> Named:
+    """Return the name of a gang for messages. With `whole`, a replica or a pod stands for its parent."""
+    identity = workload.identity
+    if above := parent(workload):
+        called = observed_gangs.called(above.kind, identity.namespace, above.name)
+        return Named(called if whole else f"a {above.part} of {called}")
+    has_object = identity.owner and identity.kind != identities.ANNOTATED
+    return Named(identity.where if has_object else f"gang {identity.key}")
+
+
+def of_key(key: str, lookup: Lookup, whole: bool = False) -> str:
+    """Return the name of the gang with this key, or the key if no gang has it."""
+    workload = lookup(key)
+    return key if workload is None else of(workload, whole)
+
+
+def in_cause(cause: Cause, lookup: Lookup) -> Cause:
+    """Replace the keys of gangs in the facts of a cause with their names."""
+    facts = dict(cause.facts)
+    for name, value in cause.facts:
+        if name in ("gang", "preemptor"):
+            facts[name] = of_key(value, lookup)
+        elif name == "gangs":
+            facts[name] = tuple(dict.fromkeys(of_key(key, lookup, whole=True) for key in value))
+        elif name == "ends":
+            facts[name] = tuple((of_key(key, lookup), at) for key, at in value)
+    return replace(cause, facts=tuple(facts.items()))
