@@ -64,10 +64,10 @@ def renew_waiting(self: Any, gang: Any, rejection: reasons.Rejection, closed: st
 
 
 def say_offered(
-    self: Any, gang: Any, rejection: reasons.Rejection, found: Any, closed: str = "", quiet: bool = False
+    self: Any, gang: Any, rejection: reasons.Rejection, offer: Any, closed: str = "", quiet: bool = False
 ) -> None:
-    summary = _summary(gang, rejection, f"; {gang_messages.offered(found)}{closed}")
-    getattr(self, "reports", self).report_offered(gang, summary, found, quiet)
+    summary = _summary(gang, rejection, f"; {gang_messages.offered(offer)}{closed}")
+    self.report_offered(gang, summary, offer, quiet)
 
 
 def say_rejected(self: Any, gang: Any, rejection: reasons.Rejection, left_out: str = "") -> None:

@@ -1,7 +1,7 @@
 """Format the messages about a gang for Events, statuses and explanations."""
 
 from collections import Counter
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler import policies

@@ -20,7 +20,7 @@ NAMED = 2
 REMEDIES = {
     Exclusion.DELETED: "add a node",
     Exclusion.NOT_READY: "repair or replace the node",
-    Exclusion.CORDONED: "run kubectl uncordon {node} when it is fit for use",
+    Exclusion.CORDONED: "run kubectl uncordon {node}",
     Exclusion.TAINTED: "add a toleration, or remove the taint",
     Exclusion.NO_DEVICES: "check the GPU driver there",
     Exclusion.UNHEALTHY: "repair the node",
@@ -44,6 +44,7 @@ def _gpus(count: int, nodes: Sequence[str], why: str) -> str:
 wording.define(
     NodesUnschedulable=describe,
     OtherNodesUnschedulable=describe,
+    FitsOnUnschedulable=lambda nodes, why, kind: f"{describe(nodes, why, kind)}, or wait",
     GPUsUnschedulable=_gpus,
     OtherGPUsUnschedulable=_gpus,
     IgnoredNodes="{nodes}",
@@ -98,13 +99,17 @@ def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iter
     live, too_few = wait.cache.live, causes.TOO_FEW_NODES in wait.refusal.causes
     usable = _usable(wait, gang, closed)
     untainted = [node for node in usable if live.exclusion(node) is not Exclusion.TAINTED]
+    # With this reason, the rejection itself names the taints to tolerate.
+    too_few &= wait.refusal.reason is not reasons.Reason.TAINTS
     needed = set(untainted or usable) if too_few or (untainted and _fits_with(wait, gang, untainted)) else set()
     for why, nodes in by_reason((node, wait.compiled.closed[node]) for node in closed):
         kind = live.exclusion(nodes[0])
-        if own := tuple(node for node in nodes if node in needed):
-            yield Cause.of("NodesUnschedulable", nodes=own, why=why, kind=kind, only=_only(wait.refusal, own))
-        else:
+        if not (own := tuple(node for node in nodes if node in needed)):
             yield Cause.of("OtherNodesUnschedulable", nodes=nodes, why=why, kind=kind, only="")
+        elif wait.refusal.reason in reasons.SHORTAGES:  # The end of other gangs would help too.
+            yield Cause.of("FitsOnUnschedulable", nodes=own, why=why, kind=kind)
+        else:
+            yield Cause.of("NodesUnschedulable", nodes=own, why=why, kind=kind, only=_only(wait.refusal, own))
 
 
 def _of_gpus(wait: waits.Wait, closed: Iterable[tuple[str, str]]) -> Iterator[Cause]:

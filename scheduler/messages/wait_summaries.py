@@ -53,7 +53,7 @@ def summarize(
     if deciding is None:
         message = _joined(headline(refusal), remedy)
     elif RULES[deciding.reason].alone and not outlook:
-        message = f"{refusal.gang} cannot start: {_sentence(deciding, others, remedy)}"
+        message = _because(refusal, _sentence(deciding, others, remedy))
     else:
         ending = _sentence(deciding, others, remedy)
         message = _joined(headline(refusal), ending)
@@ -96,10 +96,16 @@ def _headline(refusal: Rejection) -> str:
         return f"{refusal.gang} fits only on nodes that it may not use{detail and f' ({detail})'}"
     if refusal.reason is Reason.NO_SUCH_DEVICE and not refusal.causes and refusal.resource != "pods":
         return f"{refusal.gang} requests {reasons.called(refusal.resource)}, which no node has"
+    if refusal.reason is Reason.NO_SUCH_LEVEL and refusal.causes:
+        return f"{refusal.gang} names the unknown topology level {refusal.level} ({refusal_messages.detail(refusal)})"
     of_rules = refusal.reason in deciding_causes.OF_NODES - {Reason.SEARCH_LIMIT, Reason.DOMAIN, Reason.SEGMENT}
-    if of_rules and refusal.causes and not refusal.nearest:
-        return f"{refusal.gang} cannot start: {refusal_messages.detail(refusal)}"
+    if of_rules and refusal.causes and not (refusal.nearest or refusal.confined):
+        return _because(refusal, refusal_messages.detail(refusal))
     return refusal_messages.message(refusal.without(causes.TOO_FEW_NODES))
+
+
+def _because(refusal: Rejection, cause: str) -> str:
+    return f"{refusal.gang} {'cannot start' if refusal.permanent else 'waits'}: {cause}"
 
 
 def _sentence(cause: Cause, others: Sequence[Cause], default: str = "") -> str:

@@ -341,7 +341,7 @@ def test_taints_fail_devices_but_change_no_machine(key: str, effect: str, failed
     assert after.failed == ((("n", 3),) if failed else ())
     assert [name for _, name, _ in after.tainted] == (["gpu-3", "nic-1"] if failed else [])
     assert after.closed_gpus == ({f"has taint {key}:{effect}": 1} if failed else {})
-    assert gang_messages.closed(after) == (f"; unschedulable GPUs: 1 (has taint {key}:{effect}) [n]" * failed)
+    assert after.closed_gpus_at == (("n", f"has taint {key}:{effect}"),) * failed
     assert before.failed == ()
 
 

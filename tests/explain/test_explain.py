@@ -120,7 +120,7 @@ async def test_nodes_that_are_kept_for_a_gang_are_named_with_who_uses_them(
     await gang(home, "second", 4, expected_seconds="0.001")
     await waiting(home, asker, "gang-second")
     await gang(home, "small", 1)
-    assert "excluded for it" in (await waiting(home, asker, "gang-small"))["why"]
+    assert "nodes are reserved for" in (await waiting(home, asker, "gang-small"))["why"]
     kept = (await asker.ask("/explain/gangs/default/gang/second"))["kept"]
     assert sorted(node["usedBy"] for node in kept) == [[], *[["default/gang-first"]] * 3]
     assert all(node["freeAt"] for node in kept)

@@ -161,7 +161,7 @@ async def test_a_job_that_comes_later_gets_the_devices_before_gangs_that_wait(
     if restarts:
         await home.stop()
         await home.start(preempt=preempt)
-    await home.until(status(home, "gang-next", "24 GPUs are reserved for gang default/workload-job-ring"))
+    await home.until(status(home, "gang-next", "24 GPUs are reserved for Workload default/job-ring"))
     await home.until(status(home, "workload-job-ring", "no job has named the Workload yet"))
     owner = await job(home, 3)
     await claim(home, owner)

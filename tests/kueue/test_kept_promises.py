@@ -328,7 +328,7 @@ async def test_a_gang_that_waits_reads_for_whom_devices_are_kept_and_until_when(
     began = time.time()
     owner = await kept(home, 3)
     await home.create(*(live.pod(f"next-{rank}", "next", 2) for rank in range(2)))
-    words = "24 GPUs are reserved for gang default/job-ring, which loses them unless its pods start by "
+    words = "24 GPUs are reserved for Job default/ring, which loses them unless its pods start by "
     message = (await home.until(status(home, "gang-next", words)))["message"]
     until_s = timestamps.seconds(message.partition(words)[2][:20])
     assert began + reservation_answer.HOLD_S <= until_s <= time.time() + reservation_answer.HOLD_S + 1

@@ -231,7 +231,7 @@ async def test_an_important_workload_without_capacity_is_told_who_would_have_to_
     await job(home, "ring", 4, priority=1000)
     await admit(home, "ring", 4)
     message = (await state(home, "ring", "Retry"))["message"]
-    assert "default/pod-other (priority 0)" in message
+    assert "Pod default/other (priority 0)" in message
     assert "--preempt execute does that" in message
     await home.until(status(home, "job-ring", "--preempt execute does that"))
     await forgotten(home, "ring")

@@ -61,3 +61,9 @@ async def writers(team: teams.Team) -> set[str]:
     """Return who allocated the claims of a team."""
     claims = await team.list(paths.RESOURCE, "resourceclaims")
     return {manager for claim in claims for manager in allocations.writers(claim)}
+
+
+def three_cordoned(*nodes: str) -> str:
+    """Return the cause and the remedy for a gang that needs some of three cordoned nodes."""
+    first, second, _ = sorted(nodes)
+    return f"each of the nodes {first}, {second} and 1 more is cordoned; run kubectl uncordon NODE"

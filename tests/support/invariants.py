@@ -15,8 +15,8 @@ SLICES = "resourceslices.resource.k8s.io"
 
 LACKING = ("InsufficientGPUs", "GPUsTooScattered", "NodesClosed")
 
-SILENT = r"; (unschedulable GPU nodes|ignored nodes).*?(?=; unschedulable GPUs|$)"
-"""A node that publishes nothing is closed for one scheduler and left out for the next. Tainted GPUs stand between the two."""
+COUNT = r" \(\d+ more causes?: kubectl muster explain\)$"
+"""The end of a message that has further causes."""
 
 Record = tuple[str, str, str]
 """Phase, reason and message."""
@@ -80,15 +80,23 @@ def records(cluster: mock_clusters.MockCluster) -> dict[str, Record]:
         status = item.get("status") or {}
         phase, message = status.get("phase", ""), status.get("message", "")
         words = re.sub(r"lacks.*?(?=, even when empty|$)", "", message) if phase == "Rejected" else message
-        words = re.sub(rf"{SILENT}| at a loss of [^;]*|; the scale-up has stalled[^;]*", "", words)
+        words = re.sub(rf"{COUNT}| at a loss of [^;]*|; the scale-up has stalled[^;]*", "", words)
         words = re.sub(r"it would start in [^;]*", "it would start", words)
         statuses[item["metadata"]["name"]] = phase, status.get("reason", ""), words
     return statuses
 
 
+def explained(cluster: mock_clusters.MockCluster) -> dict[str, str]:
+    """Return the message of each record, followed by the further causes that `kubectl muster explain` lists."""
+    return {
+        name: "; ".join((message, *cluster.home.further_causes(name)))
+        for name, (*_, message) in records(cluster).items()
+    }
+
+
 def kept_nodes(cluster: mock_clusters.MockCluster) -> set[str]:
     """Return the nodes that are said to be kept for a gang which has waited too long."""
-    said = " ".join(f"{message};" for _, _, message in records(cluster).values())
+    said = " ".join(f"{message};" for message in explained(cluster).values())
     lists = re.findall(r"(?:reserved for it as they become free|which is past its starvation deadline): ([^;)]*)", said)
     return {node for each in lists for node in each.split(", ")}
 
@@ -96,13 +104,13 @@ def kept_nodes(cluster: mock_clusters.MockCluster) -> set[str]:
 def keeper(cluster: mock_clusters.MockCluster) -> str:
     """Return the record that says that nodes are kept for its gang, "" for none."""
     return next(
-        (name for name, (*_, message) in records(cluster).items() if "reserved for it as they become" in message), ""
+        (name for name, message in explained(cluster).items() if "reserved for it as they become" in message), ""
     )
 
 
 def quota_keepers(cluster: mock_clusters.MockCluster) -> set[str]:
     """Return the records that say that quota is kept for their gang."""
-    return {name for name, (*_, message) in records(cluster).items() if "is reserved for this gang" in message}
+    return {name for name, message in explained(cluster).items() if "is reserved for this gang" in message}
 
 
 def lost_quota(cluster: mock_clusters.MockCluster, before: set[str]) -> Iterator[str]:
@@ -127,7 +135,11 @@ def changed_records(
     silent = any(cluster.node(name) is not None for name in cluster.away)
     for name in before.keys() & after.keys() if silent else ():
         phases = {before[name][0], after[name][0]}
-        if phases <= {"Waiting", "Rejected"} or (phases == {"Running"} and after[name][1] == "DevicesNotPublished"):
+        if (
+            phases <= {"Waiting", "Rejected"}
+            or (phases == {"Running"} and after[name][1] == "DevicesNotPublished")
+            or (before[name][:2] == after[name][:2] and "its devices are not published" in before[name][2])
+        ):
             after = after | {name: before[name]}
     for name in before.keys() & after.keys() if cluster.settings["queue"] == "fifo" else ():
         if before[name][1] in LACKING and after[name][1] == "BehindInQueue":  # it was first once, and both are true
@@ -248,7 +260,7 @@ def faults(cluster: mock_clusters.MockCluster) -> Iterator[str]:
         if wait and len(wait) < len(workers) and (record is None or not record[2]):
             yield f"{gang.name}: {len(wait)} of {len(workers)} pods wait without a word: {record}"
     for name in written.keys() - live:
-        if "should have terminated" in written[name][2]:
+        if "should have terminated" in explained(cluster)[name]:
             continue  # it says what a pod still holds
         if not any(record_of(cluster, gang) == name for gang in cluster.gangs.values()):
             yield f"record {name} of a gang that is gone: {written[name]}"
@@ -297,15 +309,19 @@ def _untrue(cluster: mock_clusters.MockCluster, gang: mock_clusters.Gang, record
     phase, reason, message = record
     if f"{reason}: " in message:
         yield "the message repeats the reason"
-    ahead = re.search(r"behind gang default/([\w-]+)", message)
-    if ahead and not ahead[1].startswith("pod-") and ahead[1] not in records(cluster):
+    ahead = re.search(r"behind (?:gang|Job|PodGroup) default/(?!pod-)([\w-]+)", message)
+    if ahead and not any(f"-{name}".endswith(f"-{ahead[1]}") for name in records(cluster)):
         yield "the gang before it is gone"
     rooms = [len(devices) for node, devices in free(cluster).items() if gang.node in ("", node)]
     lacks = re.search(r"lacks (\d+) GPUs? on the nodes that it may use", message)
     truly = (gang.least or gang.size) * gang.gpus - sum(rooms)
-    if lacks and phase == "Waiting" and "excluded for it" not in message and int(lacks[1]) != truly:
+    every = explained(cluster).get(record_of(cluster, gang), message)
+    excluded = re.search(
+        "excluded for it|(nodes are|capacity is) reserved for (?!it )|are not lent|Reservation ", every
+    )
+    if lacks and phase == "Waiting" and not excluded and int(lacks[1]) != truly:
         yield f"it lacks {truly} GPUs"
-    if reason == "GPUsTooScattered" and "excluded for it" not in message and truly > 0:
+    if reason == "GPUsTooScattered" and not excluded and truly > 0:
         yield f"it lacks {truly} GPUs, however they lie"
     if reason in ("InsufficientGPUs", "GPUsTooScattered") and not rooms:
         yield "no node is open to it"

@@ -208,6 +208,11 @@ class Cluster:
             assert time.monotonic() < end, "it did not happen in time"
             await asyncio.sleep(0.02)
 
+    def further_causes(self, gang: str) -> tuple[str, ...]:
+        """Return the causes that the message of a gang only counts. The gang may be in any namespace."""
+        tracked = self.scheduler.loop.tracked.values() if self.scheduler and self.scheduler.loop else ()
+        return next((each.status.about.further for each in tracked if each.workload.identity.name == gang), ())
+
     async def bound(self, *wanted: str, space: str = "default") -> dict[str, str]:
         """Wait until pods are bound, and the scheduler knows that; return their nodes."""
 

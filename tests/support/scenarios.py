@@ -124,3 +124,8 @@ def message(cluster: mock_clusters.MockCluster, name: str) -> str:
 
 def nodes_of(cluster: mock_clusters.MockCluster, gang: str) -> list[str]:
     return [pod["spec"].get("nodeName", "") for pod in cluster.pods(gang) if invariants.alive(pod)]
+
+
+def further(cluster: mock_clusters.MockCluster, gang: str) -> str:
+    """Return the causes that the message of a gang only counts, one to a line."""
+    return "\n".join(cluster.home.further_causes(gang))

@@ -87,7 +87,7 @@ async def test_an_owners_gpus_are_lent_while_a_service_blocks_it(owner: teams.Te
 
     await owner.until(chat_is_gone)
     await guest.apply(job("late", 2))
-    await status_names(guest, "job-late", f"{owner.name}/job-train")
+    await status_names(guest, "job-late", f"Job {owner.name}/train")
     await guest.delete(work.BATCH, "jobs", "more")
     await owner.bound(8)
 

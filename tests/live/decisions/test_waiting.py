@@ -14,10 +14,9 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.messages import small_domains
 from scheduler.model import names
 from tests.live import allocations, sightings, sites, teams, work
-from tests.live.racks import RACK, cordon, cordoned, fifth_machine, lacking, writers
+from tests.live.racks import RACK, cordon, cordoned, fifth_machine, lacking, three_cordoned, writers
 from tests.patience import patient
 from tests.support import live
 
@@ -32,22 +31,21 @@ STOCK, GANGS = 24, 10
 @pytest.mark.proof
 @pytest.mark.floor
 async def test_gangs_without_capacity_read_why_within_a_second_and_start_when_there_is(team: teams.Team) -> None:
-    def why(gang: str) -> str:
-        nearest = f"the closest fit is {RACK}, which lacks capacity for 1 pod; unschedulable GPU nodes: 3 (is cordoned)"
-        warning = f"every rack has too few usable GPUs for all its pods: {small_domains.REMEDY}"
-        return f"NoDomainLargeEnough: no rack can hold gang {team.name}/{gang} now; {nearest}; {warning}"
+    def why(kind: str, name: str) -> str:
+        cause = three_cordoned(node, *others)
+        return f"NoDomainLargeEnough: {kind} {team.name}/{name} waits: {cause} (1 more cause: kubectl muster explain)"
 
     took = {}
-    async with cordoned(team, "e2e-b00-r00", 1) as [node], cordoned(team, "e2e-b00-r01", 2):
+    async with cordoned(team, "e2e-b00-r00", 1) as [node], cordoned(team, "e2e-b00-r01", 2) as others:
         async with sightings.Sightings.watching(team.api, team.name) as seen:
             for name in ("a", "b", "c"):
                 began = await last_made(team, work.gang(name, 4, notes=work.IN_ONE_RACK))
-                text = why(f"gang-{name}")
+                text = why("gang", f"gang-{name}")
                 took[name] = (
                     await seen_in(team, seen, f"gang-{name}", f"Pod/{name}-3", ("Waiting", "GangWaiting"), text) - began
                 )
             await team.apply(work.jobset("set", {"workers": work.job_spec(4, notes=work.IN_ONE_RACK)}))
-            at = await seen_in(team, seen, "jobset-set", "JobSet/set", ("Waiting", "GangWaiting"), why("jobset-set"))
+            at = await seen_in(team, seen, "jobset-set", "JobSet/set", ("Waiting", "GangWaiting"), why("JobSet", "set"))
             took["set"] = at - seen.came("set-")
         in_time(took)
         assert await team.devices() == {}
@@ -63,7 +61,7 @@ async def test_gangs_that_never_fit_are_rejected_within_a_second(team: teams.Tea
             name, placement = f"h{size}", f"gang-h{size}"
             began = await last_made(team, work.gang(name, size))
             lacks = f"lacks {8 * size - 80} GPUs on the nodes that it may use, even when empty"
-            text = f"GangLargerThanCluster: gang {team.name}/{placement} {lacks}"
+            text = f"GangLargerThanCluster: gang {team.name}/{placement} {lacks}; request less, or add nodes"
             took[name] = (
                 await seen_in(team, seen, placement, f"Pod/{name}-0", ("Rejected", "GangRejected"), text) - began
             )

@@ -67,7 +67,7 @@ async def test_levels_that_the_fleet_does_not_have(unharmed: teams.Team) -> None
     for name, notes in asked.items():
         await unharmed.create(work.gang(name, 2, "one", notes=notes))
     for name in asked:
-        whole = f"NoSuchLevel: no row can hold gang {unharmed.name}/gang-{name} even when empty"
+        whole = f"NoSuchLevel: gang {unharmed.name}/gang-{name} names the unknown topology level row"
         text = f"{whole} ({name} level: use one of {LEVELS}); {MORE_LEVELS}"
         await refused(unharmed, name, "GangRejected", "NoSuchLevel", text)
 

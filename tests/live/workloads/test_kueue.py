@@ -50,16 +50,14 @@ async def test_a_jobset_that_kueue_admits_lands_in_one_rack(team: teams.Team) ->
 
 
 async def test_a_jobset_without_capacity_is_told_what_is_missing_and_runs_later(team: teams.Team) -> None:
-    async with racks.cordoned(team, "e2e-b00-r00", 1) as [node], racks.cordoned(team, "e2e-b00-r01", 2):
+    async with racks.cordoned(team, "e2e-b00-r00", 1) as [node], racks.cordoned(team, "e2e-b00-r01", 2) as others:
         await submit(team, 4, await queues.retrying_check(team))
         entry, _ = await check(team, "Retry")
-        shut = "unschedulable GPU nodes: 3 (is cordoned)"
-        nearest = f"the closest fit is {racks.RACK}, which lacks capacity for 1 pod; {shut}"
-        text = f"NoDomainLargeEnough: no rack can hold gang {team.name}/jobset-train now; {nearest}"
-        assert racks.lacking(entry["message"]) == text
+        text = f"NoDomainLargeEnough: JobSet {team.name}/train waits: {racks.three_cordoned(node, *others)}"
+        assert entry["message"].startswith(text)
         status = (await team.phase("jobset-train", "Waiting"))["status"]
-        assert racks.lacking(f"{status['reason']}: {status['message']}") == text
-        assert racks.lacking(await team.event_note("JobSet/train", "GangWaiting")) == text
+        assert f"{status['reason']}: {status['message']}".startswith(text)
+        assert (await team.event_note("JobSet/train", "GangWaiting")).startswith(text)
         assert await team.pods() == [] and await team.devices() == {}
         await racks.cordon(team, node, False)
         await check(team, "Ready", RETRY_S + 2 * teams.WAIT_S)
@@ -70,7 +68,7 @@ async def test_a_jobset_that_never_fits_is_told_so_and_stays_active(team: teams.
     """Kueue would set a rejected Workload aside for good, though nodes may come."""
     await submit(team, 5, await queues.retrying_check(team))
     nearest = f"the closest fit is {racks.RACK}, which lacks capacity for 1 pod"
-    text = f"NoDomainLargeEnough: no rack can hold gang {team.name}/jobset-train even when empty; {nearest}"
+    text = f"NoDomainLargeEnough: no rack can hold JobSet {team.name}/train even when empty; {nearest}"
 
     async def retried() -> list[str]:
         """Return what our check says of Workloads that Kueue will try again."""

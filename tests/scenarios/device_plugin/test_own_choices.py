@@ -235,10 +235,10 @@ def test_a_reservation_that_is_too_small_for_its_pod_is_freed(tmp_path, monkeypa
 @pytest.mark.parametrize(
     ("resource", "holder"),
     [
-        (GPU, "8 GPUs are reserved for gang default/job-train"),
+        (GPU, "8 GPUs are reserved for Job default/train"),
         (
             "nvidia.com/gpu.shared",
-            "gang default/job-train, which is missing pods, has reserved 8 nvidia.com/gpu.shared",
+            "Job default/train, which is missing pods, has reserved 8 nvidia.com/gpu.shared",
         ),
     ],
 )

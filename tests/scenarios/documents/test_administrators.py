@@ -149,8 +149,9 @@ def test_statuses_and_tools_leave_out_no_cause(tmp_path, monkeypatch):
             cluster.submit(gang)
         cluster.patch("jobs.batch", "labelled", {"metadata": {"labels": {names.TENANT: "guest"}}})
         await asyncio.sleep(20)
-        for words in ("8 of at most 8 GPUs", "minimum runtime: default/job-background", "Reservation pdu"):
-            assert words in scenarios.message(cluster, "job-urgent")
+        assert "minimum runtime: Job default/background" in scenarios.message(cluster, "job-urgent")
+        for words in ("8 of at most 8 GPUs", "Reservation pdu"):
+            assert words in scenarios.further(cluster, "job-urgent")
         assert "no Tenant guest lists the namespace" in scenarios.message(cluster, "job-labelled")
 
         loop = cluster.home.scheduler.loop

@@ -86,8 +86,8 @@ def test_gpus_that_come_back_are_kept_for_their_owner_across_a_restart(tmp_path,
         await asyncio.sleep(5)
         cluster.end("first")
         await asyncio.sleep(60)
-        assert "may start before it" not in scenarios.message(cluster, "job-train")
-        assert "not lent while gang default/job-train waits" in scenarios.message(cluster, "job-third")
+        assert "may start before it" not in scenarios.further(cluster, "job-train")
+        assert "not lent while Job default/train waits" in scenarios.message(cluster, "job-third")
         await cluster.restart()
         await asyncio.sleep(60)
         assert scenarios.running(cluster) == {"second"}
@@ -110,8 +110,10 @@ def test_past_use_decides_after_a_restart_and_the_status_reports_it(tmp_path, mo
         await submit(cluster, "a", 1)
         await submit(cluster, "b", 1)
         await asyncio.sleep(20)
-        assert "tenant a has borrowed more for its weight" in str(placement(cluster, "a2")["status"])
-        assert "borrowed more" not in str(placement(cluster, "b3")["status"])
+        assert "tenant a has borrowed more for its weight" in scenarios.further(
+            cluster, placement(cluster, "a2")["metadata"]["name"]
+        )
+        assert "borrowed more" not in scenarios.further(cluster, placement(cluster, "b3")["metadata"]["name"])
         assert status(cluster, "a")["pastUse"] > 1 and status(cluster, "b")["pastUse"] == 0
         cluster.end("owner1")
         await asyncio.sleep(10)
@@ -129,7 +131,9 @@ def test_a_namespace_charges_only_tenants_that_list_it(tmp_path, monkeypatch):
         await submit(cluster, "rich", 1)
         await submit(cluster, "invented", 1)
         assert running(cluster) == {}
-        assert "tenant default has no quota" in str(placement(cluster, "rich0")["status"])
+        assert "tenant default has no quota" in scenarios.further(
+            cluster, placement(cluster, "rich0")["metadata"]["name"]
+        )
         assert "no Tenant rich lists the namespace default" in str(placement(cluster, "rich0")["status"])
         cluster.patch(TENANTS, "rich", {"spec": {"namespaces": ["default"]}})
         await asyncio.sleep(10)

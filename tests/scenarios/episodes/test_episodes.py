@@ -412,7 +412,7 @@ async def test_a_new_scheduler_keeps_the_nodes_of_a_gang_that_it_cannot_adopt_ye
         await asyncio.sleep(30)
         cluster.submit(Gang("small", "job", 1, 8))
         await asyncio.sleep(30)
-        assert "nodes are reserved for gang default/job-wide" in invariants.records(cluster)["job-small"][2]
+        assert "nodes are reserved for Job default/wide" in invariants.records(cluster)["job-small"][2]
         cluster.end("hidden")
         await asyncio.sleep(60)
         assert invariants.records(cluster)["job-wide"][0] == "Running"

@@ -59,7 +59,7 @@ async def test_each_leader_keeps_a_node_of_its_own(home: live.Cluster, restart: 
     if restart:
         await home.start()
     [note, *_] = await home.until(lambda: notes(home, "other"))
-    assert "capacity is reserved for the remaining pods of default/lws-first-0, default/lws-first-1" in note
+    assert "capacity is reserved for the remaining pods of LeaderWorkerSet default/first" in note
     await home.create(pod(owner, 0, 1), pod(owner, 1, 1))
     await home.bound("first-0-1", "first-1-1")
 

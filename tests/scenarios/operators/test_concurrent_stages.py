@@ -179,7 +179,7 @@ async def test_a_job_that_no_domain_could_hold_is_rejected_before_it_takes_devic
     await create(racks, deepspeed(racks, "a", IN_A_RACK, 3)[0])
     assert invariants.records(racks)["jobset-a"][0] == "Rejected" and not count_running(racks, "a")
     assert "later stages" in scenarios.message(racks, "jobset-a")
-    assert "; every rack has too few usable GPUs for all its pods: restore" in scenarios.message(racks, "jobset-a")
+    assert ": every rack has too few usable GPUs for all its pods: restore" in scenarios.message(racks, "jobset-a")
 
 
 async def test_a_replaced_launcher_stays_in_the_required_domain(racks):

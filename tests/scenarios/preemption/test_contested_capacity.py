@@ -226,7 +226,7 @@ def test_an_offer_names_the_spare_pods_and_ends_when_their_gang_is_protected(liv
 
     async def play(cluster: mock_clusters.MockCluster) -> None:
         await submit(cluster, Gang("low", "owned", 4, 4, least=1), Gang("high", "job", 1, 8, 9))
-        assert "preempted: 2 of the 4 pods of default/gang-low (priority 0);" in status(cluster)["message"]
+        assert "preempted: 2 of the 4 pods of gang default/gang-low (priority 0);" in status(cluster)["message"]
         assert [victim["keepsPods"] for victim in status(cluster)["offer"]["gangs"]] == [2]
         await protect(cluster, "low")
         assert "were preempted" not in status(cluster)["message"] and not status(cluster).get("offer")

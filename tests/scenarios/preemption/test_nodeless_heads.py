@@ -7,7 +7,7 @@ import pytest
 from scheduler.model import names
 from tests.scenarios.preemption.head_pods import head_node, pod
 from tests.support import live, mock_clusters, scenarios
-from tests.support.scenarios import message, running_pods
+from tests.support.scenarios import further, message, running_pods
 
 IN_POOL = {"nodeSelector": {"pool": "heads"}}
 
@@ -215,10 +215,10 @@ def test_a_gang_that_less_important_ones_overtake_is_told_for_how_long(tmp_path,
         await asyncio.sleep(5)
         pod(cluster, "x-0", 1, 8)
         await asyncio.sleep(20)
-        assert "start before it" not in message(cluster, "gang-x")
+        assert "start before it" not in further(cluster, "gang-x")
         pod(cluster, "later-0", 1, 2)
         await asyncio.sleep(60)
-        assert "nodes are reserved for it after 4 h of waiting" in message(cluster, "gang-x")
+        assert "nodes are reserved for it after 4 h of waiting" in further(cluster, "gang-x")
 
     scenarios.run(tmp_path, monkeypatch, play, queue="quick")
 

@@ -181,6 +181,6 @@ async def test_what_a_gang_lacks_is_renewed_when_a_node_opens(home: live.Cluster
         message = ((await home.placement("gang-a") or {}).get("status") or {}).get("message", "")
         return text in message and ("is cordoned" in message)
 
-    await home.until(lambda: lacks(": 2"))
+    await home.until(lambda: lacks(f"nodes {first}, {last} is"))
     await home.api.patch(f"/api/v1/nodes/{last}", {"spec": {"unschedulable": False}})
-    await home.until(lambda: lacks(": 1"))
+    await home.until(lambda: lacks(f"node {first} is"))

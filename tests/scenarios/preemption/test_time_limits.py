@@ -84,7 +84,7 @@ def test_a_higher_priority_waits_for_the_minimum_runtime_and_reports_it(tmp_path
         await cluster.restart()
         await asyncio.sleep(100)
         assert scenarios.running(cluster) == {"low"}
-        assert "gangs are not preempted during their minimum runtime: default/job-low until" in scenarios.message(
+        assert "gangs are not preempted during their minimum runtime: Job default/low until" in scenarios.message(
             cluster, "job-high"
         )
         holders = extender_preemption.HoldersByPod(cluster.home.scheduler.loop)

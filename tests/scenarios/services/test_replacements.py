@@ -96,7 +96,9 @@ def test_recreate_keeps_the_first_gpus_until_the_last_pod_has_ended():
         site.cluster._ended_at[chat.ready()[0]["metadata"]["uid"]] = time.monotonic() + 100
         chat.restart()
         await site.wait(80)
-        assert "8 GPUs are reserved for gang default/pod-chat-" in scenarios.message(site.cluster, "job-train")
+        assert "8 GPUs are reserved for a replica of Deployment default/chat" in scenarios.message(
+            site.cluster, "job-train"
+        )
         await site.wait(40)
         assert len(chat.updated()) == 2
 

@@ -91,9 +91,8 @@ def test_a_rule_that_keeps_a_pod_off_free_gpus_is_its_reason(lived: Live, rule: 
             pod(cluster, f"web-{number}", **rule)
         pod(cluster, "large", gpus=8, **rule)
         await asyncio.sleep(20)
-        assert last_event(cluster, "web-2").startswith(reason) and "the others lack 1 GPU" in last_event(
-            cluster, "web-2"
-        )
+        words = "its podAntiAffinity" if "affinity" in rule else "its topology spread"
+        assert last_event(cluster, "web-2").startswith(reason) and words in last_event(cluster, "web-2")
         assert last_event(cluster, "large").startswith("InsufficientGPUs")
 
     lived(play)
@@ -125,7 +124,9 @@ def test_a_rule_that_keeps_a_successor_off_its_own_gang_is_its_reason(
         member(cluster, 0, size)
         await asyncio.sleep(20)
         _, said_reason, text = invariants.records(cluster)["gang-train"]
-        assert said_reason == reason and "nodes that it may not use have capacity" in text
+        assert said_reason == reason and "is cordoned; run kubectl uncordon" in text
+        words = "its podAntiAffinity" if "affinity" in rule else "its topology spread"
+        assert words in invariants.explained(cluster)["gang-train"]
 
     lived(play)
 
@@ -180,8 +181,9 @@ def test_closed_nodes_count_only_where_the_gang_would_go(lived: Live) -> None:
         cluster.submit(Gang("tied", "job", 1, 8, node=first))
         cluster.submit(Gang("free", "job", 1, 8))
         await asyncio.sleep(20)
-        assert last_event(cluster, "tied").endswith(f": 1 (is cordoned) [{first}]")
-        assert f"2 (is cordoned) [{first}, {second}]; unschedulable GPUs: 1" in last_event(cluster, "free")
+        assert last_event(cluster, "tied").endswith(f"is cordoned; run kubectl uncordon {first}")
+        assert f"each of the nodes {first}, {second} is cordoned" in last_event(cluster, "free")
+        assert f"1 GPU of {third} is unschedulable" in invariants.explained(cluster)["job-free"]
 
     lived(play)
 
@@ -336,7 +338,7 @@ def test_a_lone_pod_gets_no_event_where_only_a_number_of_its_refusal_changes(liv
         loop = cluster.home.scheduler.loop  # type: ignore[union-attr]
         refusal = loop.why("default/pod-waits")
         for missing in range(2, 6):
-            loop.executor.reports.report_waiting(loop.tracked[refusal.gang], replace(refusal, missing=missing))
+            loop.core.reporter.report_waiting(loop.tracked[refusal.gang], replace(refusal, missing=missing))
             await asyncio.sleep(5)
         assert sum(event["reason"] == "GangWaiting" for event in cluster.of("events")) <= 2
 
@@ -421,7 +423,7 @@ def test_nodes_that_are_kept_show_in_the_status_of_both_gangs(tmp_path: Path, mo
             await asyncio.sleep(pause_s)
         assert "reserved for it as they become free" in invariants.records(cluster)["job-large"][2]
         _, reason, text = invariants.records(cluster)["job-small"]
-        assert reason == "NodesClosed" and "nodes are reserved for gang default/job-large" in text
+        assert reason == "NodesClosed" and "nodes are reserved for Job default/large" in text
 
     scenarios.run(tmp_path, monkeypatch, play, queue="quick", patience_s=100.0)
 

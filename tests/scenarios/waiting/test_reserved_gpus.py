@@ -26,7 +26,7 @@ def test_gpus_that_are_kept_for_lost_pods_are_named_until_their_successors_run(
         for which in range(lost):
             steps.take(cluster, ("lose", "first", which, None))
         await asyncio.sleep(17)
-        assert f"; {8 * lost} GPUs are reserved for gang default/job-first, which is missing pods" in message(
+        assert f"; {8 * lost} GPUs are reserved for Job default/first, which is missing pods" in message(
             cluster, "job-second"
         )
         await asyncio.sleep(20)

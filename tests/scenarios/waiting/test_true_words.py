@@ -50,6 +50,7 @@ def test_a_gang_lacks_gpus_on_its_own_nodes_and_follows_their_labels(lived):
         cluster.patch("nodes", N0, {"metadata": {"labels": {"pool": "x"}}})
         await submit(cluster, Gang("a", "bare", 1, 8, node=N0), Gang("b", "bare", 1, 8, node=N1))
         text = "gang default/gang-w lacks 2 GPUs on the nodes that it may use (1 of 3 nodes have pool=x)"
+        text += "; wait for running workloads to end, or request less"
         assert await waits(cluster, gpus=1, nodeSelector={"pool": "x"}) == f"InsufficientGPUs | {text}"
         assert events(cluster, "GangWaiting") == [f"InsufficientGPUs: {text}"]
         cluster.patch("nodes", N1, {"metadata": {"labels": {"pool": "x"}}})
@@ -65,10 +66,11 @@ def test_closed_nodes_are_the_reason_only_where_waiting_does_not_help(lived):
         assert (await waits(cluster)).startswith("InsufficientGPUs")
         cluster.taint(N1, mock_clusters.CORDONED, True)
         text = await status(cluster)
-        assert text.startswith("NodesClosed") and text.endswith(f"2 (is cordoned) [{N0}, {N1}]")
+        assert text.startswith("NodesClosed") and f"each of the nodes {N0}, {N1} is cordoned" in text
         cluster.ready(N1, False)
         cluster.taint(N1, mock_clusters.CORDONED, False)
-        assert f"1 (is not ready) [{N1}]" in await status(cluster)
+        assert f"node {N0} is cordoned" in await status(cluster)
+        assert cluster.home.further_causes("gang-w") == (f"node {N1} is not ready; repair or replace the node",)
 
     lived(play)
 
@@ -78,7 +80,7 @@ def test_tainted_gpus_are_not_called_scattered(lived):
         cluster.taint_device(N0, True)
         cluster.taint_device(N1, True)
         text = await waits(cluster)
-        assert text.startswith("NodesClosed") and text.endswith(f"xid=79:NoSchedule) [{N0}, {N1}]")
+        assert text.startswith("NodesClosed") and f"2 GPUs of {N0}, {N1} are unschedulable" in text and "xid=79" in text
 
     lived(play)
 
@@ -86,9 +88,9 @@ def test_tainted_gpus_are_not_called_scattered(lived):
 def test_a_gang_beside_free_gpus_waits_for_whoever_is_first_now(lived):
     async def play(cluster: MockCluster) -> None:
         await submit(cluster, Gang("a", "bare", 2, 8), Gang("b", "bare", 3, 8), Gang("c", "bare", 3, 8))
-        assert (await waits(cluster, gpus=1)).endswith("waits for its turn (behind gang default/gang-b)")
+        assert "waits for its turn (behind gang default/gang-b)" in await waits(cluster, gpus=1)
         cluster.end("b")
-        assert (await status(cluster)).endswith("(behind gang default/gang-c)")
+        assert "(behind gang default/gang-c)" in await status(cluster)
 
     lived(play, queue="fifo")
 
@@ -161,7 +163,7 @@ def test_an_important_gang_learns_why_nobody_leaves_for_it(lived):
     async def play(cluster: MockCluster) -> None:
         await submit(cluster, Gang("a", "bare", 3, 8))
         text = await waits(cluster, priority=9, preemptionPolicy="Never")
-        assert text.endswith("lower-priority gangs are not preempted (it has preemptionPolicy: Never): default/gang-a")
+        assert "lower-priority gangs are not preempted (it has preemptionPolicy: Never): gang default/gang-a" in text
 
     lived(play, preempt="execute")
 
@@ -178,9 +180,9 @@ def test_a_node_that_is_away_is_not_reported_to_lack_a_driver(lived):
     async def play(cluster: MockCluster) -> None:
         await asyncio.sleep(5)
         cluster.withdraw(N0)
-        assert f"(its devices are not published any more) [{N0}]" in await waits(cluster, 3)
+        assert f"{N0} is excluded (its devices are not published any more)" in await waits(cluster, 3)
         cluster.delete("nodes", N0)
-        assert f"(was deleted) [{N0}]" in await status(cluster)
+        assert f"node {N0} was deleted" in await status(cluster)
 
     lived(play)
 
@@ -202,7 +204,8 @@ def test_an_offer_does_not_hide_closed_nodes(lived):
         await submit(cluster, Gang("a", "bare", 1, 8, node=N2))
         cluster.taint(N0, mock_clusters.CORDONED, True)
         text = await waits(cluster, priority=9)
-        assert "if other gangs were preempted" in text and f"(is cordoned) [{N0}]" in text
+        assert "if other gangs were preempted" in text
+        assert f"node {N0} is cordoned" in invariants.explained(cluster)["gang-w"]
 
     lived(play, preempt="offer")
 
