@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import re
 from collections.abc import AsyncIterator
 
 from scheduler.common.apiserver import paths
@@ -50,11 +49,6 @@ async def fifth_machine(team: teams.Team) -> AsyncIterator[None]:
     finally:
         for body in [body for bodies in nodes.bodies(larger, minor) for body in bodies if body.name not in before]:
             await team.api.delete(f"{body.path}/{body.name}")
-
-
-def lacking(message: str) -> str:
-    """Return what a gang lacks without the names of closed nodes."""
-    return re.sub(r" \[[^]]*\](?=;|$)", "", message)
 
 
 async def writers(team: teams.Team) -> set[str]:

@@ -16,7 +16,7 @@ from scheduler.common.apiserver import paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from tests.live import allocations, sightings, sites, teams, work
-from tests.live.racks import RACK, cordon, cordoned, fifth_machine, lacking, three_cordoned, writers
+from tests.live.racks import RACK, cordon, cordoned, fifth_machine, three_cordoned, writers
 from tests.patience import patient
 from tests.support import live
 
@@ -168,7 +168,7 @@ async def seen_in(
 
     (status_at, message), (event_at, note) = await team.until(ask)
     assert message == note.partition(": ")[2]
-    assert lacking(note) == text
+    assert note == text
     return max(float(status_at), float(event_at))
 
 

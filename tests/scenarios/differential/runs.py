@@ -24,6 +24,7 @@ QUIET_S = 2700
 WARNINGS = (
     "has too few retries left: raise its backoffLimit",
     "has too few usable GPUs for all its pods: restore or add nodes",
+    "is cordoned; run kubectl uncordon",
     "check the limits of the node pool",
 )
 
