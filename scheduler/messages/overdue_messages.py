@@ -9,7 +9,7 @@ from scheduler.model.causes import Cause
 from scheduler.objects import pods
 from scheduler.snapshot import topologies
 
-NAMED = 2
+NAMED = 1
 """The maximum number of pods listed in a message."""
 
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"

@@ -95,13 +95,7 @@ def _ignored(compiled: fleet.Compiled) -> Iterator[Cause]:
 
 
 def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iterator[Cause]:
-    """Yield the causes for unschedulable nodes. Tainted ones are usually meant for others, so they count last."""
-    live, too_few = wait.cache.live, causes.TOO_FEW_NODES in wait.refusal.causes
-    usable = _usable(wait, gang, closed)
-    untainted = [node for node in usable if live.exclusion(node) is not Exclusion.TAINTED]
-    # With this reason, the rejection itself names the taints to tolerate.
-    too_few &= wait.refusal.reason is not reasons.Reason.TAINTS
-    needed = set(untainted or usable) if too_few or (untainted and _fits_with(wait, gang, untainted)) else set()
+    live, needed = wait.cache.live, set(_needed(wait, gang, _usable(wait, gang, closed)))
     for why, nodes in by_reason((node, wait.compiled.closed[node]) for node in closed):
         kind = live.exclusion(nodes[0])
         if not (own := tuple(node for node in nodes if node in needed)):
@@ -110,6 +104,19 @@ def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iter
             yield Cause.of("FitsOnUnschedulable", nodes=own, why=why, kind=kind)
         else:
             yield Cause.of("NodesUnschedulable", nodes=own, why=why, kind=kind, only=_only(wait.refusal, own))
+
+
+def _needed(wait: waits.Wait, gang: gangs.Gang, usable: Sequence[str]) -> Sequence[str]:
+    """Return the unschedulable nodes that the gang waits for.
+
+    Nodes are usually tainted or deleted on purpose, so those count only if the gang has nowhere else to go.
+    """
+    refusal, on_purpose = wait.refusal, (Exclusion.TAINTED, Exclusion.DELETED)
+    down = [node for node in usable if refusal.confined or wait.cache.live.exclusion(node) not in on_purpose]
+    # With the reason `TAINTS`, the rejection itself names the taints to tolerate.
+    if causes.TOO_FEW_NODES in refusal.causes and refusal.reason is not reasons.Reason.TAINTS:
+        return down or usable
+    return down if down and _fits_with(wait, gang, down) else ()
 
 
 def _of_gpus(wait: waits.Wait, closed: Iterable[tuple[str, str]]) -> Iterator[Cause]:

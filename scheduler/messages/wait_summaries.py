@@ -53,16 +53,21 @@ def summarize(
     if deciding is None:
         message = _joined(headline(refusal), remedy)
     elif RULES[deciding.reason].alone and not outlook:
-        message = _because(refusal, _sentence(deciding, others, remedy))
+        later = wording.describe(each for each in named if each.reason in ("LaterStages", "Followers"))
+        subject = replace(refusal, gang=f"{refusal.gang}, {later},") if later else refusal
+        message = _because(subject, _sentence(deciding, others, remedy))
     else:
         ending = _sentence(deciding, others, remedy)
         message = _joined(headline(refusal), ending)
-        if len(message) > LENGTH and named and refusal.nearest and refusal.reason in deciding_causes.OF_USE:
+        is_long = len(message) > LENGTH and len(refusal_messages.detail(refusal)) > len(_counted(1))
+        if is_long and refusal.nearest and refusal.reason in deciding_causes.OF_USE:
             message = _joined(headline(replace(refusal, causes=())), ending)
             further.insert(0, refusal_messages.detail(refusal))
-    if further:
-        message += f" ({reasons.counted(len(further), 'more cause')}: kubectl muster explain)"
-    return Summary(wait.refusal, message, tuple(further))
+    return Summary(wait.refusal, message + _counted(len(further)), tuple(further))
+
+
+def _counted(further: int) -> str:
+    return f" ({reasons.counted(further, 'more cause')}: kubectl muster explain)" if further else ""
 
 
 def _split(wait: waits.Wait) -> tuple[list[Cause], list[Cause]]:

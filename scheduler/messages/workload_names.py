@@ -13,7 +13,7 @@ Lookup = Callable[[str], observed_gangs.ObservedGang | None]
 
 
 class Parent(NamedTuple):
-    """A workload that consists of several gangs. `part` is the word for one of them."""
+    """A workload that consists of several gangs. `part` is the word for one of them, or "" if this gang has several."""
 
     kind: str
     name: str
@@ -26,7 +26,8 @@ def parent(workload: observed_gangs.ObservedGang) -> Parent | None:
         return None
     pod = workload.members[0].pod
     if member := services.membership(pod):
-        return Parent(member.service.kind, member.service.name, "replica")
+        is_one = member == services.membership(workload.members[-1].pod)
+        return Parent(member.service.kind, member.service.name, "replica" if is_one else "")
     is_owned = workload.identity.kind == identities.STANDALONE and pod.owner.kind not in ("", "Pod")
     return Parent(pod.owner.kind, pod.owner.name, "pod") if is_owned else None
 
@@ -36,7 +37,7 @@ def of(workload: observed_gangs.ObservedGang, whole: bool = False) -> Named:
     identity = workload.identity
     if above := parent(workload):
         called = observed_gangs.called(above.kind, identity.namespace, above.name)
-        return Named(called if whole else f"a {above.part} of {called}")
+        return Named(called if whole or not above.part else f"a {above.part} of {called}")
     has_object = identity.owner and identity.kind != identities.ANNOTATED
     return Named(identity.where if has_object else f"gang {identity.key}")
 

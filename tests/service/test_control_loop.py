@@ -285,7 +285,7 @@ async def test_a_node_whose_object_is_deleted_and_made_anew_keeps_its_pods(home:
     fleet = home.scheduler.loop.cache.live
     await home.until(lambda: _true(fleet.node(node).deleting))
     await home.create(live.pod("next"))
-    await home.until(lambda: _waits(home, "was deleted"))
+    await home.until(lambda: _true(any("was deleted" in cause for cause in home.further_causes("pod-next"))))
     made = {**item, "metadata": {"name": node, "labels": item["metadata"]["labels"]}}
     await home.api.create("/api/v1/nodes", made)
     await home.api.patch(f"/api/v1/nodes/{node}/status", {"status": item["status"]})

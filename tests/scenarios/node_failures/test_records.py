@@ -41,11 +41,11 @@ def test_a_pod_that_hangs_is_named_only_to_gangs_that_may_use_its_node(node, tmp
             cluster.ready(DEAD, False)
             cluster.submit(mock_clusters.Gang("next", "bare", 2, 1, node=node))
             await asyncio.sleep(600)
-            return cluster.store.get(mock_clusters.RECORDS, "default", "gang-next")["status"]["message"]
+            return invariants.explained(cluster)["gang-next"]
 
     mock_clusters.quiet_scheduler(monkeypatch)
     message = clocks.run(live_through(), monkeypatch)
-    assert "lacks" in message
+    assert ("is not ready" if node == DEAD else "lacks") in message
     assert ("should have terminated" in message) == (node == DEAD)
 
 

@@ -188,6 +188,6 @@ def test_a_number_holds_once_its_tier_is_a_level(tmp_path: Path, monkeypatch: py
         await asyncio.sleep(20)
         cluster.delete("pods", "first", 0)
         await asyncio.sleep(60)
-        assert not started(cluster) and "no accelerator can hold PodGroup default/g" in said(cluster)
+        assert not started(cluster) and "default/g cannot start: every accelerator has too few" in said(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

@@ -147,7 +147,7 @@ def test_a_gang_reports_that_it_can_never_be_whole(
         cluster.submit(Gang("big", "group", size, 8, least=1))
         await asyncio.sleep(60)
         assert message(cluster, "sigs-podgroup-big").startswith("1 pod runs")
-        assert ("pods can never run together" in message(cluster, "sigs-podgroup-big")) is never
+        assert ("pods can never run together" in scenarios.further(cluster, "sigs-podgroup-big")) is never
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 

@@ -275,7 +275,7 @@ def test_a_spread_over_a_label_names_the_full_value_and_not_a_node_that_it_does_
             pod["spec"] |= {"topologySpreadConstraints": [rule], "nodeSelector": {"pool": "a"}}
             cluster.create("pods", pod)
         await asyncio.sleep(20)
-        assert message(cluster, "gang-s").endswith("; none of its pods fits now where kind is 2")
+        assert message(cluster, "gang-s").endswith("; none of its pods fits now where kind is 2; free capacity there")
 
     lived(play, 1)
 

@@ -53,7 +53,7 @@ def test_an_owners_gpus_are_lent_to_jobs_while_a_service_blocks_it(tmp_path, mon
         assert scenarios.running(cluster) == {"chat", "more"}, "a further service would be a further blocker"
         status = scenarios.message(cluster, "job-train")
         assert "chat" in status and "stop or move these" in status
-        assert "job-train" in scenarios.last_event(cluster, "embed-0")
+        assert "Job default/train" in scenarios.last_event(cluster, "embed-0")
 
         await delete(cluster, "chat")
         await submit(cluster, "late", "job", 1)

@@ -101,7 +101,7 @@ async def test_a_status_is_written_after_many_conflicts(least, tmp_path, monkeyp
         cluster.failing += [409] * 20
         cluster.taint(invariants.seen(cluster)["first-0"].node, mock_clusters.CORDONED, True)
         await asyncio.sleep(55)
-        assert "is cordoned" in status(cluster, "gang-late")[2] and not cluster.failing
+        assert ("1 more cause" if least else "is cordoned") in status(cluster, "gang-late")[2] and not cluster.failing
 
 
 @pytest.mark.parametrize("code", [409, 429, 500])

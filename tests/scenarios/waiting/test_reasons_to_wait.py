@@ -141,9 +141,10 @@ async def test_pods_that_do_not_end_are_named_with_the_way_out(
     await told(home, "waits", "pod default/stays should have terminated", "devices: check its containers")
     away = {"conditions": [{"type": "Ready", "status": "Unknown"}]}
     await home.api.patch(f"/api/v1/nodes/{node}/status", {"status": away})
-    await told(
-        home, "waits", f"node {node} is unreachable", "kubectl delete pod --force", overdue_messages.OUT_OF_SERVICE
-    )
+    await told(home, "waits", f"node {node} is not ready")
+    further = " ".join(home.further_causes("pod-waits"))
+    for words in (f"node {node} is unreachable", "kubectl delete pod --force", overdue_messages.OUT_OF_SERVICE):
+        assert words in further
 
 
 async def test_a_tenant_reads_the_quota_of_now(home: live.Cluster, tmp_path: Path) -> None:
