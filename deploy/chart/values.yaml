@@ -1,7 +1,7 @@
-# The values of Muster's chart. Most clusters need only `image.registry`. If you stay on the device plugin, also set
-# `driver.enabled=false`.
+# The values of Muster's chart. Most clusters need only values-recommended.yaml and `image.registry`:
 #
-#   helm install muster deploy/chart --namespace muster-system --create-namespace --set image.registry=REGISTRY
+#   helm install muster deploy/chart --namespace muster-system --create-namespace \
+#     -f deploy/chart/values-recommended.yaml --set image.registry=REGISTRY
 #
 # `helm test muster --namespace muster-system` then checks that all parts are connected.
 

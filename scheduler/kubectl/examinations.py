@@ -11,7 +11,7 @@ from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import client, errors
 from scheduler.installation import kueue_findings, observer_findings
 from scheduler.installation.findings import Finding
-from scheduler.kubectl import health_checks, installation_preview, support_bundles, tables
+from scheduler.kubectl import health_checks, installation_preview, preemption_checks, support_bundles, tables
 from scheduler.kubectl.assess import runs
 from scheduler.messages import scale_up_messages
 from scheduler.service.replica import node_autoscalers
@@ -46,7 +46,7 @@ async def examined(where: scheduler_client.Location, bundle: Path | None) -> sch
             findings += await kueue_findings.examine(api, whole.namespace)
         if all(finding.verdict != "fail" for finding in findings):  # in an outage, a quick answer matters more
             findings += await _of_autoscaler(api)
-            findings += await asyncio.to_thread(_of_jobs, where)
+            findings += await asyncio.to_thread(_of_jobs, where, await preemption_checks.is_on(api, whole.namespace))
         missing = await support_bundles.write(bundle, whole, findings) if bundle else []
     answer: scheduler_client.Answer = {"findings": [asdict(finding) for finding in findings], "installed": not absent}
     answer |= {"changes": changes} if changes else {}
@@ -62,18 +62,19 @@ async def _of_autoscaler(api: client.Client) -> list[Finding]:
     return []
 
 
-def _of_jobs(where: scheduler_client.Location) -> list[Finding]:
-    """Return warnings about the jobs that would fare worse once their namespace is labelled."""
+def _of_jobs(where: scheduler_client.Location, preempts: bool | None) -> list[Finding]:
+    """Return warnings about the jobs and priorities that would fare worse once their namespace is labelled."""
     try:
-        worse = runs.assess(where).differences
+        assessment = runs.assess(where)
     except (bad_input.BadInput, *errors.FAILED) as error:
         return [Finding("gangs", "warn", f"they were not checked: {error}")]
+    worse = (job for job in assessment.differences if not (preempts and job.code == "DoesNotPreempt"))
     found = [
         Finding("gangs", "warn", f"{job.kind} {job.namespace}/{job.name} {job.message}", job.remedy) for job in worse
     ]
     if len(found) > JOBS:
         found[JOBS:] = [Finding("gangs", "warn", f"and {len(found) - JOBS} more", "kubectl muster assess lists them")]
-    return found
+    return found + preemption_checks.findings(assessment.lost_priorities, preempts)
 
 
 def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:

@@ -227,3 +227,17 @@ def test_the_secret_for_prometheus_is_mounted_where_the_scheduler_reads_it(helm)
     [volume] = (each["name"] for each in pod["volumes"] if each.get("secret", {}).get("secretName") == "metrics")
     [folder] = (each["mountPath"] for each in pod["containers"][0]["volumeMounts"] if each["name"] == volume)
     assert f"--prometheus-secret-folder={folder}" in pod["containers"][0]["args"]
+
+
+@pytest.mark.proof
+@pytest.mark.testbed
+def test_only_the_recommended_installation_preempts_and_it_has_no_driver(helm):
+    def settings(made):
+        [container] = made["Deployment", "muster-scheduler"]["spec"]["template"]["spec"]["containers"]
+        return {each["name"]: each.get("value") for each in container["env"]}
+
+    made = objects(helm, **yaml.safe_load((manifests.CHART / "values-recommended.yaml").read_text()))
+    assert settings(made)["MUSTER_PREEMPT"] == "execute"
+    assert not {kind for kind, _ in made} & {"DaemonSet", "DeviceClass", "DeviceTaintRule"}
+    assert '"privileged": true' not in json.dumps(list(made.values()))
+    assert "MUSTER_PREEMPT" not in settings(objects(helm))

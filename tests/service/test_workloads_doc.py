@@ -60,9 +60,10 @@ def test_a_guide_begins_with_an_example_and_applies_it(name: str) -> None:
     assert shown in applied and all((EXAMPLES / file).exists() for file in applied)
 
 
-def test_the_inference_guide_shows_its_file() -> None:
+@pytest.mark.parametrize("guide", ["inference", "small-cluster"])
+def test_a_guide_shows_its_file(guide: str) -> None:
     [(name, shown)] = re.findall(
-        r"^```yaml\n# (\S+)\n(.*?)^```$", (ROOT / "docs/guides/inference.md").read_text(), re.M | re.S
+        r"^```yaml\n# (\S+)\n(.*?)^```$", (ROOT / f"docs/guides/{guide}.md").read_text(), re.M | re.S
     )
     assert (ROOT / name).read_text().endswith(shown)
 

@@ -26,7 +26,7 @@ MAIN_PATH = (
     *(f"docs/{name}.md" for name in ("concepts", "quickstart", "adoption", "training", "troubleshooting")),
 )
 FIRST = (
-    *(f"docs/guides/{name}.md" for name in ("researchers", "install", "operate", "upgrade")),
+    *(f"docs/guides/{name}.md" for name in ("researchers", "install", "small-cluster", "operate", "upgrade")),
     *(f"docs/guides/{name}.md" for name in ("devices", "topology", "teams", "kueue")),
     *(f"docs/reference/{name}.md" for name in ("README", *pages.TITLES)),
     "docs/contributing/architecture.md",

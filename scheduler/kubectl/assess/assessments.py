@@ -6,7 +6,17 @@ from typing import Any
 import numpy as np
 
 from scheduler.gang import quotas
-from scheduler.kubectl.assess import gaps, inputs, racks, report_types, starts, stranded_gpus, texts, worse_jobs
+from scheduler.kubectl.assess import (
+    gaps,
+    inputs,
+    lost_priorities,
+    racks,
+    report_types,
+    starts,
+    stranded_gpus,
+    texts,
+    worse_jobs,
+)
 from scheduler.kubectl.assess.report_types import gpus
 from scheduler.messages import refusal_messages
 from scheduler.model import devices, reasons
@@ -65,7 +75,12 @@ def of(cluster: clusters.Cluster, read: inputs.Input) -> report_types.Assessment
         differences=[
             report_types.Difference(*_name(job), *how) for job, how in worse_jobs.find(cluster, under_muster.answers)
         ],
+        lost_priorities=lost_priorities.find(cluster),
     )
+    if lost := assessment.lost_priorities:
+        assessment.notes.append(
+            f"Unless Muster's preemption is on, {lost_priorities.text(lost)}. To turn it on, {lost_priorities.REMEDY}."
+        )
     assessment.summary.extend(texts.summary(assessment))
     return assessment
 

@@ -106,6 +106,14 @@ class Difference(JobName, frozen=True):
     remedy: str
 
 
+class Priority(Value, frozen=True):
+    """A priority that preempts only if Muster's preemption is on, with its PriorityClasses and its number of GPU pods."""
+
+    value: int
+    classes: list[str]
+    pods: int
+
+
 class Assessment(Value, frozen=True):
     """The report of a cluster's wasted GPU capacity at the time `at`. For a dump, `at` is its newest pod's creation.
 
@@ -126,3 +134,4 @@ class Assessment(Value, frozen=True):
     notes: list[str]
     definitions: dict[str, str]
     differences: list[Difference] = []
+    lost_priorities: list[Priority] = []

@@ -1,0 +1,30 @@
+# A job of twelve nodes, twice the team's quota. booking.yaml reserves the nodes for it.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: large
+  namespace: vision
+  annotations:
+    muster.dev/expected-seconds: "36000"
+spec:
+  parallelism: 12
+  completions: 12
+  completionMode: Indexed
+  backoffLimitPerIndex: 6
+  maxFailedIndexes: 0
+  podFailurePolicy:
+    rules:
+      - {action: Ignore, onPodConditions: [{type: DisruptionTarget}]}
+  template:
+    spec:
+      priorityClassName: gpu-high
+      restartPolicy: Never
+      containers:
+        - name: train
+          image: busybox:1.37
+          # A pod that exits with 0 on SIGTERM would count as finished, and would not be recreated.
+          command: [sh, -c, "trap 'exit 143' TERM; sleep 36000 & wait"]
+          resources:
+            limits: {nvidia.com/gpu: 8}
+      tolerations:
+        - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}

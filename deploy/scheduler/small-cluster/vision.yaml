@@ -1,0 +1,59 @@
+# Two jobs of six nodes each. The first fills the team's quota, and the second borrows.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: pretrain
+  namespace: vision
+  annotations:
+    muster.dev/expected-seconds: "28800"
+spec:
+  parallelism: 6
+  completions: 6
+  completionMode: Indexed
+  backoffLimitPerIndex: 6
+  maxFailedIndexes: 0
+  podFailurePolicy:
+    rules:
+      - {action: Ignore, onPodConditions: [{type: DisruptionTarget}]}
+  template:
+    spec:
+      restartPolicy: Never
+      containers:
+        - name: train
+          image: busybox:1.37
+          # A pod that exits with 0 on SIGTERM would count as finished, and would not be recreated.
+          command: [sh, -c, "trap 'exit 143' TERM; sleep 28800 & wait"]
+          resources:
+            limits: {nvidia.com/gpu: 8}
+      tolerations:
+        - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: ablation
+  namespace: vision
+  annotations:
+    muster.dev/expected-seconds: "14400"
+spec:
+  parallelism: 6
+  completions: 6
+  completionMode: Indexed
+  backoffLimitPerIndex: 6
+  maxFailedIndexes: 0
+  podFailurePolicy:
+    rules:
+      - {action: Ignore, onPodConditions: [{type: DisruptionTarget}]}
+  template:
+    spec:
+      priorityClassName: gpu-low
+      restartPolicy: Never
+      containers:
+        - name: train
+          image: busybox:1.37
+          # A pod that exits with 0 on SIGTERM would count as finished, and would not be recreated.
+          command: [sh, -c, "trap 'exit 143' TERM; sleep 14400 & wait"]
+          resources:
+            limits: {nvidia.com/gpu: 8}
+      tolerations:
+        - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
