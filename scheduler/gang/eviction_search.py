@@ -96,7 +96,7 @@ class EvictionContext:
         See `Ledger.beyond_nominal`. Only set for a waiting preemptor.
     scope : Excess
         Where victims free quota: `Ledger.scope` for a preemptor that is blocked by quota, else `beyond_nominal`.
-    overran, paused : collection of str
+    overran, paused
         See `DisruptionLimits`.
     claimed_share : collection of str
         The gangs that have preempted borrowers from beyond their own nominal quota, and may not do so again.
@@ -116,7 +116,7 @@ class EvictionContext:
     held_back: gangs.Gang | None = None
     beyond_nominal: accounts.Excess = accounts.NONE
     overran: Collection[str] = ()
-    paused: Collection[str] = ()
+    paused: Mapping[str, str] = field(default_factory=dict)
     claimed_share: Collection[str] = ()
     out_of_reach: Callable[[gangs.Gang], Collection[str]] = field(default=lambda _: ())
     notices: Mapping[str, eviction_notices.Notice] = field(default_factory=dict)
