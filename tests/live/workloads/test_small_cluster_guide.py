@@ -62,5 +62,5 @@ def test_the_commands_print_what_the_page_shows_and_evict_only_jobs(site: sites.
         assert set(run(site, evicted).split()) == {"vision", "speech"}
     finally:
         run(site, "kubectl delete reservations.muster.dev --all")
-        [clean_up] = manuals.commands(str(PAGE), "Clean up")
-        run(site, f"{clean_up} --timeout=5m")
+        for command in manuals.commands(str(PAGE), "Clean up"):
+            run(site, f"{command} --timeout=5m")
