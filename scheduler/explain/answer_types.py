@@ -322,10 +322,35 @@ class Fragment(Value, frozen=True):
     share: float
 
 
+class FreeGpus(Value, frozen=True):
+    """GPUs that are wholly free for one `cause`, which `text` explains.
+
+    `cause` is Excluded, Reserved, Quota, TooScattered, TooFew, OtherConstraint or Unwanted. `nodes` is set if the cause
+    is about whole nodes. `until` is the expected end of a reservation (RFC 3339), or "".
+    """
+
+    cause: str
+    gpus: int
+    text: str
+    nodes: list[str] = []
+    until: str = ""
+
+
+class ExcludedNodes(Value, frozen=True):
+    """GPU nodes that are unschedulable for one reason. `kind` is Deleted, NotReady, Cordoned, Tainted, NoDevices or Unhealthy."""
+
+    kind: str
+    nodes: list[str]
+    text: str
+    remedy: str
+
+
 class Top(Value, frozen=True):
     """The fleet at a glance; `nodes` at most as many as were asked for, those with most in use first.
 
-    `left_out` has the nodes that can't be planned on: they count nowhere else.
+    `left_out` has the nodes that can't be planned on: they count nowhere else. `freeGpus` adds up to `free`, `closed`
+    and `inMaintenance` of `devices`, and is empty on a standby. `metricsProblem` is why the leader gets no GPU metrics
+    from Prometheus, or "".
     """
 
     by: Replica
@@ -336,6 +361,9 @@ class Top(Value, frozen=True):
     total_nodes: int
     nodes: list[NodeUse]
     left_out: list[LeftOut] = []
+    free_gpus: list[FreeGpus] = []
+    excluded: list[ExcludedNodes] = []
+    metrics_problem: str = ""
 
 
 class Reservation(Value, frozen=True):

@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from scheduler.cluster import fleet
 from scheduler.common.http import problems
-from scheduler.explain import answer_types, explain_gangs, unavailable_gpus
+from scheduler.explain import answer_types, explain_free_gpus, explain_gangs, unavailable_gpus
 from scheduler.gang import quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.gang.tenants import summaries
@@ -175,6 +175,9 @@ def top(explainer: explain_gangs.Explain, most: int) -> answer_types.Top:
         total_nodes=len(snapshot.topology.nodes),
         nodes=[node_use(explainer, counted, row) for row in _busiest(counted, most)],
         left_out=_left_out(explainer.loop.compiled),
+        free_gpus=explain_free_gpus.by_cause(explainer, counted.free + counted.closed + counted.in_maintenance),
+        excluded=explain_free_gpus.excluded(explainer.loop),
+        metrics_problem=explainer.loop.metrics_problem,
     )
 
 

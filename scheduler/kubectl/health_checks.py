@@ -150,7 +150,7 @@ def _trouble(pod: JsonObject, namespace: str) -> tuple[str, str] | None:
 
 
 async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
-    """Query the scheduler, and yield findings on unusable nodes, failed GPUs and the GPU count."""
+    """Query the scheduler, and yield findings on unusable and excluded nodes, failed GPUs, the GPU count and Prometheus."""
     top = await examined.ask("/explain/top?limit=0")
     by, devices, left_out = top["by"], top["devices"], top.get("leftOut") or []
     if not by.get("leads"):
@@ -171,6 +171,12 @@ async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
     elif not left_out and not devices["failed"]:
         held = "".join(f", {devices[name]} {words}" for name, words in views.HELD.items() if devices.get(name))
         yield Finding("fleet", "ok", f"{reasons.counted(devices['gpus'], 'GPU')}, {devices['free']} free{held}")
+    for each in top.get("excluded", ()):
+        if each["kind"] != "Tainted":  # A taint usually sets nodes aside on purpose.
+            yield Finding("fleet", "warn", each["text"], each["remedy"])
+    if problem := top.get("metricsProblem"):
+        remedy = "check the server at --prometheus, and that the scheduler may reach it"
+        yield Finding("prometheus", "warn", f"idle and hung gangs are not detected: {problem}", remedy)
 
 
 async def _gangs(examined: Examined) -> AsyncIterator[Finding]:

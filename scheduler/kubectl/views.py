@@ -156,6 +156,12 @@ def top(paper: tables.Paper, answer: Answer) -> None:
         f"{share['unusable']} ({share['share']:.0%}) for pods of {share['size']}" for share in answer["fragmentation"]
     ]
     paper.line(f"Free GPUs that are left over: {', '.join(shares)}.")
+    if free := answer.get("freeGpus"):  # An older scheduler and a standby do not split them.
+        paper.line()
+        paper.line(
+            f"Why {reasons.counted(sum(each['gpus'] for each in free), 'GPU is', 'GPUs are')} not allocated:", "bold"
+        )
+        paper.table(["GPUS", "CAUSE", "DETAIL"], [[each["gpus"], each["cause"], each["text"]] for each in free])
     if answer["tenants"]:
         paper.line()
         rows = [[o["tenant"], f"{o['gpuMilli'] / 1000:g}", o["running"], o["waiting"]] for o in answer["tenants"]]

@@ -277,7 +277,7 @@ wording.define(
     QuotaAndNodes="quota alone would not help: too few nodes are available to it now",
     QuotaAndSize=lambda causes: f"quota alone would not help: {wording.describe(causes)}",
     HigherPriorityFirst="higher-priority gangs still go first",
-    NoticeGiven="it starts once the gangs that have notice of eviction have saved their work",
+    NoticeGiven="it starts once the gangs that it preempts are evicted",
     PodsTerminating="enough capacity for it is still held by terminating pods",
     DaemonsExpected=(
         "capacity is reserved for a few seconds for pods that DaemonSets may create; it starts if they create none"

@@ -6,8 +6,9 @@ import numpy as np
 
 from scheduler.cluster import fleet
 from scheduler.cluster.fleet import Exclusion
+from scheduler.gang import state_views
 from scheduler.gang.diagnosis import probes
-from scheduler.messages import gang_messages, unavailable_nodes, waits, wording
+from scheduler.messages import gang_messages, health_messages, unavailable_nodes, waits, wording
 from scheduler.model import causes, gangs, node_constraints, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement import engine
@@ -23,17 +24,27 @@ REMEDIES = {
     Exclusion.CORDONED: "run kubectl uncordon {node}",
     Exclusion.TAINTED: "add a toleration, or remove the taint",
     Exclusion.NO_DEVICES: "check the GPU driver there",
-    Exclusion.UNHEALTHY: "repair the node",
+    Exclusion.UNHEALTHY: "repair it, or run {overrule}",
 }
 
 
-def describe(nodes: Sequence[str], why: str, kind: Exclusion, only: str = "") -> str:
-    """Format why nodes are unschedulable, and the remedy. `only` is a selector that no other node matches."""
+def state(nodes: Sequence[str], why: str, kind: Exclusion, only: str = "") -> str:
+    """Format why nodes are unschedulable. `only` is a selector that no other node matches."""
     several = len(nodes) > 1
     which = f"{'each of the nodes' if several else 'node'} {reasons.some(nodes, NAMED)}"
     which += f", the only {'ones' if several else 'one'} with {only}," if only else ""
-    state = f"is excluded ({why})" if kind is Exclusion.NO_DEVICES else why
-    return f"{which} {state}; {REMEDIES[kind].format(node='NODE' if several else nodes[0])}"
+    return f"{which} is excluded ({why})" if kind is Exclusion.NO_DEVICES else f"{which} {why}"
+
+
+def remedy(nodes: Sequence[str], kind: Exclusion, machine: state_views.StateView) -> str:
+    """Format what makes nodes with the same reason schedulable again."""
+    node = "NODE" if len(nodes) > 1 else nodes[0]
+    overrule = health_messages.overrule(node, machine.faults.signals.get(nodes[0], ()))
+    return REMEDIES[kind].format(node=node, overrule=overrule)
+
+
+def describe(nodes: Sequence[str], why: str, kind: Exclusion, cure: str, only: str = "") -> str:
+    return f"{state(nodes, why, kind, only)}; {cure}"
 
 
 def _gpus(count: int, nodes: Sequence[str], why: str) -> str:
@@ -44,7 +55,7 @@ def _gpus(count: int, nodes: Sequence[str], why: str) -> str:
 wording.define(
     NodesUnschedulable=describe,
     OtherNodesUnschedulable=describe,
-    FitsOnUnschedulable=lambda nodes, why, kind: f"{describe(nodes, why, kind)}, or wait",
+    FitsOnUnschedulable=lambda nodes, why, kind, cure: f"{describe(nodes, why, kind, cure)}, or wait",
     GPUsUnschedulable=_gpus,
     OtherGPUsUnschedulable=_gpus,
     IgnoredNodes="{nodes}",
@@ -77,7 +88,14 @@ def of_rejected(wait: waits.Wait) -> Iterator[Cause]:
     compiled = wait.compiled
     if wait.refusal.reason is not reasons.Reason.QUOTA:
         for why, nodes in by_reason(each for each in compiled.closed.items() if each[0] in compiled.flawed):
-            yield Cause.of("OtherNodesUnschedulable", nodes=nodes, why=why, kind=Exclusion.NO_DEVICES, only="")
+            yield Cause.of(
+                "OtherNodesUnschedulable",
+                nodes=nodes,
+                why=why,
+                kind=Exclusion.NO_DEVICES,
+                cure=REMEDIES[Exclusion.NO_DEVICES],
+                only="",
+            )
         yield from _ignored(compiled)
 
 
@@ -98,12 +116,16 @@ def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iter
     live, needed = wait.cache.live, set(_needed(wait, gang, _usable(wait, gang, closed)))
     for why, nodes in by_reason((node, wait.compiled.closed[node]) for node in closed):
         kind = live.exclusion(nodes[0])
-        if not (own := tuple(node for node in nodes if node in needed)):
-            yield Cause.of("OtherNodesUnschedulable", nodes=nodes, why=why, kind=kind, only="")
+        own = tuple(node for node in nodes if node in needed)
+        cure = remedy(own or nodes, kind, wait.machine)
+        if not own:
+            yield Cause.of("OtherNodesUnschedulable", nodes=nodes, why=why, kind=kind, cure=cure, only="")
         elif wait.refusal.reason in reasons.SHORTAGES:  # The end of other gangs would help too.
-            yield Cause.of("FitsOnUnschedulable", nodes=own, why=why, kind=kind)
+            yield Cause.of("FitsOnUnschedulable", nodes=own, why=why, kind=kind, cure=cure)
         else:
-            yield Cause.of("NodesUnschedulable", nodes=own, why=why, kind=kind, only=_only(wait.refusal, own))
+            yield Cause.of(
+                "NodesUnschedulable", nodes=own, why=why, kind=kind, cure=cure, only=_only(wait.refusal, own)
+            )
 
 
 def _needed(wait: waits.Wait, gang: gangs.Gang, usable: Sequence[str]) -> Sequence[str]:

@@ -47,6 +47,7 @@ def explainer(
         tracked={},
         cache=cache,
         expected={},
+        metrics_problem="",
         journal=core,
         declined=lambda: (),
         untracked=list,

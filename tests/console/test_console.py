@@ -2,12 +2,14 @@
 
 import asyncio
 import colorsys
+from collections import Counter
 
 import pytest
 
-from scheduler.common.apiserver import client
+from scheduler.common.apiserver import client, paths, timestamps
 from scheduler.explain import history
 from scheduler.gang import events
+from scheduler.model.names import API_VERSION
 from scheduler.web import server
 from tests.console import browser, large_fleets, pictures
 from tests.placement import fleets
@@ -44,7 +46,41 @@ async def test_gpu_hours_are_plotted(home: live.Cluster, page: browser.Page) -> 
     await page.click("GPU-hours", "header")
     await page.until("document.querySelector('#hours [data-hours=used]')?.getBoundingClientRect().height > 0")
     await page.shows("Idle hours are missing", "#detail")
+    assert (await page.text(".axis.gpus")).endswith("GPUs") and (await page.text(".axis.time")).count(":") == 3
     await pictures.take(page, "usage")
+
+
+async def test_excluded_and_reserved_nodes_do_not_look_free(home: live.Cluster, page: browser.Page) -> None:
+    cordoned, booked = "sim-b00-r00-n00", "sim-b00-r00-n01"
+    await home.api.patch(f"/api/v1/nodes/{cordoned}", {"spec": {"unschedulable": True}})
+    spec = {"maintenance": True, "domains": [booked], "start": timestamps.timestamp(timestamps.now()), "duration": "1h"}
+    item = {"apiVersion": API_VERSION, "kind": "Reservation", "metadata": {"name": "pdu"}, "spec": spec}
+    await home.api.create(paths.of(API_VERSION, "reservations"), item)
+    await page.shows("48 free, 0 failed, 8 reserved, 8 on excluded nodes", "#use")
+    cells = Counter(each["colour"] for each in await pictures.painted(page) if each["kind"] == "fill")
+    assert cells["#dfe5e1"] == 48, "only these have the colour of free GPUs"
+
+    await gang(home, "train", 3)
+    made = await home.api.get(f"/api/v1/nodes/{booked}")  # The pods would be collected unless their owner's UID exists.
+    owner = {
+        "apiVersion": "apps/v1",
+        "kind": "ReplicaSet",
+        "name": "chat-d5b4",
+        "uid": made["metadata"]["uid"],
+        "controller": True,
+    }
+    for number in range(3):
+        pod = live.pod(f"chat-{number}")
+        pod["metadata"] |= {"labels": {"pod-template-hash": "d5b4"}, "ownerReferences": [owner]}
+        pod["spec"]["nodeSelector"] = {"kubernetes.io/hostname": cordoned}
+        await home.create(pod)
+    await page.shows("Deployment default/chat \N{MULTIPLICATION SIGN} 3", "#list")
+    await page.shows("24\twanted by no gang in the queue", "#free")
+    await pictures.take(page, "free")
+    await page.run(f"location.hash = '#/node/{cordoned}'")
+    await page.shows("kubectl uncordon", "#detail")
+    assert "healthy" not in await page.text("#detail")
+    await pictures.take(page, "excluded")
 
 
 async def test_the_map_names_nodes_and_gangs_and_frames_the_nearest_rack(

@@ -133,6 +133,28 @@ groups:
             The leader's log names the nodes and says why it ignores them. Correct the labels or ResourceSlices that it
             names.
 
+      - alert: MusterNodesExcluded
+        expr: max by (cluster, reason) (muster_excluded_nodes{reason=~"Unhealthy|NotReady|NoDevices"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} GPU nodes get no new gang: {{ $labels.reason }}"
+          description: >-
+            `kubectl muster doctor` names the nodes, their faults and the remedies. Repair them, or overrule a health
+            signal that is false. Cordoned and tainted nodes do not raise this alert.
+
+      - alert: MusterPrometheusFailing
+        expr: max by (cluster) (muster_prometheus_failing) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Muster gets no GPU metrics, so it detects no idle or hung gang
+          description: >-
+            `kubectl muster doctor` shows the error. Check the server at --prometheus, its credentials, and that it
+            scrapes the GPU exporter. This alert cannot fire if the server that evaluates it is down itself.
+
   - name: muster-speed
     rules:
       - alert: MusterExtenderSlow

@@ -127,7 +127,8 @@ class Overview(Value, frozen=True):
     """What is new in the cluster: use, tenants, gangs that do not run yet, decisions and gangs that have ended, newest first.
 
     `total_waiting` counts gangs that do not run, also where fewer are listed. `running` has the largest of the
-    `totalRunning` gangs.
+    `totalRunning` gangs. `freeGpus` is as in `Top`. Waiting gangs of one workload with the same message are listed
+    once, and `replicas` has their number by the `namespace/name` of that entry.
     """
 
     by: answer_types.Replica
@@ -142,6 +143,8 @@ class Overview(Value, frozen=True):
     reservations: list[answer_types.Reservation] = msgspec.field(default_factory=list)
     total_running: int = 0
     running: list[RunningGang] = msgspec.field(default_factory=list)
+    free_gpus: list[answer_types.FreeGpus] = msgspec.field(default_factory=list)
+    replicas: dict[str, int] = msgspec.field(default_factory=dict)
 
 
 class NodeDevice(Value, frozen=True):
@@ -176,7 +179,8 @@ class Node(Value, frozen=True):
     """A node with its devices; `closed` says why nothing new can start there, "" where it can.
 
     `linksAre` is ``stated`` by the driver, ``assumed`` from the machine model, or ``unknown``. Where `kubeletChooses`, a device
-    plugin serves the node: `devices` count its GPUs, and their order says nothing about which one a pod has.
+    plugin serves the node: `devices` count its GPUs, and their order says nothing about which one a pod has. `health`
+    describes the health signals that fire on the node, or is "".
     """
 
     by: answer_types.Replica
@@ -190,6 +194,7 @@ class Node(Value, frozen=True):
     links: list[NodeLink]
     links_are: str = "stated"
     kubelet_chooses: bool = False
+    health: str = ""
 
 
 class Room(Value, frozen=True):

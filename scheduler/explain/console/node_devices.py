@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from scheduler.common.http import problems
 from scheduler.explain import explain_fleet, explain_gangs, unavailable_gpus
 from scheduler.explain.console import console_types
+from scheduler.messages import health_messages
 from scheduler.model import plugin_resources
 
 
@@ -61,6 +62,7 @@ def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int
         ],
         links_are=hardware.links.value,
         kubelet_chooses=plugin_resources.is_plugin_node(hardware),
+        health=health_messages.state(machine.faults.signals.get(name, ())),
     )
 
 

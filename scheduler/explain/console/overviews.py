@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.explain import explain_calendar, explain_fleet, explain_gangs, history, recorded_gangs
 from scheduler.explain.console import console_types, fleet_maps
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.messages import workload_names
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.workloads import observed_gangs
@@ -22,7 +24,8 @@ def overview(
     waiting = [tracked for tracked in explainer.listed() if tracked.plan is None]
     first = {name: place for place, name in enumerate(entry.gang.name for entry in loop.machine.queue.in_order())}
     waiting.sort(key=lambda tracked: (first.get(tracked.key, len(first)), tracked.key))
-    lines = [explainer.line(tracked) for tracked in waiting[:most]]
+    groups = _equal_replicas(waiting)[:most]
+    lines = [explainer.line(group[0]) for group in groups]
     ledger = loop.machine.ledger
     quotas = {name: quota for name, quota in ledger.quotas.items() if not ledger.tree[name].has_children}
     default_quota = 0 if quotas else None
@@ -46,7 +49,8 @@ def overview(
             )
             for name in sorted({*uses, *(quotas if shown is None else shown & quotas.keys())})
         ],
-        total_waiting=sum(line.state != "Running" for line in lines) + len(waiting[most:]),
+        total_waiting=len(waiting)
+        - sum(len(group) for group, line in zip(groups, lines, strict=True) if line.state == "Running"),
         waiting=[line for line in lines if line.state != "Running"],
         decisions=_decisions(explainer, most),
         ended=_ended(explainer, recorded, most),
@@ -54,7 +58,19 @@ def overview(
         reservations=explain_calendar.calendar(explainer).reservations,
         total_running=len(running),
         running=[_running_gang(explainer, each) for each in largest],
+        free_gpus=top.free_gpus,
+        replicas={group[0].key: len(group) for group in groups if len(group) > 1},
     )
+
+
+def _equal_replicas(waiting: Sequence[TrackedGang]) -> list[list[TrackedGang]]:
+    """Group the gangs of one workload that have the same state and message, in the order of the first of each."""
+    groups: dict[object, list[TrackedGang]] = {}
+    for each in waiting:
+        parent = workload_names.parent(each.workload) or each.key
+        key = each.workload.identity.namespace, parent, each.state, each.status.message, each.hidden
+        groups.setdefault(key, []).append(each)
+    return list(groups.values())
 
 
 def _running_gang(explainer: explain_gangs.Explain, placement: placements.Placement) -> console_types.RunningGang:

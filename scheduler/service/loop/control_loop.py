@@ -209,6 +209,11 @@ class ControlLoop:
     def detects_idle(self) -> bool:
         return self.settings.detects_idle
 
+    @property
+    def metrics_problem(self) -> str:
+        """Why the last poll of Prometheus gave no GPU metrics, or ""."""
+        return self.gpu_metrics.problem
+
     def current_account(self) -> accounts.Account:
         """Return the account of GPU-hours, counted up to now."""
         self.account.advance(self.core.epoch_s + self.clock())

@@ -9,7 +9,8 @@ from prometheus_client import metrics_core, registry
 from prometheus_client.metrics_core import GaugeMetricFamily
 
 from scheduler.accounting import accounts
-from scheduler.explain import unavailable_gpus
+from scheduler.cluster.fleet import Exclusion
+from scheduler.explain import explain_free_gpus, unavailable_gpus
 from scheduler.kueue import workload_gang
 from scheduler.objects import kueue
 from scheduler.service.loop import control_loop
@@ -69,6 +70,19 @@ class Cluster(registry.Collector):
         yield from tenants.families(core, loop.tracked.values(), loop.clock())
         yield from reservations.families(core, loop.clock())
         yield from self._waste.families(core)
+        excluded = explain_free_gpus.excluded(loop)
+        yield gauges.gauge(
+            "muster_excluded_nodes",
+            "GPU nodes that get no new gang, by reason: `Deleted`, `NotReady`, `Cordoned`, `Tainted`, `NoDevices` or "
+            "`Unhealthy`. Only the leader knows the last.",
+            ("reason",),
+            ((kind.value, sum(len(each.nodes) for each in excluded if each.kind == kind)) for kind in Exclusion),
+        )
+        yield GaugeMetricFamily(
+            "muster_prometheus_failing",
+            "1 if the leader's last poll of --prometheus failed or found no GPU metrics, otherwise 0.",
+            int(bool(loop.metrics_problem)),
+        )
         cache = loop.core.cache
         yield GaugeMetricFamily(
             "muster_kueue_workloads",

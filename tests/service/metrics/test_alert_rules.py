@@ -49,6 +49,11 @@ SAMPLES: dict[str, dict[str, tuple[float | None, float]]] = {
     "MusterObjectsUnreadable": {'muster_mirror_unreadable_objects{kind="pods"}': (0, 1)},
     "MusterDocumentRefused": {'muster_document_accepted{kind="Quotas",name="quotas.yaml"}': (1, 0)},
     "MusterNodesLeftOut": {"muster_rejected_nodes": (0, 1)},
+    "MusterNodesExcluded": {
+        'muster_excluded_nodes{reason="Unhealthy"}': (0, 1),
+        'muster_excluded_nodes{reason="Cordoned"}': (1, 1),
+    },
+    "MusterPrometheusFailing": {"muster_prometheus_failing": (0, 1)},
     "MusterExtenderSlow": {**slow("muster_extender_duration_seconds", "0.1", 'verb="filter",')},
     "MusterTurnsSlow": {**slow("muster_turn_duration_seconds", "1")},
     "MusterGangsBoundLate": {**slow("muster_gang_bound_seconds", "30", 'waited="false",')},

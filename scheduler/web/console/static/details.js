@@ -21,7 +21,8 @@ export function gang(answer, room) {
   const lack = nearest(answer);
   return [
     element("div", { class: "row" }, element("h2", {}, `${line.kind === "Annotated" ? "Gang" : line.kind} ${line.namespace}/${line.owner || line.name}`), state(line.state), element("span", { class: "quiet" }, line.since && `for ${age(line.since)}`)),
-    element("p", { class: "answer", id: "why" }, refusal?.text || line.why || "Its devices are allocated."),
+    element("p", { class: "answer", id: "why" }, line.why || refusal?.text || "Its devices are allocated."),
+    line.furtherCauses.length ? element("ul", { class: "causes", "aria-label": "Further causes" }, line.furtherCauses.map((cause) => element("li", {}, cause))) : null,
     facts({
       "Estimated start": waits && line.state !== "Rejected" ? line.starts?.text || "unknown" : "",
       "Needs": lack && `${lack.amount} in ${place("", lack.name)}`,
@@ -48,14 +49,16 @@ function roomText(room) {
   return [...joined(victims), room.clearing.allowed ? "; Muster would preempt these pods" : ""];
 }
 
-/** Return one node: its devices, who has them, and how they are linked. */
-export function node(answer) {
+/** Return one node: its devices, who has them, and how they are linked. `withheld` is why its free GPUs are not available. */
+export function node(answer, withheld) {
   const { use } = answer;
+  const sound = (answer.closed && "node excluded") || (answer.health && "node suspect") || "healthy";
   const isLinked = answer.links.length > 0;
   return [
     element("h2", {}, `Node ${answer.name}`),
-    element("p", { class: "answer" }, answer.closed ? `Unschedulable: ${answer.closed}` : `${use.free} of ${count(use.gpus, "GPU")} free`),
+    element("p", { class: "answer" }, answer.closed ? `Unschedulable: ${withheld ?? answer.closed}` : `${use.free + use.inMaintenance} of ${count(use.gpus, "GPU")} ${withheld ?? (use.inMaintenance ? "in maintenance" : "free")}`),
     facts({
+      "Health": answer.health && `The node ${answer.health}.`,
       "Domain": answer.domain,
       "Machine model": answer.machine,
       "GPU driver": answer.driverVersion,
@@ -66,7 +69,7 @@ export function node(answer) {
     ...section("Devices", answer.devices, ["Device", "Model", "Health", "Allocated", "Memory in use", "Gangs"], (device) => [
       device.name,
       `${device.model}, ${Math.round(device.memoryMib / 1024)} GiB`,
-      device.held ? `healthy, ${device.held}` : device.taints.join(", ") || (device.failed ? "failed" : "healthy"),
+      device.held ? `healthy, ${device.held}` : device.taints.join(", ") || (device.failed ? "failed" : sound),
       (device.failed || device.held) && !device.gangs.length ? "" : `${Math.round((1000 - device.freeMilli) / 10)} %`,
       device.memoryUsedMib === null ? "unknown" : `${Math.round(device.memoryUsedMib / 1024)} GiB`,
       links(device.gangs),

@@ -307,6 +307,8 @@ export class Drawing {
         continue;
       }
       context.fillRect(left, upper, size - inset, (size - inset) / (isShared ? 2 : 1)); // not by its colour alone
+      const isWithheld = !isFailed && node.owners[gpu] === FREE && (!node.open || this.fleet.withheld.has(node.name));
+      if (isWithheld && size >= 6) this.#hollow(left, upper, size - inset, node.open, inks);
       if (isFailed && size >= 6) {
         context.strokeStyle = inks.paper;
         context.beginPath();
@@ -317,9 +319,18 @@ export class Drawing {
     }
   }
 
+  /** Leave only the frame of a cell, since nothing runs there. A reserved one gets a dot. */
+  #hollow(x, y, size, isReserved, inks) {
+    const edge = size > 12 ? 2 : 1;
+    this.context.fillStyle = inks.paper;
+    this.context.fillRect(x + edge, y + edge, size - 2 * edge, size - 2 * edge);
+    this.context.fillStyle = inks.reserved;
+    if (isReserved) this.context.fillRect(x + size / 3, y + size / 3, size / 3, size / 3);
+  }
+
   /** Fill a cell from below as far as the memory of its GPU is in use; grey where that is not known. */
   #memory(share, x, y, size, inks) {
-    this.context.fillStyle = share < 0 ? inks.closed : inks.free;
+    this.context.fillStyle = share < 0 ? inks.unknown : inks.free;
     this.context.fillRect(x, y, size, size);
     const height = (size * Math.max(0, share)) / 100;
     this.context.fillStyle = inks.gang;
@@ -327,7 +338,8 @@ export class Drawing {
   }
 
   #ink(node, owner, inks) {
-    if (owner === FREE) return node.open ? inks.free : inks.closed;
+    if (owner === FREE && !node.open) return inks.closed;
+    if (owner === FREE) return this.fleet.withheld.has(node.name) ? inks.reserved : inks.free;
     if (owner === SHARED) return inks.shared;
     if (owner === OTHERS || owner === HIDDEN) return inks.others;
     if (owner === HELD_BY_PLUGIN || owner === HELD_BY_DRIVER) return inks.held;
@@ -356,6 +368,6 @@ export class Drawing {
     const page = getComputedStyle(this.legend.parentElement);
     const paper = page.backgroundColor;
     const isDark = paper.match(/\d+/g).slice(0, 3).reduce((sum, part) => sum + Number(part), 0) < 384;
-    return { ...inks, paper, text: page.color, quiet: getComputedStyle(this.legend).color, faded: isDark ? "#2c3439" : "#e9ecea", isDark };
+    return { ...inks, paper, text: page.color, quiet: getComputedStyle(this.legend).color, unknown: isDark ? "#22272b" : "#f4f5f2", faded: isDark ? "#2c3439" : "#e9ecea", isDark };
   }
 }

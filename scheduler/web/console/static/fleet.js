@@ -14,6 +14,14 @@ export class Fleet {
     this.machines = [];
     this.nodes = [];
     this.gangs = new Map();
+    this.withheld = new Map(); // why the free GPUs of a node are not available, by its name
+  }
+
+  /** Take the split of the free GPUs; return whether other nodes are reserved or excluded than before. */
+  takeFree(parts) {
+    const before = this.withheld;
+    this.withheld = new Map(parts.flatMap(({ nodes, text }) => nodes.map((name) => [name, text])));
+    return before.size !== this.withheld.size || [...before.keys()].some((name) => !this.withheld.has(name));
   }
 
   /** Take an answer; return whether anything has changed, and whether it is another fleet. */
@@ -40,7 +48,7 @@ export class Fleet {
   owner(node, gpu) {
     if ((node.failed >> gpu) & 1) return "failed or tainted";
     const owner = node.owners[gpu];
-    if (owner === FREE) return node.open ? "free" : "free, but the node is unschedulable";
+    if (owner === FREE) return this.withheld.get(node.name) ?? (node.open ? "free" : "on an excluded node");
     if (owner === SHARED) return "shared by several gangs";
     if (owner === OTHERS) return "used by a pod without a gang";
     if (owner === HIDDEN) return "used by another tenant";

@@ -10,14 +10,33 @@ function entries(items, empty) {
   return items.length ? element("ul", { class: "entries" }, items.map((item) => element("li", {}, item))) : element("p", { class: "quiet" }, empty);
 }
 
+/** Return for how many equal gangs an entry of the waiting ones stands. */
+const replicas = (news, gang) => news.replicas[`${gang.namespace}/${gang.name}`] ?? 1;
+
+const total = (news, gangs) => gangs.reduce((sum, gang) => sum + replicas(news, gang), 0);
+
+function waitingTitle(news, gang) {
+  const copies = replicas(news, gang);
+  if (gang.kind === "Annotated" && copies === 1) return title(gang);
+  return element("a", { href: gangAddress(gang) }, gang.workload, copies > 1 ? ` × ${copies}` : "");
+}
+
+function freeGpus({ freeGpus: parts }) {
+  if (!parts.length) return null;
+  const gpus = parts.reduce((sum, part) => sum + part.gpus, 0);
+  const head = element("h3", {}, `Why ${count(gpus, "GPU")} ${gpus === 1 ? "is" : "are"} not allocated`);
+  return element("div", { id: "free" }, head, table(["GPUs", "Cause"], parts.map((part) => [`${part.gpus}`, part.text])));
+}
+
 function waiting(news) {
-  const more = news.totalWaiting - news.waiting.length;
+  const more = news.totalWaiting - total(news, news.waiting);
   return [
+    news.totalWaiting ? freeGpus(news) : null,
     entries(
       news.waiting.map((gang) => [
-        element("div", { class: "row" }, title(gang), state(gang.state), element("span", { class: "quiet" }, gang.since && `for ${age(gang.since)}`)),
+        element("div", { class: "row" }, waitingTitle(news, gang), state(gang.state), element("span", { class: "quiet" }, gang.since && `for ${age(gang.since)}`)),
         element("div", {}, gang.why),
-        element("div", { class: "quiet" }, [gang.starts?.text, count(gang.gpus, "GPU"), gang.tenant && `tenant ${gang.tenant}`].filter(Boolean).join(" · ")),
+        element("div", { class: "quiet" }, [gang.starts?.text, count(gang.gpus * replicas(news, gang), "GPU"), gang.tenant && `tenant ${gang.tenant}`].filter(Boolean).join(" · ")),
       ]),
       "No gangs are waiting.",
     ),
@@ -108,6 +127,7 @@ function calendar(news) {
 function fleet(news) {
   const fragments = news.fragmentation.map((part) => [`${part.size}`, `${part.unusable}`, `${Math.round(part.share * 100)} %`]);
   return [
+    freeGpus(news),
     facts({
       "GPUs": `${news.devices.gpus}`,
       "Free": `${news.devices.free}`,
@@ -120,7 +140,7 @@ function fleet(news) {
     }),
     element("h3", {}, "Fragmentation"),
     table(["GPUs per pod", "Free GPUs that such pods can't use", "Share of free GPUs"], fragments),
-    news.leftOut.length ? element("h3", {}, "Excluded nodes") : null,
+    news.leftOut.length ? element("h3", {}, "Nodes that Muster cannot use") : null,
     news.leftOut.length ? table(["Node", "Reason"], news.leftOut.map((node) => [node.node, node.why])) : null,
   ];
 }
@@ -141,12 +161,12 @@ export function tenant(name, news, fleet) {
   const own = news.tenants.find((each) => each.tenant === name);
   const running = fleet.running().filter((gang) => gang.tenant === name);
   const lines = news.waiting.filter((gang) => gang.tenant === name);
-  const more = news.totalWaiting > news.waiting.length ? Math.max(0, (own?.waiting ?? 0) - lines.length) : 0;
+  const more = news.totalWaiting > total(news, news.waiting) ? Math.max(0, (own?.waiting ?? 0) - total(news, lines)) : 0;
   return [
     element("h2", {}, `Tenant ${name}`),
     own ? facts({ "GPUs": `${own.gpuMilli / 1000}`, "Quota": own.quota === null ? "not set" : `${own.quota}, and up to ${own.borrow} borrowed` }) : element("p", {}, "This tenant has no gangs."),
     element("h3", {}, "Waiting"),
-    lines.length || !more ? entries(lines.map((gang) => [title(gang), element("div", {}, gang.why)]), "None.") : null,
+    lines.length || !more ? entries(lines.map((gang) => [waitingTitle(news, gang), element("div", {}, gang.why)]), "None.") : null,
     more ? element("p", { class: "quiet" }, `${more} more, further back in the queue.`) : null,
     element("h3", {}, "Running"),
     entries(running.map((gang) => gangLink(gang.gang)), "None."),

@@ -115,7 +115,7 @@ const DETAILS = {
     yield details.gang(answer, room.answer);
   },
   async *node(name) {
-    yield details.node(await ask(`nodes/${encodeURIComponent(name)}`));
+    yield details.node(await ask(`nodes/${encodeURIComponent(name)}`), fleet.withheld.get(name));
   },
   async *usage(since = "7d") {
     yield usage(await ask("usage", { since, by: "tenant" }));
@@ -296,9 +296,14 @@ async function refresh() {
     else if (isChanged) drawing.draw();
   }
   news = await ask("overview");
-  const { gpus, free, failed, heldByPlugin, heldByDriver } = news.devices;
+  if (fleet.takeFree(news.freeGpus)) drawing.draw();
+  const { gpus, closed, inMaintenance, failed, heldByPlugin, heldByDriver } = news.devices;
+  const ofNodes = news.freeGpus.filter((each) => each.nodes.length && each.cause !== "Excluded");
+  const reserved = Math.max(inMaintenance, ofNodes.reduce((sum, each) => sum + each.gpus, 0));
+  const free = news.devices.free + inMaintenance - reserved;
+  const withheld = (reserved ? `, ${reserved} reserved` : "") + (closed ? `, ${closed} on excluded nodes` : "");
   const held = (heldByPlugin ? `, ${heldByPlugin} held by the device plugin` : "") + (heldByDriver ? `, ${heldByDriver} held by another driver` : "");
-  part("use").textContent = `${count(fleet.nodes.length, "node")} with GPUs, ${count(gpus, "GPU")}: ${free.toLocaleString("en")} free, ${failed} failed${held}`;
+  part("use").textContent = `${count(fleet.nodes.length, "node")} with GPUs, ${count(gpus, "GPU")}: ${free.toLocaleString("en")} free, ${failed} failed${held}${withheld}`;
   say("status", news.by.leads ? `live from ${news.by.identity}` : `${news.by.identity}: ${news.by.note}`);
   writeList();
   await refreshMemory();

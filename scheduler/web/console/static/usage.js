@@ -12,6 +12,8 @@ const STATES = {
   free: "free",
   missing: "missing",
 };
+const TICKS = [0, 0.5, 1];
+const TIME = { day: "numeric", month: "short", hour: "2-digit", minute: "2-digit", timeZone: "UTC" };
 const RANGES = { "1d": "Day", "7d": "Week", "30d": "30 days" };
 
 const figure = (hours) => (hours === null ? "n/a" : hours.toLocaleString("en", { maximumFractionDigits: 1 }));
@@ -23,7 +25,7 @@ function shape(name, attributes, ...children) {
   return made;
 }
 
-/** Return stacked bars whose areas are GPU-hours, and their caption. */
+/** Return stacked bars whose areas are GPU-hours, with their axes and their caption. */
 function plot({ since, until, periods }) {
   const hour = (time) => (Date.parse(time) - Date.parse(periods[0].start)) / 3_600_000;
   const spans = periods.map((each) => ({ ...each, length: hour(each.end) - hour(each.start) })).filter(({ length }) => length > 0);
@@ -37,9 +39,13 @@ function plot({ since, until, periods }) {
       return shape("rect", { ...place, "data-hours": state }, shape("title", {}, `${start.slice(0, 16)}Z: ${figure(hours[state])} GPU-hours ${STATES[state]}`));
     });
   });
-  const caption = `GPUs by state, from ${since} to ${until}. The full height is ${figure(most)} GPUs.`;
+  const caption = `GPUs by state, from ${since} to ${until}. Times are in UTC.`;
+  const [first, last] = [periods[0]?.start ?? since, periods.at(-1)?.end ?? until].map((time) => Date.parse(time));
+  const axis = (name, label) => element("div", { class: `axis ${name}` }, TICKS.map((share) => element("span", {}, label(share))));
+  const gpus = axis("gpus", (share) => `${figure(share * most)}${share === 1 ? " GPUs" : ""}`);
+  const time = axis("time", (share) => new Date(first + share * (last - first)).toLocaleString("en-GB", TIME));
   const frame = { id: "hours", viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img", "aria-label": "GPUs by state over time" };
-  return [shape("svg", frame, ...bars), element("p", { class: "quiet" }, caption)];
+  return [element("div", { class: "plot" }, gpus, shape("svg", frame, ...bars), time), element("p", { class: "quiet" }, caption)];
 }
 
 export function usage(answer) {
