@@ -6,7 +6,8 @@ from scheduler.gang import state_views
 from scheduler.gang.constraints import soft_constraints
 from scheduler.gang.constraints.label_values import Answer
 from scheduler.gang.constraints.soft_constraints import Placed
-from scheduler.model import gangs
+from scheduler.gang.queries import replicas
+from scheduler.model import gangs, health_signals
 from scheduler.placement import placements
 
 SEARCHES = 8
@@ -17,6 +18,8 @@ BUSY = 0.75
 
 SHORT_S = 86_400.0
 """A gang that is known to run for longer is not sent to a repaired node."""
+
+CONFIRMED = (health_signals.UNHEALTHY_GPUS, health_signals.START_FAILED)
 
 Search = Callable[[gangs.Gang], placements.Placement | None]
 
@@ -30,6 +33,22 @@ def preferred(
     """
     if not state.faults:
         return placed
+    gang, healthiest = placed[0], _healthiest(state, placed, place, kept)
+    if kept or not (gang.replica and gang.replica.spread):
+        return healthiest
+    # A service gives up surviving the loss of a node or zone only for faults that the kubelet confirms.
+    confirmed = {node for signal in CONFIRMED for node in state.faults.nodes_with(signal)}
+    wider = gangs.closed_to(gang, confirmed.difference(state.capacity.nodes_of(healthiest[1].grants))), healthiest[1]
+    search = state.search.on(state.capacity.open_to(gang))
+    return max(
+        (healthiest, wider),
+        key=lambda each: replicas.redundancy(state, replicas.preferred(state, search, *each, place)),
+    )
+
+
+def _healthiest(
+    state: state_views.StateView, placed: Placed, place: Callable[[gangs.Gang], Answer], kept: Collection[int]
+) -> Placed:
     fleet = state.scoring.topology
 
     def as_many(gang: gangs.Gang) -> placements.Placement | None:
@@ -47,10 +66,11 @@ def preferred(
     def is_up(node: str) -> bool:
         return node in fleet.row and bool(state.snapshot.up[fleet.row[node]])
 
-    failing = state.faults.failing(fleet)
-    placed = _avoiding(state, placed, sorted(filter(is_up, failing)), as_many, kept)
-    if widespread := state.faults.signals.keys() - failing:
-        placed = _avoiding(state, placed, sorted(filter(is_up, widespread)), as_good, kept)
+    placed = _avoiding(state, placed, sorted(filter(is_up, state.faults.failing(fleet))), as_many, kept)
+    for signal in sorted(state.faults.widespread(fleet)):
+        # All or none: excluding as many as possible would leave the weaker preferences no choice.
+        if other := as_good(without := gangs.closed_to(placed[0], filter(is_up, state.faults.nodes_with(signal)))):
+            placed = without, other
     recent = state.faults.recent(state.now)
     repaired = sorted(filter(is_up, recent), key=lambda node: (-recent[node], node))
     if repaired and not kept and _goes_first(state, placed):

@@ -119,3 +119,13 @@ def test_two_jobs_do_not_count_on_the_same_free_gpus():
         assert all(job.running() for job in jobs) and sum(node in nodes_of(job) for job in jobs) == 1
 
     sites.run(play, "aaa")
+
+
+@pytest.mark.parametrize("noticed", [["a0"], ["a0", "a1"], ["a0", "a1", "b2", "b3"]])
+def test_a_service_keeps_its_second_zone_despite_hints(noticed):
+    async def play(site):
+        await announce(site, noticed)
+        chat = await site.serve("chat", 2)
+        assert sites.zones(chat) == {"a": 1, "b": 1} and ("a1" in noticed or "a1" in chat.nodes())
+
+    sites.run(play, "aabb")
