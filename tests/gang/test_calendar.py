@@ -174,6 +174,15 @@ def test_a_protected_gang_is_evicted_once_it_may_be():
     assert days.history() == [("all", 0, 1100, Eviction.RESERVED), ("all", 2000, INF, None)]
 
 
+@pytest.mark.parametrize("order", [("service", "job"), ("job", "service")])
+def test_a_booking_takes_the_nodes_of_jobs_before_those_of_services(order):
+    days = Days(core())
+    for name in order:
+        days.submit(gang(name, 3, required="rack", serves=name == "service"))
+    days.book(BLOCK)
+    assert set(nodes(days, "block")) <= days.running["job"].nodes
+
+
 def test_a_tenant_gets_its_nodes_first_and_idle_ones_are_chosen():
     days = Days(core())
     days.submit(gang("stays", 2, required="rack", preemptible=False))

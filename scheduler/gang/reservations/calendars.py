@@ -124,11 +124,12 @@ def _conflicts(wanted: AdvanceReservation, other: Booking, today: float) -> bool
 
 
 def _busy(state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float) -> dict[int, int]:
-    """Return the nodes that others will still use when a reservation starts: 2 if they are protected, otherwise 1."""
+    """Return the nodes that others will still use when a reservation starts: 2 for services and protected gangs, else 1."""
     start, busy = wanted.start - epoch_s, dict[int, int]()
     for holding in state.held:
         if wanted.tenant not in state.lineage(holding.gang.tenant) and not _ends_by(state, holding, start, state.now):
-            cost = 2 if holding.user_protected or holding.gang.name in state.records.broken_budgets else 1
+            is_protected = holding.user_protected or holding.gang.name in state.records.broken_budgets
+            cost = 2 if is_protected or holding.gang.serves else 1
             for row in holding.placement.nodes:
                 busy[row] = max(busy.get(row, 0), cost)
     rows = state.scoring.topology.row
