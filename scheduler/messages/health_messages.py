@@ -61,5 +61,5 @@ def _outlook(ctx: Context, report: Report) -> str:
         return ""
     if not faults[0].fatal:
         return "; this does not prove the pod faulty, so Muster does not replace it"
-    waits = "; a ready pod is evicted only once its replacement has free capacity, and replicas go one at a time"
+    waits = "; a running pod is evicted only once its replacement has free capacity, and replicas go one at a time"
     return waits if faults[0].works else ""

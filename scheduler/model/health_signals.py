@@ -29,8 +29,8 @@ def _label(action: Action, key: str, *values: str) -> dict[str, Action]:
     return {f"label:{key}={value}": action for value in values}
 
 
-_FATAL_XIDS = (46, 48, 62, 64, 79, 95, 110, 119, 120, 136, 140, 143, 151, 155, 156, 158, 167, 169)
-"""The XIDs after which NVIDIA's catalogue prescribes a reset or a reboot."""
+_FATAL_XIDS = (46, 48, 62, 64, 74, 79, 95, 110, 119, 120, 136, 140, 143, 151, 155, 156, 158, 167, 169)
+"""The XIDs after which NVIDIA's catalogue prescribes a reset or a reboot, and the NVLink error 74."""
 
 _FATAL_ON_EKS = (
     "DCGMDiagnosticFailure",
@@ -45,6 +45,7 @@ _FATAL_ON_EKS = (
 _ADVISORY = {
     # Node Problem Detector
     **_conditions("avoid", "True", "KernelDeadlock", "ReadonlyFilesystem"),
+    **_conditions("avoid", "True", "CperHardwareErrorFatal"),  # Linux logs it again after the reboot.
     # NVSentinel cordons or taints the nodes that it wants closed.
     **_conditions("avoid", "True", "GpuMemWatch", "GpuNvlinkWatch", "GpuPcieWatch"),
     **_conditions("avoid", "True", "SysLogsXIDError", "SysLogsSXIDError"),
@@ -67,8 +68,8 @@ BUILT_IN: Table = {
     START_FAILED: "avoid",
     STARTS_KEEP_FAILING: "exclude",
     **_ADVISORY,
-    # Fatal faults of the hardware, from Node Problem Detector, NVSentinel, AKS, EKS and HyperPod
-    **_conditions("exclude", "True", "CperHardwareErrorFatal", "SysLogsGPUFallenOff", "GPUMissing"),
+    # Fatal faults of the hardware, from NVSentinel, AKS, EKS and HyperPod
+    **_conditions("exclude", "True", "SysLogsGPUFallenOff", "GPUMissing"),
     **{f"condition:AcceleratedHardwareReady=False/{reason}": "exclude" for reason in _FATAL_ON_EKS},
     **_label(
         "exclude",
@@ -76,8 +77,8 @@ BUILT_IN: Table = {
         "UnschedulablePendingReboot",
         "UnschedulablePendingReplacement",
     ),
-    # Warnings of NVSentinel and AKS. A user's program can cause an XID too.
-    **_conditions("avoid", "True", "GpuThermalWatch"),
+    # Warnings of Node Problem Detector, NVSentinel and AKS. A user's program can cause an XID too.
+    **_conditions("avoid", "True", "XfsShutdown", "GpuThermalWatch"),
     **_conditions("avoid", "True", "XIDErrors", "GPUXIDErrors", "IBLinkFlapping", "GPUClockThrottling"),
     # Autopilot
     **_label("exclude", "autopilot.ibm.com/gpuhealth", "EVICT"),
@@ -128,13 +129,23 @@ def of_conditions(actions: Table, conditions: Iterable[tuple[str, str, str]]) ->
         yield from [signal for signal in (f"{plain}/{reason}", plain) if signal in actions][:1]
 
 
-def short_name(signal: str) -> str:
-    """Return a signal's condition type or label key, or the name of one of Muster's own."""
+def split_reason(signal: str) -> tuple[str, str]:
+    """Return a signal without its condition's reason, and that reason or ""."""
+    reason = signal.partition("=")[2].partition("/")[2]
+    return signal.removesuffix(f"/{reason}"), reason
+
+
+def _subject(signal: str) -> str:
     return signal.rpartition(":")[2].partition("=")[0]
+
+
+def short_name(signal: str) -> str:
+    """Return the shortest name that overrules a signal, but no later fatal fault of the same condition."""
+    has_reasons = any(other.startswith(f"{signal}/") for other in BUILT_IN)
+    return signal if has_reasons else split_reason(signal)[1] or _subject(signal)
 
 
 def applies(actions: Table, signal: str, overruled: Collection[str]) -> bool:
     """Return whether neither the table nor a node's list of `overruled` signals ignores a signal."""
-    plain = re.sub(r"(=\w+)/.*", r"\1", signal)
-    spellings = {"*", short_name(signal), signal, plain, signal.rpartition(":")[2], plain.rpartition(":")[2]}
+    spellings = {"*", signal, signal.rpartition(":")[2], _subject(signal), split_reason(signal)[1]}
     return actions[signal] != "ignore" and spellings.isdisjoint(overruled)

@@ -43,7 +43,7 @@ IGNORE_SIGNALS = "muster.dev/ignore-health-signals"
 Kind: annotation
 Object: Node
 Set by: administrator
-Values: comma-separated signals, condition types or label keys, such as `NetworkingReady`; `*` for all
+Values: comma-separated signals, types or reasons of conditions, or label keys, such as `NetworkingReady`; `*` for all
 """
 
 FAULTS_CLEARED = "muster.dev/faults-cleared"

@@ -28,13 +28,15 @@ OF_STARTS = (health_signals.START_FAILED, health_signals.STARTS_KEEP_FAILING)
 class Record:
     """What the next leader cannot read from a Node. It holds while the Node has this `uid` and `faults_cleared`.
 
-    `failed_at` is the last Unix time at which the node was seen faulty, or 0.
+    `failed_at` is the last Unix time at which the node was seen faulty, or 0. `evidence` has the fatal reasons that its
+    conditions may no longer show.
     """
 
     uid: str
     faults_cleared: str = ""
     failed_at: float = 0.0
     starts: start_failures.Failures | None = None
+    evidence: tuple[str, ...] = ()
 
 
 @dataclass(slots=True, eq=False)
@@ -63,6 +65,7 @@ class HealthMonitor:
     next_change: float = math.inf
     _counts_from: dict[str, dict[str, float]] = field(default_factory=dict)
     _all_lost_at: dict[str, float] = field(default_factory=dict)
+    _evidence: dict[str, tuple[str, ...]] = field(default_factory=dict)
     _dirty: dict[str, nodes.Node | None] = field(default_factory=dict)
     _without_gpus: set[str] = field(default_factory=set)
     _fleet: topologies.Topology | None = None
@@ -76,6 +79,7 @@ class HealthMonitor:
         for name, record in sorted(records.items()):
             node = self.cache.live.node(name)
             if node is not None and (node.uid, node.faults_cleared) == (record.uid, record.faults_cleared):
+                self._evidence[name] = record.evidence
                 if record.starts:
                     self.starts.restore(name, record.starts)
                 if record.failed_at:
@@ -88,10 +92,14 @@ class HealthMonitor:
         for name, signals in self._counts_from.items():
             if any(since < math.inf and faults.blames(signal, name) for signal, since in signals.items()):
                 failed_at[name] = today
-        known = filter(None, map(self.cache.live.node, sorted({*failed_at, *self.starts.nodes})))
+        known = filter(None, map(self.cache.live.node, sorted({*failed_at, *self.starts.nodes, *self._evidence})))
         return {
             node.name: Record(
-                node.uid, node.faults_cleared, round(failed_at.get(node.name, 0)), self.starts.nodes.get(node.name)
+                node.uid,
+                node.faults_cleared,
+                round(failed_at.get(node.name, 0)),
+                self.starts.nodes.get(node.name),
+                self._evidence.get(node.name, ()),
             )
             for node in known
         }
@@ -114,6 +122,7 @@ class HealthMonitor:
             node = self.cache.live.node(name)
             if node is None or (before and (before.uid, before.faults_cleared) != (node.uid, node.faults_cleared)):
                 self.starts.forget(name)
+                self._evidence.pop(name, None)
                 if name in self._counts_from:
                     self._counts_from[name] = dict.fromkeys(self._counts_from[name], math.inf)
                 if name in faults.repaired_at:
@@ -140,6 +149,9 @@ class HealthMonitor:
             *node_signals.of(node, self.cache.indexed.on_node(name), self.table),
             *self.starts.signals(name, today),
         }
+        if evidence := node_signals.lasting_evidence(node, self.table, sorted({*found, *self._evidence.pop(name, ())})):
+            self._evidence[name] = evidence
+            found.update(evidence)
         if node.ready and 0 in node_signals.degraded(node).values():
             self._all_lost_at[name] = all_lost_at
             if all_lost_at <= today:
@@ -150,7 +162,7 @@ class HealthMonitor:
             return []
         if notice and name in fleet.row:
             self.notices[name] = notice
-        return sorted(each for each in found if health_signals.applies(self.table, each, node.ignored_signals))
+        return node_signals.in_force(node, self.table, found)
 
     def _changes(self, name: str, signals: list[str], in_service: bool, today: float) -> Iterator[events.Event]:
         before, node = self._counts_from.pop(name, {}), self.cache.live.node(name)
@@ -169,9 +181,7 @@ class HealthMonitor:
             self._counts_from[name] = {each: before[each] if each in before else counts_from(each) for each in signals}
         if signals != list(before):
             ended = (signal for signal, since in before.items() if signal not in signals and since <= today)
-            repaired = (
-                each for each in ended if node and health_signals.applies(self.table, each, node.ignored_signals)
-            )
+            repaired = node_signals.in_force(node, self.table, ended) if node else []
             yield events.NodeSignalsChanged(name, tuple(signals), tuple(repaired))
 
     def _touch(self, *names: str) -> None:

@@ -31,6 +31,22 @@ def of(node: nodes.Node, there: Iterable[pods.Pod], table: health_signals.Table)
         yield health_signals.UNHEALTHY_GPUS
 
 
+def lasting_evidence(node: nodes.Node, table: health_signals.Table, earlier: Iterable[str]) -> tuple[str, ...]:
+    """Return the `earlier` fatal reasons whose conditions still hold. An agent overwrites a reason with any later one."""
+    holding = {f"condition:{kind}={status}" for kind, status, _ in node.conditions}
+    fatal = ((each, *health_signals.split_reason(each)) for each in earlier if table.get(each) == "exclude")
+    return tuple(signal for signal, plain, reason in fatal if reason and plain in holding)
+
+
+def in_force(node: nodes.Node, table: health_signals.Table, signals: Iterable[str]) -> list[str]:
+    """Return the signals that are not ignored on a node. Its annotation can also name a reason that has no row."""
+    overruled = set(node.ignored_signals)
+    for kind, status, reason in node.conditions:
+        if overruled & {reason, f"{kind}={status}/{reason}", f"condition:{kind}={status}/{reason}"}:
+            overruled.add(f"condition:{kind}={status}")
+    return sorted(each for each in signals if health_signals.applies(table, each, overruled))
+
+
 def announced_times(node: nodes.Node, table: health_signals.Table, actions: Container[str]) -> dict[str, int]:
     """Return the Unix times in a node's labels, by signal, for the signals with one of `actions`."""
     return {

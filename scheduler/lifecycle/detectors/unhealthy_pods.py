@@ -18,6 +18,9 @@ PERSIST_S = 30.0
 
 RETRY_S = 10.0
 
+STARTUP_S = 900.0
+"""For this long, a replica that is not ready counts as starting. It may be a replacement for an earlier fault."""
+
 RECREATE_S = 60.0
 """The time after a pod's grace period within which its controller is expected to have replaced it."""
 
@@ -33,21 +36,29 @@ def detect(ctx: Context, gang: TrackedGang, now: float) -> actions.Step[None]:
     leaving = broken or [each.pod for each in faults]
     if replacements.retry_limit(leaving, ctx.objects, spare=0) is not None:
         return
-    if broken or (_is_its_turn(ctx, leaving[0]) and _claim_capacity(ctx, gang, leaving, now)):
+    if broken or (_is_its_turn(ctx, leaving[0], now - due + PERSIST_S) and _claim_capacity(ctx, gang, leaving, now)):
         gang.since(TIMER, False, now)
         yield actions.request_eviction(gang, effects.Eviction.UNHEALTHY, only=leaving)
     else:
         yield actions.WakeAt(gang, now + RETRY_S)
 
 
-def _is_its_turn(ctx: Context, pod: pods.Pod) -> bool:
-    """Return whether all other replicas of the pod's service, if it has one, are there and ready."""
+def _is_its_turn(ctx: Context, pod: pods.Pod, faulty_s: float) -> bool:
+    """Return whether no other replica of the pod's service is being replaced. One that was long unready is not."""
+
+    def is_in_flux(other: pods.Pod) -> bool:
+        is_starting = (
+            not (other.ready or other.node in ctx.compiled.closed)
+            and ctx.seconds_until(other.created, max(faulty_s, STARTUP_S)) > 0
+        )
+        return is_starting or other.uid in ctx.victims
+
     if (own := services.membership(pod)) is None:
         return True
     service = ctx.cache.services[own.service]
     others = (each for each in service.replicas if each.name != own.replica)
     complete = len(service.replicas) >= service.spec.wanted if service.spec else not service.terminating
-    return complete and all(each.ready and ctx.victims.isdisjoint(pod.uid for pod in each.members) for each in others)
+    return complete and not any(is_in_flux(other) for each in others for other in each.members)
 
 
 def _claim_capacity(ctx: Context, gang: TrackedGang, leaving: Sequence[pods.Pod], now: float) -> bool:

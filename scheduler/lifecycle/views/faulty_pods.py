@@ -24,7 +24,9 @@ class Fault(NamedTuple):
     @property
     def works(self) -> bool:
         """Whether the pod may be doing its work. The pod of a job has no probe, and stays ready on a dead GPU."""
-        return self.pod.ready and not self.pod.start_error and (self.of_node or bool(services.membership(self.pod)))
+        pod = self.pod
+        is_active = pod.phase == "Running" if self.of_node else pod.ready and bool(services.membership(pod))
+        return is_active and not pod.start_error
 
 
 def wants_replacements(ctx: Context, gang: TrackedGang) -> bool:

@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from scheduler.lifecycle.detectors import unhealthy_pods
 from scheduler.model import names
 from tests.scenarios.differential import sites
 from tests.scenarios.differential.node_pools import name_of
@@ -56,7 +57,7 @@ def test_only_evidence_closes_a_node_and_one_command_opens_it(condition, rows, c
         last, health = await site.train("last", 1, 8), site.cluster.home.scheduler.loop.health
         assert bool(last.running()) != closes
         assert ([*health.excluded()], [*health.hinted()]) == ((["a0"], []) if closes else ([], ["a0"]))
-        key, value = site.events("NodeUnhealthy")[-1].split()[-1].split("=")
+        key, value = site.events("NodeUnhealthy")[-1].split()[-1].split("=", 1)
         site.cluster.patch("nodes", "a0", {"metadata": {"annotations": {key: value}}})
         await site.wait(10)
         assert nodes_of(last) == {"a0"} and not scenarios.machine(site.cluster).faults
@@ -129,3 +130,41 @@ def test_a_service_keeps_its_second_zone_despite_hints(noticed):
         assert sites.zones(chat) == {"a": 1, "b": 1} and ("a1" in noticed or "a1" in chat.nodes())
 
     sites.run(play, "aabb")
+
+
+@pytest.mark.parametrize("overruled", ["DCGMError", "condition:AcceleratedHardwareReady=False"])
+def test_a_lesser_reason_hides_no_fatal_one(overruled):
+    async def play(site):
+        async def after(status, reason):
+            report(site, "a0", FATAL[0], status, reason)
+            await site.wait(4)
+            await site.cluster.restart()
+            await site.wait(2)
+            health = site.cluster.home.scheduler.loop.health
+            assert not health.hinted()
+            return [*health.excluded()]
+
+        site.cluster.patch("nodes", "a0", {"metadata": {"annotations": {names.IGNORE_SIGNALS: overruled}}})
+        steps = ("False", "DCGMError"), FATAL[1:], ("False", "DCGMError"), ("True", "")
+        assert [await after(*step) for step in steps] == [[], ["a0"], ["a0"], []]
+
+    sites.run(play, "aaa")
+
+
+def test_unready_replicas_need_capacity_too_and_block_no_other_for_ever(monkeypatch):
+    monkeypatch.setattr(unhealthy_pods, "STARTUP_S", 60)
+
+    async def play(site):
+        rest, chat = await site.train("rest", 1, 8), await site.serve("chat", 2, 8)
+        request_replacements(site, both := chat.ready())
+        for pod in both:
+            unready = {"conditions": [{"type": "Ready", "status": "False"}]}
+            site.cluster.patch("pods", name_of(pod), {"status": unready}, "status")
+        report(site, both[0]["spec"]["nodeName"], *FATAL)
+        await site.wait(70)
+        assert not site.events("PodsReplaced")
+        rest.delete()
+        await site.wait(40)
+        assert len(chat.ready()) == 1
+
+    sites.run(play, "aaa")
