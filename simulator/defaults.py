@@ -50,7 +50,8 @@ def recorded(queues: Mapping[str, queue_config.QueueConfig]) -> dict[str, object
         first, *others = dict.fromkeys(values.values())
         if others or first:
             options[option] = ", ".join(f"{name}: {value}" for name, value in values.items()) if others else first
-    for own in queues.values():  # One flag sets it for all policies.
-        if own.reservation_idle_percent != INSTALLED.reservation_idle_percent:
-            options["reservation_idle_percent"] = own.reservation_idle_percent
+    for own in queues.values():  # One flag sets each for all policies.
+        for setting in ("reservation_idle_percent", "fair_share_after_s"):
+            if getattr(own, setting) != getattr(INSTALLED, setting):
+                options[setting] = getattr(own, setting)
     return options

@@ -75,6 +75,7 @@ class Arguments:
     trace_start: str = ""
     max_notice_s: float = time_limits.MAX_NOTICE_S
     reservation_idle_percent: float = queue_config.IDLE_PERCENT
+    fair_share_after_s: float = queue_config.FAIR_SHARE_AFTER_S
 
 
 def options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -128,6 +129,13 @@ RESERVATION_IDLE = click.option(
     default=queue_config.IDLE_PERCENT,
     show_default=True,
     help=IDLE_HELP,
+)
+FAIR_SHARE_AFTER = click.option(
+    "--fair-share-after-s",
+    type=SECONDS,
+    default=queue_config.FAIR_SHARE_AFTER_S,
+    show_default=True,
+    help=LIVE["fair_share_after_s"].description,
 )
 RECORDED_ON = click.option(
     "--recorded-on",
@@ -184,6 +192,7 @@ OPTIONS = [
     click.option("--least-bandwidth", type=PERCENT, show_default=LIVE_BANDWIDTH, help=BANDWIDTH_HELP),
     click.option("--patience-s", "--patience", "patience", type=SECONDS, help=PATIENCE_HELP),
     RESERVATION_IDLE,
+    FAIR_SHARE_AFTER,
     click.option(
         "--preempt",
         is_flag=True,
@@ -373,6 +382,7 @@ def read(given: Arguments) -> Inputs:
             tenants=tenants,
             limits=time_limits.TimeLimits(given.min_runtime, given.soft_time_limit, given.time_limit),
             max_notice_s=given.max_notice_s,
+            fair_share_after_s=given.fair_share_after_s,
             reservation_idle_percent=given.reservation_idle_percent,
         ),
         broken=settings.broken(given.faults) if given.faults else faults.Faults(),

@@ -74,7 +74,7 @@ HELP_GROUPS = {
     "Speed, cost and power": ("--speed", "--price", "--power", "--energy-price", "--max-power"),
     "Scheduling rules": (
         *("--queue", "--least-bandwidth", "--patience", "--reservation-idle-percent", "--policy", "--target"),
-        *("--quota", "--propose-quotas", "--preempt"),
+        *("--quota", "--propose-quotas", "--preempt", "--fair-share-after-s"),
     ),
     "Reading the input": (
         *("--runtime", "--recorded-on", "--rack-nodes", "--gpus-per-pod", "--columns", "--processors-per-gpu"),
@@ -227,6 +227,7 @@ class _GroupedHelp(click.Command):
 )
 @runtime_options("none")
 @click.option("--preempt", is_flag=True, help="Enable preemption, so that tenants reclaim borrowed quota.")
+@inputs.FAIR_SHARE_AFTER
 @console.workers_option
 @console.json_option
 def command(trace: str, workers: workers.Processes, as_json: bool, out: Path | None, **given: Any) -> None:
@@ -343,6 +344,7 @@ class Reading:
             chosen("patience_s"),
             chosen("reservation_idle_percent"),
         )
+        queue = replace(queue, fair_share_after_s=chosen("fair_share_after_s", queue.fair_share_after_s))
         target = chosen("target", inputs.LEARNED)
         mix_of = inputs.read_target(target)
         ignored += [f"--target: {note}" for note in (mix_of.notes if mix_of else ())]
@@ -650,7 +652,7 @@ def _spec(trace: str, given: dict[str, Any]) -> plan_documents.PlanSpec:
     columns += [(f"without {words.partition('@')[0]}", {"outages": (_outage(words),)}) for words in given["outages"]]
     goal = {"goal": given["goal"], "grow": ",".join(given["grow"]), "growth_percent": given["growth"], **_terms(given)}
     listed = tuple(plan_documents.Case(name=name[:40], **change) for name, change in columns)
-    flags = {name: given[name] for name in ("preempt", "propose_quotas")}
+    flags = {name: given[name] for name in ("preempt", "propose_quotas", "fair_share_after_s")}
     return plan_documents.PlanSpec(trace=trace, cases=listed, **flags, **goal, **base)
 
 

@@ -63,6 +63,7 @@ with lazy_imports.deferred():
     help=f"The current setting. {inputs.PATIENCE_HELP}",
 )
 @inputs.RESERVATION_IDLE
+@inputs.FAIR_SHARE_AFTER
 @click.option(
     "--preempt",
     is_flag=True,
@@ -96,7 +97,7 @@ def command(
     kubectl apply -f tuned/policy.yaml  # or only the policy, without a restart
     """
     measure = goals.measure(words)
-    shared = ("quota", "queue", "policy", "preempt", "target", "reservation_idle_percent")
+    shared = ("quota", "queue", "policy", "preempt", "target", "reservation_idle_percent", "fair_share_after_s")
     spec = plan_documents.PlanSpec(trace=trace, fleet=fleet, **{name: given[name] for name in shared})
     case = plan.Reading(spec, given).case("today", spec)
     console.note(case.notes)

@@ -44,6 +44,8 @@ class Settings(_Frozen):
         The wait after which a gang is past its starvation deadline.
     reservation_idle_percent : float
         The share of GPU time that reservations for starving gangs may leave idle.
+    fair_share_after_s : float
+        How long an imbalance between tenants must last before a gang preempts for its fair share.
     queue : str
         A queue mode, or ``fitted`` for the one that fits the recorded starts best.
     target : str
@@ -63,6 +65,7 @@ class Settings(_Frozen):
     outages: tuple[Outage, ...] = ()
     target: str | None = None
     reservation_idle_percent: Annotated[float, pydantic.Field(ge=0.1, le=100)] | None = None
+    fair_share_after_s: Annotated[float, pydantic.Field(ge=0, le=31_536_000)] | None = None
 
 
 class Case(Settings):

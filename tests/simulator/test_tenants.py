@@ -1,6 +1,7 @@
 """Tenant objects as the file of ``--quota``."""
 
 import csv
+import json
 
 import pytest
 
@@ -38,3 +39,18 @@ def test_two_tenants_of_one_name_are_refused(tmp_path):
     path.write_text("---\n".join([TENANT.format("a", "{}")] * 2))
     with pytest.raises(settings.SettingsError, match=r"line 8.*two tenants have this name"):
         settings.tenants(path)
+
+
+@pytest.mark.slow
+def test_fair_share_preempts_after_the_given_time(tmp_path, capsys):
+    trace, tenants = tmp_path / "jobs.csv", tmp_path / "tenants.yaml"
+    rows = "".join(f"a{n},a,0,8,36000\n" for n in range(4))
+    trace.write_text(f"name,tenant,submit_s,gpus,duration_s\n{rows}late,b,100,8,60\n")
+    specs = {"top": "{halfLife: 0s, quotas: [{borrowingLimit: 32}]}", "a": "{parent: top}", "b": "{parent: top}"}
+    tenants.write_text("---\n".join(TENANT.format(*each) for each in specs.items()))
+    options = [str(trace), "--fleet=80x8", f"--quotas={tenants}", "--runtime=none", "--preempt", "--json"]
+    options.append("--fair-share-after-s=10m")
+    assert cli.main(["replay", *options]) == 0
+    assert json.loads(capsys.readouterr().out)["measures"]["GPU-hours lost"] == pytest.approx(8 * (100 + 600) / 3600)
+    assert cli.main(["plan", "--workers=1", "--draws=1", *options]) == 0
+    assert json.loads(capsys.readouterr().out)["cases"]["today"]["recorded"]["wait mean, b"] == 600
