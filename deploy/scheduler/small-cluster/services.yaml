@@ -9,7 +9,6 @@ spec:
   template:
     metadata:
       labels: {app: chat}
-      annotations: {muster.dev/preemptible: "false"}
     spec:
       containers:
         - name: server
