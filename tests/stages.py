@@ -57,6 +57,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def tier_of(item: pytest.Item) -> str:
     marks = {mark.name for mark in item.iter_markers()}
+    if "long" in marks:
+        return "long"
     if not marks & {"slow", *ON_REAL_PARTS}:
         return "quick"
     listed = item.nodeid.removeprefix("tests/").startswith(IN_CI) and marks.isdisjoint(ON_REAL_PARTS)

@@ -39,7 +39,9 @@ def render(helm, **values):
 def objects(helm, **values):
     done = render(helm, **values)
     assert done.returncode == 0, done.stderr
-    return {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(done.stdout) if item}
+    return {
+        (item["kind"], item["metadata"]["name"]): item for item in yaml.load_all(done.stdout, yaml.CSafeLoader) if item
+    }
 
 
 def test_the_default_values_fit_the_schema():
@@ -71,7 +73,11 @@ def test_the_manifests_for_kubectl_are_those_of_the_chart(helm):
 def test_a_folder_applied_alone_may_run_critical_pods(folder):
     """GKE refuses pods of these priorities in a namespace without such a quota."""
     files = yaml.safe_load((manifests.DEPLOY / folder / "kustomization.yaml").read_text())["resources"]
-    items = [item for name in files for item in yaml.safe_load_all((manifests.DEPLOY / folder / name).read_text())]
+    items = [
+        item
+        for name in files
+        for item in yaml.load_all((manifests.DEPLOY / folder / name).read_text(), yaml.CSafeLoader)
+    ]
     pods = [item["spec"]["template"]["spec"] for item in items if item["kind"] in ("Deployment", "DaemonSet")]
     [quota] = [item["spec"] for item in items if item["kind"] == "ResourceQuota"]
     [scope] = quota["scopeSelector"]["matchExpressions"]

@@ -99,7 +99,22 @@ def helm_of(home: clusters.Cluster, major: int) -> Any:
     return functools.partial(releases.helm, home, "--no-hooks=true", program=program)
 
 
-@pytest.mark.parametrize("major", [3, pytest.param(4, marks=pytest.mark.regression)])
+@pytest.mark.regression
+def test_the_records_outlive_observe_mode_and_a_reinstallation(home: clusters.Cluster, former: Path) -> None:
+    """Only the steps that delete or adopt objects. Other tests validate the chart against the server's schemas."""
+    helm, unchecked = helm_of(home, 4), "--disable-openapi-validation"
+    helm("install", "muster", str(former), *EVERYTHING, unchecked)
+    written = write_records(home)
+    assert {"ConfigMap muster-gateway-accounts", "PersistentVolumeClaim muster-decisions"} <= written.keys()
+    helm("upgrade", "muster", str(CHART), "--reset-then-reuse-values", unchecked)
+    helm("upgrade", "muster", str(CHART), *OBSERVE, unchecked)
+    written = records(home) | written
+    helm("uninstall", "muster")
+    helm("install", "muster", str(CHART), *EVERYTHING, unchecked)
+    assert written.items() <= records(home).items()
+
+
+@pytest.mark.parametrize("major", [3, 4])
 def test_the_records_outlive_every_step_of_helm(home: clusters.Cluster, former: Path, major: int) -> None:
     helm = helm_of(home, major)
     helm("install", "muster", str(former), *EVERYTHING)

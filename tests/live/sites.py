@@ -184,7 +184,7 @@ def extender_entries(guarded: bool = False) -> list[dict[str, Any]]:
 
 def manifest(name: str) -> list[JsonDict]:
     """Return the objects of a file that users apply."""
-    return list(yaml.safe_load_all((DEPLOY / name).read_text()))
+    return list(yaml.load_all((DEPLOY / name).read_text(), yaml.CSafeLoader))
 
 
 def example_with_claims(name: str) -> list[JsonDict]:

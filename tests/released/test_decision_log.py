@@ -90,11 +90,13 @@ def check_decisions(folder: Path, term: str) -> None:
     assert all(first.number == number and first.decided.endswith(decided) for first in replayed.differences[:1])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("term", journals.terms(SECOND))
 def test_the_second_release_started_and_evicted_as_today_s_rules_do(term: str) -> None:
     check_decisions(SECOND, term)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("term", journals.terms(THIRD))
 def test_the_events_of_the_third_release_give_the_same_decisions(term: str) -> None:
     check_decisions(THIRD, term)

@@ -148,7 +148,7 @@ async def test_metrics_have_their_types_and_labels(release: Path, tmp_path: Path
 
 def custom_resources(*files: Path) -> dict[str, schemas.Outline]:
     """Return the fields of each version that the CRDs in some files serve."""
-    documents = (item for path in files for item in yaml.safe_load_all(path.read_text()) if item)
+    documents = (item for path in files for item in yaml.load_all(path.read_text(), yaml.CSafeLoader) if item)
     return {
         f"{item['metadata']['name']}/{version['name']}": schemas.outline(version["schema"]["openAPIV3Schema"])
         for item in documents

@@ -50,6 +50,11 @@ def use_former_prices(monkeypatch: pytest.MonkeyPatch, tray: int) -> None:
     monkeypatch.setattr(machine_demand, "for_size_and_links", lambda fleet, _: tray * machine_demand._on_fabric(fleet))
 
 
+@pytest.mark.parametrize(
+    "release",
+    [*(pytest.param(each, marks=pytest.mark.long) for each in stored.RELEASES[:-1]), stored.RELEASES[-1]],
+    ids=lambda folder: folder.name,
+)
 def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules and measures were corrected after 0.1.0, so its results keep their form, and those of later ones their values."""
     options = list(OPTIONS)

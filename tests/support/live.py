@@ -198,15 +198,20 @@ class Cluster:
         return given
 
     async def until(self, ask: Callable[[], Awaitable[Any]], wait_s: float = WAIT_S) -> Any:
-        end = time.monotonic() + wait_s
+        """Ask until the answer is true. Requests are costly, so a long wait asks less often while no object changes."""
+        began = time.monotonic()
         while True:
             if self.task is not None and self.task.done():
                 self.task.result()
-            answer = await ask()
+            version, answer = self.server.store.version, await ask()
             if answer:
                 return answer
-            assert time.monotonic() < end, "it did not happen in time"
-            await asyncio.sleep(0.02)
+            waited_s = time.monotonic() - began
+            assert waited_s < wait_s, "it did not happen in time"
+            for _ in range(min(1 + int(waited_s), 10)):
+                await asyncio.sleep(0.02)
+                if self.server.store.version != version:
+                    break
 
     def further_causes(self, gang: str) -> tuple[str, ...]:
         """Return the causes that the message of a gang only counts. The gang may be in any namespace."""
