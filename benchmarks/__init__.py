@@ -1,1 +1,1 @@
-"""Benchmarks with bounds: ``python -m benchmarks core``, ``openb``, ``stock``, ``driver`` and ``live``."""
+"""Benchmarks with bounds: ``python -m benchmarks NAME``. README.md has methods and results."""

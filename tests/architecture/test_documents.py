@@ -18,6 +18,7 @@ from benchmarks import figure
 from scheduler.gang import decision_machine, effects, events
 from tests import stages
 from tests.placement import fleets
+from tests.support import transcripts
 from tools.manual import site
 
 ROOT = Path(__file__).parents[2]
@@ -174,12 +175,19 @@ def test_the_main_path_can_be_read_in_an_afternoon() -> None:
     assert sum(len(PAGES[name].split()) for name in site.MAIN_PATH) <= 5000
 
 
-def test_the_demo_prints_what_the_readme_shows() -> None:
-    [block] = re.findall(r"```\n(1\. A JobSet.*?)```", PAGES["README.md"], re.S)
-    script = (ROOT / "tools/demo/__main__.py").read_text()
-    acts = re.findall(r"^(\d)\. (.+)$", block, re.M)
-    assert len(acts) >= 3
-    assert [act for act in acts if f'act({act[0]}, "{act[1]}")' not in script] == []
+def test_the_wait_in_the_readme_is_one_that_the_test_of_a_guide_sees() -> None:
+    [(command, shown)] = transcripts.of(ROOT / "README.md").items()
+    printed = transcripts.of(ROOT / "docs/guides/researchers.md")[command]
+    assert shown and transcripts.missing(shown, "\n".join(printed)) == []
+
+
+@pytest.mark.parametrize("row", ["Mean wait", "Large gangs that never start, %"])
+def test_the_waits_for_users_are_those_of_recorded_runs(row: str) -> None:
+    [cells] = re.findall(rf"^\| {row} (\|.*)", PAGES["docs/benchmarks.md"], re.M)
+    recorded = tomllib.loads(figure.BOUNDS.read_text())["time"]
+    prefix = f"{row.lower().removesuffix(', %')}, largest gang"
+    runs = {round(run, 2) for name, entry in recorded.items() if name.startswith(prefix) for run in entry["trials"]}
+    assert set(figures(cells)) == runs
 
 
 def test_every_invariant_that_a_test_names_is_listed() -> None:
@@ -260,7 +268,7 @@ SECTIONS = {
     "Driver": "driver",
     "Gateway": "gateway",
 }
-"""Headings of docs/benchmarks.md, and the tables of bounds.toml whose figures stand below them."""
+"""Headings of benchmarks/README.md, and the tables of bounds.toml whose figures stand below them."""
 
 HEADLINES = {
     "Fewer unallocated GPUs than FGD": ("openb", "learned mix, held-out workloads @ 100"),
@@ -278,7 +286,7 @@ HEADLINES = {
     "Authorisation p95, cores half idle": ("gateway", "decision p95, cores half idle"),
     "Authorisation p95": ("gateway", "authorisation p95"),
 }
-"""Rows of that page's summary, and their entries in bounds.toml."""
+"""Rows of the summary in benchmarks/README.md, and their entries in bounds.toml."""
 
 
 def figures(text: str) -> list[float]:
@@ -288,7 +296,7 @@ def figures(text: str) -> list[float]:
 
 def test_the_summary_shows_the_range_of_the_trials_and_whether_they_meet_the_bound() -> None:
     recorded = tomllib.loads(figure.BOUNDS.read_text())
-    rows = re.findall(r"^\| \[(.+?)\]\(#.* \| (.+) \| (.+) \| (.+) \|$", PAGES["docs/benchmarks.md"], re.M)
+    rows = re.findall(r"^\| \[(.+?)\]\(\S*#.* \| (.+) \| (.+) \| (.+) \|$", PAGES["benchmarks/README.md"], re.M)
     assert [label for label, *_ in rows] == list(HEADLINES)
     for label, measured, limit, met in rows:
         section, name = HEADLINES[label]
@@ -304,7 +312,7 @@ def test_the_summary_shows_the_range_of_the_trials_and_whether_they_meet_the_bou
 def test_figures_are_those_of_recorded_runs(heading: str) -> None:
     """A row that bears the name of a figure shows its bound and values of its runs, rounded."""
     bounds = tomllib.loads((ROOT / "benchmarks/bounds.toml").read_text())[SECTIONS[heading]]
-    [text] = [part for part in PAGES["docs/benchmarks.md"].split("\n## ") if part.startswith(heading + "\n")]
+    [text] = [part for part in PAGES["benchmarks/README.md"].split("\n## ") if part.startswith(heading + "\n")]
     compared = sum(section == SECTIONS[heading] for section, _ in HEADLINES.values())
     for table in re.findall(r"(?:^\|.*\n)+", text, re.M):
         head, _, *rows = [[cell.strip() for cell in row.strip("|").split("|")] for row in table.splitlines()]

@@ -21,7 +21,7 @@ from scheduler.kubectl import cli
 from scheduler.model import names
 from scheduler.service import app, config
 from tests.scenarios.differential.job_controllers import INDEX
-from tests.support import clocks, episodes, fake_kueue, live, mock_clusters, scenarios, transcripts
+from tests.support import clocks, episodes, fake_kueue, live, mock_clusters, transcripts
 from tests.testbed.fleet import nodes, presets
 
 ROOT = Path(__file__).parents[3]
@@ -237,7 +237,7 @@ class Reader:
         await self.cluster.restart()
 
 
-def run(folder, monkeypatch, guide, count, play):
+def run(folder, monkeypatch, guide, count, play, looks_ahead=False):
     """Have `play` follow a guide with default settings, on so many tainted H100 nodes without rack labels."""
     page, target = ROOT / f"docs/guides/{guide}.md", mock_clusters.MockCluster.target
 
@@ -265,4 +265,10 @@ def run(folder, monkeypatch, guide, count, play):
     monkeypatch.setattr(mock_clusters.MockCluster, "target", in_namespace)
     monkeypatch.setattr(clocks, "START", START)
     defaults = {name: getattr(config.Config(), name) for name in episodes.SETTINGS}
-    scenarios.run(folder, monkeypatch, installed, "", **defaults)
+
+    async def lived():
+        async with episodes.running_cluster(folder, "", defaults) as cluster:
+            await installed(cluster)
+
+    mock_clusters.quiet_scheduler(monkeypatch, looks_ahead)
+    clocks.run(lived(), monkeypatch)

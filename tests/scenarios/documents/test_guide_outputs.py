@@ -144,4 +144,4 @@ def test_researchers(read):
         assert len(nodes_of_pods(reader)) == 2
         await reader.follow("Clean up")
 
-    read("researchers", 2, play)
+    read("researchers", 2, play, looks_ahead=True)
