@@ -65,13 +65,16 @@ def test_only_evidence_closes_a_node_and_one_command_opens_it(condition, rows, c
     sites.run(play, "aaa", health_signals=rows)
 
 
-def test_a_replica_returns_although_all_nodes_have_a_notice():
+def test_a_replica_returns_and_another_starts_although_all_nodes_have_a_notice():
     async def play(site):
         chat = await site.serve("chat", 1)
         await announce(site, ["a0", "a1"])
         site.cluster.delete("pods", name_of(chat.ready()[0]))
         await site.wait(20)
         assert len(chat.ready()) == 1
+        chat.scale(2)
+        await site.wait(10)
+        assert len(chat.ready()) == 2
 
     sites.run(play, "aa")
 

@@ -300,16 +300,17 @@ def test_a_strict_notice_of_maintenance_reserves_its_node_and_evicts_nobody(tmp_
     scenarios.run(tmp_path, monkeypatch, play, fleet(2), health_signals="strict")
 
 
-def test_jobs_that_start_nowhere_close_no_node(tmp_path, monkeypatch):
+@pytest.mark.parametrize("jobs", [4, 12])
+def test_jobs_that_start_nowhere_close_no_node(tmp_path, monkeypatch, jobs):
     async def play(cluster):
         failed = fail_pods(cluster, broken := nodes(cluster), NOT_STARTED)
-        for number in range(12):
+        for number in range(jobs):
             cluster.submit(gang(f"j{number}", "bare", 1, 1))
         await asyncio.sleep(30)
         broken.clear()
         cluster.submit(gang("control", "job", 8))
         await asyncio.sleep(10)
-        assert len(failed) == 12 and scenarios.count_running(cluster, "control") == 8
+        assert len(failed) == jobs and scenarios.count_running(cluster, "control") == 8
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(8))
 
