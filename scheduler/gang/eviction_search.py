@@ -245,13 +245,18 @@ class EvictionContext:
         waits = self.held_back
         if waits is None:
             others = (self.held[each.gang.name] for each in weaker if each.gang.tenant != self.scope.node)
-            both = victim_search.quota(weaker) and not all(each.past_soft_limit for each in others)
+            both = victim_search.quota(weaker) and not all(
+                each.past_soft_limit or self.ledger.has_placeholders(each.gang.tenant, each.gang.victim_priority)
+                for each in others
+            )
             return self.scope.milli if both else 0
         return self.ledger.lacking(waits, own=any(self.is_others_work(victim, waits) for victim in weaker))
 
     def is_others_work(self, victim: victim_search.Running, gang: gangs.Gang) -> bool:
-        """Return whether another tenant's quota can protect a victim from `gang`. It does not protect idle gangs."""
-        return victim.gang.tenant != gang.tenant and not self.held[victim.gang.name].past_idle_limit
+        """Return whether a victim is another tenant's, and neither idle nor a placeholder."""
+        holding = self.held[victim.gang.name]
+        exempt = holding.past_idle_limit or self.ledger.is_placeholder_for(holding.gang, gang)
+        return victim.gang.tenant != gang.tenant and not exempt
 
     def pods_left(self, victim: victim_search.Running) -> int:
         """Return how many pods a victim keeps, or 0 if the whole gang is evicted."""
@@ -292,7 +297,8 @@ def victim_sets(
 ) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
     """Yield sets of preemption candidates for a gang, each with its eviction reason, in the order to try them.
 
-    Gangs past their soft time limit come first. A gang within a nominal quota then takes from borrowers, and from
+    Gangs past their soft time limit come first, then placeholders.
+    A gang within a nominal quota then takes from borrowers, and from
     lower-priority gangs only what those cannot give. Any other gang tries lower-priority gangs first. With quotas,
     priority only applies within a tenant, because across tenants it could undo every reclaim. Each reclaim set adds the
     next higher priority, and protected gangs last. A gang that must borrow may only preempt tenants above their fair
@@ -316,6 +322,9 @@ def victim_sets(
     if overrun := holders.past_soft_limit(gang):
         yield effects.Eviction.PREEMPTED, overrun
     first = {each.gang.name for each in overrun}
+    if placeholders := [each for each in candidates.placeholders() if each.gang.name not in first]:
+        overrun = overrun + placeholders
+        yield effects.Eviction.PREEMPTED, overrun
     further = [each for each in lower if each.gang.name not in first]
     by_own_limit = holders.held_back is not None and holders.scope.node == gang.tenant
     reclaims_first = not by_own_limit and holders.ledger.guarantor(gang) != tenant_trees.ROOT
@@ -366,6 +375,17 @@ class _Candidates:
             and holding.gang.name not in warm
             and holding.gang.name not in self.out_of_reach
             and holding.gang.victim_priority < gang.priority
+        ]
+
+    def placeholders(self) -> list[victim_search.Running]:
+        """Return the gangs of other tenants that yield to the preemptor's priority."""
+        held, ledger = self.holders.held, self.holders.ledger
+        tenants = sorted(each for each in held.tenants() if ledger.has_placeholders(each, -1))
+        able = (each.gang for tenant in tenants for each in held.of_tenant(tenant) if each.may_leave)
+        return [
+            self.holders.running(each)
+            for each in able
+            if ledger.is_placeholder_for(each, self.gang) and each.name not in self.out_of_reach
         ]
 
     def reclaim_sets(

@@ -21,7 +21,7 @@ def names(machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool 
     def yields(other: gangs.Gang) -> bool:
         if not ledger.quotas or other.tenant == gang.tenant:
             return other.victim_priority < gang.priority
-        return entitled and ledger.borrows(other.tenant)
+        return (entitled and ledger.borrows(other.tenant)) or ledger.is_placeholder_for(other, gang)
 
     able = (
         each.gang

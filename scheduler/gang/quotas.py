@@ -394,6 +394,19 @@ class Ledger:
         """Return whether a tenant uses more than its nominal quota."""
         return self.use.borrows(tenant) if self.quotas else self.used.get(tenant, 0) > 0
 
+    def has_placeholders(self, tenant: str, priority: float) -> bool:
+        """Return whether a tenant's gangs of some priority only fill idle GPUs: it is negative, and no quota names them."""
+        return priority < 0 and self.tree.fair and not (tenant in self.quotas or self.tree[tenant].is_object)
+
+    def is_placeholder_for(self, running: gangs.Gang, gang: gangs.Gang) -> bool:
+        """Return whether `gang` may preempt another tenant's gang by priority alone. That one has no right to return."""
+        priority = running.victim_priority
+        return (
+            self.has_placeholders(running.tenant, priority)
+            and running.tenant != gang.tenant
+            and priority < gang.priority
+        )
+
     def reaches(self, gang: gangs.Gang) -> bool:
         """Return whether quota would allow a gang if its tenant ran nothing else and no other tenant borrowed."""
         use, tenant = self.use, gang.tenant

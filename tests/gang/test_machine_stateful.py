@@ -107,7 +107,7 @@ def wishes(draw: strategies.DrawFn) -> dict[str, Any]:
     wish = {
         "pods": {draw(among("whole", "pair", "node", "node")): draw(among(1, 1, 2, 3))},
         "required": draw(among("", "", "", "rack")),
-        "priority": draw(among(0, 0, 0, 1, 2)),
+        "priority": draw(among(0, 0, 0, 1, 2, -1)),
         "tenant": draw(TENANT),
         "preemptible": draw(among(True, True, False)),
         "notice_s": draw(among(0.0, 0.0, 120.0)),

@@ -60,6 +60,16 @@ def test_every_node_that_falls_has_its_reason() -> None:
     assert decided.filter(given.pod(99), ["n-1"]).hopeless == {"n-1": answers.UNSUITED}
 
 
+def test_a_preemptor_gets_its_node_although_muster_still_counts_the_victim() -> None:
+    decided, pod = given.decided(), given.pod(2)
+    for row in range(3):
+        decided.snapshot.take(snapshots.Grant(row, 0b0111, 1000))
+    pod.status = extender_messages.PodStatus(nominated_node_name="n-1")
+    assert decided.filter(pod, NAMES).feasible == ["n-1"]
+    decided.snapshot.set_up(1, False)
+    assert decided.filter(pod, NAMES).feasible == []
+
+
 def test_scores_are_a_total_order_and_the_first_is_what_first_fit_suits() -> None:
     """Both have a bridged pair and one more GPU free; on n-0 first fit takes two that no bridge joins."""
     decided = given.decided(2)

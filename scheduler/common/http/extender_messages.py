@@ -84,9 +84,10 @@ class PodSpec(msgspec.Struct, rename="camel"):
 
 
 class PodStatus(msgspec.Struct, rename="camel"):
-    """The part of a pod's status that names its generated ResourceClaims."""
+    """The part of a pod's status that names its generated ResourceClaims and its nominated node."""
 
     resource_claim_statuses: list[ClaimStatus] | None = None
+    nominated_node_name: str | None = None
 
 
 class Pod(msgspec.Struct):

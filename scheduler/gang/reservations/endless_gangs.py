@@ -128,6 +128,8 @@ class EndlessGangs:
             return True
         overran = run_limits.workload(gang) in state.disruptions.overran
         soft = gang_times.limits(state, other).soft_limit_s < math.inf and not overran
+        if state.config.preempt and other.preemptible and ledger.is_placeholder_for(other, gang):
+            return True
         if ledger.quotas and other.tenant != gang.tenant:
             if not (ledger.borrows(other.tenant) and (soft or (state.config.preempt and ledger.entitled(gang)))):
                 return False

@@ -22,8 +22,8 @@ class Prospects:
     ----------
     lowest : dict of tenant to float
         The lowest priority among each tenant's preemptible gangs.
-    lowest_elastic : float
-        The lowest priority of any elastic gang.
+    lowest_elastic, lowest_placeholder : float
+        The lowest priority of any elastic gang, and of any placeholder.
     shares : dict of parent tenant to list of (float, float, str)
         The share that a borrowing child would still have after its smallest loss, without and with history, and its name.
     overrun : set of str
@@ -35,6 +35,7 @@ class Prospects:
     claimed_share: Collection[str]
     lowest: dict[str, float] = field(default_factory=dict)
     lowest_elastic: float = math.inf
+    lowest_placeholder: float = math.inf
     shares: dict[str, list[tuple[float, float, str]]] = field(default_factory=dict)
     overrun: set[str] = field(default_factory=set)
     _answers: dict[tuple[str, str, int, bool], bool] = field(default_factory=dict)
@@ -65,7 +66,8 @@ class Prospects:
         return any(self._is_below_share(tenant, model, milli) for model in (ANY, *self.ledger.tree.models.gpus))
 
     def _has_weaker(self, tenant: str, priority: int) -> bool:
-        return self.lowest.get(tenant, math.inf) < priority or tenant in self.overrun or ROOT in self.overrun
+        lowest = min(self.lowest.get(tenant, math.inf), self.lowest_placeholder)
+        return lowest < priority or tenant in self.overrun or ROOT in self.overrun
 
     def _is_below_share(self, name: str, model: str, milli: int, later: bool = False) -> bool:
         """Return whether a tenant or an ancestor could use `milli` more and still have no higher share than a sibling."""
@@ -105,6 +107,8 @@ def of(
     for tenant in held.tenants():
         own, node = held.preemptible(tenant, ledger.on_models), tree[tenant]
         found.lowest[tenant], found.lowest_elastic = own.lowest, min(found.lowest_elastic, own.lowest_elastic)
+        if ledger.has_placeholders(tenant, own.lowest):
+            found.lowest_placeholder = min(found.lowest_placeholder, own.lowest)
         for model, losses in own.losses.items() if node.has_children or use.borrows(tenant) else ():
             if (milli := next((milli for milli, gang in losses if gang not in exempt), None)) is not None:
                 for name in node.path:

@@ -97,7 +97,7 @@ class Answers:
         asked = self.wanted(pod)
         if asked is None:
             return extenders.FilterVerdict(names)
-        return self._by_devices(self.score.demand(asked), names)
+        return self._by_devices(self.score.demand(asked), names, pod.status.nominated_node_name if pod.status else None)
 
     def ranks(self, pod: extender_messages.Pod, names: Sequence[str]) -> extenders.Ranks:
         """Rank the nodes for a pod, best highest. All ranks are equal for a pod without Muster's devices."""
@@ -159,7 +159,9 @@ class Answers:
         fits = feasible.feasible(trial.snapshot, wanted, nodes)
         return {name: victims[name] for name, fit in zip(names, fits.tolist(), strict=True) if fit}
 
-    def _by_devices(self, wanted: demands.Demand, names: Sequence[str]) -> extenders.FilterVerdict:
+    def _by_devices(
+        self, wanted: demands.Demand, names: Sequence[str], nominated: str | None
+    ) -> extenders.FilterVerdict:
         """Filter nodes by whether their free resources satisfy the demand, with a reason for each that fails."""
         nodes = self._sheet.rows(names)
         falls = np.flatnonzero((self._row(wanted).cost[nodes] >= cost_rows.INFEASIBLE) | (nodes == node_names.UNKNOWN))
@@ -167,6 +169,10 @@ class Answers:
             return extenders.FilterVerdict(names)
         causes = np.full(len(nodes), extenders.FITS)
         causes[falls] = self._causes(wanted, nodes[falls])
+        # kube-scheduler can see its victims go before Muster does. A refusal would cost the pod its nomination, and
+        # their replacements would be preempted in turn.
+        if nominated:
+            causes[self._is(nominated, names, nodes) & (causes >= PASSING)] = extenders.FITS
         return extenders.FilterVerdict(names, causes, REASONS, PASSING, self._sheet.quoted(names, nodes))
 
     def _only(self, planned: str, names: Sequence[str]) -> extenders.FilterVerdict:

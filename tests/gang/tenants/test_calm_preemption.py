@@ -115,6 +115,21 @@ def test_quotas_and_priorities_preempt_at_once(team, priority, reason):
     assert evictions(days) == [reason]
 
 
+@pytest.mark.parametrize("lend", [None, 0])
+@pytest.mark.parametrize("priority", [0, 5])
+@pytest.mark.parametrize(("team", "theirs", "yields"), [("spare", -5, True), ("spare", 0, False), ("c", -5, False)])
+def test_a_placeholder_yields_to_a_borrower_before_its_own_work(lend, priority, team, theirs, yields):
+    teams = tenant("a", quota(12)), tenant("b", quota(4, lend=lend)), tenant("c")
+    days = time_model.Days(small_core.core(mode="quick", preempt=True, tenants=teams))
+    days.submit(small_core.gang("own", 3, tenant="a"))
+    submit(days, team, 3, priority=theirs, serves=True)
+    days.until(60)
+    days.submit(small_core.gang("more", 1, tenant="a", priority=priority))
+    days.until(600)
+    assert (days.running.keys() >= {"own", "more"}) == yields
+    assert not yields or evictions(days) == [effects.Eviction.PREEMPTED]
+
+
 @pytest.mark.parametrize("overruns", [False, True])
 def test_a_gang_that_waits_for_faster_links_preempts_only_when_that_wait_is_over(overruns):
     config = queue_config.QueueConfig("quick", preempt=True, least_bandwidth=99)
