@@ -7,9 +7,9 @@ from dataclasses import replace
 from scheduler.gang import effects, events, eviction_search, holdings, machine_state, replacements
 from scheduler.gang.constraints import growing_gangs
 from scheduler.gang.handlers import gang_starts, notice_periods
-from scheduler.gang.queries import exclusions, placing, refilling, wait_reasons
+from scheduler.gang.queries import exclusions, gang_times, placing, refilling, wait_reasons
 from scheduler.gang.replacements import Kept
-from scheduler.gang.reservations import reserved_capacity, short_gangs
+from scheduler.gang.reservations import reserved_capacity, reserved_nodes, short_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs, reasons
 from scheduler.placement import placements
@@ -58,6 +58,8 @@ def change(state: machine_state.MachineState, event: events.GangChanged, now: fl
         state.outbox.emit(effects.Wait(gang, beyond, state.outbox.because))
         return opened
     if _refill(state, holding, event, kept, now):
+        if holding.ran_s(now) >= gang_times.endless_after_s(gang):  # Waiting gangs cannot count on what it has taken.
+            reserved_nodes.after_loss(state)
         return True
     if len(kept) < gang.minimum:
         key = reserved_capacity.ahead_of_equals(gang)
