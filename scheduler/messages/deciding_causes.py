@@ -99,7 +99,7 @@ RULES = {
     "FullDomains": Rule(remedy="free capacity there, or relax the topologySpreadConstraints", alone=True),
     "FullLabelValues": Rule(remedy="free capacity there"),
     "TopologyKeyMissing": Rule(remedy="label the nodes, or change that key"),
-    "OnePodPerDomain": Rule(remedy="add or free nodes, or relax that rule", alone=True),
+    "OnePodPerDomain": Rule(remedy="add or free nodes with other values of that label, or relax the rule", alone=True),
     "TiedToDomain": Rule(),
     "TiedToCompanion": Rule(),
     # Why it does not preempt, and what happens meanwhile.
@@ -169,6 +169,18 @@ PERMANENT_REMEDIES = REMEDIES | {
     Reason.QUOTA: "raise the quota, or request less",
 }
 
+ON_NODES = "if that does not pass, correct it on those nodes"
+
+OF_SOURCES = {
+    Source.EXISTING_ANTI_AFFINITY: "wait for those pods to end, or move them",
+    Source.EXCLUSIVE_PLACEMENT: "wait for that workload to end, or add nodes in another domain",
+    Source.VOLUMES: "if that does not pass, check its volumes and their storage driver",
+    Source.NODE_FEATURES: ON_NODES,
+    Source.OWNERSHIP: ON_NODES,
+    Source.HOST_PROGRAMS: ON_NODES,
+}
+"""The remedies for exclusions that the gang's own user cannot relax."""
+
 
 def choose(refusal: Rejection, found: Iterable[Cause]) -> Cause | None:
     """Return the deciding cause among those `found`, or None if the rejection itself says it best."""
@@ -184,13 +196,15 @@ def remedy(refusal: Rejection, divisible: gangs.Gang | None = None) -> str:
         return f"add nodes, or if the pods of the Job need not start together, set {names.MIN_MEMBER} on it"
     if refusal.permanent:
         return PERMANENT_REMEDIES.get(refusal.reason, REMEDIES[Reason.TOO_LARGE])
-    if refusal.reason is Reason.CLOSED and causes.TOO_FEW_NODES in refusal.causes:
-        return "restore or add nodes"
-    if refusal.reason is Reason.CLOSED and (refusal.comes_from(Source.VOLUMES) or _is_confined(refusal)):
-        return "wait, or free capacity on the nodes that it may use"
+    if refusal.reason is Reason.CLOSED:
+        return _of_exclusion(refusal)
     return REMEDIES.get(refusal.reason, f"{WAIT}, or request less")
 
 
-def _is_confined(refusal: Rejection) -> bool:
-    """Return whether no rule about other pods excludes nodes, so that there is none to relax."""
-    return not any(cause.reason in ("Excluded", "AllExcluded") for cause in refusal.causes)
+def _of_exclusion(refusal: Rejection) -> str:
+    if causes.TOO_FEW_NODES in refusal.causes:
+        return "restore or add nodes"
+    if not any(cause.reason in ("Excluded", "AllExcluded") for cause in refusal.causes):
+        return "wait, or free capacity on the nodes that it may use"
+    by_source = (words for source, words in OF_SOURCES.items() if refusal.comes_from(source))
+    return next(by_source, REMEDIES[Reason.CLOSED])
