@@ -22,7 +22,7 @@ OF_WAITING = {
     Why.SCATTERED: "too scattered over nodes or domains for {gangs}",
     Why.TOO_FEW: "too few for {gangs}",
     Why.OTHER: "wanted by {gangs}, but something other than GPUs is missing; see kubectl muster gangs",
-    Why.UNWANTED: "wanted by no gang in the queue",
+    Why.UNWANTED: "wanted by no waiting gang",
 }
 
 OF_RESERVATIONS = {
@@ -41,7 +41,7 @@ def excluded(loop: loop_views.LoopView) -> list[answer_types.ExcludedNodes]:
     with_gpus = (each for each in closed if each[0] in topology.row and topology.gpus[topology.row[each[0]]])
     for why, nodes in unschedulable_nodes.by_reason(with_gpus):
         kind = loop.cache.live.exclusion(nodes[0])
-        remedy = unschedulable_nodes.remedy(nodes, kind, loop.machine)
+        remedy = unschedulable_nodes.remedy(nodes, kind, loop.machine, loop.cache.live)
         text = unschedulable_nodes.state(nodes, why, kind)
         groups.append(answer_types.ExcludedNodes(kind=kind.value, nodes=list(nodes), text=text, remedy=remedy))
     return groups
@@ -52,9 +52,11 @@ def by_cause(explainer: explain_gangs.Explain, free: free_gpus.Counts) -> list[a
     loop = explainer.loop
     if not loop.leads:
         return []
-    refused = (each for each in loop.tracked.values() if each.status.about.reason is reasons.Reason.QUOTA)
-    over_quota = [each.workload.gang for each in refused if each.workload.gang and not loop.machine.knows(each.key)]
-    parts, rows = free_gpus.split(loop.machine, free, over_quota), list[answer_types.FreeGpus]()
+    outside = (each for key, each in loop.tracked.items() if key not in loop.machine.queue.waiting)
+    unqueued = [
+        (gang, reason) for each in outside if (reason := each.status.about.reason) and (gang := each.workload.gang)
+    ]
+    parts, rows = free_gpus.split(loop.machine, free, unqueued), list[answer_types.FreeGpus]()
     for why in Why:
         own = [part for part in parts if part.why is why]
         rows += [_of_reservation(explainer, part, part.reservation) for part in own if part.reservation]
@@ -69,7 +71,9 @@ def _on_excluded(loop: loop_views.LoopView, part: Part) -> Iterator[answer_types
         (node, closed.get(node, "has failed")) for node in _nodes(loop, part)
     ):
         kind = loop.cache.live.exclusion(nodes[0]) if nodes[0] in closed else fleet.Exclusion.NOT_READY
-        text = unschedulable_nodes.describe(nodes, why, kind, unschedulable_nodes.remedy(nodes, kind, loop.machine))
+        text = unschedulable_nodes.describe(
+            nodes, why, kind, unschedulable_nodes.remedy(nodes, kind, loop.machine, loop.cache.live)
+        )
         gpus = int(part.gpus[[row[node] for node in nodes]].sum())
         yield answer_types.FreeGpus(cause=part.why.value, gpus=gpus, text=text, nodes=list(nodes))
 

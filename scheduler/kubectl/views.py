@@ -44,6 +44,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
             "state": gang["state"] + (f" for {age(gang['since'], answer['by']['at'])}" if gang["since"] else ""),
             "why": gang["why"],
             "expected": _starts(gang),
+            "details": refusal["text"] if (refusal := answer["refusal"]) and refusal["detail"] else "",
             "tenant": f"{gang['tenant']}, priority {gang['priority']}",
             "replica of": gang.get("pool", ""),
             "asks": "; ".join(_role(each) for each in answer["roles"]),

@@ -66,6 +66,7 @@ WAITING: tuple[waits.Finder, ...] = (
     unavailable_nodes.reserved,
     unavailable_nodes.booked,
     quota_advice.further_limits,
+    quota_advice.too_few_free,
     quota_advice.over_share,
     activity_messages.paused,
     eviction_advice.not_preempted,

@@ -7,9 +7,10 @@ start until the former is gone. A cause without a row here appears only in `kube
 from collections.abc import Container, Iterable
 from typing import NamedTuple
 
-from scheduler.model import causes, gangs, names, reasons
+from scheduler.model import causes, names, reasons
 from scheduler.model.causes import Cause, Source
 from scheduler.model.reasons import Reason, Rejection
+from scheduler.workloads import observed_gangs, operators
 
 ANY = frozenset(Reason)
 OF_NODES = ANY - {Reason.QUOTA, Reason.QUEUED, Reason.SLOW}
@@ -39,6 +40,8 @@ RULES = {
     "Offer": Rule(ANY),
     "NotMoved": Rule(ANY),
     "RestartForbidden": Rule(ANY),
+    # The gang runs in part, and that part needs attention first.
+    "PodUnhealthy": Rule(ANY),
     # The gang starts next, unless the pods that it waits for are stuck.
     "NoticeGiven": Rule(ANY),
     "AwaitedPodsStuck": Rule(ANY, alone=True),
@@ -69,6 +72,7 @@ RULES = {
     "DomainsTooSmall": Rule(alone=True),
     "UnusableDomains": Rule(alone=True),
     "VolumeNotProvisioned": Rule(alone=True),
+    "PodsKeptApart": Rule({Reason.RESOURCE}),
     "NodesRefused": Rule(remedy="see the Events of its pods"),
     "AdvanceReservation": Rule(alone=True),
     "OwnerWaits": Rule(remedy="wait for that one, or raise this tenant's nominal quota", alone=True),
@@ -93,6 +97,7 @@ RULES = {
     "GPUsInMigMode": Rule(),
     "OtherSharingMode": Rule(),
     "FitsOnUnschedulable": Rule(),
+    "FitsOnUnschedulableGPUs": Rule(),
     "NoProspect": Rule(OF_USE),
     # The gang's own rules.
     "AntiAffinityToTerminating": Rule(),
@@ -122,6 +127,7 @@ RULES = {
     "NodesReserved": Rule(OF_CAPACITY),
     "QuotaReserved": Rule({Reason.QUOTA}),
     "ReservationDebt": Rule(OF_USE),
+    "TooFewFree": Rule({Reason.QUOTA}, "wait for running workloads to end, or request less", alone=True),
     "OverFairShare": Rule({Reason.QUEUED}, alone=True),
 }
 
@@ -137,6 +143,7 @@ CONTINUES = {
 }
 """Causes that are no causes of their own, and the cause whose sentence each continues."""
 
+IN_PART = f"if the pods of the Job need not start together, set {names.MIN_MEMBER} on it"
 WAIT = "wait for running workloads to end"
 LEVEL = f"use {names.PREFERRED_LEVEL} instead of a required level"
 
@@ -188,12 +195,18 @@ def choose(refusal: Rejection, found: Iterable[Cause]) -> Cause | None:
     return min(able, key=lambda each: RANKS[each.reason], default=None)
 
 
-def remedy(refusal: Rejection, divisible: gangs.Gang | None = None) -> str:
-    """Return the remedy for a rejection. `divisible` is its gang, if that is a Job whose pods could start separately."""
+def could_start_in_part(refusal: Rejection, workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether a Job is too large only as a gang. Without Muster its pods would start separately."""
+    gang = workload.gang if operators.of(workload.identity).uniform else None
+    return refusal.reason is Reason.TOO_LARGE and gang is not None and gang.minimum == gang.size > 1
+
+
+def remedy(refusal: Rejection, workload: observed_gangs.ObservedGang | None = None) -> str:
+    """Return the remedy for a rejection."""
     if refusal.fact("Companions", "count"):
         return OWN
-    if refusal.reason is Reason.TOO_LARGE and divisible and divisible.minimum == divisible.size > 1:
-        return f"add nodes, or if the pods of the Job need not start together, set {names.MIN_MEMBER} on it"
+    if workload is not None and could_start_in_part(refusal, workload):
+        return f"add nodes, or {IN_PART}"
     if refusal.permanent:
         return PERMANENT_REMEDIES.get(refusal.reason, REMEDIES[Reason.TOO_LARGE])
     if refusal.reason is Reason.CLOSED:

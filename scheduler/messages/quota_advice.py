@@ -9,7 +9,8 @@ from scheduler.model.causes import Cause
 from scheduler.workloads import operators, outlines
 
 wording.define(
-    UnknownTenant="--quotas names no tenant {tenant}: add it there, or choose another with the label " + names.TENANT
+    TooFewFree="it needs {need} GPUs, and the cluster has {free} free",
+    UnknownTenant="--quotas names no tenant {tenant}: add it there, or choose another with the label " + names.TENANT,
 )
 
 OUTRANKED = reasons.SHORTAGES | {
@@ -47,6 +48,16 @@ def further_limits(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
                 yield Cause.of(
                     "LimitReached", tenant=tenant, model=model, used=used, most=most // tenant_trees.WHOLE, need=need
                 )
+
+
+@waits.when({reasons.Reason.QUOTA})
+def too_few_free(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield a cause if a gang that lending limits block would not fit without them either."""
+    machine, refusal = wait.machine, wait.refusal
+    if refusal.fact("NotLent", "model") is not None and gang.name in machine.queue.waiting:
+        need, free = machine.queue.waiting[gang.name].shape.whole_gpus, machine.snapshot.free_gpus
+        if need > free:
+            yield Cause.of("TooFewFree", need=need, free=free)
 
 
 @waits.when(OUTRANKED)

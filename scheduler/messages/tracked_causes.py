@@ -6,7 +6,15 @@ from scheduler.gang import eviction_search
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import faulty_pods
-from scheduler.messages import gang_messages, health_messages, scale_up_messages, waits, wording, workload_names
+from scheduler.messages import (
+    deciding_causes,
+    gang_messages,
+    health_messages,
+    scale_up_messages,
+    waits,
+    wording,
+    workload_names,
+)
 from scheduler.model.causes import Cause
 
 wording.define(
@@ -17,6 +25,8 @@ wording.define(
 def find(ctx: Context, gang: TrackedGang, wait: waits.Wait) -> Iterator[Cause]:
     """Yield what hinders a gang's scale-up, its pods of an older template, and the faults of its running pods."""
     if stalled := scale_up_messages.stalled(gang.scale_up, wait.refusal, wait.epoch_s):
+        if deciding_causes.could_start_in_part(wait.refusal, gang.workload):
+            stalled += f"; {deciding_causes.IN_PART}"
         yield Cause.of("ScaleUpStalled", text=wording.clause(stalled))
     if unseen := scale_up_messages.unseen_topology(gang.scale_up, gang.workload.gang, ctx.cache.admission.autoscaler):
         yield Cause.of("UnseenTopology", text=wording.clause(unseen))

@@ -1,5 +1,6 @@
 """Finds the unschedulable nodes and GPUs that a gang selects, and whether it waits because of them."""
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 
 import numpy as np
@@ -17,6 +18,12 @@ from scheduler.snapshot import node_masks
 
 NAMED = 2
 """The maximum number of nodes listed in a message."""
+
+PLAIN = re.compile(r"[\w./:=-]+")
+"""Matches the entries of an annotation that are safe to paste into a shell."""
+
+TRIED = 3
+"""The maximum number of reasons whose nodes are tried separately. Each costs a search."""
 
 REMEDIES = {
     Exclusion.DELETED: "add a node",
@@ -36,11 +43,17 @@ def state(nodes: Sequence[str], why: str, kind: Exclusion, only: str = "") -> st
     return f"{which} is excluded ({why})" if kind is Exclusion.NO_DEVICES else f"{which} {why}"
 
 
-def remedy(nodes: Sequence[str], kind: Exclusion, machine: state_views.StateView) -> str:
+def remedy(nodes: Sequence[str], kind: Exclusion, machine: state_views.StateView, live: fleet.Fleet) -> str:
     """Format what makes nodes with the same reason schedulable again."""
-    node = "NODE" if len(nodes) > 1 else nodes[0]
-    overrule = health_messages.overrule(node, machine.faults.signals.get(nodes[0], ()))
-    return REMEDIES[kind].format(node=node, overrule=overrule)
+    node = "NODE" if len(nodes) > NAMED else " ".join(nodes)
+    if kind is not Exclusion.UNHEALTHY:
+        return REMEDIES[kind].format(node=node)
+    # The command overwrites the annotation, so it has to repeat what is overruled already.
+    ignored = sorted({signal for each in map(live.node, nodes) if each for signal in each.ignored_signals})
+    overrule = ",".join(
+        [health_messages.overrule(node, machine.faults.signals.get(nodes[0], ())), *filter(PLAIN.fullmatch, ignored)]
+    )
+    return REMEDIES[kind].format(overrule=overrule)
 
 
 def describe(nodes: Sequence[str], why: str, kind: Exclusion, cure: str, only: str = "") -> str:
@@ -57,6 +70,7 @@ wording.define(
     OtherNodesUnschedulable=describe,
     FitsOnUnschedulable=lambda nodes, why, kind, cure: f"{describe(nodes, why, kind, cure)}, or wait",
     GPUsUnschedulable=_gpus,
+    FitsOnUnschedulableGPUs=lambda count, nodes, why: f"{_gpus(count, nodes, why)}, or wait",
     OtherGPUsUnschedulable=_gpus,
     IgnoredNodes="{nodes}",
 )
@@ -117,7 +131,7 @@ def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iter
     for why, nodes in by_reason((node, wait.compiled.closed[node]) for node in closed):
         kind = live.exclusion(nodes[0])
         own = tuple(node for node in nodes if node in needed)
-        cure = remedy(own or nodes, kind, wait.machine)
+        cure = remedy(own or nodes, kind, wait.machine, live)
         if not own:
             yield Cause.of("OtherNodesUnschedulable", nodes=nodes, why=why, kind=kind, cure=cure, only="")
         elif wait.refusal.reason in reasons.SHORTAGES:  # The end of other gangs would help too.
@@ -135,10 +149,16 @@ def _needed(wait: waits.Wait, gang: gangs.Gang, usable: Sequence[str]) -> Sequen
     """
     refusal, on_purpose = wait.refusal, (Exclusion.TAINTED, Exclusion.DELETED)
     down = [node for node in usable if refusal.confined or wait.cache.live.exclusion(node) not in on_purpose]
+    snapshot = wait.machine.snapshot
+    with_free = [node for node in down if snapshot.gpu_free[snapshot.topology.row[node]].any()]
+    groups = [nodes for _, nodes in by_reason((node, wait.compiled.closed[node]) for node in with_free)]
+    # One remedy that suffices is better than the first of several.
+    for nodes in (*groups[:TRIED], tuple(with_free)) if len(groups) > 1 else groups:
+        if _fits_with(wait, gang, nodes):
+            return nodes
     # With the reason `TAINTS`, the rejection itself names the taints to tolerate.
-    if causes.TOO_FEW_NODES in refusal.causes and refusal.reason is not reasons.Reason.TAINTS:
-        return down or usable
-    return down if down and _fits_with(wait, gang, down) else ()
+    too_few = causes.TOO_FEW_NODES in refusal.causes and refusal.reason is not reasons.Reason.TAINTS
+    return (down or usable) if too_few else ()
 
 
 def _of_gpus(wait: waits.Wait, closed: Iterable[tuple[str, str]]) -> Iterator[Cause]:
@@ -146,6 +166,8 @@ def _of_gpus(wait: waits.Wait, closed: Iterable[tuple[str, str]]) -> Iterator[Ca
         nodes = tuple(dict.fromkeys(each))
         if causes.TOO_FEW_NODES in wait.refusal.causes:
             yield Cause.of("GPUsUnschedulable", count=len(each), nodes=nodes, why=why)
+        elif wait.refusal.resource == "GPUs" and not wait.refusal.level and 0 < wait.refusal.missing <= len(each):
+            yield Cause.of("FitsOnUnschedulableGPUs", count=len(each), nodes=nodes, why=why)
         else:
             yield Cause.of("OtherGPUsUnschedulable", count=len(each), nodes=nodes, why=why)
 

@@ -8,7 +8,6 @@ from scheduler.messages.deciding_causes import CONTINUES, RULES
 from scheduler.model import causes, reasons
 from scheduler.model.causes import Cause
 from scheduler.model.reasons import Reason, Rejection
-from scheduler.workloads import operators
 
 LENGTH = 200
 """A message that would be longer, in characters, leaves the details of a shortage to `kubectl muster explain`."""
@@ -47,12 +46,13 @@ def summarize(
     rest = (each for each in others if each != deciding and CONTINUES.get(each.reason) not in present)
     further = list(dict.fromkeys(_sentence(each, others) for each in rest))
 
-    uniform = operators.of(wait.workload.identity).uniform
-    remedy = "" if outlook else deciding_causes.remedy(wait.refusal, wait.workload.gang if uniform else None)
+    remedy = "" if outlook else deciding_causes.remedy(wait.refusal, wait.workload)
     headline = outlook or _headline
     if deciding is None:
         message = _joined(headline(refusal), remedy)
     elif RULES[deciding.reason].alone and not outlook:
+        rules = (each for each in causes.walk(named) if each.reason == "NodeRule" and each.source != deciding.source)
+        further += dict.fromkeys(f"excluded for it: {wording.describe([each])}" for each in rules)
         later = wording.describe(each for each in named if each.reason in ("LaterStages", "Followers"))
         subject = replace(refusal, gang=f"{refusal.gang}, {later},") if later else refusal
         message = _because(subject, _sentence(deciding, others, remedy))

@@ -27,7 +27,7 @@ from scheduler.messages import (
     standalone_advice,
 )
 from scheduler.messages.wait_summaries import Summary
-from scheduler.model import names, reasons
+from scheduler.model import causes, names, reasons
 from scheduler.workloads import identities, operators
 from scheduler.writer import (
     background_writes,
@@ -238,13 +238,16 @@ class GangReports:
     def refresh_waiting(self, gang: tracked_gangs.TrackedGang, summary: Summary) -> None:
         """Refresh the wait reason in a gang's status without recording an Event.
 
-        A standalone pod has no status, so it gets an Event if more than the numbers have changed.
+        A standalone pod has no status, so it gets an Event if more than the numbers have changed. So does a gang that
+        waited for unschedulable nodes, whose last Event would still request their repair.
         """
         if _lacks_a_part(gang):
             return
         text, about = _refused(summary, gang_messages.running(gang))
         word, reason = summary.refusal.reason.value, kubernetes_events.Reason.GANG_WAITING
-        if gang.lone and gang.plan is None and not gang.has_old_pods and _is_news(gang, text):
+        before = gang.status.about.refusal
+        gets_event = gang.lone or (before is not None and causes.TOO_FEW_NODES in before.causes)
+        if gets_event and gang.plan is None and not gang.has_old_pods and _is_news(gang, text):
             self.publish(gang, Channel(reason, word, Limit.INTERVAL), text, about)
         elif gang.set_message(text, about):
             self._write_status(gang, word, text)

@@ -75,7 +75,7 @@ async def test_excluded_and_reserved_nodes_do_not_look_free(home: live.Cluster, 
         pod["spec"]["nodeSelector"] = {"kubernetes.io/hostname": cordoned}
         await home.create(pod)
     await page.shows("Deployment default/chat \N{MULTIPLICATION SIGN} 3", "#list")
-    await page.shows("24\twanted by no gang in the queue", "#free")
+    await page.shows("24\twanted by no waiting gang", "#free")
     await pictures.take(page, "free")
     await page.run(f"location.hash = '#/node/{cordoned}'")
     await page.shows("kubectl uncordon", "#detail")

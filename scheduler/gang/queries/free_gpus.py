@@ -19,6 +19,9 @@ from scheduler.snapshot import demands
 Counts = NDArray[np.int64]
 Mask = NDArray[np.bool_]
 
+Unqueued = Sequence[tuple[gangs.Gang, Reason]]
+"""Gangs that wait outside the queue, and why: those that were rejected, and running ones with pending pods."""
+
 
 class Why(enum.StrEnum):
     """Why a GPU is free. The first that applies counts."""
@@ -45,13 +48,10 @@ class Part:
     gang: gangs.Gang | None = None
 
 
-def split(state: state_views.StateView, free: Counts, over_quota: Sequence[gangs.Gang] = ()) -> list[Part]:
-    """Divide `free`, the number of wholly free GPUs of each node, into parts that add up to it.
-
-    `over_quota` has the gangs that are not in the queue, because their whole quota is too small for them.
-    """
+def split(state: state_views.StateView, free: Counts, unqueued: Unqueued = ()) -> list[Part]:
+    """Divide `free`, the number of wholly free GPUs of each node, into parts that add up to it."""
     left, parts = free.copy(), []
-    for part in _claims(state, left, over_quota):
+    for part in _claims(state, left, unqueued):
         if part.gpus.any():
             left -= part.gpus
             parts.append(part)
@@ -60,13 +60,14 @@ def split(state: state_views.StateView, free: Counts, over_quota: Sequence[gangs
     return parts
 
 
-def _claims(state: state_views.StateView, left: Counts, over_quota: Sequence[gangs.Gang]) -> Iterator[Part]:
+def _claims(state: state_views.StateView, left: Counts, unqueued: Unqueued) -> Iterator[Part]:
     """Yield parts of `left`, from which the caller subtracts each before it takes the next."""
     yield Part(Why.EXCLUDED, left * ~state.snapshot.up)
     heads = sorted(filter(None, (shape.head() for shape in state.queue.shapes.values())), key=lambda entry: entry.key)
     yield from _reserved(state, left, heads)
 
     blocked = [(entry.gang, entry.shape.count) for entry in heads if not exclusions.quota_allows(state, entry)]
+    over_quota = (gang for gang, reason in unqueued if reason is Reason.QUOTA and gang.name not in state.held)
     only_quota = set()
     for gang, copies in (*blocked, *((each, 1) for each in over_quota)):
         if (usable := left * _fits_a_pod(state, gang)).sum() >= _least(gang):
@@ -75,6 +76,12 @@ def _claims(state: state_views.StateView, left: Counts, over_quota: Sequence[gan
     for entry in (entry for entry in heads if entry.gang.name not in only_quota):
         if (wanted := left * _suits(state, entry.gang)).any():
             yield _of_waiting(state, entry, wanted)
+    for gang, reason in unqueued:
+        if gang.name in state.held:
+            yield _of_growing(state, gang, reason, left)
+        elif reason is Reason.QUOTA and gang.name not in only_quota:
+            wanted = left * _suits(state, gang)
+            yield Part(Why.TOO_FEW if wanted.sum() < _least(gang) else Why.SCATTERED, wanted, gang=gang)
     yield Part(Why.UNWANTED, left.copy())
 
 
@@ -100,6 +107,18 @@ def _of_waiting(state: state_views.StateView, entry: queues.Waiting, wanted: Cou
     if wait_reasons.basic(state, entry, asks=True).reason in {*OF_LAYOUT, Reason.QUOTA}:
         return Part(Why.SCATTERED, wanted, gang=gang)
     return Part(Why.OTHER, _at_most(wanted, entry.shape.count * _gpus(gang)), gang=gang)
+
+
+def _of_growing(state: state_views.StateView, gang: gangs.Gang, reason: Reason, left: Counts) -> Part:
+    """Return why the pending pods of a running gang do not get free GPUs that suit them."""
+    pending = _gpus(gang) - _gpus(gangs.first(gang, len(state.held[gang.name].placement.grants)))
+    usable = left * _fits_a_pod(state, gang)
+    if reason is Reason.QUOTA and usable.any():
+        return Part(Why.QUOTA, _at_most(usable, pending), gang=gang)
+    wanted = left * _suits(state, gang)
+    if reason in {*OF_LAYOUT, Reason.GPUS, Reason.QUOTA}:
+        return Part(Why.TOO_FEW if wanted.sum() < pending else Why.SCATTERED, wanted, gang=gang)
+    return Part(Why.OTHER, _at_most(wanted, pending), gang=gang)
 
 
 def _demands(state: state_views.StateView, gang: gangs.Gang) -> Iterator[demands.Demand]:

@@ -1,4 +1,4 @@
-"""Where several constraints together shut a gang out of all nodes, its reason names each of them.
+"""Where several constraints together shut a gang out of all nodes, its explanation names each of them.
 
 Each constraint closes some of the nodes, and none closes all. So the gang would start without any one of them.
 """
@@ -9,10 +9,12 @@ import random
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from scheduler.common.apiserver import client, paths
+from scheduler.explain import explain_gangs, history
 from scheduler.model import levels
 from tests.support import clocks, live
 from tests.support.affinities import REQUIRED
@@ -135,5 +137,7 @@ async def test_a_reason_names_each_constraint_without_which_the_gang_would_start
         await asyncio.sleep(5)
         said = (await notes(home, "w-0"))[-1]
         assert "w-0" not in await home.claims(), said
-        words = said.replace("GPU nodes", "")
+        explainer = explain_gangs.Explain(home.scheduler.loop, "test", history.History(), mock.Mock())
+        answer = explainer.gang("default", "gang", "g" if size > 1 else "w-0")()
+        words = " ".join((said, *answer.gang.further_causes, answer.refusal.text if answer.refusal else ""))
         assert [WORDS[each] for each in pair if WORDS[each] not in words] == [], said

@@ -75,6 +75,7 @@ def test_each_remedy_leads_to_the_next_cause(run):
         assert f"- node {N1} has taint team=db:NoSchedule; add a toleration, or remove the taint" in lines
         cluster.taint(N0, mock_clusters.CORDONED, False)
         await reads(cluster, "team=db:NoSchedule", "remove the taint")
+        assert "remove the taint" in scenarios.last_event(cluster, "train")
         cluster.taint(N1, TAINT, False)
         await reads(cluster, "lacks 4 GPUs", "wait for running workloads to end")
         cluster.end("first")
@@ -185,3 +186,32 @@ def test_an_excluded_node_shows_everywhere_until_its_signal_is_overruled(run):
         assert sample("muster_excluded_nodes", {"reason": "Unhealthy"}) == 0
 
     run(play, health_signals="strict")
+
+
+def test_the_excluded_node_that_would_start_the_gang_decides(run):
+    async def play(cluster):
+        await submit(cluster, "first", 1, 4, node=N0)
+        cluster.taint(N0, mock_clusters.CORDONED, True)
+        cluster.ready(N1, False)
+        await submit(cluster, "train", 1)
+        await reads(cluster, f"node {N1} is not ready", "repair")
+        cluster.ready(N1, True)
+        await starts(cluster)
+
+    run(play)
+
+
+def test_a_lending_limit_decides_only_if_it_withholds_enough(run):
+    async def play(cluster):
+        cluster.create(
+            TENANTS, {"metadata": {"name": "other"}, "spec": {"quotas": [{"nominal": 4, "lendingLimit": 0}]}}
+        )
+        await submit(cluster, "elastic", 4, 4, least=1)
+        await asyncio.sleep(15)
+        assert [(each.cause, each.gpus) for each in explain_fleet.top(explainer(cluster), 0).free_gpus] == [
+            ("Quota", 4)
+        ]
+        await submit(cluster, "train", 1)
+        await reads(cluster, "it needs 8 GPUs, and the cluster has 4 free", "wait for running workloads")
+
+    run(play)
