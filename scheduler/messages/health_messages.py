@@ -55,9 +55,13 @@ def unhealthy(ctx: Context, report: Report) -> str:
 
 
 def _outlook(ctx: Context, report: Report) -> str:
-    """Return what a replacement depends on, if the workload requests one."""
-    faults = faulty_pods.of(ctx, report.gang)
-    if not (faults and faulty_pods.wants_replacements(ctx, report.gang)):
+    """Return whether the fault is only a hint, and what a replacement depends on if the workload requests one."""
+    if not (faults := faulty_pods.of(ctx, report.gang)):
+        return ""
+    if faults[0].of_node and not faults[0].fatal:
+        remedy = f"if it is false, overrule it with the node's annotation {names.IGNORE_SIGNALS}"
+        return f"; this is only a hint, so Muster does not replace the pod; {remedy}"
+    if not faulty_pods.wants_replacements(ctx, report.gang):
         return ""
     if not faults[0].fatal:
         return "; this does not prove the pod faulty, so Muster does not replace it"

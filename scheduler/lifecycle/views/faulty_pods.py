@@ -14,7 +14,7 @@ from scheduler.workloads import services
 
 
 class Fault(NamedTuple):
-    """`fatal` means that there is evidence against the pod's own devices or, with `of_node`, against its node."""
+    """`fatal` tells evidence from a hint. `of_node` means that an agent reports it for the node, not the pod's devices."""
 
     pod: pods.Pod
     cause: Cause
@@ -65,7 +65,7 @@ def _fault(ctx: Context, pod: pods.Pod) -> Fault | None:
     if pod.start_error:
         return Fault(pod, Cause.of("ContainerNotStarted", error=pod.start_error), health_signals.START_FAILED in obeyed)
     hints = tuple(each for each in of_agents if ctx.health_table[each] == "avoid")
-    return shortage or (Fault(pod, Cause.of("NodeSignals", signals=hints), False) if hints else None)
+    return shortage or (Fault(pod, Cause.of("NodeSignals", signals=hints), False, of_node=True) if hints else None)
 
 
 def _shortage(ctx: Context, pod: pods.Pod, node: nodes.Node, is_obeyed: bool) -> Fault | None:

@@ -46,6 +46,7 @@ class ExtenderAnswers:
                 extender_preemption.HoldersByPod(loop),
                 self.requested,
                 core.foreign.short,
+                unhealthy=loop.health.excluded,
             )
         return self._answers
 

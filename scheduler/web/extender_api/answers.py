@@ -4,7 +4,7 @@ A pod with a plan may go to its node only. A pod without one gets from kube-sche
 fit, not the best; so its nodes are compared by exactly those devices.
 """
 
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -72,6 +72,8 @@ class Answers:
         Nodes that other pods have overcommitted, so that a pod assigned there may lack CPU or memory.
     wanted : callable
         Returns a pod's request for Muster's devices, or None.
+    unhealthy : callable
+        Returns the nodes that are closed only to Muster's gangs. They pass the filter for other pods, and rank last.
     """
 
     snapshot: snapshots.Snapshot
@@ -80,6 +82,7 @@ class Answers:
     held: Mapping[str, Holder]
     wanted: Callable[[extender_messages.Pod], requests.PodRequest | None]
     short: Container[str] = frozenset()
+    unhealthy: Callable[[], Iterable[str]] = field(default=tuple, kw_only=True)
     _rule: cost_rows.Rule = field(init=False)
     _sheet: node_names.NodeAnswers = field(init=False)
     _orders: dict[requests.PodRequest, Order] = field(default_factory=dict)
@@ -165,6 +168,8 @@ class Answers:
         """Filter nodes by whether their free resources satisfy the demand, with a reason for each that fails."""
         nodes = self._sheet.rows(names)
         falls = np.flatnonzero((self._row(wanted).cost[nodes] >= cost_rows.INFEASIBLE) | (nodes == node_names.UNKNOWN))
+        if passing := {self._sheet.row(name) for name in self.unhealthy()} - {node_names.UNKNOWN}:
+            falls = falls[~np.isin(nodes[falls], list(passing))]
         if not len(falls):
             return extenders.FilterVerdict(names)
         causes = np.full(len(nodes), extenders.FITS)

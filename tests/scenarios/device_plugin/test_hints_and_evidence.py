@@ -2,10 +2,13 @@
 
 import time
 
+import msgspec
 import pytest
 
+from scheduler.common.http import extender_messages
 from scheduler.lifecycle.detectors import unhealthy_pods
 from scheduler.model import names
+from scheduler.service.replica import extender_answers
 from tests.scenarios.differential import sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.scenarios.differential.service_controllers import ROLLING, STATEFUL
@@ -169,5 +172,18 @@ def test_unready_replicas_need_capacity_too_and_block_no_other_for_ever(monkeypa
         rest.delete()
         await site.wait(40)
         assert len(chat.ready()) == 1
+
+    sites.run(play, "aaa")
+
+
+def test_the_extender_lets_unmanaged_pods_onto_an_excluded_node():
+    async def play(site):
+        report(site, "a0", *FATAL)
+        await site.wait(2)
+        spec = {"containers": [{"name": "main", "resources": {"limits": {"nvidia.com/gpu": "1"}}}]}
+        item = {"metadata": {"namespace": "other", "name": "diagnosis", "uid": "1"}, "spec": spec}
+        pod = msgspec.json.decode(msgspec.json.encode(item), type=extender_messages.Pod)
+        answers = extender_answers.ExtenderAnswers(lambda: site.cluster.home.scheduler.loop).current()
+        assert answers.wanted(pod) and answers.filter(pod, ["a0"]).causes is None
 
     sites.run(play, "aaa")
