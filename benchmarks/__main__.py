@@ -11,7 +11,7 @@ from typing import Any
 import click
 from rich import console
 
-from benchmarks import assess, core, figure, forecasts, gangs, host, node_health, openb, room
+from benchmarks import assess, core, figure, first_answers, forecasts, gangs, host, node_health, openb, room
 from benchmarks.busy import event_times, preemption, statuses
 from benchmarks.cluster import churn, full_clusters, live, node_changes, starts, stock
 from benchmarks.gateway import hooks
@@ -112,6 +112,16 @@ def run_time(traces: Path | None, seed: int, seeds: int, jobs: int, only: str | 
 def run_core(traces: Path | None, check: bool) -> None:
     """Take speed and memory of the core."""
     finish("core", list(progress(figure.take("core", core.measurements(traces)))), check)
+
+
+@bench.command("simulator")
+@click.option("--former", type=click.Path(path_type=Path), help="A checkout of 0.3.0; by default from the history.")
+@click.option("--only", type=click.Choice(first_answers.PARTS), multiple=True, help="Only this part; may be repeated.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_simulator(former: Path | None, only: tuple[str, ...], check: bool) -> None:
+    """Measure a first plan, the demo and a large plan from an empty cache, beside release 0.3.0."""
+    measurements = first_answers.measurements(former, only or first_answers.PARTS)
+    finish("-".join(("simulator", *only)), list(progress(figure.take("simulator", measurements))), check)
 
 
 @bench.command("busy")

@@ -46,11 +46,17 @@ outer = _kept(pipeline_class=linking.WholeCompiler, no_cfunc_wrapper=True)
 _INSIDE = {"_nrt": False, "no_cpython_wrapper": True, "no_cfunc_wrapper": True}
 """No reference counting, and nothing by which Python could call the function: that took half of the time of compiling."""
 
-inner: Callable[[Any], Any] = njit(**_INSIDE, pipeline_class=linking.PartCompiler)
+
+def _part(**options: bool) -> Callable[[Any], Any]:
+    """Return a decorator for a function that is kept on disk only within the loops that call it."""
+    return lambda function: njit(**_INSIDE, **options, pipeline_class=linking.PartCompiler)(function)
+
+
+inner = _part()
 """For what the loops call, never Python itself: no reference counting, so nothing may be allocated or kept.
 
 Without it every call counts references of all arrays in the tuples it is given: a run takes three to five times as long.
 """
 
-hot: Callable[[Any], Any] = njit(**_INSIDE, pipeline_class=linking.PartCompiler, forceinline=True)
+hot = _part(forceinline=True)
 """Also inlined; only for small functions or those with few callers, as each is compiled into all of its callers."""

@@ -34,7 +34,13 @@ class _Whole(_Library):  # type: ignore[misc]
 
     def _optimize_final_module(self) -> None:
         _relink(self._final_module, "linkonce_odr", "internal")
-        super()._optimize_final_module()
+        tuning = _llvm.create_pipeline_tuning_options(speed_level=2)
+        # Most loops go over the eight GPUs of a node. Unrolling and vectorising them is slow to compile.
+        tuning.loop_unrolling = tuning.loop_interleaving = tuning.loop_vectorization = False
+        builder = _llvm.create_pass_builder(self._codegen._tm, tuning)
+        passes = builder.getModulePassManager()
+        passes.add_refprune_pass()
+        passes.run(self._final_module, builder)
 
 
 def _relink(module: Any, before: str, after: str) -> None:
