@@ -578,6 +578,7 @@ class _Planner:
         with replay.progress("limits", "replays") as step:
             search = mixes.Search(shop, goal, self.spec.max_power_kw, running[1], step)
             return [
+                *purchase_limits.of_short_waits(search, bought),
                 *purchase_limits.of_quotas(search, bought),
                 *purchase_limits.of_power(search, bought),
                 *purchase_limits.of_cases(search, shops),

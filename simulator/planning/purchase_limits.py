@@ -34,6 +34,25 @@ def of_power(search: mixes.Search, bought: mixes.Purchase | None) -> Iterator[st
         yield f"The limit of {search.max_power_kw:g} kW was held fixed. Without it, the goal needs {needed}."
 
 
+def of_short_waits(search: mixes.Search, bought: mixes.Purchase | None) -> Iterator[str]:
+    """Name the jobs that enlarge the purchase although they never ran and waited only briefly. They may be mistakes."""
+    shop, trace = search.shop, search.shop.today.trace
+    if trace.waited_s is None or (bought is not None and not any(bought.values())):
+        return
+    limit_s = search.goal.limit if search.goal.measure.kind == "wait" else cases.HOUR_S
+    brief = trace.waited_s < limit_s
+    if not brief.any() or brief.all():
+        return
+    today, *others = (each.take(np.flatnonzero(~brief), "no short waits") for each in (trace, *shop.traces.values()))
+    best = _best(search, mixes.Shop(replace(shop.today, trace=today), dict(zip(shop.traces, others, strict=True))))
+    if best is not None and (bought is None or shop.cost(best) < shop.cost(bought)):
+        yield (
+            f"Without {units.counted(int(brief.sum()), 'job')} that never started and had waited less than"
+            f" {units.duration(limit_s)} when cancelled or exported ({units.listing(trace.names[brief].tolist(), 3)}),"
+            f" the goal needs {_words(best)}."
+        )
+
+
 def of_cases(search: mixes.Search, others: Sequence[mixes.Shop]) -> Iterator[str]:
     """Say what the goal needs in each further case."""
     needs = []

@@ -48,6 +48,8 @@ def _of_case(ready: cases.Ready, goal: goals.Goal | None, stopped: workers.Stopp
 def _needs(gang: gangs.Gang, scored: scorings.Scoring) -> str:
     refused = engine.never(gang, scored)
     gpus = f"{jobs.gpus_of(gang):g} GPU{'s' * (jobs.gpus_of(gang) != 1)}"
+    if models := sorted({model for role in gang.roles for model in role.request.gpu_models}):
+        gpus += f" of the model {' or '.join(models)}"
     if refused is None:
         return f"{gpus}, which the fleet has; check the quota and the limits of tenant {gang.tenant}"
     size = max(1, int(scored.topology.gpus.max()), *(role.request.gpus for role in gang.roles))

@@ -8,6 +8,9 @@ Floats = NDArray[np.float64]
 WITHDRAWN_S = 60.0
 """A job that was cancelled within this time may not have seen a scheduling cycle, so it shows no lack of GPUs."""
 
+SAMPLES, CRASH_S = 3, 60.0
+"""An estimate needs so many similar jobs that ran for longer than this. One crash must not set that of a whole backlog."""
+
 UNKNOWN_RUN_S = 3600.0
 """The estimate if no job has run and none is declared."""
 
@@ -29,10 +32,10 @@ def waited_s(since_s: Floats, until_s: Floats, now: float) -> Floats:
 def with_estimates(duration_s: Floats, expected_s: Floats, gpus: Floats, tenant: NDArray[np.int32]) -> Floats:
     """Replace each NaN by the median run time of the most similar jobs, but at most by what the job declared."""
     known = ~np.isnan(duration_s)
-    made = duration_s.copy()
+    made, telling = duration_s.copy(), duration_s > CRASH_S
     for size, owner in set(zip(gpus[~known].tolist(), tenant[~known].tolist(), strict=True)):
         alike = (gpus == size) & (tenant == owner)
-        similar = (duration_s[rows] for rows in (known & alike, known & (gpus == size), known))
-        made[alike & ~known] = next((np.median(runs) for runs in similar if len(runs)), np.nan)
+        similar = (duration_s[rows] for rows in (telling & alike, telling & (gpus == size), telling))
+        made[alike & ~known] = next((np.median(runs) for runs in similar if len(runs) >= SAMPLES), np.nan)
     capped = np.where(~known & (expected_s > 0), np.fmin(made, expected_s), made)
-    return np.where(np.isnan(capped), UNKNOWN_RUN_S, capped)
+    return np.where(np.isnan(capped), np.median(duration_s[known]) if known.any() else UNKNOWN_RUN_S, capped)

@@ -82,7 +82,7 @@ class Table:
             error = bad_rows.RowError(
                 problem, file=self.file, line=first.line, field=field, value=first.value, remedy=remedy
             )
-            error.others = tuple(self.lines()[rows[1:]].tolist())
+            error.others = tuple(np.setdiff1d(self.lines()[rows], first.line).tolist())
             raise error
 
     def lines(self) -> NDArray[np.int64]:

@@ -20,13 +20,13 @@ MISSING = ("", "nan", "nat", "none", "null", "na", "n/a", "<na>", "unknown", "-"
 """How programs write a time that there is not."""
 
 STATES = ("state", "status", "job_state", "phase")
-WAITING = ("pending", "waiting", "queued", "pd")
+WAITING = ("pending", "waiting", "queued", "pd", "pend", "q", "qw", "queuing", "queueing", "unschedulable")
 RUNNING = ("running", "run", "r", "active", "1", "")
 """States in which a job without an end still runs. Slurm's database has numbers."""
 
 WITHDRAWN = r"^(cancel|ca$|killed|deleted|aborted|deadline)"
 
-ID = re.compile(r"(^|_|job)(uu?)?id(raw)?($|_)")
+ID = re.compile(r"(^|_|job)(uu?)?id(raw)?($|_)|^job(_?(number|no|nr))?$")
 """The name of a column whose values are unique. The jobs of a sweep may share any other kind of name."""
 
 SPOT_2026 = ("organization", "gpu_model", "gpu_request", "worker_num", "job_type")

@@ -16,7 +16,7 @@ import pydantic
 from scheduler.model import gangs, node_constraints, requests
 from scheduler.model.machine_models import gpu_products
 from simulator import whole_files
-from simulator.trace import jobs, pods, repeats, spreadsheets, tables
+from simulator.trace import backlogs, jobs, pods, repeats, spreadsheets, tables
 
 REQUIRED = ("name", "submit_s", "duration_s", "gpus")
 JOB_COLUMNS = (
@@ -139,6 +139,11 @@ def _run_or_wait(source: tables.Table) -> tuple[jobs.Floats, jobs.Floats]:
     """Return the run times, and the waits so far of the jobs that have none."""
     duration = source.spans("duration_s", MAX_DURATION_S, np.nan)
     waited = source.spans("waited_s", MAX_SUBMIT_S, np.nan) if source.has("waited_s") else np.full(len(source), np.nan)
+    if (start := _moments(source, "start_s", 0.0)) is not None:
+        submit = source.instants("submit_s", MAX_SUBMIT_S)
+        waited = np.where(
+            np.isnan(waited) & np.isnan(start), backlogs.latest(submit, start + duration) - submit, waited
+        )
     remedy = "give a run time, or waited_s for a job that never started"
     source.refuse("duration_s", np.isnan(duration) & np.isnan(waited), "empty", remedy)
     return duration, np.where(np.isnan(duration), waited, np.nan)

@@ -26,6 +26,7 @@ TENANTS = ("account", "project", "group", "user")
 NO_PROJECT = "_pbs_project_default"
 
 REMEDY = "use the files of server_priv/accounting as the server wrote them"
+WAITING_ARRAY = "waited as an array of unknown size, counted as one subjob"
 NOTED = {
     "z": "had suspensions, which count as run time",
     "u": "released nodes early, so the GPU time is an estimate",
@@ -72,6 +73,8 @@ def read(file: str, data: bytes, name: str, size: pods.PodSize = pods.DEFAULT, t
     skipped = bad_rows.Skipped()
     records, found = list(_records(file, data, skipped)), caveats.Caveats("job")
     skipped.check(len(records))
+    begun = {re.sub(r"\[\d+\]", "[]", each.job) for each in records if "[]" not in each.job or each.kind == "E"}
+    records = [each for each in records if "[]" not in each.job or each.job not in begun]
     runs = list(_runs(records, found))
     stops = {each.job: each for each in records if each.kind in "ADE"}
     if tenant and not any(tenant in record.values for record in records):
@@ -124,7 +127,7 @@ def _checked(file: str, number: int, line: str) -> Iterator[_Record]:
     record = _Record(file, number, match[1], match[2].strip(), values, line.partition(";")[0].strip())
     if sum(key == "ctime" for key, _ in pairs) > 1:
         raise record.error("ctime", "two records on one line")
-    if "[]" in record.job:  # an array's own records span those of its subjobs
+    if "[]" in record.job and record.kind not in "QADE":  # an array's own records span those of its subjobs
         return
     if record.kind in "QSRE":
         start, end, *_ = map(record.time, ("start", "end", "ctime", "qtime", "etime"))
@@ -152,9 +155,11 @@ def _runs(records: list[_Record], found: caveats.Caveats) -> Iterator[tuple[_Rec
         if start and (start not in runs or end > runs[start].time("end")):
             runs[start] = record
     stopped = {record.job for record in records if record.kind in "AD"}
+    ended = {record.job for record in records if record.kind == "E"}
     queued = {record.job: record for record in records if record.kind == "Q" and "ctime" in record.values}
     for job, runs in by_job.items():
         if not runs and job in queued:
+            found.add(job, *[WAITING_ARRAY] * ("[]" in job))
             yield queued[job], queued[job].time("etime") or queued[job].time("ctime"), 0
         elif not runs:
             found.add(job, f"left out: {job_lists.NEVER_RAN}")
@@ -168,6 +173,8 @@ def _runs(records: list[_Record], found: caveats.Caveats) -> Iterator[tuple[_Rec
                 found.add(job, job_lists.STILL_RAN)
             yield record, max(record.time("etime"), requeued), end or now
             requeued = end
+        if runs and (last := runs[max(runs)]).kind == "R" and requeued and job not in stopped and job not in ended:
+            yield replace(last, values=last.values | {"start": "0"}), requeued, 0
 
 
 def _gpus(record: _Record, found: caveats.Caveats) -> int:

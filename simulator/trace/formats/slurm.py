@@ -44,6 +44,8 @@ UNTRACKED = (
 PENDING_TASKS = re.compile(r"^(\d+)_\[(\d{1,9}(?:-\d{1,9}(?::[1-9]\d*)?)?(?:,\d{1,9}(?:-\d{1,9})?)*)(?:%(\d+))?\]$")
 """The one record that the tasks of an array have until they start: its id, their indexes, and how many may run at once."""
 
+CUT_TASKS = r"(,[\d-]*)?\.\.\."
+
 MOST_TASKS = 100_000
 
 PENDING, WITHDRAWN = r"(?i)^(pending|pd)$", r"(?i)^(cancelled|ca\b|deadline|dl$)"
@@ -139,9 +141,9 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
         raise jobs.TraceError(problem, file=source.file, line=1, field=lacking, remedy=remedy)
     jobid = fields.get("jobid") or fields["jobidraw"]
     source = replace(source, frame=source.frame.with_columns(tables.whole_numbers(source.frame[jobid])))
-    steps = source.frame[jobid].str.contains(r"\.").fill_null(True)
+    steps = source.frame[jobid].str.contains(r"^[^\[]*\.").fill_null(True)
     source.note(source.frame[jobid].is_null(), f"left out: {jobid} is empty")
-    orphans = ~source.frame[jobid].str.replace(r"\..*", "").is_in(source.frame[jobid].implode())
+    orphans = ~source.frame[jobid].str.replace(r"^([^\[]*?)\..*", "$1").is_in(source.frame[jobid].implode())
     source.note(orphans.fill_null(False), "left out: steps of jobs that the file does not have")
     source, throttled = _once(source.without(steps), fields, jobid)
     had, asked = [tres.Gpus(0, "")] * len(source), [""] * len(source)
@@ -179,10 +181,10 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
 
 def _once(source: tables.Table, fields: dict[str, str], jobid: str) -> tuple[tables.Table, np.ndarray]:
     """Return one record for each run or pending task, and which tasks the limit of their array holds back."""
-    ids = source.text(jobid).to_list()
+    cut = source.text(jobid).str.contains(CUT_TASKS)
+    source.note(cut, "with a cut list of array tasks, whose rest is missing; export with SLURM_BITSTR_LEN=0")
+    ids = source.text(jobid).str.replace(CUT_TASKS, "").to_list()
     arrays = {row: match for row, name in enumerate(ids) if (match := PENDING_TASKS.match(name))}
-    cut = [("[" in name and row not in arrays) for row, name in enumerate(ids)]
-    source.note(cut, "with a cut list of array tasks, counted as one job; export with SLURM_BITSTR_LEN=0")
     if arrays:
         tasks = [_tasks(arrays[row]) if row in arrays else [name] for row, name in enumerate(ids)]
         source.refuse(jobid, [not 0 < len(own) <= MOST_TASKS for own in tasks], f"not 1 to {MOST_TASKS} array tasks")
@@ -195,7 +197,9 @@ def _once(source: tables.Table, fields: dict[str, str], jobid: str) -> tuple[tab
     throttled = np.zeros(len(source), dtype=np.bool_)
     if free:
         ids, running = source.text(jobid).to_list(), _text(source, fields, "state").is_in(RUNNING).to_numpy()
-        for row in (*np.flatnonzero(running), *np.flatnonzero(~running & ~(_duration(source, fields) > 0))):
+        waited = np.nan_to_num(_waited_until(source, fields, None))
+        waiting = np.flatnonzero(~running & ~(_duration(source, fields) > 0) & (waited > 0))
+        for row in (*np.flatnonzero(running), *waiting[np.argsort(-waited[waiting], kind="stable")]):
             if (array := ids[row].partition("_")[0]) in free:
                 free[array] -= 1
                 throttled[row] = free[array] < 0
@@ -210,14 +214,14 @@ def _tasks(array: re.Match[str]) -> list[str]:
 
 def _newest(source: tables.Table, fields: dict[str, str], jobid: str) -> tables.Table:
     """Return the newest record of each run. A job that has ended keeps its record, so that one is the newest."""
-    submit, start, eligible, end = (
+    submit, start, end = (
         _moments(source, fields[field]) if field in fields else np.full(len(source), np.nan)
-        for field in ("submit", "start", "eligible", "end")
+        for field in ("submit", "start", "end")
     )
     state, duration = _text(source, fields, "state"), _duration(source, fields)
     ended = np.where(state.is_in(RUNNING) | state.str.contains(PENDING), np.nan, np.nan_to_num(end))
     ids = source.text(jobid) + "@" + _text(source, fields, "cluster")
-    return repeats.runs_once(source, ids, submit, np.where(duration > 0, start, np.nan), ended, duration, eligible)
+    return repeats.runs_once(source, ids, submit, np.where(duration > 0, start, np.nan), ended, duration)
 
 
 def _waited_until(source: tables.Table, fields: dict[str, str], start: jobs.Floats | None) -> jobs.Floats:
@@ -296,7 +300,9 @@ def of_json(file: str, digest: str, listed: list[Any]) -> tables.Table:
         state = (job.get("state") or {}).get("current", "")
         gang = job.get("het") or {}
         leader, offset = _value(gang.get("job_id")), _value(gang.get("job_offset")) or 0
-        rows["JobID"].append(f"{leader}+{offset}" if leader else str(job.get("job_id", number)))
+        rows["JobID"].append(
+            f"{leader}+{offset}" if leader else _array_id(job.get("array")) or str(job.get("job_id", number))
+        )
         rows["TimelimitRaw"].append(str(_value(time.get("limit")) or "") or None)
         rows["Account"].append(str(job.get("account") or job.get("user") or "default"))
         rows["Submit"].append(str(_value(time.get("submission", 0))))
@@ -309,6 +315,20 @@ def of_json(file: str, digest: str, listed: list[Any]) -> tables.Table:
         rows["AllocTRES"].append(_tres(resources.get("allocated")))
         rows["ReqTRES"].append(_tres(resources.get("requested")))
     return tables.rows_of(file, digest, rows, 1)
+
+
+def _array_id(array: Any) -> str:
+    """Return the id that sacct's table has for a task or the pending tasks of an array; "" for any other job."""
+    if not isinstance(array, dict) or not (leader := _value(array.get("job_id"))):
+        return ""
+    if not (tasks := str(array.get("task") or "")):
+        return f"{leader}_{_value(array.get('task_id'))}"
+    if re.fullmatch(r"0x[0-9a-fA-F]+", tasks):
+        tasks = ",".join(str(index) for index, bit in enumerate(reversed(f"{int(tasks, 16):b}")) if bit == "1")
+    limit = array
+    for key in ("limits", "max", "running", "tasks"):
+        limit = limit.get(key, {}) if isinstance(limit, dict) else {}
+    return f"{leader}_[{tasks}]" if "%" in tasks else f"{leader}_[{tasks}%{_value(limit) or 0}]"
 
 
 def _tres(resources: Any) -> str | None:

@@ -47,6 +47,8 @@ def read(source: tables.Table, name: str, given: Mapping[str, str], size: pods.P
     if "tres_req" in plain and columns.get("gpus", "") == plain.get("tres_alloc"):  # A pending job has no allocation.
         requested = source.emptied(plain["tres_req"], NULL).frame[plain["tres_req"]]
         source = _with(source, columns["gpus"], source.frame[columns["gpus"]].fill_null(requested))
+    if "array_task_pending" in plain and "name" in columns:
+        source = _with_tasks(source, plain, columns["name"])
     if "state" in plain:
         source = _with(source, plain["state"], tables.whole_numbers(source.frame[plain["state"]]).replace(STATES))
     if "gpus" in columns and source.frame[columns["gpus"]].str.contains(BY_ID).any():
@@ -65,6 +67,18 @@ def read(source: tables.Table, name: str, given: Mapping[str, str], size: pods.P
         elapsed = pl.Series(_elapsed_s(source, columns, suspended)).fill_nan(None).cast(pl.Int64)
         source = _with(source, columns["duration"], elapsed)
     return mapped_columns.read(source, name, columns, size)
+
+
+def _with_tasks(source: tables.Table, plain: Mapping[str, str], name: str) -> tables.Table:
+    """Return a table with a row for each pending task of an array, up to the number that may run at once."""
+    pending, limit = (
+        source.emptied(plain[field], NULL).integers(plain[field], 0, slurm.MOST_TASKS, 0) if field in plain else 0
+        for field in ("array_task_pending", "array_max_tasks")
+    )
+    counts = np.maximum(1, np.where(limit, np.minimum(pending, limit), pending))
+    suffixes = pl.Series([f"_{task}" if task else "" for count in counts.tolist() for task in range(count)])
+    source = source.take(np.repeat(np.arange(len(source)), counts))
+    return _with(source, name, source.frame[name] + suffixes)
 
 
 def _with(source: tables.Table, column: str, cells: pl.Series) -> tables.Table:

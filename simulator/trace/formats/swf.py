@@ -65,7 +65,8 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, pro
         source.frame["job number"].filter(~source.frame["status"].is_in(BURSTS)).implode()
     )
     source = source.without(bursts) if bursts.any() else source
-    source = repeats.identical_once(source, "job number")
+    submitted, ran_s, wait_s = (source.numbers(FIELDS[at], UNKNOWN, _bound(FIELDS[at]), UNKNOWN) for at in (1, 3, 2))
+    source = repeats.runs_once(source, source.text("job number"), submitted, submitted, ran_s, wait_s)
     numbers = {field: source.numbers(field, UNKNOWN, _bound(field), UNKNOWN) for field in FIELDS}
     wanted = np.where(numbers["allocated processors"] > 0, numbers["allocated processors"], numbers[FIELDS[7]])
     run = numbers["run time"]

@@ -34,6 +34,11 @@ def test_the_backlog_is_demand():
     assert "2 jobs that waited for up to 5.0 d" in got["answers"][-1] and "768 of its" in got["answers"][-1]
 
 
+def test_the_answer_is_also_given_without_a_job_that_was_soon_withdrawn(tmp_path):
+    (tmp_path / "jobs.csv").write_text("job_id,submit,start,end,gpus\na,0,0,900,8\ntypo,0,,120,16\n")
+    assert "(typo), the goal needs no more machines" in str(plan(tmp_path / "jobs.csv")["answers"])
+
+
 def test_nothing_assumed_is_written_as_a_fact(tmp_path):
     light = converted(DATA / "light.txt", tmp_path / "light.csv")
     assert not {"cpu_milli", "memory_mib", "communication_milli"} & set(pl.read_csv(light).columns)

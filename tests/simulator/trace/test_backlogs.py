@@ -23,6 +23,11 @@ DUMP = [
     item("Job", "paused", JOB["spec"] | {"suspend": True}, {}),
     item("JobSet", "set", JOB_SET["spec"] | {"suspend": True}, {}, labels=JOB_SET["metadata"]["labels"]),
 ]
+TIMES, GPU = {"submission": 10, "eligible": 10}, {"requested": [{"type": "gres", "name": "gpu", "count": 1}]}
+JSON_JOBS = [
+    {"job_id": 1, "time": TIMES | {"start": 10, "elapsed": 1000}, "tres": GPU},
+    {"time": TIMES, "tres": GPU, "state": {"current": ["PENDING"]}, "array": {"job_id": 2, "task": "0xA"}},
+]
 FORMATS = {
     "sacct": (
         SACCT + "2|10|110|Unknown|Unknown|0|PENDING|gres/gpu=16\n"
@@ -31,8 +36,10 @@ FORMATS = {
         "5|10|10|510|510|0|CANCELLED by 7|gres/gpu=8\n"
         "6|10|10|None|15|0|CANCELLED by 7|gres/gpu=8\n"
         "7_[1,4-9%2]|10|10|Unknown|Unknown|0|PENDING|gres/gpu=1\n"
+        "7_0|10|10|510|510|0|FAILED|gres/gpu=1\n"
+        "9_[1,3,1...]|10|10|Unknown|Unknown|0|PENDING|gres/gpu=1\n"
         "8|10|10|510|510|0|FAILED|gres/gpu=8\n",
-        {"2": 900, "5": 500, "7_1": 1000, "7_4": 1000},
+        {"2": 900, "5": 500, "7_1": 1000, "7_4": 1000, "9_1": 1000, "9_3": 1000},
     ),
     "database": (
         "id_job\ttime_submit\ttime_eligible\ttime_start\ttime_end\tstate\ttres_alloc\ttres_req\n"
@@ -40,6 +47,16 @@ FORMATS = {
         {"2": 1000},
     ),
     "table": ("job_id,submit,start,end,gpus\na,0,0,1000,0.5\nb,100,,,12\nc,100,,600,8\n", {"b": 900, "c": 500}),
+    "own": ("name,submit_s,start_s,duration_s,gpus\na,0,0,1000,1\nb,100,,,2\n", {"b": 900}),
+    "json": (json.dumps({"jobs": JSON_JOBS}, indent=1), {"2_1": 1000, "2_3": 1000}),
+    "requeued": (
+        PBS.format("16:50", "R", 1, "etime=10 start=10 end=1010") + PBS.format("00:10", "Q", "2[]", ""),
+        {"1#2": 0, "2[]": 1000},
+    ),
+    "database array": (
+        "id_job,time_submit,time_start,time_end,state,tres_req,array_task_pending\n1,10,10,1010,3,1001=8,0\n2,10,0,0,0,1001=8,2\n",
+        {"2": 1000, "2_1": 1000},
+    ),
     "swf": (
         "1 0 0 900 8 -1 -1 8 -1 -1 1 1 1 -1 -1 1 -1 -1\n2 0 500 -1 -1 -1 -1 8 -1 -1 5 1 1 -1 -1 1 -1 -1\n",
         {"2": 500},
@@ -86,9 +103,9 @@ def test_the_observer_counts_pending_pods_and_the_queue_of_kueue(tmp_path):
 
 
 def test_an_estimate_comes_from_the_most_similar_jobs_and_keeps_the_limit():
-    durations = np.array([10, 30, 500, np.nan, np.nan, np.nan, np.nan])
-    limits, gpus, tenants = np.array([[0, 0, 9, 0, 0, 0, 99], [1, 1, 8, 1, 1, 4, 8], [0, 1, 0, 0, 2, 0, 0]])
-    assert backlogs.with_estimates(durations, limits, gpus, tenants).tolist() == [10, 30, 500, 10, 20, 30, 99]
+    known = [(100, 0, 1, 0), (300, 0, 1, 1), (500, 0, 8, 0), (10, 0, 4, 0)] * 3
+    waiting = [(np.nan, 0, 1, 0), (np.nan, 0, 1, 2), (np.nan, 0, 4, 0), (np.nan, 99, 8, 0)]
+    assert backlogs.with_estimates(*np.array(waiting + known).T)[:4].tolist() == [100, 200, 300, 99]
 
 
 @pytest.mark.parametrize(
