@@ -181,9 +181,14 @@ def test_the_life_cycle_and_the_loop_compose_no_sentences() -> None:
     assert PROSE.keys() <= found.keys()
 
 
+@functools.cache
+def calls() -> list[ast.Call]:
+    return [node for _, code in functions() for node in ast.walk(code) if isinstance(node, ast.Call)]
+
+
 def causes() -> Iterator[tuple[str, set[str] | None]]:
     """Yield the reason and the names of the facts wherever a cause is made; None where they are computed."""
-    for node in (node for _, code in functions() for node in ast.walk(code)):
+    for node in calls():
         match node:
             case ast.Call(func=maker, args=[ast.Constant(value=str(reason)), *_], keywords=facts):
                 if ast.unparse(maker).removeprefix("causes.") in ("Cause", "Cause.of"):
@@ -205,7 +210,7 @@ def test_every_cause_has_a_wording_that_takes_its_facts_and_no_wording_is_unused
 
 
 def test_every_cause_that_is_looked_up_exists() -> None:
-    calls = (node for _, code in functions() for node in ast.walk(code) if isinstance(node, ast.Call))
-    asked = [call.args for call in calls if ast.unparse(call.func).endswith("refusal.fact")]
+    named = (call for call in calls() if isinstance(call.func, ast.Attribute) and call.func.attr == "fact")
+    asked = [call.args for call in named if ast.unparse(call.func).endswith("refusal.fact")]
     made = {(reason, name) for reason, facts in causes() for name in facts or ()}
     assert asked and {tuple(map(ast.literal_eval, args)) for args in asked} <= made
