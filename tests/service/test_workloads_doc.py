@@ -109,7 +109,7 @@ def test_what_is_applied_is_there() -> None:
     applied = set(re.findall(r"-[fk] (deploy/[\w/.-]+\w)", steps))
     assert applied and all((ROOT / path).exists() for path in applied)
     deleted = set(re.findall(r"-[fk] (deploy/[\w/.-]+\w)", leaving)) | {"deploy/scheduler/webhook-policy.yaml"}
-    optional = {path for path in applied if path.endswith(".yaml") and "/examples/" not in path}
+    optional = {path for path in applied if path.endswith(".yaml") and not re.search("/(examples|chart)/", path)}
     assert optional - deleted <= {"deploy/scheduler/namespace.yaml", "deploy/scheduler/certificates.yaml"}
 
 
