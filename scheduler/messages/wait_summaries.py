@@ -53,6 +53,8 @@ def summarize(
     elif RULES[deciding.reason].alone and not outlook:
         rules = (each for each in causes.walk(named) if each.reason == "NodeRule" and each.source != deciding.source)
         further += dict.fromkeys(f"excluded for it: {wording.describe([each])}" for each in rules)
+        if deciding.source is causes.Source.TOPOLOGY_SPREAD:  # The spread blocks it only together with its selector.
+            further += (wording.describe([each]) for each in named if each.reason == "AllExcluded")
         later = wording.describe(each for each in named if each.reason in ("LaterStages", "Followers"))
         subject = replace(refusal, gang=f"{refusal.gang}, {later},") if later else refusal
         message = _because(subject, _sentence(deciding, others, remedy))

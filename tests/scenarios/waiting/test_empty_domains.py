@@ -58,6 +58,6 @@ async def test_a_spread_is_blamed_only_where_it_closes_the_zone_of_the_volume(
         assert await home.bound("old") != {"old": west}
         await home.create(await with_disk(home, spread(live.pod("new", claim="one"), ZONE), "v"))
         said = " ".join(await home.until(lambda: notes(home, "new")))
-        assert f"{ZONE}={zone} (the nodes of its volume)" in said
+        assert f"{ZONE}={zone} (the nodes of its volume)" in " ".join((said, *home.further_causes("pod-new")))
         assert ("spread" in said.lower()) == (zone == "east"), said
         assert ("nodeTaintsPolicy: Honor" in said) == ((zone, trouble) == ("east", "tainted"))
