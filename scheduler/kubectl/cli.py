@@ -313,7 +313,7 @@ def _path_of_domain(name: str, domains: Sequence[Mapping[str, Any]], refused: sc
 )
 @common
 def top(limit: int, **values: Any) -> None:
-    """Show GPU usage, why GPUs are free, tenants and the busiest nodes."""
+    """Show used and free GPUs, tenants and the busiest nodes."""
     call = Call(values)
     answer = call.ask("/explain/top", {"limit": str(limit)})
     call.write(answer, lambda paper: views.top(paper, answer))
