@@ -193,3 +193,16 @@ async def test_without_dynamic_mig_only_existing_partitions_are_planned(tmp_path
         for number, wanted in enumerate((*[partition("1g.10gb")] * 3, partition("3g.40gb"), whole(), whole())):
             await site.submit(f"p{number}", wanted)
         assert set(site.running) == {"p0", "p1", "p3", "p4"}
+
+
+@pytest.mark.parametrize(("gpus", "expected"), [(4, "ac"), (2, "aa")])
+@clocks.virtual
+async def test_a_replacement_pod_follows_the_rule_and_its_peers_stay(tmp_path: Path, gpus: int, expected: str) -> None:
+    async with rack(tmp_path, *trays("abc")) as site:
+        await site.submit("runs", whole(gpus), size=2)
+        assert site.nodes_of("runs") in ("ab", "aa")
+        await site.lack(a=nodes.IMEX, b=nodes.IMEX)
+        await site.delete("runs-1")
+        await site.home.create(live.pod("runs-1", "runs", 2, claim="of-runs"))
+        await site.settle()
+        assert site.nodes_of("runs") == expected

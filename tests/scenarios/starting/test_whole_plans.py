@@ -9,6 +9,7 @@ import pytest
 from scheduler.common.apiserver import client, errors
 from scheduler.model import names
 from scheduler.objects.volumes import SELECTED_NODE
+from scheduler.workloads import operators, well_known
 from tests.support import episodes, mixed_cases, mock_clusters
 from tests.support.mixed_cases import HOST, REQUIRED, ZONE, Case, Node, Pod, Rule
 from tests.support.scenarios import message, node_of
@@ -306,6 +307,23 @@ async def test_a_head_stays_if_its_gang_would_not_gain(cluster, why):
     cluster.delete("pods", "job")
     await asyncio.sleep(200)
     assert sorted(case.bound(cluster.pods()).values()) == [2, 2, 3]
+
+
+@pytest.mark.parametrize("head", ["new", "old", "without retries"])
+async def test_a_head_with_state_is_replaced_only_while_it_has_nothing_to_lose(cluster, monkeypatch, head):
+    await with_head_ahead(cluster, case := KNOWN["zone"])
+    identity = cluster.home.scheduler.loop.cache.gangs.gang_of(("default", "zone-0"))
+    monkeypatch.setattr(type(operators.of(identity)), "keeps_companions", True)
+    if head == "without retries":
+        monkeypatch.setattr(well_known, "ONE_ATTEMPT", ("Training",))
+    other(cluster, case, "service", Pod("", 1, 8), nodeName="zone-3")
+    other(cluster, case, "job", Pod("", 1, 8), nodeName="zone-0")
+    await asyncio.sleep(2)
+    bind(cluster, "zone-0", "zone-2")
+    await asyncio.sleep(1900 if head == "old" else 60)
+    cluster.delete("pods", "job")
+    await asyncio.sleep(400)
+    assert (pod_of(cluster, "zone-0") is None) == (head == "new")
 
 
 ONE = Case("one", (Node("a"),), (Pod("train", 12, 8),))
