@@ -19,8 +19,9 @@ import pytest
 from aiohttp import web
 
 from scheduler.common.apiserver import errors, paths
-from scheduler.model import names
+from scheduler.model import names, reasons
 from scheduler.objects.volumes import SELECTED_NODE
+from scheduler.writer import status_reasons
 from tests.live import audit, doomed, sites, teams
 from tests.support import mixed_cases, volumes
 from tests.support.mixed_cases import ZONE, Case, Item, Node, Pod
@@ -34,7 +35,15 @@ FLEET = presets.Fleet("plugin", ((presets.Rack("hgx-h100", 1),),), presets.DEVIC
 NAMED = {"schedulerName": names.SCHEDULER}
 GATED = {"schedulingGates": [{"name": names.GATE}]}  # on an overloaded machine, a pod can miss the webhook
 PVCS, ADMISSION = "persistentvolumeclaims", "admissionregistration.k8s.io/v1"
-WAITS = re.compile("gang team-|capacity for pod")
+WAITS = re.compile(
+    "|".join((*(f"^{reason.value}: " for reason in reasons.Reason), status_reasons.WAITS_FOR_NODES, "capacity for pod"))
+)
+BATCH = 8
+"""Seeds on the cluster at a time. Each brings about ten nodes."""
+FEW = (*(case for case in mixed_cases.KNOWN if case.name in ("zone", "apart")), *map(mixed_cases.draw, SEEDS[:3]))
+BATCHES = {"known": mixed_cases.KNOWN} | {
+    f"from{SEEDS[at]}": tuple(map(mixed_cases.draw, SEEDS[at : at + BATCH])) for at in range(0, len(SEEDS), BATCH)
+}
 ROUNDS = [pytest.param(2, marks=pytest.mark.regression), 50]
 
 
@@ -162,8 +171,8 @@ def is_held(pod: Item) -> bool:
 
 
 def is_answered(pod: Item) -> bool:
-    reasons = [condition.get("reason") for condition in pod["status"].get("conditions", ())]
-    return "nodeName" in pod["spec"] or "Unschedulable" in reasons
+    given = [condition.get("reason") for condition in pod["status"].get("conditions", ())]
+    return "nodeName" in pod["spec"] or "Unschedulable" in given
 
 
 async def answered(team: teams.Team) -> list[Item]:
@@ -178,9 +187,8 @@ async def answered(team: teams.Team) -> list[Item]:
 
 async def messages(team: teams.Team) -> dict[str, str]:
     records = await team.list(names.API_VERSION, names.PLURAL)
-    return {
-        each["metadata"]["name"].removeprefix("gang-"): each.get("status", {}).get("message", "") for each in records
-    }
+    statuses = {each["metadata"]["name"].removeprefix("gang-"): each.get("status", {}) for each in records}
+    return {name: f"{status.get('reason')}: {status.get('message')}" for name, status in statuses.items()}
 
 
 async def settle(team: teams.Team, starting: Sequence[Case], waiting: Sequence[Case] = ()) -> list[Item]:
@@ -188,11 +196,12 @@ async def settle(team: teams.Team, starting: Sequence[Case], waiting: Sequence[C
     late: list[str] = []
 
     async def ask() -> list[Item]:
+        await asyncio.sleep(len(late) / 10)  # these lists take processor time from the schedulers
         await provision(team)
         told, pods = await messages(team), await team.pods()
         unsettled = [case for case in starting if len(case.bound(pods)) < len(case.pods)]
         unsettled += [case for case in waiting if not (WAITS.search(told.get(case.name, "")) or case.bound(pods))]
-        late[:] = (f"{case} is on {case.bound(pods)}: {told.get(case.name)}" for case in unsettled)
+        late[:] = (f"{case.name} is on {case.bound(pods)}: {told.get(case.name)}" for case in unsettled)
         return [] if late else pods
 
     try:
@@ -202,15 +211,14 @@ async def settle(team: teams.Team, starting: Sequence[Case], waiting: Sequence[C
 
 
 @pytest.mark.parametrize(
-    ("seeds", "delay_s"),
+    ("drawn", "delay_s"),
     [
-        pytest.param(SEEDS[:4], 0, marks=pytest.mark.proof, id="few"),
-        pytest.param(SEEDS, 0, id="all"),
-        pytest.param(SEEDS, 2, id="slow"),
+        pytest.param(FEW, 0, marks=pytest.mark.proof, id="few"),
+        *(pytest.param(cases, 2, id=f"delayed-{name}") for name, cases in BATCHES.items()),
+        *(pytest.param(cases, 0, id=f"prompt-{name}") for name, cases in BATCHES.items()),
     ],
 )
-async def test_gangs_start_whole_and_only_where_kube_scheduler_agrees(team, others, seeds, delay_s) -> None:
-    drawn = (*mixed_cases.KNOWN, *map(mixed_cases.draw, seeds))
+async def test_gangs_start_whole_and_only_where_kube_scheduler_agrees(team, others, drawn, delay_s) -> None:
     cases = await furnish(
         team, others, [replace(case, name=way + case.name) for case in drawn for way in ("gated", "named")]
     )

@@ -105,6 +105,27 @@ async def test_a_gang_starts_exactly_if_brute_force_finds_nodes_for_all_its_pods
     assert not wrong, "\n".join(wrong)
 
 
+async def test_a_slow_api_server_only_delays_gangs(cluster, monkeypatch):
+    send, cases = client.Client.request, mixed_cases.KNOWN
+
+    async def slowly(self, method, path, *more, **options):
+        if method != "GET" and "/namespaces/default/" in path:
+            await asyncio.sleep(2)
+        return await send(self, method, path, *more, **options)
+
+    await furnish(cluster, *cases)
+    with monkeypatch.context() as patched:
+        patched.setattr(client.Client, "request", slowly)
+        for turn in range(30):
+            for case in (case for case in cases if turn < len(case.pods)):
+                cluster.create("pods", case.pod_item(turn, **NAMED))
+            await asyncio.sleep(2)
+            provision(cluster)
+    for case in cases:
+        bound = case.bound(cluster.pods())
+        assert len(bound) == len(case.pods) and case.order(bound) if bound else case.order() is None, case
+
+
 @pytest.mark.regression
 async def test_workers_wait_for_a_slow_kube_scheduler_but_do_not_block_their_gpus_forever(cluster):
     await furnish(cluster, case := KNOWN["fullzone"])
