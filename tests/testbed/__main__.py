@@ -15,7 +15,7 @@ import click
 import psutil
 
 from tests.testbed import build, homes, serve, versions
-from tests.testbed.controllers import keda_programs
+from tests.testbed.controllers import agent_sandbox, keda_programs
 from tests.testbed.fleet import presets
 from tests.testbed.machine import cgroups, doctor, process
 
@@ -143,6 +143,7 @@ def build_command(proofs: bool) -> None:
             for version in versions.ASSUMED:
                 build.everything(version, (*versions.PINS["tool"], *build.OPERATORS), real=True, report=report)
             keda_programs.MODULE.folder(report)
+            agent_sandbox.MODULE.folder(report)
             build.karpenter_program(report)
     except (build.CannotBuild, OSError) as error:
         raise click.ClickException(str(error)) from error

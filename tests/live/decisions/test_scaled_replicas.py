@@ -16,7 +16,7 @@ import yaml
 
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
-from tests.live import sites, teams, work
+from tests.live import serving, sites, teams, work
 from tests.testbed import build, clusters, fixtures
 from tests.testbed.controllers import keda, manifests
 from tests.testbed.fleet import create, presets
@@ -174,3 +174,31 @@ async def test_replicas_are_asked_for_as_far_as_they_can_start_whole(team: teams
     await ready(team, 2)
     scaled = [note for _, reason, note in team.events() if reason == "ScalingReplicaSet" and "llama" in note]
     assert {int(count) for note in scaled for count in re.findall(r"from \d+ to (\d+)", note)} == {0, 1, 2, 3}
+
+
+async def test_a_service_grows_from_zero_to_four_and_back_in_a_busy_cluster(team: teams.Team) -> None:
+    """A sweep has every GPU and more pods in the queue, so no GPU is ever free when KEDA asks."""
+    high = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "high"}, "value": 1000}
+    await manifests.apply(team.api, [high])
+    spec = {"parallelism": 8, "completions": 100, "template": serving.template(team, "sweep", 8, restartPolicy="Never")}
+    await team.apply(work.job("sweep", 8) | {"spec": spec})
+    running = await serving.ready(team, "sweep", 5, waiting=3)
+    address, _ = await scaler(team.site, team.api)
+    await load(team, 0)
+    service = work.deployment("llama", 0)
+    service["spec"]["template"] = serving.template(team, "llama", 8, priorityClassName="high")
+    await team.apply(service, *_trust(team.site.home), _scaled_object(address))
+
+    await load(team, 40)
+    await serving.ready(team, "llama", 0, waiting=4)
+    for started, pod in enumerate(running[:4], 1):
+        await team.api.patch(
+            team.path("v1", "pods", pod["metadata"]["name"], "status"), {"status": {"phase": "Succeeded"}}
+        )
+        await serving.ready(team, "llama", started, waiting=4 - started)
+    await ready(team, 4)
+
+    await load(team, 0)
+    await ready(team, 0)
+    await serving.ready(team, "sweep", 5, waiting=3)
+    assert not (await team.get(work.BATCH, "jobs", "sweep"))["status"].get("failed")
