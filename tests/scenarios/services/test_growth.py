@@ -73,6 +73,21 @@ def test_a_service_at_zero_gets_the_next_gpus_of_a_sweep():
     sites.run(play, "aa")
 
 
+def test_the_answer_holds_beside_a_starving_job_and_after_short_ones():
+    async def play(site):
+        await site.train("short", 4, 1, completions=8, run_s=2)
+        await site.serve("embed", 3)
+        chat = await site.serve("chat", 3)
+        await site.train("train", 2, 8, topology=("expected-seconds", "2"))
+        await site.wait(20)
+        assert await count(site) == (3, 18, 0)
+        chat.scale(22)
+        await site.wait(8)
+        assert len(chat.ready()) == 21
+
+    sites.run(play, "abc")
+
+
 def test_with_a_node_autoscaler_the_quota_is_the_limit_and_pods_ask_for_nodes_at_once():
     async def play(site):
         chat = await site.serve("chat", 2, 8)
@@ -87,14 +102,15 @@ def test_with_a_node_autoscaler_the_quota_is_the_limit_and_pods_ask_for_nodes_at
     sites.run(play, "aa", node_autoscaler="karpenter")
 
 
-async def leader_worker_set(site, replicas, gpus, **spec):
+async def leader_worker_set(site, replicas, gpus, notes=None, **spec):
     """Create the set chat, with groups of two. Return a function that creates pods of a group, and waits."""
     await owner_objects.define_sets(site.cluster.home)
     await site.cluster.restart()
     template = operator_manifests.template(gpus, terminationGracePeriodSeconds=30)
     spec |= {"replicas": replicas, "leaderWorkerTemplate": {"size": 2, "workerTemplate": template}}
     made = site.cluster.create(
-        "leaderworkersets.leaderworkerset.x-k8s.io", {"metadata": {"name": "chat"}, "spec": spec}
+        "leaderworkersets.leaderworkerset.x-k8s.io",
+        {"metadata": {"name": "chat", "annotations": notes or {}}, "spec": spec},
     )
     owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "chat", "uid": made["metadata"]["uid"]}
 
@@ -113,10 +129,14 @@ async def leader_worker_set(site, replicas, gpus, **spec):
     return create
 
 
-@pytest.mark.parametrize(("gpus", "more"), [(8, 0), (2, 9)])
-def test_a_group_whose_workers_follow_their_leader_is_one_replica(gpus, more):
+LEADER_READY = {"startupPolicy": "LeaderReady"}
+EXCLUSIVE = {"notes": {leader_worker_sets.EXCLUSIVE: "topology.kubernetes.io/zone"}}
+
+
+@pytest.mark.parametrize(("way", "gpus", "more"), [(LEADER_READY, 8, 0), (LEADER_READY, 2, 9), (EXCLUSIVE, 8, 0)])
+def test_a_group_whose_workers_follow_their_leader_is_one_replica(way, gpus, more):
     async def play(site):
-        create = await leader_worker_set(site, 3, gpus, startupPolicy="LeaderReady")
+        create = await leader_worker_set(site, 3, gpus, **way)
         for group in "012":
             await create(group, 0)
             await create(group, 1)
