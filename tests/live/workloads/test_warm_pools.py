@@ -1,5 +1,6 @@
 """A warm pool of the real agent-sandbox is a service."""
 
+import json
 from collections.abc import Iterator
 
 import pytest
@@ -19,6 +20,9 @@ def site(kubernetes_version: str) -> Iterator[sites.Site]:
         agent_sandbox.start(home)
         made = sites.of(home, presets.Fleet("warm", ((presets.Rack("hgx-h100", 2),),), presets.DEVICE_PLUGIN))
         made.start(())
+        # A sandbox is ready only with an IP address, which kwok takes from the node's range.
+        for number, node in enumerate(home.kubectl("get", "nodes", "-o", "name").split()):
+            home.kubectl("patch", node, "-p", json.dumps({"spec": {"podCIDR": f"10.244.{number}.0/24"}}))
         yield made
         print(audit.replayed(made.audit))
 
@@ -69,4 +73,4 @@ async def test_a_warm_pool_fills_and_refills(team: teams.Team) -> None:
     await team.apply(pool(1))
     await serving.ready(team, "train", 1)
     await warm(team, 1, 2)
-    team.kubectl("delete", "sandboxwarmpools,sandboxclaims", "--all")
+    team.kubectl("delete", "sandboxwarmpools,sandboxclaims", "--all", "--wait=false")

@@ -114,7 +114,7 @@ async def leader_worker_set(site, replicas, gpus, notes=None, **spec):
     )
     owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "chat", "uid": made["metadata"]["uid"]}
 
-    async def create(group, *workers):
+    async def create(group, *workers, template=template):
         for worker in workers:
             labels = {"gang": group, leader_worker_sets.NAME: "chat", leader_worker_sets.GROUP_INDEX: group}
             labels[leader_worker_sets.WORKER_INDEX] = str(worker)
@@ -163,6 +163,25 @@ def test_a_group_that_bypassed_muster_keeps_its_gpus_although_its_leader_ends_fi
         assert scenarios.count_running(site.cluster, "0") == 2 and not train.running()
 
     sites.run(play, "aa", managed=False)
+
+
+def test_a_group_that_grows_gets_the_gpus_of_one_that_is_scaled_away():
+    async def play(site):
+        create = await leader_worker_set(site, 2, 4)
+        for group in "01":
+            await create(group, 0, 1)
+        train, larger = await site.train("train", 1, 1), operator_manifests.template(8)
+        spec = {"replicas": 1, "leaderWorkerTemplate": {"workerTemplate": larger}}
+        site.cluster.patch("leaderworkersets.leaderworkerset.x-k8s.io", "chat", {"spec": spec})
+        for name in ("chat-1-0", "chat-1-1", "chat-0-0", "chat-0-1"):
+            site.cluster.delete("pods", name)
+            await site.wait(2)
+        await site.wait(sites.END_S)
+        for worker in (0, 1):
+            await create("0", worker, template=larger)
+        assert scenarios.count_running(site.cluster, "0") == 2 and not train.running()
+
+    sites.run(play, "aa")
 
 
 def test_groups_that_a_hash_identifies_start_whole_and_are_replaced_in_place():

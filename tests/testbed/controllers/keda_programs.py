@@ -18,8 +18,13 @@ REMOVED = (
 
 EDITS = (
     ("scaling/resolver/scale_resolvers.go", r"^(\t+)if triggerAuthSpec\.\w+(Vault|SecretManager) != nil.*?^\1}\n", ""),
-    ("eventemitter/eventemitter.go", r"^\tif spec\.Destination\.\w+ != nil.*?^\t}", "_, _ = authParams, podIdentity"),
+    (
+        "eventemitter/eventemitter.go",
+        r"^\tif spec\.Destination\.\w+ != nil {\s+eventHandler, .*?^\t}",
+        "_, _ = authParams, podIdentity",
+    ),
     ("metricscollector/metricscollectors.go", r"^\tif enableOpenTelemetryMetrics {\n\t\totel.*?^\t}", ""),
+    ("metricscollector/metricscollectors.go", r"\Z", 'const defaultNamespace = "default"'),
     ("scalers/authentication/authentication_helpers.go", r'^func .*|^\t(\w+ )?"(?!k8s\.io)[^\n]*', ""),
 )
 """Files that call the removed ones or link a client themselves, each with a pattern and its replacement."""
