@@ -89,6 +89,7 @@ def _gap(ctx: Context, gang: TrackedGang, since: float, now: float) -> _Gap:
         reserved_s, until = patience.REMAKE_S, gang.recovery.start_unplaced(now) + patience.REMAKE_S
     blocked = workload.unbindable or _has_job_ended(ctx, workload) or has_lost_quota(ctx, workload)
     unwanted = now >= since + patience.ENDING_S and is_unwanted(ctx, workload.identity)
+    unwanted = unwanted and gang.key not in ctx.services.vacancies  # another replica takes all its devices
     expired = blocked or unwanted or (reserved_s > 0 and (now >= until or hangs(ctx, workload)))
     return _Gap(lost, reserves, has_new, reserved_s, until, blocked, unwanted, expired)
 
