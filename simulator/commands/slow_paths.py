@@ -9,7 +9,7 @@ from simulator.commands import console
 from simulator.planning import cases
 from simulator.report import units
 
-COMPILING = "compiling the simulator, which takes one or two minutes; the result is kept for all later runs"
+COMPILING = "compiling the simulator, which takes about two minutes; the result is kept for all later runs"
 
 SPAWNING_S = 10.0
 """Less work than this is done before worker processes have paid for their imports."""

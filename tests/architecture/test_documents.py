@@ -262,6 +262,7 @@ SECTIONS = {
     "Gangs": "gangs",
     "Node health": "health",
     "Speed of the core": "core",
+    "First answers of the simulator": "simulator",
     "Live cluster": "live",
     "Beside the rivals": "rivals",
     "Full clusters": "full",

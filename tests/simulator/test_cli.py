@@ -131,10 +131,18 @@ def environment(**more: str) -> dict[str, str]:
 
 
 BAD = [
-    ("jobs.csv", TRACE.replace("job-3,90", "job-3,minus"), ["jobs.csv", "line 5", "submit_s", "minus"]),
+    (
+        "jobs.csv",
+        TRACE.replace("job-3,90", "job-3,minus") + "".join(f"x{n},minus,1,1,1,,a\n" for n in range(5)),
+        ["jobs.csv", "line 5", "submit_s", "minus"],
+    ),
     ("jobs.csv", TRACE.replace("job-3,90", "job-2,90"), ["jobs.csv", "line 5", "job-2"]),
     ("jobs.csv", TRACE.replace(",tenant\n", ",tennant\n"), ["jobs.csv", "line 1", "tennant", "did you mean tenant"]),
-    ("jobs.csv", TRACE.replace("job-3,90,720,8", "job-3,90,720,-8"), ["jobs.csv", "line 5", "gpus", "-8"]),
+    (
+        "jobs.csv",
+        TRACE.replace("job-3,90,720,8", "job-3,90,720,-8") + "".join(f"x{n},0,1,-8,1,,a\n" for n in range(5)),
+        ["jobs.csv", "line 5", "gpus", "-8"],
+    ),
     ("jobs.csv", "", ["jobs.csv", "empty"]),
     ("jobs.csv", "PAR1 and then nothing", ["jobs.csv"]),
     ("fleet.yaml", FLEET.replace("hgx-h100", "hgx-h1000"), ["fleet.yaml", "line 7", "machine", "hgx-h1000"]),
