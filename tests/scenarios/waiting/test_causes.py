@@ -594,7 +594,7 @@ def test_gpus_are_closed_while_a_claim_has_one_by_the_driver_before(lived: Live)
         await asyncio.sleep(5)
         cluster.submit(Gang("train", "job", 3, 8))
         await asyncio.sleep(20)
-        assert "8 (another driver serves their node too)" in invariants.records(cluster)["job-train"][2]
+        assert "unschedulable (another driver serves their node too)" in invariants.explained(cluster)["job-train"]
         cluster.patch(mock_clusters.CLAIMS, "old", {"status": {"allocation": None, "reservedFor": None}}, "status")
         await asyncio.sleep(20)
         assert len(invariants.given(cluster)) == 3
