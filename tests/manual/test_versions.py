@@ -17,6 +17,7 @@ MODULES = {
     "NVIDIA's device plugin": ("nvidia-device-plugin", "github.com/NVIDIA/k8s-device-plugin"),
     "Karpenter": ("karpenter", "sigs.k8s.io/karpenter"),
     "agent-sandbox": ("agent-sandbox", "sigs.k8s.io/agent-sandbox"),
+    "cert-manager": ("cert-manager", "github.com/cert-manager/cert-manager"),
     "KEDA": ("keda", "github.com/kedacore/keda/v2"),
     "Gateway API Inference Extension": ("controllers", "sigs.k8s.io/gateway-api-inference-extension"),
     "krew": ("krew", "sigs.k8s.io/krew"),

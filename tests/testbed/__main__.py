@@ -145,6 +145,7 @@ def build_command(proofs: bool) -> None:
             keda_programs.MODULE.folder(report)
             agent_sandbox.MODULE.folder(report)
             build.karpenter_program(report)
+            build.cert_manager_program(report)
     except (build.CannotBuild, OSError) as error:
         raise click.ClickException(str(error)) from error
 

@@ -136,7 +136,9 @@ webhooks:
   # The labels and finalizers of a wrong object can still be changed.
   - name: changes-the-spec
     expression: request.operation == 'CREATE' || !has(object.spec) || !has(oldObject.spec) || object.spec != oldObject.spec
-{{- if ne (toString .Values.protectQueue) "false" }}
+{{- $protects := ne (toString .Values.protectQueue) "false" }}
+{{- /* cert-manager co-owns each entry, so a server-side apply can't remove one. Without rules it is never called. */}}
+{{- if or $protects (eq .Values.certificates.source "cert-manager") }}
 # Refuses pods that bypass the queue, but only while there are quotas, time limits or reservations. It changes none.
 - name: queue.muster.dev
   clientConfig:
@@ -149,8 +151,10 @@ webhooks:
   failurePolicy: Ignore
   timeoutSeconds: 2
   matchPolicy: Equivalent
+  {{- if $protects }}
   rules:
   - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE, UPDATE], scope: Namespaced}
+  {{- end }}
   namespaceSelector:
     matchExpressions:
     - {key: muster.dev/managed, operator: In, values: ["true"]}
