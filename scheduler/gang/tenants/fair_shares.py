@@ -21,8 +21,8 @@ LN_2 = 0.6931471805599453
 FAR_BEHIND = 1 / 2
 """The ratio of two shares below which their imbalance is worth an eviction. The queue's order mends the rest."""
 
-NOTICEABLE = 0.05
-"""The least such imbalance, as a part of the nominal quota. Beside a large quota, a few borrowed GPUs hardly matter."""
+NOTICEABLE = 0.1
+"""The least such imbalance, as a part of the nominal quota. Evening out less would gain the tenant under 5 %."""
 
 Position = tuple[float, ...]
 """A gang's position in the queue."""
