@@ -17,11 +17,11 @@ import numpy as np
 from scheduler.accounting import accounts, gpu_meters
 from scheduler.gang import decision_machine, effects, events, queue_config, queues
 from scheduler.messages import notice_messages, refusal_messages
-from scheduler.model import reasons
+from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, engine, learned_mixes, placements, scoring_policies, scorings
 from scheduler.placement.pricing import targets
 from scheduler.placement.score import fragmentation
-from scheduler.snapshot import demands, snapshots, topologies
+from scheduler.snapshot import demands, fleet_caches, snapshots, topologies
 from simulator import clock, faults, outcomes, pieces
 from simulator.collectives import runtimes
 from simulator.collectives.speeds import EQUAL, Speeds
@@ -663,35 +663,33 @@ class References:
     fleet: topologies.Topology
     tiers: bandwidths.Tiers
     _known: dict[int, Reference] = field(default_factory=dict)
-    _scored: scorings.Scoring = field(init=False)
-
-    def __post_init__(self) -> None:
-        default = scoring_policies.ScoringPolicy(metadata=scoring_policies.Metadata(name="reference"))
-        self._scored = scorings.compile_scoring(default, self.fleet)
 
     def of(self, number: int, shape: JobShape) -> Reference:
         """Return the reference of shape `number`."""
         if number not in self._known:
-            self._known[number] = self._best(shape)
+            self._known[number] = _reference(self.fleet, self.tiers, replace(shape.gang, name="reference"))
         return self._known[number]
 
-    def _best(self, shape: JobShape) -> Reference:
-        """Try every domain above one machine of each kind, and take the widest placement on the fewest joined nodes."""
-        fleet, empty = self.fleet, snapshots.empty(self.fleet)
-        reference = Reference(0, 1)
-        for kind in range(len(fleet.shapes)):
-            vertex = int(fleet.tree.vertex[int(np.flatnonzero(fleet.shape == kind)[0])])
-            while vertex >= 0:
-                best = engine.place(empty, shape.gang, self._scored, self.tiers, vertex)
-                vertex = int(fleet.tree.parent[vertex])
-                if isinstance(best, placements.Placement):
-                    tried = Reference(best.bandwidth_mb_s, joined(fleet, best))
-                    reference = max(
-                        reference,
-                        tried,
-                        key=lambda tried_reference: (tried_reference.bandwidth_mb_s, -tried_reference.nodes),
-                    )
-        return reference
+
+@fleet_caches.per_fleet(1)
+def _default_scoring(fleet: topologies.Topology) -> scorings.Scoring:
+    default = scoring_policies.ScoringPolicy(metadata=scoring_policies.Metadata(name="reference"))
+    return scorings.compile_scoring(default, fleet)
+
+
+@fleet_caches.per_fleet(1024)
+def _reference(fleet: topologies.Topology, tiers: bandwidths.Tiers, gang: gangs.Gang) -> Reference:
+    """Try every domain above one machine of each kind, and take the widest placement on the fewest joined nodes."""
+    empty, found, tried = snapshots.empty(fleet), [Reference(0, 1)], {-1}
+    for kind in range(len(fleet.shapes)):
+        vertex = int(fleet.tree.vertex[int(np.flatnonzero(fleet.shape == kind)[0])])
+        while vertex not in tried:
+            tried.add(vertex)
+            best = engine.place(empty, gang, _default_scoring(fleet), tiers, vertex)
+            vertex = int(fleet.tree.parent[vertex])
+            if isinstance(best, placements.Placement):
+                found.append(Reference(best.bandwidth_mb_s, joined(fleet, best)))
+    return max(found, key=lambda each: (each.bandwidth_mb_s, -each.nodes))
 
 
 def joined(fleet: topologies.Topology, placement: placements.Placement) -> int:

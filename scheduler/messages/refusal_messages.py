@@ -8,8 +8,8 @@ from scheduler.messages import calendar_messages, tenant_messages, wording
 from scheduler.model import devices, gangs, levels, node_constraints, requests
 from scheduler.model.causes import Cause
 from scheduler.model.node_constraints import NodeConstraints, Taint
+from scheduler.model.nodes import WITHOUT_IMEX
 from scheduler.model.reasons import Reason, Rejection, amount, called, counted, first, some
-from scheduler.node_rules import imex
 
 NAMED = 3
 """The maximum number of taints, nodes or domains listed in a message."""
@@ -121,7 +121,7 @@ def _all_excluded(
 
 def _label_rule(label: str, rule: gangs.LabelRule) -> str:
     if label == levels.IMEX_REACH:
-        return imex.WHY
+        return WITHOUT_IMEX
     if rule.kind == "even":
         few = f", and minDomains {rule.wanted} where nodes have {len(rule.there)}" * (len(rule.there) < rule.wanted)
         return f"its pods, including running ones, must be spread evenly over {label}: maxSkew {rule.skew}{few}"

@@ -27,6 +27,11 @@ class Links(enum.StrEnum):
 SMI, MPS_CONTROL, IMEX = "nvidia-smi", "nvidia-cuda-mps-control", "nvidia-imex"
 """The programs on a node's host without which Muster's driver refuses some claims."""
 
+WITHOUT_IMEX = (
+    f"nodes on which {IMEX} does not work take no gang that spans nodes (start it, or set the driver's "
+    "--imex-channel=never)"
+)
+
 
 @dataclass(frozen=True, slots=True, order=True)
 class NvLink:

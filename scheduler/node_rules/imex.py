@@ -7,11 +7,6 @@ from scheduler.node_rules import framework
 from scheduler.snapshot import node_masks
 from scheduler.workloads import observed_gangs
 
-WHY = (
-    f"nodes on which {nodes.IMEX} does not work take no gang that spans nodes (start it, or set the driver's "
-    "--imex-channel=never)"
-)
-
 
 class Imex(framework.NodeRule):
     """A gang with whole GPUs is either wholly on such a node, or not at all. Pods that have started are left alone."""
@@ -33,7 +28,7 @@ class Imex(framework.NodeRule):
             return replace(
                 seen, gang=framework.on_one_value(gang, {role.name for role in gang.roles}, levels.IMEX_REACH)
             )
-        excluded = node_constraints.excluding(isolated, WHY, causes.Source.HOST_PROGRAMS)
+        excluded = node_constraints.excluding(isolated, nodes.WITHOUT_IMEX, causes.Source.HOST_PROGRAMS)
         return replace(seen, gang=gangs.with_nodes(gang, lambda own: framework.requiring(own, (excluded,))))
 
 
