@@ -53,7 +53,10 @@ def test_the_configuration_stays_in_force(release: Path, tmp_path: Path, monkeyp
                 for item in was[plural]:
                     name = item["metadata"]["name"]
                     status = store.get(storages[plural], "", name)["status"]
-                    assert list(stored.differences(lasting(status), lasting(item["status"]), name)) == []
+                    expected = lasting(item["status"])
+                    if "idleTimeLimit" in item["spec"]:  # 0.3.0 did not report that it has no effect here.
+                        expected["conditions"]["Active"][1] = "NoPrometheus"
+                    assert list(stored.differences(lasting(status), expected, name)) == []
             record = store.get("configmaps", "muster-system", "muster-accepted-documents")["data"]
             assert accepted.items() <= record.items() and all(f"{option}.problem" in record for option in accepted)
             assert devices and await home.claims() == devices, "the gang at its time limit must not start again"

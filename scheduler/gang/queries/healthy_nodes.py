@@ -42,7 +42,7 @@ def preferred(
     search = state.search.on(state.capacity.open_to(gang))
     return max(
         (healthiest, wider),
-        key=lambda each: replicas.redundancy(state, replicas.preferred(state, search, *each, place)),
+        key=lambda each: replicas.redundancy(state, replicas.preferred(state, search, each[0], each[1], place)),
     )
 
 
