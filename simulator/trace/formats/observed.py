@@ -10,7 +10,7 @@ import polars as pl
 
 from scheduler.model import gangs, requests
 from scheduler.observer import records
-from simulator.trace import backlogs, caveats, content, gpu_slices, jobs, pods, repeats, tables
+from simulator.trace import backlogs, bad_rows, caveats, content, gpu_slices, jobs, pods, repeats, tables
 from simulator.trace.dumps import gpu_requests, workload_runs
 from simulator.trace.formats import job_lists, muster_columns
 
@@ -28,7 +28,10 @@ def runs_of(table: tables.Table, row: int) -> list[records.PodRun]:
     try:
         return _decode(table.frame["pod_runs"][row] or "")
     except msgspec.DecodeError as error:
-        raise table.error(row, "pod_runs", f"not a list of runs ({error})") from error
+        problem, value = f"not a list of runs ({error})", table.frame["pod_runs"][row] or ""
+        raise bad_rows.RowError(
+            problem, file=table.file, line=table.line(row), field="pod_runs", value=value
+        ) from error
 
 
 def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> jobs.Trace:
@@ -89,7 +92,7 @@ def _times(source: tables.Table, field: str) -> jobs.Floats:
 
 
 def _waits(source: tables.Table) -> tuple[jobs.Floats, np.ndarray]:
-    """Return the wait so far of each job without a started pod, and which jobs never waited for a scheduler or Kueue."""
+    """Return the wait so far of each job that has not started, and which jobs never waited for a scheduler or Kueue."""
     path, state = Path(source.file).with_name(records.STATE), records.State(records.VERSION)
     if path.is_file():
         state = records.read_state(content.text(str(path), content.read(path)), str(path))
@@ -100,6 +103,10 @@ def _waits(source: tables.Table) -> tuple[jobs.Floats, np.ndarray]:
     in_kueue = np.array([name.partition("/")[0] in state.kueue_namespaces for name in source.text("name")])
     since = np.where(np.isnan(eligible) & in_kueue, submit, eligible)
     until = np.where(np.isnan(first), np.where(np.isnan(end), np.inf, end), np.nan)
+    for row in np.flatnonzero(np.isnan(start) & np.isnan(end) & ~np.isnan(first)).tolist():
+        # A partly placed gang still waits. If one of its pods has ended, they work in turn instead.
+        if not any(run.end_s for run in runs_of(source, row)):
+            until[row] = np.inf
     return backlogs.waited_s(since, until, now), np.isnan(since)
 
 
