@@ -88,10 +88,16 @@ def test_others_take_the_capacity_meanwhile() -> None:
     assert isinstance(start, effects.Start)
 
 
-@pytest.mark.parametrize("settings", [{"mode": "fifo"}, {"mode": "easy"}, {"preempt": True}])
+@pytest.mark.parametrize("settings", [{"mode": "fifo"}, {"mode": "easy"}])
 def test_nobody_waits_for_a_place_where_others_would_pay_for_it(settings: dict[str, Any]) -> None:
     machine = scattered(**settings)
     assert isinstance(machine.handle(events.GangSubmitted(PAIR), 1)[0], effects.Start)
+
+
+@pytest.mark.parametrize("way", ["preempt", "defragment"])
+def test_a_gang_waits_for_a_place_although_it_could_evict(way: str) -> None:
+    [wait] = scattered(**{way: True}).handle(events.GangSubmitted(PAIR), 1)
+    assert isinstance(wait, effects.Wait) and wait.rejection.reason.name == "SLOW"
 
 
 def test_a_share_of_the_bandwidth_is_one() -> None:
