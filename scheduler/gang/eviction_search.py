@@ -426,7 +426,13 @@ class _Candidates:
             return []
         smaller = (each for each in ordered if 0 < ledger.need(each) <= loans.get(each.tenant, 0))
         unprotected = (each for each in smaller if not (held[each.name].user_protected or broken.get(each.name)))
-        return self.holders.borrowed(ledger, list(filter(self._is_eligible, unprotected)), self.gang)
+        instead = self.holders.borrowed(ledger, list(filter(self._is_eligible, unprotected)), self.gang)
+        # Older gangs started within the quota, so they go instead only if their tenant then loses less work.
+        saved = Counter[str]()
+        for sign, some in ((+1, newest), (-1, instead)):
+            for each in some:
+                saved[each.tenant] += sign * self.holders.cost_gpu_s(each.name)
+        return [each for each in instead if saved[each.tenant] >= 0]
 
     def fair_share_sets(self, ledger: quotas.Ledger, shrink: bool) -> Iterator[list[victim_search.Running]]:
         """Yield growing sets of gangs whose tenants borrow more than their fair share."""

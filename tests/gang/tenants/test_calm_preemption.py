@@ -115,6 +115,17 @@ def test_quotas_and_priorities_preempt_at_once(team, priority, reason):
     assert evictions(days) == [reason]
 
 
+@pytest.mark.parametrize(("ran_s", "victim"), [(60, "large"), (10 * HOUR, "small")])
+def test_an_older_gang_goes_instead_of_a_large_borrower_only_if_it_loses_less(ran_s, victim):
+    days = time_model.Days(small_core.core(preempt=True, tenants=(tenant("a", quota(20)), tenant("b", quota(4)))))
+    days.submit(small_core.gang("small", 1, tenant="a"))
+    days.until(10 * HOUR)
+    days.submit(small_core.gang("large", 5, tenant="a"))
+    days.until(days.now + ran_s)
+    submit(days, "b", 1)
+    assert days.waiting == {victim}
+
+
 @pytest.mark.parametrize("lend", [None, 0])
 @pytest.mark.parametrize("priority", [0, 5])
 @pytest.mark.parametrize(("team", "theirs", "yields"), [("spare", -5, True), ("spare", 0, False), ("c", -5, False)])
