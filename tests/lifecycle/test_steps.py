@@ -151,7 +151,7 @@ def test_the_context_has_no_plain_table_of_gangs(ctx):
     """What ends with a gang belongs in its `TrackedGang`, and what outlives it in a class with an expiry."""
     tables = {name for name, value in vars(ctx).items() if isinstance(value, dict | set | list)}
     of_pods = {"evicted", "victims", "replaced", "reported_gates", "unbound_causes", "nodeless", "arrival_lags"}
-    assert tables == of_pods | {"_answers", "health_table"}
+    assert tables == of_pods | {"_answers", "health_table", "replacement_nodes"}
 
 
 def test_pauses_and_subscriptions_outlive_a_gang_until_they_expire(ctx):
