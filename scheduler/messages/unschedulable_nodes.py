@@ -68,6 +68,7 @@ def _gpus(count: int, nodes: Sequence[str], why: str) -> str:
 wording.define(
     NodesUnschedulable=describe,
     OtherNodesUnschedulable=describe,
+    NodesUnread=describe,
     FitsOnUnschedulable=lambda nodes, why, kind, cure: f"{describe(nodes, why, kind, cure)}, or wait",
     GPUsUnschedulable=_gpus,
     FitsOnUnschedulableGPUs=lambda count, nodes, why: f"{_gpus(count, nodes, why)}, or wait",
@@ -103,7 +104,7 @@ def of_rejected(wait: waits.Wait) -> Iterator[Cause]:
     if wait.refusal.reason is not reasons.Reason.QUOTA:
         for why, nodes in by_reason(each for each in compiled.closed.items() if each[0] in compiled.flawed):
             yield Cause.of(
-                "OtherNodesUnschedulable",
+                "NodesUnread",
                 nodes=nodes,
                 why=why,
                 kind=Exclusion.NO_DEVICES,

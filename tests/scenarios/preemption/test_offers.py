@@ -102,7 +102,7 @@ async def test_moves_are_offered_where_that_is_the_policy(home: live.Cluster) ->
         return text if "moved" in text else ""
 
     text = await home.until(offered)
-    assert "default/gang-first to" in text or "default/gang-last to" in text
+    assert "ReplicaSet default/first to" in text or "ReplicaSet default/last to" in text
     record = await home.placement("gang-big")
     assert record is not None
     offer = record["status"]["offer"]

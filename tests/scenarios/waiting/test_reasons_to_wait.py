@@ -194,8 +194,8 @@ async def test_a_corrected_deployment_that_has_not_started_is_told_the_way_out(
         await create(name, claim, "old")
     assert "ReplicaSet" not in await said(word)
     await create("c", "one", "new")
-    text = await said("Deployment default/web")
-    assert word in text and text.count("delete the older ReplicaSet") == 1
+    text = await said("older ReplicaSet")
+    assert word in text and "Deployment default/web" in text and text.count("delete the older ReplicaSet") == 1
 
 
 async def test_more_nodes_that_do_not_suit_are_no_event(home: live.Cluster) -> None:

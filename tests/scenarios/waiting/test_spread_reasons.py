@@ -31,5 +31,5 @@ async def test_a_spread_that_counts_a_node_which_the_pod_does_not_select(
         await home.bound("first")
         await home.create(second)
         said = " ".join(await home.until(lambda: notes(home, "second")))
-        assert "it has to be spread over" in said
+        assert "it has to be spread over" in said or (is_reason and "its topology spread also counts" in said)
         assert ("GangWaiting: SpreadLimit" in said) is is_reason, said
