@@ -92,7 +92,7 @@ def _times(source: tables.Table, field: str) -> jobs.Floats:
 
 
 def _waits(source: tables.Table) -> tuple[jobs.Floats, np.ndarray]:
-    """Return the wait so far of each job that has not started, and which jobs never waited for a scheduler or Kueue."""
+    """Return the wait so far of each job without a started pod, and which jobs never waited for a scheduler or Kueue."""
     path, state = Path(source.file).with_name(records.STATE), records.State(records.VERSION)
     if path.is_file():
         state = records.read_state(content.text(str(path), content.read(path)), str(path))
@@ -103,10 +103,6 @@ def _waits(source: tables.Table) -> tuple[jobs.Floats, np.ndarray]:
     in_kueue = np.array([name.partition("/")[0] in state.kueue_namespaces for name in source.text("name")])
     since = np.where(np.isnan(eligible) & in_kueue, submit, eligible)
     until = np.where(np.isnan(first), np.where(np.isnan(end), np.inf, end), np.nan)
-    for row in np.flatnonzero(np.isnan(start) & np.isnan(end) & ~np.isnan(first)).tolist():
-        # A partly placed gang still waits. If one of its pods has ended, they work in turn instead.
-        if not any(run.end_s for run in runs_of(source, row)):
-            until[row] = np.inf
     return backlogs.waited_s(since, until, now), np.isnan(since)
 
 

@@ -1,4 +1,4 @@
-"""Rows of observe mode's record that are neither a plain run nor a plain wait."""
+"""Invalid rows in observe mode's record."""
 
 from simulator.trace import traces
 
@@ -10,12 +10,6 @@ def read(tmp_path, row):
     running = (f"ml/run-{number},1000,7200,1,8,1000,1000,1000,,0,{RUN}" for number in range(4))
     (path := tmp_path / "trace.csv").write_text("\n".join((HEADER, *running, row, "")))
     return traces.read(path)
-
-
-def test_a_partly_placed_gang_still_waits(tmp_path):
-    trace = read(tmp_path, f"ml/half,1000,7200,4,8,1000,1000,,,0,{RUN}")
-    assert trace.names[trace.backlog()].tolist() == ["ml/half"]
-    assert trace.waited_s[trace.backlog()].tolist() == [7200]
 
 
 def test_a_row_with_broken_runs_is_skipped_and_named(tmp_path):
