@@ -4,10 +4,9 @@ from typing import Any
 
 from scheduler.cluster import fleet
 from scheduler.lifecycle import tracked_gangs
-from scheduler.messages import gang_messages, refusal_messages, wait_summaries, wording
+from scheduler.messages import deciding_causes, gang_messages, refusal_messages, wait_summaries, wording
 from scheduler.model import gangs, names, node_constraints, reasons
 from scheduler.snapshot import node_masks
-from scheduler.workloads import operators
 
 
 def remedy(rejection: reasons.Rejection, gang: tracked_gangs.TrackedGang | None = None) -> str:
@@ -17,8 +16,7 @@ def remedy(rejection: reasons.Rejection, gang: tracked_gangs.TrackedGang | None 
     """
     if rejection.reason is reasons.Reason.NO_SUCH_LEVEL:
         return "; to use another node label as a level, list it with all other levels in --level-labels"
-    asked = gang.workload.gang if gang and operators.of(gang.workload.identity).uniform else None
-    if rejection.reason is reasons.Reason.TOO_LARGE and asked and asked.minimum == asked.size > 1:
+    if gang and deciding_causes.could_start_in_part(rejection, gang.workload):
         return f"; if the pods of the Job need not start together, set {names.MIN_MEMBER} on it"
     return ""
 

@@ -359,9 +359,8 @@ class SchedulingPass:
         state.capacity.assumed.end()
         if entry.shape.closed(state.capacity.snapshot.free_gpus):
             return None
-        if self.preemptors >= PREEMPTORS and state.ledger.tree.fair and not state.ledger.entitled(entry.gang):
-            self.search_again_at = min(self.search_again_at, self.now + eviction_search.SETTLED_S)
-            return None  # The gangs that preempt in the next pass would evict it first.
+        if self.preemptors and self._is_next_victim(entry):
+            return None
         withheld = lending.withheld(state, entry.gang).nodes
         if withheld and entry.shape.refusal is not None and entry.shape.whole_gpus > self._free_beside(withheld):
             entry.shape.block(entry.shape.refusal, -1, withheld)
@@ -386,6 +385,18 @@ class SchedulingPass:
             entry.shape.block(answer, state.snapshot.version, exclusions.against(state, entry.gang, entry.key).nodes)
             state.report_refusal(entry, answer)
         return None
+
+    def _is_next_victim(self, entry: queues.Waiting) -> bool:
+        """Return whether a gang would borrow while preemptors wait for the next pass. They would evict it first."""
+        ledger = self.state.ledger
+        has_victims = entry.gang.name in self.state.notices.earlier
+        return ledger.tree.fair and not (has_victims or ledger.entitled(entry.gang)) and self._defers_preemptors()
+
+    def _defers_preemptors(self) -> bool:
+        """Return whether this pass has had its `PREEMPTORS`, and schedule the next one if so."""
+        if self.preemptors >= PREEMPTORS:
+            self.search_again_at = min(self.search_again_at, self.now + eviction_search.SETTLED_S)
+        return self.preemptors >= PREEMPTORS
 
     def _free_beside(self, nodes: frozenset[str]) -> int:
         """Return the number of free GPUs on all other nodes. Idle withheld GPUs would otherwise cause a search per shape."""
@@ -443,7 +454,7 @@ class SchedulingPass:
         if not entry.gang.preempts or (entry.shape.declined and self._too_slow(entry, entry.shape.declined)):
             return False
         again = entry.gang.name in state.notices.earlier  # Skipping this search would withdraw a notice.
-        if state.ledger.tree.fair and not again and not self._may_search(entry):
+        if state.ledger.tree.fair and not again and (self._is_hopeless(entry) or self._defers_preemptors()):
             return False
         if notice_periods.share_victims(state, entry):
             return True
@@ -460,17 +471,6 @@ class SchedulingPass:
             return False
         moved = state.config.defragment and not (search.followed or search.holders.held_back) and self._move(entry)
         return moved or (state.config.preempt and search.preempt_with_pods())
-
-    def _may_search(self, entry: queues.Waiting) -> bool:
-        """Return whether to search for preemption victims for a gang: it may succeed, and this pass is below its limit.
-
-        Once `PREEMPTORS` gangs have preempted in this pass, another pass is scheduled instead.
-        """
-        if self._is_hopeless(entry):
-            return False
-        if self.preemptors >= PREEMPTORS:
-            self.search_again_at = min(self.search_again_at, self.now + eviction_search.SETTLED_S)
-        return self.preemptors < PREEMPTORS
 
     def _is_hopeless(self, entry: queues.Waiting) -> bool:
         """Return True if a cheap check proves that no preemption or move is possible for a waiting gang."""

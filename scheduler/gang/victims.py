@@ -101,9 +101,12 @@ class Preemptor:
             evicted = self._evict(plan, reason, weaker)
             if contested:
                 state.queue.unblock(state.snapshot.free_gpus)
-                return self.try_start(self.entry, evicted)
-            self._start(plan.placement)
-            withdrawn_starts.spare(state, self._inherited)
+                if not self.try_start(self.entry, evicted):
+                    return False
+            else:
+                self._start(plan.placement)
+            if not self.followed:  # Its followers may need the devices that look free.
+                withdrawn_starts.spare(state, self._inherited)
             return True
         return None
 
@@ -262,13 +265,20 @@ class Preemptor:
 
     def _is_free_soon(self, gang: gangs.Gang, plan: Plan) -> bool:
         """Return whether a plan's grants will be free once its victims and the terminating pods are gone."""
-        return eviction_search.is_free(self.state.capacity.open_soon(gang, _grants(plan)), plan.placement.grants)
+        return eviction_search.is_free(
+            self.state.capacity.open_soon(gang, victim_search.grants_of(plan.victims)), plan.placement.grants
+        )
 
     def _fits_after(self, plan: Plan) -> bool:
         """Return whether the gang fits anywhere after the plan's evictions, allowing for non-gang pods and tainted GPUs."""
         state = self.state
         gang = placing.asked_whole(state, self.entry, {victim.gang.name for victim in plan.victims})
-        return engine.fits(state.capacity.open_to(self.entry.gang, _grants(plan)), gang, state.scoring, state.tiers)
+        return engine.fits(
+            state.capacity.open_to(self.entry.gang, victim_search.grants_of(plan.victims)),
+            gang,
+            state.scoring,
+            state.tiers,
+        )
 
     def _evict(self, plan: Plan, reason: effects.Eviction, weaker: Candidates) -> set[str]:
         """Evict or shrink the plan's victims, and return the names of those evicted entirely."""
@@ -336,7 +346,3 @@ class Preemptor:
     def _is_on(self, holder: str, plan: Plan) -> bool:
         taken = self.state.foreign.taken(holder)
         return taken is not None and taken.node in plan.placement.nodes
-
-
-def _grants(plan: Plan) -> list[snapshots.Grant]:
-    return [grant for victim in plan.victims for grant in victim.grants]

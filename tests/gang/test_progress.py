@@ -101,6 +101,17 @@ def test_only_the_services_beyond_a_nominal_quota_count_as_reclaimable(pods, is_
     assert ("large" in days.running) == is_reserved
 
 
+def test_a_service_that_grows_ends_the_reservation_that_it_makes_futile():
+    days = cluster(1, "skip")
+    days.submit(gang("chat", 1, 1, serves=True, priority=1, min_member=1))
+    days.job("runs", 1, HOUR, gpus=1)
+    days.job("large", 1, HOUR, gpus=3)
+    days.until(200)
+    assert days.reserved_for() == "large"
+    days.send(events.GangChanged(gang("chat", 2, 1, serves=True, priority=1, min_member=1), (0, -1)))
+    assert days.machine.snapshot.free_gpus == 1 and not days.reserved_for()
+
+
 def test_a_foreign_pod_ends_a_reservation_beside_a_service():
     days = cluster(1, "skip")
     days.submit(gang("chat", 1, 1, serves=True))

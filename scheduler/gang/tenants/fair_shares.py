@@ -82,13 +82,13 @@ class Shares:
         past = self.past.get(name)
         if past is None or not (half_life_s := use.tree[name].half_life_s):
             return 0.0
-        return past.borrowed + (past.average - past.borrowed) * halved(max(0.0, now - past.at) / half_life_s)
+        return _decayed(past, past.average, half_life_s, now)
 
     def _recent(self, name: str, now: float) -> float:
         past = self.past.get(name)
         if past is None or not self.recent_s:
             return 0.0
-        return past.borrowed + (past.recent - past.borrowed) * halved(max(0.0, now - past.at) / self.recent_s)
+        return _decayed(past, past.recent, self.recent_s, now)
 
     def is_far_behind(self, use: accounts.Accounts, name: str, other: str, now: float) -> bool:
         """Return whether a tenant has recently borrowed far less for its weight than a sibling.
@@ -188,3 +188,8 @@ def halved(times: float) -> float:
     for term in range(12, 0, -1):
         total = 1.0 - total * part * LN_2 / term
     return math.ldexp(total, -int(whole))
+
+
+def _decayed(past: Past, average: float, half_life_s: float, now: float) -> float:
+    """Return one of the averages of `past` at a later time, as it approaches what the tenant borrows."""
+    return past.borrowed + (average - past.borrowed) * halved(max(0.0, now - past.at) / half_life_s)

@@ -123,7 +123,7 @@ def pool(movable: Sequence[Running]) -> Pool:
 def without(snapshot: snapshots.Snapshot, gone: Sequence[Running]) -> snapshots.Snapshot:
     """Return a copy of the snapshot in which all resources of the gangs in `gone` are free."""
     available = snapshot.copy()
-    bulk.release_all(available, _grants(gone))
+    bulk.release_all(available, grants_of(gone))
     return available
 
 
@@ -254,7 +254,7 @@ def clear(
     best = sum(victim.burden for victim in chosen)
     if len(inside) <= EXACT:
         for subset in _cheaper(inside, min(best, ceiling)):
-            if (tally is None or tally.would_suffice(_grants(subset))) and fits(without(snapshot, subset)):
+            if (tally is None or tally.would_suffice(grants_of(subset))) and fits(without(snapshot, subset)):
                 return prune(snapshot, subset, fits)
     return chosen if best < ceiling else None
 
@@ -273,7 +273,7 @@ def _by_counts(inside: Sequence[Running], tally: pod_counts.Tally) -> tuple[Runn
             tally.free(spared.grants)
         else:
             del chosen[id(spared)]
-    tally.free(_grants(chosen.values()), -1)
+    tally.free(grants_of(chosen.values()), -1)
     return tuple(chosen.values())
 
 
@@ -281,7 +281,7 @@ def _dearest_first(victim: Running) -> tuple[int, str]:
     return -victim.burden, victim.gang.name
 
 
-def _grants(victims: Iterable[Running]) -> list[snapshots.Grant]:
+def grants_of(victims: Iterable[Running]) -> list[snapshots.Grant]:
     return [grant for victim in victims for grant in victim.grants]
 
 

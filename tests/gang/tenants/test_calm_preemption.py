@@ -6,7 +6,8 @@ import random
 
 import pytest
 
-from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang import decision_machine, effects, events, queue_config, victims
+from scheduler.gang.handlers import withdrawn_starts
 from scheduler.model import reasons
 from tests.gang import time_model
 from tests.gang.tenants.teams import quota, tenant
@@ -28,10 +29,8 @@ def started_in_vain(machine, decided):
     return found
 
 
-@pytest.mark.slow
-@pytest.mark.regression
-@pytest.mark.parametrize("seed", SEEDS)
-def test_no_gang_starts_that_a_waiting_gang_preempts_at_once(seed):
+def history(seed):
+    """Yield the machine, each random event and its effects."""
     dice = random.Random(seed)
     parents = dice.choice([("", "", ""), ("lab", "lab", "")])
     teams = [
@@ -55,9 +54,27 @@ def test_no_gang_starts_that_a_waiting_gang_preempts_at_once(seed):
             fields = dice.choice([{}, {}, {"serves": True}, {"expected_s": 60.0}, {"min_member": 1}])
             name = f"{team}{number}-{pods}x{gpus}-p{priority}"
             event = events.GangSubmitted(small_core.gang(name, pods, gpus, tenant=team, priority=priority, **fields))
-        decided = machine.handle(event, now)
-        assert not started_in_vain(machine, decided), event
+        yield machine, event, machine.handle(event, now)
         machine.check_invariants()
+
+
+@pytest.mark.slow
+@pytest.mark.regression
+@pytest.mark.parametrize("seed", SEEDS)
+def test_no_gang_starts_that_a_waiting_gang_preempts_at_once(seed):
+    for machine, event, decided in history(seed):
+        assert not started_in_vain(machine, decided), event
+
+
+def test_a_preemptor_that_is_placed_again_spares_the_victims_of_a_withdrawn_start(monkeypatch):
+    def evicted():
+        return [{each.gang.name for each in decided if isinstance(each, effects.Evict)} for *_, decided in history(74)]
+
+    monkeypatch.setattr(victims.Preemptor, "_is_contested", lambda *_: True)
+    sparing = evicted()
+    monkeypatch.setattr(withdrawn_starts, "spare", lambda *_: None)
+    differences = [(few, every) for few, every in zip(sparing, evicted(), strict=True) if few != every]
+    assert differences and differences[0][0] < differences[0][1]
 
 
 def filled(nominal=0, **fields):

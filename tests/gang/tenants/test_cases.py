@@ -192,6 +192,20 @@ def test_a_new_tree_preempts_in_steps(monkeypatch):
     assert evicted == [2, 4, 5] and teams.usage() == {"a": 4, "b": 20}
 
 
+@pytest.mark.parametrize("contested", [False, True])
+def test_a_gang_whose_notice_ends_after_the_last_preemptor_of_a_pass_starts(monkeypatch, contested):
+    monkeypatch.setattr(scheduling_pass, "PREEMPTORS", 1)
+    monkeypatch.setattr(victims.Preemptor, "_is_contested", lambda *_: contested)
+    teams = Teams.of(tenant("a"), preempt=True, nodes=(1, 1))
+    teams.submit("a", notice_s=60.0, models=(L40S,))
+    other = teams.submit("a", priority=2, models=(B200,))
+    borrower = teams.submit("a", priority=1)
+    assert not teams.evictions and other in teams.holds
+    teams.now += 60
+    urgent = teams.submit("a", priority=3, models=(B200,))
+    assert teams.holds.keys() == {borrower, urgent}
+
+
 def test_an_object_replaces_the_row_of_the_file_and_the_other_rows_keep_their_meaning():
     quotas = (queue_config.Quota("a", 4), queue_config.Quota("b", 4, 100), queue_config.Quota("c", 4))
     teams = Teams.of(tenant("a", quota(12, borrow=0)), quotas=quotas)
