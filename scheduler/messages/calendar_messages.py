@@ -58,6 +58,14 @@ wording.define(
     "that time, so the others would stay idle: raise its quota, or book fewer",
     BookingTakesNominal="the booking leaves {left} GPUs to the other tenants, whose nominal quotas are {others}, and "
     "they cannot reclaim booked nodes: book fewer, or move quota to this tenant",
+    BookingHasOtherPods=lambda nodes: (
+        f"pods that Muster has not placed use GPUs of {reasons.some(nodes, NAMED)}, and are not evicted: stop them, "
+        "or restart them in a managed namespace"
+    ),
+    BookingEvictsServices=lambda nodes: (
+        f"the booking evicts replicas of services or protected gangs from {reasons.some(nodes, NAMED)}: book fewer "
+        "GPUs, or move them before it starts"
+    ),
     TooFewGPUs=_too_few,
     NoIdleNodes="only {available} of the {wanted} GPUs are usable; more nodes are added as soon as enough are idle",
 )

@@ -27,7 +27,7 @@ class State:
     blocked_by : tuple of str
         The gangs on its nodes that may not be evicted, each with the reason.
     warnings : tuple of str
-        Where the booking and the quotas contradict each other.
+        Where the booking conflicts with what runs on its nodes, or with the quotas.
     """
 
     name: str
@@ -50,9 +50,14 @@ class State:
         return "; ".join(filter(None, (self.refusal, blocked, *self.warnings)))
 
 
-def of(state: state_views.StateView, entry: reserved_capacity.Entry, now: float) -> State:
-    """Compute the phase, nodes and blocking gangs of an advance node reservation. `now` is on the scheduler's own clock."""
-    name, booking, today = entry.wanted.name, entry.booking, now + state.calendar.epoch_s
+def of(state: state_views.StateView, entry: reserved_capacity.Entry, now: float, epoch_s: float | None = None) -> State:
+    """Compute the phase, nodes and blocking gangs of an advance node reservation.
+
+    `now` is on the scheduler's own clock, which read 0 at `epoch_s`. An empty calendar does not know that time.
+    """
+    epoch_s = state.calendar.epoch_s if epoch_s is None else epoch_s
+    problems = (*calendars.problems(state, entry, epoch_s), *booked_quotas.problems(state, entry))
+    name, booking, today = entry.wanted.name, entry.booking, now + epoch_s
     terms, fleet, nodes = booking or entry.wanted, state.scoring.topology, booking.nodes if booking else ()
     reserved = state.reservations.of(reserved_capacity.Purpose.CALENDAR).get(name)
     staying = tuple(calendars.staying(state, reserved, now)) if reserved else ()
@@ -77,7 +82,7 @@ def of(state: state_views.StateView, entry: reserved_capacity.Entry, now: float)
         entry.refusal.reason if entry.refusal else "",
         refusal + "; its earlier booking stays in force" * bool(refusal and booking),
         tuple(f"{gang} ({calendar_messages.PROTECTIONS[why]})" for gang, why in staying),
-        tuple(wording.describe([each]) for each in booked_quotas.problems(state, entry) if phase != "Ended"),
+        tuple(wording.describe([each]) for each in problems if phase != "Ended"),
     )
 
 

@@ -10,11 +10,12 @@ from hypothesis import given, strategies
 from scheduler.forecast import capacities, futures
 from scheduler.gang import events
 from scheduler.gang.reservations import calendars
-from scheduler.messages import refusal_messages, wording
+from scheduler.messages import calendar_states, refusal_messages, wording
+from scheduler.model import gangs
 from scheduler.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.model.time_limits import TimeLimits
 from tests.gang.time_model import Days, Eviction
-from tests.support.small_core import NAMES, compiled, core, gang
+from tests.support.small_core import NAMES, compiled, core, gang, gpus
 
 INF = math.inf
 R0, R1 = NAMES[:3], NAMES[3:]
@@ -181,6 +182,24 @@ def test_a_booking_takes_the_nodes_of_jobs_before_those_of_services(order):
         days.submit(gang(name, 3, required="rack", serves=name == "service"))
     days.book(BLOCK)
     assert set(nodes(days, "block")) <= days.running["job"].nodes
+
+
+@pytest.mark.parametrize("turn", range(6))
+@pytest.mark.parametrize("count", range(1, 7))
+def test_a_booking_takes_the_nodes_that_cost_least_and_warns_of_the_others(turn, count):
+    replica, overrunning, notebook = {"serves": True}, {"expected_s": 1.0}, {"preemptible": False}
+    by_cost = [[], [overrunning] * 3, [replica], [replica] * 2, [replica, notebook], [overrunning]]
+    order, days = [*NAMES[turn:], *NAMES[:turn]], Days(core())
+    days.send(events.Occupied("pod/other", order[-1], gpus(1)))
+    for node, occupants in zip(order, by_cost, strict=True):
+        for number, fields in enumerate(occupants):
+            days.submit(gangs.closed_to(gang(f"{node}-{number}", 1, 1, **fields), set(NAMES) - {node}))
+    days.until(60)
+    days.book(replace(BLOCK, gpus=4 * count, level=""))
+    [state] = calendar_states.every(days.machine, days.now)
+    assert set(state.nodes) == set(order[:count])
+    assert {node for node in NAMES if node in state.message} == set(order[2:count])
+    assert ("are not evicted" in state.message) == (count == 6)
 
 
 def test_a_tenant_gets_its_nodes_first_and_idle_ones_are_chosen():

@@ -107,7 +107,7 @@ def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequ
             f"there is no Tenant {wanted.tenant}, and all other tenants would be excluded; check spec.tenant"
         )
     if entry:
-        state = calendar_states.of(machine, entry, loop.clock())
+        state = calendar_states.of(machine, entry, loop.clock(), today - loop.clock())
         warnings += [f"refused: {state.refusal}"] if state.refusal else state.warnings
     return warnings
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 
@@ -11,6 +12,18 @@ from scheduler.model.advance_reservations import AdvanceReservation
 from scheduler.model.causes import Cause
 from scheduler.model.machine_models import gpu_models
 from scheduler.snapshot import node_masks, snapshots, topologies, trees
+
+
+class Occupants(NamedTuple):
+    """What others still run on a node when a reservation starts. The earlier a field, the more a booking avoids it."""
+
+    unevictable: bool = False
+    protected: int = 0
+    replicas: int = 0
+    is_busy: bool = True
+
+
+IDLE = Occupants(is_busy=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,15 +36,15 @@ class Circumstances:
         The nodes of conflicting reservations, each with the reservation's name.
     own : set of str
         The nodes that the reservation already has. They are chosen first.
-    busy : mapping of node index to int
-        Nodes to choose last: 1 if a gang would be evicted at the start, 2 if the GPUs would stay in use.
+    busy : mapping of node index to Occupants
+        The nodes to choose last.
     started : bool
         Whether it is active. It then stays in its domain and takes no busy node, which would evict without notice.
     """
 
     taken: Mapping[str, str]
     own: frozenset[str]
-    busy: Mapping[int, int]
+    busy: Mapping[int, Occupants]
     started: bool
 
 
@@ -63,8 +76,8 @@ def choose(wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: Circ
     if given.started and (used := [rows for rows in domains if not given.own.isdisjoint(_names(fleet, rows))]):
         domains = used
 
-    def cost(row: int) -> int:
-        return 0 if fleet.nodes[row].name in given.own else 1 + given.busy.get(row, 0)
+    def cost(row: int) -> tuple[int, ...]:
+        return (*IDLE, 0) if fleet.nodes[row].name in given.own else (*given.busy.get(row, IDLE), 1)
 
     def total(rows: list[int]) -> int:
         return sum(gpus[row] for row in rows)
@@ -73,7 +86,8 @@ def choose(wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: Circ
     for rows in (rows for rows in domains if total(rows) >= wanted.gpus):
         ranked = sorted(rows, key=cost)
         chosen = ranked[: int(np.searchsorted(np.cumsum([gpus[row] for row in ranked]), wanted.gpus)) + 1]
-        choices.append((sum(map(cost, chosen)), total(rows), chosen))  # At equal cost, the smallest domain wins.
+        costs = [sum(each) for each in zip(*map(cost, chosen), strict=True)]
+        choices.append((costs, total(rows), chosen))  # At equal cost, the smallest domain wins.
     if choices:
         return _names(fleet, min(choices)[-1])
     most = max(map(total, domains), default=0)

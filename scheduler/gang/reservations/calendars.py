@@ -11,6 +11,7 @@ from dataclasses import replace
 from scheduler.gang import effects, events, holdings, machine_state, state_views
 from scheduler.gang.queries import gang_times
 from scheduler.gang.reservations import booked_quotas, calendar_nodes, reserved_capacity
+from scheduler.gang.reservations.calendar_nodes import Occupants
 from scheduler.gang.reservations.reserved_capacity import Entry, Purpose, Reservation
 from scheduler.model import gangs, requests
 from scheduler.model.advance_reservations import AdvanceReservation, Booking
@@ -109,9 +110,8 @@ def _booked(
     nodes = calendar_nodes.choose(wanted, state.snapshot, given)
     # Only scan the running gangs if new nodes are needed.
     if wanted.gpus and not isinstance(nodes, Cause) and not given.own.issuperset(nodes):
-        busy = (
-            dict.fromkeys(state.scoring.topology.row.values(), 1) if restored and had else _busy(state, wanted, epoch_s)
-        )
+        rows = state.scoring.topology.row.values()
+        busy = dict.fromkeys(rows, Occupants()) if restored and had else _busy(state, wanted, epoch_s, rows)
         nodes = calendar_nodes.choose(wanted, state.snapshot, replace(given, busy=busy))
     if isinstance(nodes, Cause):
         return Entry(wanted, had, nodes)
@@ -123,18 +123,35 @@ def _conflicts(wanted: AdvanceReservation, other: Booking, today: float) -> bool
     return bool(wanted.tenant or other.tenant) and max(wanted.start, other.start, today) < min(wanted.end, other.end)
 
 
-def _busy(state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float) -> dict[int, int]:
-    """Return the nodes that others will still use when a reservation starts: 2 for services and protected gangs, else 1."""
-    start, busy = wanted.start - epoch_s, dict[int, int]()
-    for holding in state.held:
-        if wanted.tenant not in state.lineage(holding.gang.tenant) and not _ends_by(state, holding, start, state.now):
-            is_protected = holding.user_protected or holding.gang.name in state.records.broken_budgets
-            cost = 2 if is_protected or holding.gang.serves else 1
-            for row in holding.placement.nodes:
-                busy[row] = max(busy.get(row, 0), cost)
-    rows = state.scoring.topology.row
-    others = (node for node, row in rows.items() if row not in busy and state.foreign.gpus_on(node, in_use=True))
-    return busy | {rows[node]: 2 for node in others}
+def _busy(
+    state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float, rows: Iterable[int]
+) -> dict[int, Occupants]:
+    """Return those of some nodes that others will still use when a reservation starts."""
+    start, busy, running = wanted.start - epoch_s, {}, state.foreign.running_on_gpus()
+    for row in rows:
+        node = state.scoring.topology.nodes[row].name
+        others = (each for each in state.held.on_node(row) if wanted.tenant not in state.lineage(each.gang.tenant))
+        victims = [each for each in others if not _ends_by(state, each, start, state.now)]
+        if victims or state.foreign.gpus_on(node, in_use=True):
+            busy[row] = Occupants(
+                any(holder in running for holder, _ in state.foreign.with_gpus(node)),
+                sum(each.user_protected or each.gang.name in state.records.broken_budgets for each in victims),
+                sum(each.gang.serves for each in victims),
+            )
+    return busy
+
+
+def problems(state: state_views.StateView, entry: Entry, epoch_s: float) -> Iterator[Cause]:
+    """Yield a cause if a tenant's booking has nodes that it cannot empty, and one if it evicts more than plain jobs."""
+    if entry.booking is None or not entry.booking.tenant:
+        return
+    fleet, booking = state.scoring.topology, entry.booking
+    booked = replace(entry.wanted, start=booking.start, end=booking.end, tenant=booking.tenant)
+    busy = _busy(state, booked, epoch_s, (fleet.row[node] for node in booking.nodes if node in fleet.row))
+    if nodes := tuple(fleet.nodes[row].name for row, each in busy.items() if each.unevictable):
+        yield Cause.of("BookingHasOtherPods", nodes=nodes)
+    if nodes := tuple(fleet.nodes[row].name for row, each in busy.items() if each.protected or each.replicas):
+        yield Cause.of("BookingEvictsServices", nodes=nodes)
 
 
 def _ends_by(state: state_views.StateView, holding: holdings.Holding, time: float, now: float) -> bool:
