@@ -30,7 +30,8 @@ def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, par
     """
     own = services.membership(members[0])
     # With Kueue, a replacement has to be admitted first, and the quota may go to another Workload.
-    if own is None or ctx.overdue.any_of(members) or members[0].labels.get(f"{kueue.GROUP}/managed") == "true":
+    is_queued = members[0].labels.get(f"{kueue.GROUP}/managed") == "true" or identities.kueue_group_of(members[0])
+    if own is None or ctx.overdue.any_of(members) or is_queued:
         release(ctx, key)
         return False
     service, planned = ctx.cache.services[own.service], ctx.cache.plans.planned
