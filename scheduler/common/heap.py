@@ -3,12 +3,16 @@
 A full collection scans all objects and blocks the process, for half a second with 5,000 nodes.
 """
 
-import asyncio
 import ctypes
 import functools
 import gc
 import time
 from collections.abc import Callable
+
+from scheduler.common import lazy_imports
+
+with lazy_imports.deferred():
+    import asyncio
 
 THRESHOLDS = (10_000, 10, 2)
 """With Python's 700, most young objects that a collection walks over are decoded JSON that is about to be freed anyway."""

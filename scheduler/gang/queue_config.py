@@ -57,12 +57,6 @@ MODES: dict[Mode, Rules] = {
     "backfill": Rules(Overtaking.UNLESS_ANY_DELAYED),
 }
 
-IDLE_PERCENT = 5.0
-"""The default share of GPU time that reservations for starving gangs may leave idle."""
-
-FAIR_SHARE_AFTER_S = 3600.0
-"""The default time for which the order of the queue alone has to even out an imbalance between tenants."""
-
 Way = Literal["preempt", "defragment"]
 """How capacity is freed for a gang: by evicting other gangs, or by moving them."""
 
@@ -145,8 +139,8 @@ class QueueConfig:
     tenants: tuple[specs.Tenant, ...] = ()
     limits: time_limits.TimeLimits = time_limits.NONE
     max_notice_s: float = time_limits.MAX_NOTICE_S
-    reservation_idle_percent: float = IDLE_PERCENT
-    fair_share_after_s: float = FAIR_SHARE_AFTER_S
+    reservation_idle_percent: float = time_limits.IDLE_PERCENT
+    fair_share_after_s: float = time_limits.FAIR_SHARE_AFTER_S
 
     def __post_init__(self) -> None:
         if self.mode not in MODES:

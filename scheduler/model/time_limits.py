@@ -1,4 +1,4 @@
-"""The minimum runtime and time limits of gangs, and parsing and formatting of durations."""
+"""The minimum runtime and time limits of gangs, the queue's default limits, and the format of durations."""
 
 import re
 from dataclasses import astuple, dataclass
@@ -12,6 +12,12 @@ MAX_S = 10 * 365 * 86_400
 
 MAX_NOTICE_S = 300.0
 """The default limit of a notice of eviction. It leaves half of the default `--max-grace-s` for terminating."""
+
+IDLE_PERCENT = 5.0
+"""The default share of GPU time that reservations for starving gangs may leave idle."""
+
+FAIR_SHARE_AFTER_S = 3600.0
+"""The default time for which the order of the queue alone has to even out an imbalance between tenants."""
 
 DURATION = re.compile("".join(rf"(?:([0-9]{{1,9}}(?:\.[0-9]{{1,3}})?){unit})?" for unit in UNITS_S), re.ASCII)
 

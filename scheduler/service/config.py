@@ -4,8 +4,11 @@ from typing import Annotated, Literal
 
 import pydantic
 
-from scheduler.gang import queue_config
+from scheduler.common import lazy_imports
 from scheduler.model import health_signals, time_limits
+
+with lazy_imports.deferred():
+    from scheduler.gang import queue_config
 
 Port = Annotated[int, pydantic.Field(ge=0, le=65535)]
 
@@ -179,14 +182,14 @@ class Config(pydantic.BaseModel):
         ),
     )
     reservation_idle_percent: Annotated[float, pydantic.Field(ge=0.1, le=100)] = pydantic.Field(
-        queue_config.IDLE_PERCENT,
+        time_limits.IDLE_PERCENT,
         description=(
             "Percentage of GPU time that reservations for starving gangs may leave idle in the long run, in the queue "
             "quick. With more, large gangs start sooner and the others later. 100 removes the limit."
         ),
     )
     fair_share_after_s: Annotated[float, pydantic.Field(ge=0, le=31_536_000)] = pydantic.Field(
-        queue_config.FAIR_SHARE_AFTER_S,
+        time_limits.FAIR_SHARE_AFTER_S,
         description=(
             "Time in seconds for which a large imbalance between Tenants must last before a gang preempts for its fair "
             "share. With 0, any imbalance preempts at once. Priorities and nominal quotas never wait for this."

@@ -8,7 +8,6 @@ from typing import Any
 import click
 
 from scheduler.common import lazy_imports
-from scheduler.snapshot import demands
 from simulator.commands import console, inputs
 
 with lazy_imports.deferred():
@@ -17,7 +16,7 @@ with lazy_imports.deferred():
     from scheduler.gang import effects
     from scheduler.messages import refusal_messages
     from scheduler.placement import explanations, placements
-    from scheduler.snapshot import snapshots
+    from scheduler.snapshot import demands, snapshots
     from simulator import replay
     from simulator.report import sheet, units
 

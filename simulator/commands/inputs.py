@@ -74,8 +74,8 @@ class Arguments:
     reservations: Path | None = None
     trace_start: str = ""
     max_notice_s: float = time_limits.MAX_NOTICE_S
-    reservation_idle_percent: float = queue_config.IDLE_PERCENT
-    fair_share_after_s: float = queue_config.FAIR_SHARE_AFTER_S
+    reservation_idle_percent: float = time_limits.IDLE_PERCENT
+    fair_share_after_s: float = time_limits.FAIR_SHARE_AFTER_S
 
 
 def options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -126,14 +126,14 @@ IDLE_HELP = LIVE["reservation_idle_percent"].description
 RESERVATION_IDLE = click.option(
     "--reservation-idle-percent",
     type=IDLE_PERCENT,
-    default=queue_config.IDLE_PERCENT,
+    default=time_limits.IDLE_PERCENT,
     show_default=True,
     help=IDLE_HELP,
 )
 FAIR_SHARE_AFTER = click.option(
     "--fair-share-after-s",
     type=SECONDS,
-    default=queue_config.FAIR_SHARE_AFTER_S,
+    default=time_limits.FAIR_SHARE_AFTER_S,
     show_default=True,
     help=LIVE["fair_share_after_s"].description,
 )
