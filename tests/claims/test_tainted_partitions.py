@@ -45,8 +45,9 @@ async def test_a_fault_of_one_instance_leaves_the_other_memory_of_its_gpu_open(t
         given = [claims.published(machine)[name.partition("/")[2]] for [name] in (await home.claims()).values()]
         assert sorted(part.start for part in given if isinstance(part, claims.Partition)) == [1, 2, 4]
         await home.create(live.pod("more", claim="1g.10gb"))
-        said = " ".join(await home.until(lambda: notes(home, "more")))
-        assert "1 (in the partitions with taint example.com/broken:NoSchedule)" in said
+        assert "1 more cause" in " ".join(await home.until(lambda: notes(home, "more")))
+        [cause] = home.further_causes("pod-more")
+        assert "is unschedulable (in the partitions with taint example.com/broken:NoSchedule)" in cause
 
 
 async def test_one_tainted_partition_is_given_to_nobody_and_smaller_ones_in_it_are(tmp_path: Path) -> None:

@@ -248,7 +248,8 @@ async def test_high_contrast_keeps_the_colours_of_the_map(page: browser.Page) ->
         await page.prefer("active", "forced-colors")
         await page.call("Page.navigate", url=f"{url}/console/")
         await page.shows("16 nodes", "#use")
-        inks = "[...document.querySelectorAll('[data-colour]')].map((each) => getComputedStyle(each).backgroundColor)"
+        filled = "document.querySelectorAll('[data-colour]:not([data-colour=closed])')"  # that one is only a frame
+        inks = f"[...{filled}].map((each) => getComputedStyle(each).backgroundColor)"
         assert await page.run(f"new Set({inks}).size") == await page.run(f"{inks}.length") == 9
         await page.call("Page.navigate", url="about:blank")
 

@@ -255,7 +255,8 @@ async def test_devices_are_kept_elsewhere_when_their_node_closes(home: live.Clus
     else:
         await home.api.patch(f"/api/v1/nodes/{lost}", {"spec": {"taints": [taint]}})
     if not room:
-        assert "lacks" in (await state(home, "train", "Retry"))["message"]
+        cause = f"node {lost} {'was deleted' if leaves else 'has taint'}"
+        assert cause in (await state(home, "train", "Retry"))["message"]
         return
 
     async def moved() -> bool:

@@ -68,8 +68,11 @@ class Model:
         orders = itertools.permutations(victims)
         return any(all(is_over(each, order[:turn]) for turn, each in enumerate(order)) for order in orders)
 
-    def check_loan(self, new, nodes, fifo):
-        """Nothing is lent that a waiting owner needs, unless it can be reclaimed at once."""
+    def check_loan(self, new, nodes, fifo, swapped):
+        """Nothing is lent that a waiting owner needs, unless it can be reclaimed at once.
+
+        The nodes of the borrower's own victims are `swapped`: they were lent already, and the owner may wait for others.
+        """
         for owner in self.waiting.values():
             borrows = owner.tenant != new.tenant and not any(
                 self.is_within(each, new) for each in self.side(new, owner)
@@ -82,6 +85,8 @@ class Model:
             if self.preempt and owner.preempts and self.is_reclaimable(new):
                 continue
             left = self.usable(owner).difference(nodes, *self.running.values())
+            if nodes <= swapped:
+                left = self.usable(owner) - nodes
             assert nodes.isdisjoint(self.usable(owner)) or len(left) >= owner.size, (new, owner)
             for name in set(self.path(new.tenant)) & set(self.path(owner.tenant)):
                 assert self.used(name) + new.size + owner.size <= self.cap[name], (new, owner)
@@ -112,8 +117,9 @@ class Model:
             elif isinstance(effect, effects.Start):
                 new, nodes = self.waiting.pop(effect.gang.name), set(nodes_of(effect.placement, machine))
                 self.check_victims(new, victims)
+                swapped = {node for each in victims if each.tenant == new.tenant for node in self.running[each]}
                 self.running = {each: own for each, own in self.running.items() if each not in victims}
-                self.check_loan(new, nodes, machine.config.mode == "fifo")
+                self.check_loan(new, nodes, machine.config.mode == "fifo", swapped)
                 self.waiting |= {each.name: each for each in victims}
                 self.running[new], self.planned, victims = nodes, self.planned - set(victims) | {new}, []
         assert not victims
