@@ -135,6 +135,11 @@ def test_no_step_is_called_without_being_run():
 
     calls = [(module, node) for module, node in nodes if isinstance(node, ast.Call) and callee(module, node) in steps]
     assert calls
+    run |= {argument for _, call in calls for argument in call.args}  # a step runs the steps that it is given
+    for _, function in functions:
+        names = {each.id for each in ast.walk(function) if each in run and isinstance(each, ast.Name)}
+        assignments = (each for each in ast.walk(function) if isinstance(each, ast.Assign))
+        run |= {each.value for each in assignments if ast.unparse(each.targets[0]) in names}
     assert [f"{module}:{call.lineno}" for module, call in calls if call not in run] == []
 
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from scheduler.gang import decision_machine, events
 from scheduler.record import replays
 from tests.record import arrivals
 from tests.support import clocks, live
@@ -33,7 +34,7 @@ async def live_run(home: live.Cluster, gangs: int, pause_s: float) -> None:
 
     for number in range(gangs):
         name, size, claim = f"g{number}", dice.randint(1, 4), dice.choice(("one", "two", "four", "eight"))
-        declared = {"expected_seconds": str(pause_s)} if pause_s else {}  # without one, deadlines are hours away
+        declared = {"expected_seconds": str(pause_s / 40)} if pause_s else {}  # so that deadlines pass
         await home.create(*(live.pod(f"{name}-{i}", name, size, claim, **declared) for i in range(size)))
         alive.append((name, size))
         while len(alive) > ALIVE:
@@ -70,6 +71,11 @@ async def test_the_simulator_decides_what_a_live_run_did(tmp_path: Path) -> None
 
 @clocks.virtual
 async def test_it_does_so_too_where_the_time_alone_had_the_queue_served(tmp_path: Path) -> None:
-    log = await logged(tmp_path, 22, pause_s=30)
-    assert log.kinds["QueueAged"], "the timer decided nothing"
+    log = await logged(tmp_path, 22, pause_s=120)
+    machine, changed = decision_machine.Machine(log.machine.scoring, log.machine.config), []
+    for entry in log.entries:
+        before = machine.reservations.starving
+        machine.handle(entry.event, entry.now)
+        changed += [entry.event] * (machine.reservations.starving != before)
+    assert events.QueueAged() in changed, "the timer reserved nothing"
     assert arrivals.simulated(log, log.machine.scoring) == log.decided()

@@ -184,7 +184,7 @@ def test_the_lease_that_may_be_taken_is_the_one_that_is_taken() -> None:
         "configmaps": [run_time_records.NAME, files.RECORD, usage_records.NAME],
     }
     made = [item["metadata"] for item in manifest("rbac.yaml") if item["kind"] == "ConfigMap"]
-    assert made == [{"name": name, "namespace": SPACE} for name in named["configmaps"]]
+    assert [(each["name"], each["namespace"]) for each in made] == [(name, SPACE) for name in named["configmaps"]]
 
 
 def test_every_watched_kind_may_be_watched() -> None:

@@ -52,7 +52,7 @@ class Clock(selectors.DefaultSelector):
             return super().select(0.001)
         if timeout is None:
             return super().select(None)
-        self.passed_s += timeout + LATE_S
+        self.passed_s += float(timeout) + LATE_S  # a real clock never returns a NumPy number
         return ready
 
 

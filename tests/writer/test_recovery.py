@@ -125,7 +125,8 @@ async def test_a_recovery_that_is_killed_is_begun_again(site: writing.Site, poin
 
 async def test_configs_of_the_class_are_copied_by_a_leader_that_just_began(site: writing.Site) -> None:
     path = "/apis/resource.k8s.io/v1/deviceclasses/gpu.muster.dev"
-    opaque = {"driver": "gpu.muster.dev", "parameters": {"kind": "TimeSlicing"}}
+    parameters = {"apiVersion": "gpu.muster.dev/v1alpha1", "kind": "GpuConfig", "sharing": {"strategy": "TimeSlicing"}}
+    opaque = {"driver": "gpu.muster.dev", "parameters": parameters}
     item = await site.home.api.get(path)
     item["spec"]["config"] = [{"opaque": opaque}]
     await site.home.api.replace(path, item)
