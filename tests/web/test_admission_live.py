@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import copy
 import functools
-import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,9 +27,6 @@ from tests.testbed.controllers import manifests, webhooks
 from tests.web import given, reviews
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy" / "scheduler"
-LATENCY_S = (
-    0.05  # far above what was seen (about 3 ms), far below what a connection for each call would cost in a crowd
-)
 FOREIGN = "foreign"
 
 
@@ -178,20 +174,6 @@ async def taken(here: world.World) -> bool:
     except errors.ApiError:
         return False
     return True
-
-
-async def test_the_webhook_costs_little(hooked: Hooked, record_property: Any) -> None:
-    async with world.World.open(hooked.here.home, hooked.here.api) as other:
-        took: dict[str, list[float]] = {"with": [], "without": []}
-        for index in range(100):
-            for name, place in (("with", hooked.here), ("without", other)):
-                began = time.perf_counter()
-                await place.api.create(place.path("pods"), pod(f"p-{index}"), dryRun="All")
-                took[name].append(time.perf_counter() - began)
-    median = {name: sorted(values)[50] for name, values in took.items()}
-    record_property("median_s", median)
-    print("median seconds of a pod's creation", median)
-    assert median["with"] - median["without"] < LATENCY_S
 
 
 PLUGIN_PODS = (

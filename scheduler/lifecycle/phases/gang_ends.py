@@ -32,7 +32,7 @@ def step_vanished(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     phase = gang.enter(gang_phases.Vanished)
     if gang.reserver and gang.plan is None:
         return
-    is_vacant = vacancies.reserve_gang(ctx, gang, now)
+    is_vacant = not _leaders_wait(ctx, gang) and vacancies.reserve_gang(ctx, gang, now)
     bare = gang.bare if gang.pods else gang.last_pod is not None and not gang.last_pod.owner.uid
     if gang.evicted_at is not None and gang.plan is None and not gang.renamed and not bare:
         if (yield from _wait_after_eviction(ctx, gang, gang.evicted_at, phase.start(now), now)):

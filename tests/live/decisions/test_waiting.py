@@ -16,7 +16,7 @@ from scheduler.common.apiserver import paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from tests.live import allocations, sightings, sites, teams, work
-from tests.live.racks import RACK, cordon, cordoned, fifth_machine, three_cordoned, writers
+from tests.live.racks import cordon, cordoned, fifth_machine, three_cordoned, writers
 from tests.patience import patient
 from tests.support import live
 
@@ -73,9 +73,7 @@ async def test_gangs_that_never_fit_are_rejected_within_a_second(team: teams.Tea
 async def test_a_gang_that_was_rejected_runs_when_a_machine_is_added(team: teams.Team) -> None:
     await team.apply(work.jobset("five", {"workers": work.job_spec(5, notes=work.IN_ONE_RACK)}))
     placement = await team.phase("jobset-five", "Rejected")
-    assert (
-        f"even when empty; the closest fit is {RACK}, which lacks capacity for 1 pod" in placement["status"]["message"]
-    )
+    assert "every rack has too few usable GPUs for all its pods" in placement["status"]["message"]
     async with fifth_machine(team):
         assert await team.racks(await team.planned("jobset-five", 5)) == {"e2e-b00-r00"}
         await team.empty()
