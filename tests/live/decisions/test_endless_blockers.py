@@ -76,7 +76,7 @@ async def test_an_owners_gpus_are_lent_while_a_service_blocks_it(owner: teams.Te
     await guest.apply(deployment("chat", 1))
     await guest.bound(1)
     await owner.apply(job("train", 8))
-    await status_names(owner, "job-train", guest.name, "chat", "stop or move these")
+    await status_names(owner, "job-train", f"Deployment {guest.name}/chat", "--preempt execute")
     await guest.apply(job("more", 1))
     await guest.bound(2)
 
