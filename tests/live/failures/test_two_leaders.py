@@ -200,7 +200,9 @@ def late(seen: list[proxy.Seen]) -> list[tuple[str, str, int]]:
     return [
         (request.asked.verb, request.asked.path, request.status)
         for request in seen
-        if request.asked.verb in CHANGES and request.asked.resource in PLANNED and 200 <= request.status < 300
+        if rules.Match(CHANGES).fits(request.asked)
+        and request.asked.resource in PLANNED
+        and 200 <= request.status < 300
     ]
 
 

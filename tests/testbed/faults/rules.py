@@ -27,6 +27,7 @@ class Request:
     name: str
     agent: str
     path: str
+    is_dry_run: bool = False
 
     @classmethod
     def read(cls, method: str, path: str, query: Mapping[str, str], agent: str = "") -> Request:
@@ -40,7 +41,8 @@ class Request:
         if rest[:1] == ["namespaces"] and len(rest) > 2:
             namespace, rest = rest[1], rest[2:]
         resource, name, subresource = [*rest[:3], "", "", ""][:3]
-        return cls(_verb(method, name, query), group, resource, subresource, namespace, name, agent, path)
+        verb = _verb(method, name, query)
+        return cls(verb, group, resource, subresource, namespace, name, agent, path, "dryRun" in query)
 
 
 def _verb(method: str, name: str, query: Mapping[str, str]) -> str:
@@ -53,7 +55,7 @@ def _verb(method: str, name: str, query: Mapping[str, str]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Match:
-    """Which requests; what is empty fits all. `skip` lets the first ones pass."""
+    """Which requests; what is empty fits all, and no verb fits a dry run. `skip` lets the first ones pass."""
 
     verbs: tuple[str, ...] = ()
     group: str | None = None
@@ -66,7 +68,7 @@ class Match:
 
     def fits(self, asked: Request) -> bool:
         return (
-            (not self.verbs or asked.verb in self.verbs)
+            (not self.verbs or (asked.verb in self.verbs and not asked.is_dry_run))
             and self.group in (None, asked.group)
             and self.resource in ("", asked.resource)
             and self.subresource in (None, asked.subresource)
