@@ -1,6 +1,7 @@
 """Adopts gangs whose devices were already allocated, by a previous leader or by kube-scheduler."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from scheduler.cluster import double_allocation, foreign_usage
 from scheduler.gang import effects, events
@@ -36,7 +37,7 @@ def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
         gang.hidden = False
         if gang.key in ctx.machine.records.hidden:
             yield Decide(events.GangCancelled(gang.key))
-        running = running_parts.remaining(view, running, compiled) or running
+        running = running_parts.remaining(view, _without_problem(running), compiled) or running
         grants = held_devices.grants(view.cache, running, compiled) if running is not gang.workload else None
     if grants is None or running.gang is None or _has_left(ctx, running):
         return False
@@ -44,6 +45,13 @@ def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
         running, grants = running_parts.some(running, running.members[:pods]), grants[:pods]
     yield from _take_over(ctx, gang, running, grants, now)
     return True
+
+
+def _without_problem(workload: ObservedGang) -> ObservedGang:
+    """Return an invalid gang restricted to the pods that Muster started while it was valid, and any other as it is."""
+    if not workload.problem:
+        return workload
+    return replace(workload, members=tuple(each for each in workload.members if each.pod.ungated), problem="")
 
 
 def _take_over(
@@ -227,7 +235,7 @@ def _wait_for(ctx: Context, gang: TrackedGang, node: str) -> Step[None]:
 
     The gang still counts against its tenant's quota, and reservations still use its expected end time.
     """
-    running = running_parts.allocated(ctx.view, gang.workload, ctx.compiled)
+    running = running_parts.allocated(ctx.view, _without_problem(gang.workload), ctx.compiled)
     if running is not None and running.gang is not None:
         machine, pods = ctx.machine, [member.pod for member in running.members]
         own = (claim for pod in pods for claim in held_devices.claims_of(ctx.cache, pod).values())

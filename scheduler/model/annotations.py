@@ -153,7 +153,25 @@ def read(annotations: Mapping[str, str], where: str, whole: bool = True) -> Gang
     if not any(key.startswith(names.PREFIX) for key in annotations):
         return GangAnnotations()
     reader = _Reader(annotations, where)
-    wishes = GangAnnotations(
+    wishes = _parse(reader)
+    reader.faults += _contradictions(wishes, annotations, where)
+    if whole:
+        reader.faults += _absences(annotations, where)
+    if reader.faults:
+        raise Contradiction(tuple(reader.faults))
+    return wishes
+
+
+def readable(annotations: Mapping[str, str]) -> GangAnnotations:
+    """Parse the annotations of a gang that runs already, and so cannot be refused.
+
+    An invalid value counts as absent, but a gang is not preemptible if that very annotation is invalid.
+    """
+    return _parse(_Reader(annotations, ""))
+
+
+def _parse(reader: "_Reader") -> GangAnnotations:
+    return GangAnnotations(
         gang_name=reader.name(names.GANG_NAME, _SUBDOMAIN, GANG_NAME_LENGTH, "a name of lower-case letters, digits, -"),
         gang_size=reader.count(names.GANG_SIZE),
         min_member=reader.count(names.MIN_MEMBER),
@@ -175,12 +193,6 @@ def read(annotations: Mapping[str, str], where: str, whole: bool = True) -> Gang
         soft_limit_s=reader.duration_s(names.SOFT_TIME_LIMIT),
         notice_s=reader.duration_s(names.NOTICE_PERIOD),
     )
-    reader.faults += _contradictions(wishes, annotations, where)
-    if whole:
-        reader.faults += _absences(annotations, where)
-    if reader.faults:
-        raise Contradiction(tuple(reader.faults))
-    return wishes
 
 
 def unread(annotations: Mapping[str, str]) -> tuple[str, ...]:

@@ -145,10 +145,7 @@ def with_standing(
 ) -> gangs.Gang:
     """Apply the priority, preemption settings and time limits of the owner and all pods to a gang rebuilt from running pods.
 
-    Raises
-    ------
-    ValueError
-        An annotation of the owner is malformed.
+    A limit on the owner overrides that of the pods even if it is invalid, because it may be meant to extend theirs.
     """
     living = [pod for pod in members if not pod.gone]
     with_devices = [pod for pod in living if pod.has_devices]
@@ -156,7 +153,8 @@ def with_standing(
     own = batch_pod_groups.priority(with_devices, objects) if own is None else own
     most = max((pod.priority for pod in living), default=gang.priority)
     most = max((most, *batch_pod_groups.kept_priorities(with_devices, objects)))
-    above = annotations.read(outlines.annotations(owner), gang.name, whole=False)
+    written = outlines.annotations(owner)
+    above = annotations.readable(written)
     return replace(
         gang,
         priority=gang.priority if own is None else own,
@@ -171,8 +169,8 @@ def with_standing(
         waits_in_place=batch_pod_groups.grace_s(with_devices, objects, owner) > 0,
         serves=_serve(with_devices),
         resident=_is_resident(living),
-        time_limit_s=above.time_limit_s or gang.time_limit_s,
-        soft_limit_s=above.soft_limit_s or gang.soft_limit_s,
+        time_limit_s=above.time_limit_s if names.TIME_LIMIT in written else gang.time_limit_s,
+        soft_limit_s=above.soft_limit_s if names.SOFT_TIME_LIMIT in written else gang.soft_limit_s,
         notice_s=above.notice_s or gang.notice_s,
     )
 

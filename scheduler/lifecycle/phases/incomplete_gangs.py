@@ -34,6 +34,8 @@ def step_incomplete(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 def step_invalid(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Reject an invalid gang. Its running pods continue, and new pods that can be planned still join them."""
+    if not (ctx.machine.knows(gang.key) or gang.workload.evicted) and any(pod.ungated for pod in gang.pods):
+        yield from adoptions.adopt(ctx, gang, now)
     yield from missing_pods.expire_unusable(ctx, gang, now)
     yield from reject(ctx, gang, gang.workload.problem, now)
     if gang.plan is not None:

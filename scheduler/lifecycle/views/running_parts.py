@@ -153,7 +153,7 @@ def _of_pods(
             roles[-1] = replace(roles[-1], count=roles[-1].count + 1)
         else:
             roles.append(gangs.Role(f"pods-{len(roles)}", 1, request))
-    wishes = [annotations.read(member.pod.annotations, f"pod {member.pod.key}", whole=False) for member in left]
+    wishes = [annotations.readable(member.pod.annotations) for member in left]
     return gangs.Gang(
         name,
         tuple(roles),

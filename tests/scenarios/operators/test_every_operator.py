@@ -107,3 +107,21 @@ async def test_a_gang_waits_and_runs_through_restarts_of_the_scheduler(
     await mock_cluster.restart()
     await asyncio.sleep(30)
     assert (len(before), workload.nodes(), running(mock_cluster, "next")) == (SIZE, before, 0)
+
+
+@pytest.mark.parametrize("is_corrected", [False, True])
+async def test_a_new_leader_manages_a_running_gang_with_a_mistyped_annotation(
+    mock_cluster: mock_clusters.MockCluster, workload: Workload, is_corrected: bool
+) -> None:
+    first, _ = await workload.create_pods(0, 1)
+    await job(mock_cluster, "next")
+    mock_cluster.patch("pods", first, {"metadata": {"annotations": {"muster.dev/time-limit": "two hours"}}})
+    await mock_cluster.restart()
+    await asyncio.sleep(30)
+    if is_corrected:
+        mock_cluster.patch("pods", first, {"metadata": {"annotations": {"muster.dev/time-limit": None}}})
+        await asyncio.sleep(30)
+    assert (len(workload.nodes()), running(mock_cluster, "next"), evictions(mock_cluster)) == (SIZE, 0, [])
+    await job(mock_cluster, "urgent", priority=9)
+    await asyncio.sleep(5)
+    assert (workload.nodes(), running(mock_cluster, "urgent")) == ([], 1)
