@@ -27,6 +27,8 @@ FOLDER = Path(__file__).with_name("fleets")
 FLEETS = (demo.FLEET, "generations", "trays", "campus")
 PEERS = ("kueue-tas-best-fit", "kueue-tas-least-free", "dra-first-fit", "least-allocated")
 SEEDS = 16
+DEMO_JOBS = 800
+"""More than ``muster-sim demo`` replays, whose jobs leave half of the fleet idle."""
 
 Measures = dict[str, float]
 
@@ -42,7 +44,7 @@ class Draw(NamedTuple):
 def scenario_of(draw: Draw) -> scenario.Scenario:
     """Return a draw with the settings that ``muster-sim`` has by default. No peer reads the pod mix."""
     if draw.fleet == demo.FLEET:
-        fleet, workload = fleets.preset(demo.FLEET), samples.demo(demo.JOBS)
+        fleet, workload = fleets.preset(demo.FLEET), samples.demo(DEMO_JOBS)
     else:
         fleet = fleets.read(str(FOLDER / f"{draw.fleet}.yaml"))
         workload = synthetic.read(FOLDER / f"{draw.fleet}-jobs.yaml")
