@@ -49,6 +49,7 @@ FOREIGN = (
     ("PodGang", "podgangs", "scheduler.grove.io", "v1alpha1"),
     ("RayJob", "rayjobs", "ray.io", "v1"),
     ("InferencePool", "inferencepools", "inference.networking.k8s.io", "v1"),
+    ("SandboxWarmPool", "sandboxwarmpools", "extensions.agents.x-k8s.io", "v1beta1"),
 )
 """Kinds of which only the right to watch them matters here."""
 
