@@ -134,7 +134,6 @@ PROSE = {
     ("lifecycle/holds/self_affinity.py", "confine_to_peer_volumes"): "the same",
     ("lifecycle/views/gang_views.py", "_ignored"): "an error about the user's input",
     ("lifecycle/views/gang_views.py", "submitted"): "an error about the user's input",
-    ("lifecycle/views/running_parts.py", "_of_pods"): "names the pod for an error about the user's input",
     ("lifecycle/views/planning/plan_builder.py", "_terms"): "the empty value of a field of the GangPlacement",
     ("service/loop/control_loop.py", "check"): "invariants, for developers",
 }
