@@ -11,7 +11,8 @@ import numpy as np
 from benchmarks import figure
 from scheduler import policies
 from scheduler.forecast import capacities
-from scheduler.gang import decision_machine, events, holding_tables, queue_config
+from scheduler.gang import decision_machine, events, queue_config
+from scheduler.gang.parts import holding_tables
 from scheduler.model import gangs, requests
 from scheduler.placement import scorings
 from scheduler.placement.pricing import targets

@@ -11,7 +11,8 @@ from typing import Self
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import machine_state, queue_config, quotas
+from scheduler.gang import machine_state, queue_config
+from scheduler.gang.tenants import quotas
 from scheduler.model import reasons, requests
 from scheduler.model.gangs import Gang, Role, TopologyConstraint
 from scheduler.placement import awaited_bandwidths, bandwidths, engine, learned_mixes, scorings, searches
@@ -118,7 +119,11 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
         return "a standalone pod has a required level" if gang.constraint.required or role.constraint.required else ""
     if int(node_capacity.pods_that_fit(empty, scored.demand(role.request)).max(initial=0)) > 1:
         return "a node can hold several pods of the gang"
-    if len(gang.roles) > 1 and not engine.fits(empty, gang, scored) and engine.never(gang, scored) is None:
+    if (
+        len(gang.roles) > 1
+        and not engine.fits(empty, gang, scored)
+        and engine.permanent_rejection(gang, scored) is None
+    ):
         return "the gang fits nowhere, and the engine lets it wait as it has no proof of that"
     return ""
 

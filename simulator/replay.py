@@ -15,7 +15,8 @@ from typing import Any
 import numpy as np
 
 from scheduler.accounting import accounts, gpu_meters
-from scheduler.gang import decision_machine, effects, events, queue_config, queues
+from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang.parts import queues
 from scheduler.messages import notice_messages, refusal_messages
 from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, engine, learned_mixes, placements, scoring_policies, scorings

@@ -10,7 +10,8 @@ from types import FrameType
 import numpy as np
 
 from scheduler.common import lazy_imports
-from scheduler.gang import effects, events, holdings, queue_config
+from scheduler.gang import effects, events, queue_config
+from scheduler.gang.parts import holdings
 from scheduler.messages import calendar_states, refusal_messages
 from scheduler.model import fabrics
 from scheduler.placement import scoring_policies, scorings

@@ -6,8 +6,7 @@ from typing import Annotated, Literal
 import pydantic
 
 from scheduler.common import bad_input, document
-from scheduler.gang import queue_config
-from scheduler.gang.tenants import specs
+from scheduler.gang import queue_config, tenant_specs
 from scheduler.policies import quota_documents, tenant_documents
 from simulator import faults, recorded_faults
 from simulator.fleet import cluster_queues
@@ -76,7 +75,7 @@ def quota_notes(path: Path) -> list[str]:
     return cluster_queues.notes(list(content.file_parts(path, SettingsError)))
 
 
-def tenants(path: Path) -> tuple[tuple[queue_config.Quota, ...], tuple[specs.Tenant, ...]]:
+def tenants(path: Path) -> tuple[tuple[queue_config.Quota, ...], tuple[tenant_specs.Tenant, ...]]:
     """Read Tenant objects, with at most one quota document among them; else as `quotas` does.
 
     Raises
@@ -86,7 +85,7 @@ def tenants(path: Path) -> tuple[tuple[queue_config.Quota, ...], tuple[specs.Ten
     if not any(_has_tenant(part.value) for part in content.file_parts(path, SettingsError)):
         return quotas(path), ()
     rows: tuple[queue_config.Quota, ...] = ()
-    found: dict[str, specs.Tenant] = {}
+    found: dict[str, tenant_specs.Tenant] = {}
     for source in document.read_objects(path, SettingsError):
         if isinstance(source.value, dict) and source.value.get("kind") == "Quotas" and not rows:
             rows = quota_documents.checked(source)

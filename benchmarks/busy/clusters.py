@@ -10,8 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from scheduler import policies
-from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.gang.tenants import specs
+from scheduler.gang import decision_machine, effects, events, queue_config, tenant_specs
 from scheduler.model import advance_reservations, fabrics, gangs, requests
 from scheduler.model.machine_models import catalog
 from scheduler.placement import engine, placements, scorings
@@ -57,14 +56,14 @@ def topology(size: Size) -> topologies.Topology:
     return topologies.compile_topology(fabrics.from_paths(nodes, paths, ("block", "rack")))
 
 
-def tenants(size: Size) -> Iterator[specs.Tenant]:
+def tenants(size: Size) -> Iterator[tenant_specs.Tenant]:
     """Yield the tree. The teams' equal quotas add up to 90 % of the GPUs, and every fourth team has a borrowing limit."""
     nominal = _nominal(size)
-    yield from (specs.Tenant(f"department-{each}") for each in range(size.departments))
+    yield from (tenant_specs.Tenant(f"department-{each}") for each in range(size.departments))
     for each in range(size.departments * size.teams):
-        limit = None if each % 4 else specs.Amount(nominal // 2)
-        quota = specs.GpuQuota(nominal=specs.Amount(nominal), borrowing_limit=limit)
-        yield specs.Tenant(f"team-{each}", f"department-{each // size.teams}", quotas=(quota,))
+        limit = None if each % 4 else tenant_specs.Amount(nominal // 2)
+        quota = tenant_specs.GpuQuota(nominal=tenant_specs.Amount(nominal), borrowing_limit=limit)
+        yield tenant_specs.Tenant(f"team-{each}", f"department-{each // size.teams}", quotas=(quota,))
 
 
 def _nominal(size: Size) -> int:

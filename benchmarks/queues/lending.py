@@ -13,8 +13,7 @@ import numpy as np
 
 from benchmarks import figure
 from scheduler import policies
-from scheduler.gang import queue_config
-from scheduler.gang.tenants import specs
+from scheduler.gang import queue_config, tenant_specs
 from scheduler.model import gangs, requests
 from scheduler.placement import scorings
 from simulator import outcomes, replay
@@ -58,10 +57,12 @@ def owners(outcome: outcomes.Outcome) -> np.ndarray:
     return there @ trace.gpus() <= NOMINAL
 
 
-def replayed(load: float, preempt: bool, seeds: int, borrowing_limit: specs.Amount | None = None) -> dict[str, float]:
+def replayed(
+    load: float, preempt: bool, seeds: int, borrowing_limit: tenant_specs.Amount | None = None
+) -> dict[str, float]:
     """Return the mean utilisation in percent and the waits in minutes, with the default queue and policy."""
-    quota = specs.GpuQuota(nominal=specs.Amount(NOMINAL), borrowing_limit=borrowing_limit)
-    tenants = tuple(specs.Tenant(name, quotas=(quota,)) for name in TENANTS)
+    quota = tenant_specs.GpuQuota(nominal=tenant_specs.Amount(NOMINAL), borrowing_limit=borrowing_limit)
+    tenants = tuple(tenant_specs.Tenant(name, quotas=(quota,)) for name in TENANTS)
     config = queue_config.QueueConfig("quick", preempt=preempt, least_bandwidth=60, tenants=tenants)
     scoring = scorings.compile_scoring(policies.load("muster"), fleets.racks(8, 8, 8, gpus=8))
     runs = [replay.Replay(demand(load, seed), scoring, config).run() for seed in range(seeds)]
@@ -86,7 +87,7 @@ def measurements(seeds: int = SEEDS) -> Iterator[tuple[str, figure.Measurement]]
 
     def lost(case: str) -> tuple[float, str]:
         now, before = (result(case, lends_all)["utilisation"] for lends_all in (False, True))
-        capped = replayed(*CASES[case], seeds, specs.Amount(0))["utilisation"]
+        capped = replayed(*CASES[case], seeds, tenant_specs.Amount(0))["utilisation"]
         return before - now, f"{now:.1f} %; {before:.1f} % if all is lent, {capped:.1f} % if nothing is"
 
     def wait(case: str, measure: str) -> tuple[float, str]:

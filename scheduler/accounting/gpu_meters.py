@@ -13,8 +13,9 @@ import numpy as np
 
 from scheduler.accounting import accounts
 from scheduler.accounting.accounts import Key, State
-from scheduler.gang import effects, events, holdings, state_views
-from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.gang import effects, events, state_views
+from scheduler.gang.parts import holdings
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.model import gangs, nodes
 from scheduler.model.activities import Activity
 from scheduler.snapshot import snapshots, topologies

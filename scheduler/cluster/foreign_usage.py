@@ -15,7 +15,8 @@ from typing import Any
 import structlog
 
 from scheduler.cluster import fleet
-from scheduler.gang import events, foreign_pods
+from scheduler.gang import events
+from scheduler.gang.capacity import foreign_pods
 from scheduler.model import node_constraints, nodes, plugin_resources
 from scheduler.model.claims import MILLI, AllocatedHolding, Allocation, Partition, partitions_of
 from scheduler.model.devices import PARTITION_MARK, WHOLE_GPU_MILLI, Gpu, whole_name

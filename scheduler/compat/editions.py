@@ -9,8 +9,8 @@ from dataclasses import replace
 
 import msgspec
 
-from scheduler.gang import deadlines, holdings, replacements
-from scheduler.gang.constraints import soft_constraints, spread_replacements
+from scheduler.gang.constraints import replacements, soft_constraints, spread_replacements
+from scheduler.gang.parts import deadlines, holdings
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots, topologies

@@ -6,8 +6,9 @@ from collections.abc import Callable
 from typing import Any
 
 from scheduler.compat import members, record_views
-from scheduler.gang import machine_state, shared_budgets
-from scheduler.gang.parts import cluster_capacity, gang_memory, node_health
+from scheduler.gang import machine_state
+from scheduler.gang.capacity import cluster_capacity, node_health
+from scheduler.gang.parts import gang_memory, shared_budgets
 from scheduler.model import gangs
 
 State = machine_state.MachineState
@@ -77,7 +78,7 @@ lasts_s = _by_gang(lambda record: record.lasts_s, gang_memory.GangMemory.set_est
 budgets = _by_gang(lambda record: record.broken_budgets or None, _set_broken)
 hidden = _by_gang(lambda record: record.hidden and record.hidden.gang, _set_hidden)
 hidden_as = _by_gang(lambda record: record.hidden and record.hidden[1:], _set_hidden_as)
-common_budgets = property(lambda state: state.holders(state.now).shared, _set_common_budgets)
+common_budgets = property(lambda state: state.eviction_context(state.now).shared, _set_common_budgets)
 
 
 def expected_s(self: State, gang: gangs.Gang) -> float:

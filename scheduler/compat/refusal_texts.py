@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from scheduler.compat import refusal_details, removed_parameters
-from scheduler.gang import better_placements
 from scheduler.gang.diagnosis import diagnoses
+from scheduler.gang.passes import better_placements
 from scheduler.messages import refusal_messages, wording
 from scheduler.model import causes, gangs, reasons, requests
 from scheduler.model.causes import Cause

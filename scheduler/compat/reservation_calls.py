@@ -5,10 +5,11 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from scheduler.gang import holdings, machine_state, queues
+from scheduler.gang import machine_state
+from scheduler.gang.parts import holdings, queues, reserved_capacity
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.gang.queries import exclusions, queue_order
-from scheduler.gang.reservations import node_choice, reserved_capacity, reserved_nodes, reserved_quotas
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.gang.reservations import node_choice, reserved_nodes, reserved_quotas
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import searches
 from scheduler.snapshot import snapshots

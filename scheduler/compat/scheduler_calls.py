@@ -7,7 +7,10 @@ from typing import Any
 from scheduler.claims import claim_drivers, device_assignment, device_catalog
 from scheduler.cluster import foreign_usage
 from scheduler.common.apiserver import timestamps
-from scheduler.gang import events, eviction_search, quotas, run_times
+from scheduler.gang import events
+from scheduler.gang.parts import run_times
+from scheduler.gang.preemption import eviction_search
+from scheduler.gang.tenants import quotas
 from scheduler.kueue import check_controller
 from scheduler.lifecycle.views.capacity import used_quotas
 from scheduler.lifecycle.views.planning import plan_builder

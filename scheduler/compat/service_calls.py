@@ -4,8 +4,8 @@ import math
 from collections.abc import Iterable, Sequence
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.gang import holdings
 from scheduler.gang.constraints import pool_replicas, separate_roles
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs
 from scheduler.objects import service_specs
 from scheduler.placement import placements, searches

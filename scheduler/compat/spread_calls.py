@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from scheduler.gang import holdings
 from scheduler.gang.constraints import domain_counts, spread_distribution
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs, topology_spread
 from scheduler.snapshot import topologies, trees
 

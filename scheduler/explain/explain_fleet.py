@@ -10,9 +10,9 @@ from numpy.typing import NDArray
 from scheduler.cluster import fleet
 from scheduler.common.http import problems
 from scheduler.explain import answer_types, explain_free_gpus, explain_gangs, unavailable_gpus
-from scheduler.gang import quotas
-from scheduler.gang.reservations.reserved_capacity import Purpose
-from scheduler.gang.tenants import summaries
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.queries import summaries
+from scheduler.gang.tenants import quotas
 from scheduler.model import devices, gangs
 from scheduler.snapshot import snapshots
 

@@ -8,9 +8,9 @@ import numpy as np
 from scheduler.cluster import fleet
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.explain import answer_types, explain_gangs, loop_views
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.gang.queries import free_gpus
 from scheduler.gang.queries.free_gpus import Part, Why
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.messages import unschedulable_nodes, wording, workload_names
 from scheduler.model import reasons
 

@@ -17,9 +17,9 @@ from scheduler.common.apiserver import readable_namespaces
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.common.http import extender_messages, problems
 from scheduler.explain import answer_types, history, loop_views
-from scheduler.gang import replacements
+from scheduler.gang.constraints import replacements
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.queries import gang_times
-from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import held_devices
 from scheduler.messages import gang_messages, refusal_messages, workload_names

@@ -13,10 +13,13 @@ from scheduler.claims import device_assignment, needs
 from scheduler.cluster import fleet, taken_accelerators
 from scheduler.common.http import problems
 from scheduler.explain import answer_types, explain_gangs, explain_policies, manifest
-from scheduler.gang import decision_machine, effects, events, eviction_search
+from scheduler.gang import decision_machine, effects, events
+from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.handlers import gang_starts
+from scheduler.gang.parts import reserved_capacity
+from scheduler.gang.preemption import eviction_search
 from scheduler.gang.queries import placing
-from scheduler.gang.reservations import followed_gangs, reserved_capacity, reserved_nodes
+from scheduler.gang.reservations import reserved_nodes
 from scheduler.messages import gang_messages, refusal_messages
 from scheduler.model import gangs, node_constraints, reasons
 from scheduler.node_rules import assigned_domains
@@ -86,7 +89,7 @@ class Trial:
 
     def __post_init__(self) -> None:
         core, self.compiled = self.explainer.loop.machine, self.explainer.loop.compiled
-        self.holders = replace(core.holders(self.explainer.loop.clock()), held=core.held.copy())
+        self.holders = replace(core.eviction_context(self.explainer.loop.clock()), held=core.held.copy())
         self.running = [self.holders.running(each.gang) for each in self.running]
         self._allowed = [core.ledger.startable(gang_of(asked)) for asked in self.wanted]
         if self.machine is None:
@@ -232,7 +235,7 @@ def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.
     """Simulate submitting a gang on a copy of the scheduler's state, and return the preemption that starts it, or None."""
     if not machine.config.preempt:
         return None
-    after, holders = machine.copy(), machine.holders(machine.now)
+    after, holders = machine.copy(), machine.eviction_context(machine.now)
     after.skip_notices()
     losing = {
         effect.gang.name: len(effect.keeps) if isinstance(effect, effects.Refill) else 0
@@ -255,7 +258,7 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
     if machine.queue.starves_above(machine.now, gang.priority):
         reserved_nodes.update(machine, machine.now)  # as its submission would
     machine.capacity.assumed.end()
-    decision = machine.never(gang) or placing.place(machine, entry)
+    decision = machine.permanent_rejection(gang) or placing.place(machine, entry)
     if (
         isinstance(decision, reasons.Rejection)
         and not decision.permanent

@@ -8,7 +8,7 @@ from numpy.typing import NDArray
 
 from scheduler.cluster import fleet, foreign_usage
 from scheduler.cluster.machines import own_taints
-from scheduler.gang import foreign_pods
+from scheduler.gang.capacity import foreign_pods
 from scheduler.objects import resource_slices
 from scheduler.snapshot import snapshots
 

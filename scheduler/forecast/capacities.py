@@ -11,10 +11,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.forecast import equal_gangs, expected_ends, futures, next_capacity
-from scheduler.gang import decision_machine, effects, events, holdings, queues
+from scheduler.gang import decision_machine, effects, events
+from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.handlers import gang_events
+from scheduler.gang.parts import holdings, queues
 from scheduler.gang.queries import gang_times
-from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine
 from scheduler.placement.feasibility import refusals
@@ -60,7 +61,7 @@ class Capacity:
 def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> Capacity:
     """Count how many copies of a gang could start now, up to `most`, and forecast the next one. Changes nothing."""
     first = _copied(gang, 0)
-    copies = equal_gangs.find(machine, first) if engine.never(first, machine.scoring) is None else None
+    copies = equal_gangs.find(machine, first) if engine.permanent_rejection(first, machine.scoring) is None else None
     known = None if copies is None else equal_gangs.allowed(machine, copies, most)
     if known == most:
         return Capacity(most)
@@ -89,7 +90,7 @@ def most_at_once(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang]
     """
 
     def exceeds(number: int) -> bool:
-        return engine.never(_beside(wanted, number), machine.scoring) is not None
+        return engine.permanent_rejection(_beside(wanted, number), machine.scoring) is not None
 
     idle = machine.ledger.idle()
     allowed = min((idle.allowed(gang, most) for gang in wanted), default=most)

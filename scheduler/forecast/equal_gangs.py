@@ -11,9 +11,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import decision_machine
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.queries import exclusions, placing, queue_order
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
-from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs
 from scheduler.placement import device_choice, engine, scorings
 from scheduler.placement.feasibility import domain_capacity, node_capacity
@@ -26,7 +26,7 @@ def count(machine: decision_machine.MachineView, gang: gangs.Gang, most: int) ->
 
     The gang's name must differ from those of all waiting and running gangs.
     """
-    if engine.never(gang, machine.scoring) is not None:
+    if engine.permanent_rejection(gang, machine.scoring) is not None:
         return 0
     certain = find(machine, gang)
     return None if certain is None else allowed(machine, certain, most)
@@ -136,7 +136,7 @@ def _rests(machine: decision_machine.MachineView) -> bool:
     config, queue, now = machine.config, machine.queue, machine.now
     if config.rules.head_blocks or config.preempt or config.defragment:
         return False
-    if machine.held.past_soft_limit or any(map(machine.reservations.of, (Purpose.CALENDAR, Purpose.NOMINAL))):
+    if machine.held.past_soft_or_idle_limit or any(map(machine.reservations.of, (Purpose.CALENDAR, Purpose.NOMINAL))):
         return False
     if any(each.owner.name in machine.held for each in machine.reservations) or machine.next_tick() <= now:
         return False

@@ -6,7 +6,8 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import holdings, state_views
+from scheduler.gang import state_views
+from scheduler.gang.parts import holdings
 from scheduler.gang.queries import gang_times
 
 Floats = NDArray[np.float64]

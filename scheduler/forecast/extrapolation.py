@@ -13,7 +13,9 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from scheduler.forecast import futures, past_gangs
-from scheduler.gang import deadlines, decision_machine, queues, quotas
+from scheduler.gang import decision_machine
+from scheduler.gang.parts import deadlines, queues
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 from scheduler.placement import engine
 from scheduler.snapshot import node_masks, snapshots

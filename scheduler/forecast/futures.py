@@ -8,7 +8,8 @@ import math
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from scheduler.gang import deadlines, decision_machine, effects, events
+from scheduler.gang import decision_machine, effects, events
+from scheduler.gang.parts import deadlines
 from scheduler.model import gangs
 
 Lasts = Callable[[gangs.Gang, float], float | None]

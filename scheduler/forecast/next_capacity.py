@@ -9,8 +9,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from scheduler.forecast import equal_gangs, expected_ends
-from scheduler.gang import backfill, decision_machine
-from scheduler.gang.queries import placing
+from scheduler.gang import decision_machine
+from scheduler.gang.queries import backfill, placing
 from scheduler.model import gangs
 from scheduler.placement import engine, placements
 from scheduler.placement.feasibility import domain_capacity, leavers

@@ -9,7 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.forecast import batches, futures
-from scheduler.gang import effects, events, holdings, run_times
+from scheduler.gang import effects, events
+from scheduler.gang.parts import holdings, run_times
 from scheduler.model import gangs
 
 LATEST = 500

@@ -12,7 +12,8 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.gang import deadlines, decision_machine, effects, events
+from scheduler.gang import decision_machine, effects, events
+from scheduler.gang.parts import deadlines
 from scheduler.model import gangs, requests
 from scheduler.placement import placements, scoring_policies
 from scheduler.placement.pricing import targets

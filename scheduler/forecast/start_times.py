@@ -11,7 +11,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from scheduler.forecast import extrapolation, futures, past_gangs
-from scheduler.gang import deadlines, decision_machine, run_times
+from scheduler.gang import decision_machine
+from scheduler.gang.parts import deadlines, run_times
 from scheduler.gang.queries import gang_times
 from scheduler.model import gangs
 

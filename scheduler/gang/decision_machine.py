@@ -10,15 +10,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 from typing import Protocol, assert_never
 
-from scheduler.gang import (
-    effects,
-    events,
-    eviction_search,
-    machine_state,
-    run_limits,
-    scheduling_pass,
-    state_views,
-)
+from scheduler.gang import effects, events, machine_state, state_views
 from scheduler.gang.handlers import (
     cluster_events,
     gang_events,
@@ -27,10 +19,12 @@ from scheduler.gang.handlers import (
     notice_periods,
     replica_handovers,
 )
-from scheduler.gang.parts import handovers, outboxes
+from scheduler.gang.parts import handovers, outboxes, run_limits
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.passes import scheduling_pass
+from scheduler.gang.preemption import eviction_search
 from scheduler.gang.queries import exclusions, gang_times, placing, share_claims
 from scheduler.gang.reservations import calendars, idle_budget, nominal_quotas
-from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs, reasons
 
 
@@ -141,7 +135,7 @@ class Machine(machine_state.MachineState):
         entry = None if name in self.notices.postponed else self.queue.waiting.get(name)
         if entry is None or not entry.gang.preempts or exclusions.quota_against(self, entry) is not None:
             return None
-        holders = self.holders(now, entry.gang)
+        holders = self.eviction_context(now, entry.gang)
         if holders.held_back is None and not self.ledger.allows(entry.gang):
             return None
 

@@ -2,9 +2,9 @@
 
 from dataclasses import dataclass
 
-from scheduler.gang import effects, queue_config, run_times
-from scheduler.gang.parts import drain_debts
-from scheduler.gang.tenants import fair_shares, specs
+from scheduler.gang import effects, queue_config, tenant_specs
+from scheduler.gang.parts import drain_debts, run_times
+from scheduler.gang.tenants import fair_shares
 from scheduler.model import activities, advance_reservations, gangs, node_constraints
 from scheduler.placement import scoring_policies, scorings
 from scheduler.placement.pricing import targets
@@ -465,7 +465,7 @@ class CalendarChanged:
 class TenantsChanged:
     """Replaces the full list of Tenant objects. Running gangs keep their devices."""
 
-    tenants: tuple[specs.Tenant, ...]
+    tenants: tuple[tenant_specs.Tenant, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,37 +10,31 @@ from typing import Self
 
 import numpy as np
 
-from scheduler.gang import (
-    deadlines,
-    effects,
-    eviction_search,
-    foreign_pods,
-    holding_tables,
-    holdings,
-    queue_config,
-    queues,
-    quotas,
-    refusal_changes,
-    replacements,
-    run_limits,
-    run_times,
-    shared_budgets,
-)
-from scheduler.gang.constraints import pool_replicas, separate_roles
+from scheduler.gang import effects, queue_config
+from scheduler.gang.capacity import cluster_capacity, foreign_pods
+from scheduler.gang.constraints import followed_gangs, pool_replicas, replacements, separate_roles
 from scheduler.gang.parts import (
-    cluster_capacity,
+    deadlines,
     disruption_limits,
     drain_debts,
     eviction_notices,
     gang_memory,
     handovers,
+    holding_tables,
+    holdings,
     node_faults,
     outboxes,
+    queues,
+    refusal_changes,
+    reserved_capacity,
+    run_limits,
+    run_times,
+    shared_budgets,
 )
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.preemption import eviction_search
 from scheduler.gang.queries import exclusions, gang_times, share_claims, wait_reasons
-from scheduler.gang.reservations import followed_gangs, reserved_capacity
-from scheduler.gang.reservations.reserved_capacity import Purpose
-from scheduler.gang.tenants import accounts, cluster_models, tenant_trees
+from scheduler.gang.tenants import accounts, cluster_models, quotas, tenant_trees
 from scheduler.model import gangs, reasons
 from scheduler.placement import (
     alternatives,
@@ -159,15 +153,17 @@ class MachineState:
             return (tenant,)
         return tuple(name for name in self.ledger.tree[tenant].path if name != tenant_trees.FILE)
 
-    def never(self, gang: gangs.Gang) -> reasons.Rejection | None:
+    def permanent_rejection(self, gang: gangs.Gang) -> reasons.Rejection | None:
         """Return a permanent rejection if the gang provably cannot fit even in an empty cluster, otherwise None."""
-        refused = engine.never(gang, self.scoring)
+        refused = engine.permanent_rejection(gang, self.scoring)
         if refused and not (refused.resource == "GPUs" and alternatives.exist(gang)):
             return refused
         # For a request with alternatives, the engine only reports the shortage of the first.
         fleet = self.scoring.topology
-        refused = role_pools.never(fleet, gang) or refused or followed_gangs.never(gang, fleet)
-        return refused or separate_roles.never(self.search, gang)
+        refused = (
+            role_pools.permanent_rejection(fleet, gang) or refused or followed_gangs.permanent_rejection(gang, fleet)
+        )
+        return refused or separate_roles.permanent_rejection(self.search, gang)
 
     def best_bandwidth(self, gang: gangs.Gang) -> int:
         """Return the cached `awaited_bandwidths.of_gang` in MB/s, or 0 if unknown."""
@@ -197,7 +193,7 @@ class MachineState:
             return False
         return 2 * quotas.least_milli(gang) >= self.usable(gang).gpus * quotas.WHOLE > 0
 
-    def holders(self, now: float, waits: gangs.Gang | None = None) -> eviction_search.EvictionContext:
+    def eviction_context(self, now: float, waits: gangs.Gang | None = None) -> eviction_search.EvictionContext:
         """Build the input for a preemption or defragmentation search on behalf of the waiting gang `waits`."""
         before = now - self.config.move_after_s
         held_back = waits if waits is not None and not self.ledger.allows(waits) else None
@@ -279,7 +275,7 @@ class MachineState:
     def admit(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Queue a gang, or emit `Reject` at once if it can never fit in the cluster or in its quota."""
         refused = self.ledger.refusal(gang)
-        never = refused if refused and refused.permanent else self.never(gang)
+        never = refused if refused and refused.permanent else self.permanent_rejection(gang)
         if never is None:
             self.enqueue(gang, number, now)
         else:
@@ -403,7 +399,7 @@ class MachineState:
         by: effects.Claimant | None = None,
     ) -> None:
         """Free a gang's devices, requeue it at its former position, and emit `Evict`."""
-        lost_gpu_s = self.holders(now).lost_gpu_s(holding.gang.name) if why in effects.CHOSEN else 0
+        lost_gpu_s = self.eviction_context(now).lost_gpu_s(holding.gang.name) if why in effects.CHOSEN else 0
         self.release(holding.gang.name)
         self._queue_again(holding, now)
         evicted = effects.Evict(holding.gang, holding.placement, why, self.outbox.because, detail=detail, by=by)
@@ -422,7 +418,7 @@ class MachineState:
         if holding.past_idle_limit and not holding.ending:
             why = effects.Eviction.IDLE
             self.disruptions.set_paused(run_limits.workload(holding.gang), by.gang if by else "")
-        elif holding.past_soft_limit and not holding.ending:
+        elif holding.past_soft_or_idle_limit and not holding.ending:
             why = effects.Eviction.SOFT_LIMIT
             self.disruptions.add_overrun(holding.gang)
         if pods:

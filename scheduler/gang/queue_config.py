@@ -5,7 +5,7 @@ import math
 from dataclasses import KW_ONLY, dataclass
 from typing import Literal, NamedTuple
 
-from scheduler.gang.tenants import specs
+from scheduler.gang import tenant_specs
 from scheduler.model import time_limits
 
 Mode = Literal["fifo", "skip", "easy", "quick", "backfill"]
@@ -136,7 +136,7 @@ class QueueConfig:
     _: KW_ONLY
     shrink: bool = False
     awaits_pods: bool = False
-    tenants: tuple[specs.Tenant, ...] = ()
+    tenants: tuple[tenant_specs.Tenant, ...] = ()
     limits: time_limits.TimeLimits = time_limits.NONE
     max_notice_s: float = time_limits.MAX_NOTICE_S
     reservation_idle_percent: float = time_limits.IDLE_PERCENT

@@ -2,26 +2,23 @@
 
 from typing import Protocol
 
-from scheduler.gang import (
-    eviction_search,
-    foreign_pods,
-    holding_tables,
-    holdings,
-    queue_config,
-    queues,
-    quotas,
-    run_times,
-)
+from scheduler.gang import queue_config
+from scheduler.gang.capacity import cluster_capacity, foreign_pods
 from scheduler.gang.constraints import pool_replicas
 from scheduler.gang.parts import (
-    cluster_capacity,
     disruption_limits,
     drain_debts,
     eviction_notices,
     gang_memory,
+    holding_tables,
+    holdings,
     node_faults,
+    queues,
+    reserved_capacity,
+    run_times,
 )
-from scheduler.gang.reservations import reserved_capacity
+from scheduler.gang.preemption import eviction_search
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, scorings, searches
 from scheduler.snapshot import snapshots
@@ -100,7 +97,7 @@ class StateView(Protocol):
 
     def lineage(self, tenant: str) -> tuple[str, ...]: ...
 
-    def never(self, gang: gangs.Gang) -> reasons.Rejection | None: ...
+    def permanent_rejection(self, gang: gangs.Gang) -> reasons.Rejection | None: ...
 
     def usable(self, gang: gangs.Gang) -> drain_debts.Usable: ...
 
@@ -108,4 +105,4 @@ class StateView(Protocol):
 
     def deadline(self, gang: gangs.Gang, now: float) -> tuple[float, int]: ...
 
-    def holders(self, now: float, waits: gangs.Gang | None = None) -> eviction_search.EvictionContext: ...
+    def eviction_context(self, now: float, waits: gangs.Gang | None = None) -> eviction_search.EvictionContext: ...

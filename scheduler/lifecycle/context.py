@@ -7,7 +7,8 @@ from typing import Any, Protocol
 
 from scheduler.cluster import caches, fleet, foreign_usage
 from scheduler.common.apiserver import timestamps
-from scheduler.gang import decision_machine, holdings
+from scheduler.gang import decision_machine
+from scheduler.gang.parts import holdings
 from scheduler.lifecycle import gang_histories, gang_registry, overdue_pods, queue_places, service_records
 from scheduler.lifecycle.patience import BEHIND_S, Patience
 from scheduler.lifecycle.tracked_gangs import TrackedGang

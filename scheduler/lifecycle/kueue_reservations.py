@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
-from scheduler.gang import events, replacements
-from scheduler.gang.constraints import growing_gangs
-from scheduler.gang.queries import exclusions, placing, refilling
+from scheduler.gang import events
+from scheduler.gang.constraints import replacements
+from scheduler.gang.queries import exclusions, growing_gangs, placing, refilling
 from scheduler.lifecycle import transitions
 from scheduler.lifecycle.actions import Decide, Do, Requeue, Step, Task
 from scheduler.lifecycle.context import Context

@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 
 from scheduler.cluster import shared_claims
-from scheduler.gang import effects, events, preemptible_gangs
+from scheduler.gang import effects, events
+from scheduler.gang.diagnosis import preemptible_gangs
 from scheduler.lifecycle import gang_phases, node_shortages, transitions
 from scheduler.lifecycle.actions import (
     Decide,

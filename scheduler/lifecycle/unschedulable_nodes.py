@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from scheduler.cluster import fleet, ownership, subscriptions
 from scheduler.gang import events
-from scheduler.gang.parts import cluster_capacity
+from scheduler.gang.capacity import cluster_capacity
 from scheduler.lifecycle import tracked_gangs, transitions
 from scheduler.lifecycle.actions import (
     Decide,

@@ -3,7 +3,7 @@
 import math
 from collections.abc import Iterator
 
-from scheduler.gang import run_limits
+from scheduler.gang.parts import run_limits
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report
 from scheduler.messages import waits, wording

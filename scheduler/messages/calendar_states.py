@@ -4,7 +4,8 @@ from dataclasses import dataclass
 from typing import Literal
 
 from scheduler.gang import state_views
-from scheduler.gang.reservations import booked_quotas, calendars, reserved_capacity
+from scheduler.gang.parts import reserved_capacity
+from scheduler.gang.reservations import booked_quotas, calendars
 from scheduler.messages import calendar_messages, wording
 from scheduler.model import reasons
 

@@ -5,7 +5,10 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import replace
 
 from scheduler.common.apiserver import timestamps
-from scheduler.gang import decision_machine, holdings, preemptible_gangs, protections, run_times
+from scheduler.gang import decision_machine
+from scheduler.gang.diagnosis import preemptible_gangs
+from scheduler.gang.parts import holdings, run_times
+from scheduler.gang.preemption import protections
 from scheduler.gang.queries import gang_times, refilling
 from scheduler.messages import waits, wording
 from scheduler.model import gangs, reasons
@@ -157,7 +160,7 @@ def _above_minimum(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         if any(role.segment for role in gang.roles) or not machine.ledger.allows_more(gang.tenant, more):
             return
         yield Cause("NextPodHasQuota")
-    elif machine.never(replace(gang, min_member=0)) is not None:
+    elif machine.permanent_rejection(replace(gang, min_member=0)) is not None:
         yield Cause.of("NeverAllPods", size=gang.size)
         return
     would_evict = machine.config.preempt and any(each.pod.place for each in members)

@@ -7,7 +7,8 @@ from dataclasses import replace
 from scheduler import policies
 from scheduler.cluster import fleet
 from scheduler.common import bad_input
-from scheduler.gang import effects, eviction_search
+from scheduler.gang import effects
+from scheduler.gang.preemption import eviction_search
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.messages import deciding_causes, refusal_messages, step_messages, workload_names

@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from scheduler.gang.tenants import specs, tenant_trees
+from scheduler.gang import tenant_specs
+from scheduler.gang.tenants import tenant_trees
 from scheduler.messages import waits, wording
 from scheduler.model import causes, gangs, names, reasons
 from scheduler.model.causes import Cause
@@ -38,7 +39,7 @@ def further_limits(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return
     found, need = ledger.excess(gang), ledger.least(gang)
     for tenant in (name for name in ledger.tree[gang.tenant].path if ledger.tree[name].is_object):
-        for model in sorted({specs.ANY, found.model}):
+        for model in sorted({tenant_specs.ANY, found.model}):
             used, most = ledger.use.of(tenant, model), ledger.tree[tenant].limit(model).ceiling
             if (
                 (tenant, model) != (found.node, found.model)

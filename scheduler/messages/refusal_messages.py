@@ -2,8 +2,7 @@
 
 from collections.abc import Sequence
 
-from scheduler.gang import run_times
-from scheduler.gang.reservations import reserved_capacity
+from scheduler.gang.parts import reserved_capacity, run_times
 from scheduler.messages import calendar_messages, tenant_messages, wording
 from scheduler.model import devices, gangs, levels, node_constraints, requests
 from scheduler.model.causes import Cause

@@ -2,8 +2,8 @@
 
 from scheduler.cluster import ownership
 from scheduler.common.apiserver import timestamps
-from scheduler.gang.reservations import reserved_capacity
-from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.gang.parts import reserved_capacity
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import unknown_schedulers

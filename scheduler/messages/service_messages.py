@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from scheduler.gang import quotas
+from scheduler.gang.tenants import quotas
 from scheduler.messages import refusal_messages, waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause

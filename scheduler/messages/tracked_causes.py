@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from scheduler.gang import eviction_search
+from scheduler.gang.preemption import eviction_search
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import faulty_pods

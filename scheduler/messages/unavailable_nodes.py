@@ -3,10 +3,9 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from scheduler.gang import preemptible_gangs
-from scheduler.gang.diagnosis import probes
+from scheduler.gang.diagnosis import preemptible_gangs, probes
+from scheduler.gang.parts import reserved_capacity
 from scheduler.gang.queries import exclusions, placing, wait_reasons
-from scheduler.gang.reservations import reserved_capacity
 from scheduler.messages import waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause

@@ -78,7 +78,7 @@ def place(
     return _place_first(search, gang) if alternatives.exist(gang) else _place(search, gang)
 
 
-def never(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None:
+def permanent_rejection(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None:
     """Return a permanent rejection if the gang provably does not fit even the empty cluster, otherwise None.
 
     `place` gives the same rejection on any snapshot. It is cached by gang and topology, so a repeated call takes
@@ -90,14 +90,14 @@ def never(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None
     if gang.alike:
         return _never_alike(gang, score)
     if not alternatives.exist(gang):
-        return refusals.never(score.topology, gang)
-    answers = [refusals.never(score.topology, way.gang) for way in alternatives.alike(gang)]
+        return refusals.permanent_rejection(score.topology, gang)
+    answers = [refusals.permanent_rejection(score.topology, way.gang) for way in alternatives.alike(gang)]
     return answers[0] if all(answers) and not _mixes_when_empty(gang, score) else None
 
 
 def _never_alike(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None:
     """Return a permanent rejection if the gang fits with no value of the attributes that its devices must share, or None."""
-    each = [(words, never(way, score)) for words, way in alike_devices.ways(score.topology, gang)]
+    each = [(words, permanent_rejection(way, score)) for words, way in alike_devices.ways(score.topology, gang)]
     refused = [(words, answer) for words, answer in each if answer is not None]
     if len(refused) < len(each):
         return None

@@ -7,7 +7,8 @@ from typing import Annotated, Literal
 import pydantic
 
 from scheduler.common import document
-from scheduler.gang.tenants import cluster_models, specs
+from scheduler.gang import tenant_specs
+from scheduler.gang.tenants import cluster_models
 from scheduler.model import time_limits
 from scheduler.policies import envelopes
 
@@ -107,8 +108,8 @@ class _Document(envelopes.Envelope[Literal["Tenant"], str]):
     spec: Spec | None = None
 
 
-def checked(source: document.Document) -> specs.Tenant:
-    """Validate a Tenant document and convert it to a `specs.Tenant`, or raise `BadInput`."""
+def checked(source: document.Document) -> tenant_specs.Tenant:
+    """Validate a Tenant document and convert it to a `tenant_specs.Tenant`, or raise `BadInput`."""
     written = document.as_written(source).check(_Document)
     name, spec = written.metadata.name, written.spec or Spec()
     if not re.fullmatch(NAME, name):
@@ -121,7 +122,7 @@ def checked(source: document.Document) -> specs.Tenant:
         if model in models[:row]:
             problem = f"two quotas for {spec.quotas[row].gpu_model or 'all models together'}"
             raise source.fault(("spec", "quotas", row), problem, remedy="merge them")
-    return specs.Tenant(
+    return tenant_specs.Tenant(
         name,
         spec.parent,
         float(spec.weight),
@@ -145,19 +146,19 @@ def _duration_s(source: document.Document, field: str, text: str | None) -> floa
         raise source.fault(("spec", field), "no duration", text, str(remedy)) from None
 
 
-def _quota(source: document.Document, row: int, quota: Quota) -> specs.GpuQuota:
-    def amount(field: str, value: int | str | None) -> specs.Amount | None:
+def _quota(source: document.Document, row: int, quota: Quota) -> tenant_specs.GpuQuota:
+    def amount(field: str, value: int | str | None) -> tenant_specs.Amount | None:
         if value is None:
             return None
         text = str(value)
         if (percent := PERCENT.fullmatch(text)) and float(percent[1]) <= 100:
-            return specs.Amount(float(percent[1]), percent=True)
+            return tenant_specs.Amount(float(percent[1]), percent=True)
         if re.fullmatch("[0-9]{1,8}", text) and int(text) <= MOST_GPUS:
-            return specs.Amount(float(text))
+            return tenant_specs.Amount(float(text))
         remedy = "write a whole number of GPUs, or a percentage up to 100%"
         raise source.fault(("spec", "quotas", row, field), "no amount of GPUs", value, remedy)
 
-    return specs.GpuQuota(
+    return tenant_specs.GpuQuota(
         quota.gpu_model,
         amount("nominal", quota.nominal),
         amount("borrowingLimit", quota.borrowing_limit),

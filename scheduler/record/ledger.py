@@ -9,8 +9,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from scheduler.gang import effects, events, queue_config, quotas
-from scheduler.gang.tenants import cluster_models, specs, tenant_trees
+from scheduler.gang import effects, events, queue_config, tenant_specs
+from scheduler.gang.tenants import cluster_models, quotas, tenant_trees
 from scheduler.model import gangs, nodes, plugin_resources, reasons
 from scheduler.record import lines, logs
 from scheduler.snapshot import snapshots, topologies
@@ -89,7 +89,7 @@ class _Ledger:
     fleet: topologies.Topology
     limits: tuple[queue_config.Quota, ...]
     first_release: bool
-    tenants: tuple[specs.Tenant, ...] = ()
+    tenants: tuple[tenant_specs.Tenant, ...] = ()
     _tree: tenant_trees.Tree | None = None
     accounts: dict[str, _Account] = field(default_factory=dict)
     hidden: set[str] = field(default_factory=set)

@@ -6,7 +6,7 @@ The match conditions of its registration select the requests and exempt administ
 
 from scheduler.common.http import admission_review
 from scheduler.gang import state_views
-from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.model import names
 from scheduler.web import document_review
 

@@ -13,7 +13,8 @@ import orjson
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.forecast import start_times
-from scheduler.gang import deadlines, eviction_search
+from scheduler.gang.parts import deadlines
+from scheduler.gang.preemption import eviction_search
 from scheduler.lifecycle import gang_histories
 from scheduler.model import claims, gangs, names
 from scheduler.objects import pods

@@ -14,7 +14,7 @@ from scheduler.cluster import caches, shared_claims
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.forecast import start_times
-from scheduler.gang import eviction_search
+from scheduler.gang.preemption import eviction_search
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.tracked_gangs import NO_FACTS, MessageFacts
 from scheduler.messages import (

@@ -22,8 +22,8 @@ with lazy_imports.deferred():
 
     from scheduler import policies
     from scheduler.common import bad_input, document
-    from scheduler.gang import events, queue_config
-    from scheduler.gang.tenants import cluster_models, specs, tenant_trees
+    from scheduler.gang import events, queue_config, tenant_specs
+    from scheduler.gang.tenants import cluster_models, tenant_trees
     from scheduler.messages import tenant_messages
     from scheduler.model import fabrics, graph_exports
     from scheduler.placement import scoring_policies
@@ -452,7 +452,7 @@ def refuse_impossible(trace: jobs.Trace, path: Path, fleet: fabrics.Fabric) -> N
 
 def read_tenants(
     path: Path | None, fleet: fabrics.Fabric
-) -> tuple[tuple[queue_config.Quota, ...], tuple[specs.Tenant, ...]]:
+) -> tuple[tuple[queue_config.Quota, ...], tuple[tenant_specs.Tenant, ...]]:
     """Read the file of ``--quota``, and say what the statuses of its Tenant objects would report."""
     quotas, tenants = settings.tenants(path) if path else ((), ())
     if tenants:
@@ -462,7 +462,7 @@ def read_tenants(
 
 
 def refuse_without_quota(
-    trace: jobs.Trace, quotas: Sequence[queue_config.Quota], tenants: Sequence[specs.Tenant] = ()
+    trace: jobs.Trace, quotas: Sequence[queue_config.Quota], tenants: Sequence[tenant_specs.Tenant] = ()
 ) -> None:
     """Refuse a trace with tenants that have no quota where others have: their jobs would never start, and count nowhere.
 

@@ -10,7 +10,8 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import queue_config, timetables
+from scheduler.gang import queue_config
+from scheduler.gang.passes import timetables
 from scheduler.model.gangs import Gang
 from simulator.kernel import jit, references, replay
 from simulator.kernel.quick import states

@@ -5,7 +5,8 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.gang import deadlines, queue_config
+from scheduler.gang import queue_config
+from scheduler.gang.parts import deadlines
 from scheduler.placement import expected_pods, scoring_policies
 from simulator import compare, workers
 from simulator.planning import cases, demands, goals

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import holdings
+from scheduler.gang.parts import holdings
 from scheduler.snapshot import snapshots
 
 WIDTH = 1160

@@ -4,9 +4,18 @@ import inspect
 import re
 from pathlib import Path
 
-from scheduler.gang import decision_machine, foreign_pods, holdings, queues, quotas, run_times
-from scheduler.gang.parts import cluster_capacity, disruption_limits, gang_memory, node_faults, node_health
-from scheduler.gang.reservations import reserved_capacity
+from scheduler.gang import decision_machine
+from scheduler.gang.capacity import cluster_capacity, foreign_pods, node_health
+from scheduler.gang.parts import (
+    disruption_limits,
+    gang_memory,
+    holdings,
+    node_faults,
+    queues,
+    reserved_capacity,
+    run_times,
+)
+from scheduler.gang.tenants import quotas
 from scheduler.snapshot import snapshots
 
 SCHEDULER = Path(__file__).resolve().parents[2] / "scheduler"

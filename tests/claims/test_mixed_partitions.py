@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from scheduler.claims import device_assignment, pod_requests
-from scheduler.gang import quotas
+from scheduler.gang.tenants import quotas
 from scheduler.model import claims, gangs
 from scheduler.objects.claims import Spec
 from scheduler.placement import device_choice, scoring_policies

@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 
-from scheduler.gang import decision_machine, effects, events, queue_config, run_times
+from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang.parts import run_times
 from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, scorings

@@ -7,7 +7,8 @@ import pytest
 from hypothesis import example, given, settings, strategies
 
 from scheduler.forecast import futures
-from scheduler.gang import deadlines, decision_machine, effects, events, queue_config
+from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang.parts import deadlines
 from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons
 from tests.support.small_core import NAMES, core, gang, nodes_of

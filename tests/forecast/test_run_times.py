@@ -5,7 +5,8 @@ from dataclasses import replace
 import msgspec
 from hypothesis import given, strategies
 
-from scheduler.gang import events, run_times
+from scheduler.gang import events
+from scheduler.gang.parts import run_times
 from scheduler.model import gangs
 from tests.support.small_core import core, gang
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from scheduler.gang import effects, queue_config
-from scheduler.gang.reservations.reserved_capacity import Reservation
+from scheduler.gang.parts.reserved_capacity import Reservation
 from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.model.nodes import NodeTopology
 from scheduler.placement import placements

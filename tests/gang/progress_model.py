@@ -6,8 +6,9 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import NamedTuple
 
-from scheduler.gang.reservations import followed_gangs, idle_budget
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.gang.constraints import followed_gangs
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
+from scheduler.gang.reservations import idle_budget
 from scheduler.messages import unavailable_nodes
 from scheduler.model import causes, gangs, reasons, requests
 from scheduler.placement import engine, placements

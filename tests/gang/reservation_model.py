@@ -7,7 +7,7 @@ there.
 
 import math
 
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs
 from tests.gang import ledger
 

@@ -6,7 +6,8 @@ from unittest import mock
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.gang import decision_machine, effects, events, eviction_search, queue_config
+from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang.preemption import eviction_search
 from scheduler.placement.evictions import victim_search
 from scheduler.snapshot import snapshots
 from tests.placement import fleets

@@ -5,11 +5,13 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang import effects, events, queue_config, scheduling_pass
+from scheduler.gang import effects, events, queue_config
+from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.diagnosis import diagnoses
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.passes import scheduling_pass
 from scheduler.gang.queries import placing
-from scheduler.gang.reservations import followed_gangs, reserved_nodes
-from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.gang.reservations import reserved_nodes
 from scheduler.messages import refusal_messages
 from scheduler.model import gangs, node_constraints
 from scheduler.record import lines

@@ -5,9 +5,8 @@ import math
 import pytest
 
 from scheduler.forecast import futures
-from scheduler.gang import events
+from scheduler.gang import events, tenant_specs
 from scheduler.gang.queue_config import Quota
-from scheduler.gang.tenants import specs
 from scheduler.model import gangs
 from scheduler.model.activities import Activity
 from scheduler.model.time_limits import TimeLimits
@@ -15,12 +14,18 @@ from tests.gang.time_model import Days, Eviction
 from tests.support.small_core import core, gang
 
 LIMIT = TimeLimits(idle_limit_s=100)
-ALL = (specs.GpuQuota(nominal=specs.Amount(24), borrowing_limit=specs.Amount(0)),)
+ALL = (tenant_specs.GpuQuota(nominal=tenant_specs.Amount(24), borrowing_limit=tenant_specs.Amount(0)),)
 TEAMS = {
     "none": {},
     "file": {"quotas": (Quota("a", 24, 24), Quota("b", 0, 24))},
-    "tenants": {"tenants": (specs.Tenant("a", quotas=ALL), specs.Tenant("b"))},
-    "tree": {"tenants": (specs.Tenant("o", quotas=ALL), specs.Tenant("a", "o", quotas=ALL), specs.Tenant("b", "o"))},
+    "tenants": {"tenants": (tenant_specs.Tenant("a", quotas=ALL), tenant_specs.Tenant("b"))},
+    "tree": {
+        "tenants": (
+            tenant_specs.Tenant("o", quotas=ALL),
+            tenant_specs.Tenant("a", "o", quotas=ALL),
+            tenant_specs.Tenant("b", "o"),
+        )
+    },
 }
 
 
@@ -62,8 +67,8 @@ def test_it_is_the_first_victim_but_only_for_a_gang_that_then_starts(pods, runni
 
 
 def test_it_does_not_lift_the_limit_of_another_tenant():
-    few = (specs.GpuQuota(nominal=specs.Amount(8), borrowing_limit=specs.Amount(0)),)
-    days = with_idle(4, tenants=(specs.Tenant("a"), specs.Tenant("b", quotas=few)))
+    few = (tenant_specs.GpuQuota(nominal=tenant_specs.Amount(8), borrowing_limit=tenant_specs.Amount(0)),)
+    days = with_idle(4, tenants=(tenant_specs.Tenant("a"), tenant_specs.Tenant("b", quotas=few)))
     days.submit(gang("first", 2, tenant="b"))
     days.submit(gang("second", 2, tenant="b"))
     days.until(5000)
@@ -86,7 +91,7 @@ def test_a_new_limit_counts_from_then_and_respects_the_minimum_runtime(least_s, 
     days = with_idle(limits=TimeLimits(least_s))
     days.submit(gang("train", 6, tenant="a"))
     days.until(1000)
-    days.send(events.TenantsChanged((specs.Tenant("o", times=LIMIT), specs.Tenant("a", "o"))))
+    days.send(events.TenantsChanged((tenant_specs.Tenant("o", times=LIMIT), tenant_specs.Tenant("a", "o"))))
     days.until(5000)
     assert days.runs[0].end == end
 

@@ -13,9 +13,10 @@ import pytest
 from hypothesis import settings, strategies
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from scheduler.gang import effects, events, queue_config, queues
+from scheduler.gang import effects, events, queue_config
+from scheduler.gang.constraints import followed_gangs
+from scheduler.gang.parts import queues
 from scheduler.gang.queries import exclusions, queue_order
-from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs, nodes, reasons, requests
 from scheduler.model.advance_reservations import AdvanceReservation
 from scheduler.model.machine_models import gpu_models

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from scheduler.gang import effects, events
-from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.gang.parts.reserved_capacity import Purpose
 from tests.support.small_core import NAMES, core, gang, only
 
 

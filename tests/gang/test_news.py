@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import given, strategies
 
-from scheduler.gang import refusal_changes
+from scheduler.gang.parts import refusal_changes
 from scheduler.model import reasons
 
 Reason = reasons.Reason

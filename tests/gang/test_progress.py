@@ -3,7 +3,7 @@
 import pytest
 
 from scheduler.gang import decision_machine, events, queue_config
-from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.model.advance_reservations import AdvanceReservation
 from tests.gang.tenants.teams import quota, tenant
 from tests.gang.time_model import AgingDays

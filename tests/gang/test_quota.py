@@ -2,7 +2,8 @@
 
 from dataclasses import replace
 
-from scheduler.gang import queue_config, quotas
+from scheduler.gang import queue_config
+from scheduler.gang.tenants import quotas
 from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons, requests
 

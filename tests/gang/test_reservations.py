@@ -4,8 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang import queue_config, queues, quotas
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation, Reservations, ahead_of_equals
+from scheduler.gang import queue_config
+from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation, Reservations, ahead_of_equals
+from scheduler.gang.tenants import quotas
 from tests.support.small_core import gang
 
 OWNER, OTHER = gang("owner", 1, tenant="ml"), gang("other", 1, tenant="ml")

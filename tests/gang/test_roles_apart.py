@@ -69,7 +69,7 @@ def test_a_gang_starts_exactly_if_its_roles_can_be_apart(wanted: list[gangs.Gang
         machine.check_invariants()
         if asked.name not in machine.held:
             assert not can_start(asked, free), str(machine.why(asked.name))
-            assert machine.never(asked) is None or not can_start(asked, dict.fromkeys(NAMES, GPUS))
+            assert machine.permanent_rejection(asked) is None or not can_start(asked, dict.fromkeys(NAMES, GPUS))
             machine.handle(events.GangCancelled(asked.name), number)
             continue
         grants = machine.held[asked.name].placement.grants
@@ -145,7 +145,7 @@ def test_nodes_are_kept_where_the_roles_are_apart(queue: dict[str, Any]) -> None
     assert sorted(node[:2] for node in machine.reservations.starving.nodes) == ["r0", "r1"]
 
 
-@pytest.mark.parametrize("question", [separate_roles.never, separate_roles.place_later])
+@pytest.mark.parametrize("question", [separate_roles.permanent_rejection, separate_roles.place_later])
 def test_roles_that_many_racks_could_hold_together_are_parted_in_few_searches(
     monkeypatch: pytest.MonkeyPatch, question: Callable[..., object]
 ) -> None:
@@ -158,9 +158,9 @@ def test_roles_that_many_racks_could_hold_together_are_parted_in_few_searches(
 
 def test_the_empty_fleet_is_searched_once_for_equal_gangs(monkeypatch: pytest.MonkeyPatch) -> None:
     machine = core()
-    assert machine.never(exclusive_beside_others(2)) is not None
+    assert machine.permanent_rejection(exclusive_beside_others(2)) is not None
     monkeypatch.delattr(engine, "place")
-    refusal = machine.never(replace(exclusive_beside_others(2), name="next", priority=3))
+    refusal = machine.permanent_rejection(replace(exclusive_beside_others(2), name="next", priority=3))
     assert refusal is not None and refusal.gang == "next"
 
 
@@ -168,4 +168,4 @@ def test_the_empty_fleet_is_searched_once_for_equal_gangs(monkeypatch: pytest.Mo
 def test_roles_are_rejected_that_lack_one_of_many_racks(jobs: int, rest: int, rejected: bool) -> None:
     score = fleets.compiled(fleets.racks(*[2] * 80))
     search = searches.Search(snapshots.empty(score.topology), score)
-    assert (separate_roles.never(search, exclusive_beside_others(jobs, rest)) is not None) == rejected
+    assert (separate_roles.permanent_rejection(search, exclusive_beside_others(jobs, rest)) is not None) == rejected

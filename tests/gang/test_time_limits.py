@@ -6,8 +6,7 @@ import pytest
 from hypothesis import given, strategies
 
 from scheduler.forecast import futures
-from scheduler.gang import events, queue_config
-from scheduler.gang.tenants import specs
+from scheduler.gang import events, queue_config, tenant_specs
 from scheduler.model import time_limits
 from scheduler.model.time_limits import TimeLimits
 from tests.gang.time_model import Days, Eviction
@@ -37,7 +36,7 @@ TEAMS = strategies.sampled_from(
     [
         {},
         {"quotas": (queue_config.Quota("a", 12, 12), queue_config.Quota("b", 12, 12))},
-        {"tenants": (specs.Tenant("a"), specs.Tenant("b", weight=2))},
+        {"tenants": (tenant_specs.Tenant("a"), tenant_specs.Tenant("b", weight=2))},
     ]
 )
 

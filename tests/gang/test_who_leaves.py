@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.gang import decision_machine, effects, events, foreign_pods, queue_config
+from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang.capacity import foreign_pods
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.messages import refusal_messages
 from scheduler.model import causes, gangs, node_constraints, requests

@@ -5,7 +5,7 @@ import math
 from dataclasses import dataclass, field, replace
 
 from scheduler.gang import decision_machine, effects, events
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs
 from tests.gang import ledger, reservation_model
 

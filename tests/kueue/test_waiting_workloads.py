@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.gang import run_times
+from scheduler.gang.parts import run_times
 from scheduler.model import names
 from scheduler.workloads import well_known
 from tests.support import fake_kueue, live

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.gang import replacements
+from scheduler.gang.constraints import replacements
 from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons
 from scheduler.placement import alike_devices, engine, placements
@@ -43,7 +43,7 @@ def test_a_gang_keeps_to_one_version_of_the_driver(pods: int, fits: bool) -> Non
 
 def test_what_no_device_has_is_refused_for_good() -> None:
     fleet = mixed()
-    answer = engine.never(alike(fleets.workers(1, gpus=1), "nvlinkDomain"), fleets.compiled(fleet))
+    answer = engine.permanent_rejection(alike(fleets.workers(1, gpus=1), "nvlinkDomain"), fleets.compiled(fleet))
     assert answer is not None and answer.permanent and "which no device here has" in refusal_messages.summary(answer)
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.gang import replacements
+from scheduler.gang.constraints import replacements
 from scheduler.messages import refusal_messages
 from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.model.machine_models import catalog

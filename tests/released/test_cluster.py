@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from scheduler.common.apiserver import paths
-from scheduler.gang import run_times
+from scheduler.gang.parts import run_times
 from scheduler.model import gangs, requests
 from scheduler.writer import gang_placement
 from tests.released import stored

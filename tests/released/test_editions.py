@@ -4,8 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang import events, queue_config, quotas, replacements
-from scheduler.gang.constraints import soft_constraints, spread_replacements
+from scheduler.gang import events, queue_config
+from scheduler.gang.constraints import replacements, soft_constraints, spread_replacements
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs, requests
 from tests.support.small_core import core, gang, nodes_of
 

@@ -5,7 +5,8 @@ import importlib
 
 import pytest
 
-from scheduler.gang import better_placements, events, scheduling_pass
+from scheduler.gang import events
+from scheduler.gang.passes import better_placements, scheduling_pass
 from scheduler.messages import device_holders
 from scheduler.model import gangs, reasons
 from scheduler.placement import explanations

@@ -10,7 +10,8 @@ import pytest
 from benchmarks.cluster import still
 from scheduler.cluster import caches, mirror
 from scheduler.common.apiserver import client, paths, watch
-from scheduler.gang import events, foreign_pods
+from scheduler.gang import events
+from scheduler.gang.capacity import foreign_pods
 from scheduler.model import fabrics, names
 from scheduler.model.machine_models import catalog
 from scheduler.service.loop import decisions, usage_updates

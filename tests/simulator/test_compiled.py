@@ -9,7 +9,8 @@ import pytest
 
 from benchmarks.queues import steady_arrivals, waits
 from scheduler import policies
-from scheduler.gang import queue_config, run_times
+from scheduler.gang import queue_config
+from scheduler.gang.parts import run_times
 from scheduler.gang.queries import gang_times
 from scheduler.model import devices, fabrics, requests
 from scheduler.model.gangs import Gang, Role, TopologyConstraint, single

@@ -13,7 +13,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from scheduler.gang import backfill, queue_config
+from scheduler.gang import queue_config
+from scheduler.gang.queries import backfill
 from scheduler.model import gangs, reasons, requests
 from scheduler.snapshot import topologies
 from simulator import faults, outcomes, replay

@@ -2,7 +2,7 @@
 
 import pytest
 
-from scheduler.gang import deadlines
+from scheduler.gang.parts import deadlines
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs
 from scheduler.writer import gang_placement

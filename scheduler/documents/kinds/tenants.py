@@ -7,8 +7,9 @@ import pydantic
 
 from scheduler.common import document
 from scheduler.documents import condition_reasons, interfaces
-from scheduler.gang import events
-from scheduler.gang.tenants import cluster_models, specs, summaries, tenant_trees
+from scheduler.gang import events, tenant_specs
+from scheduler.gang.queries import summaries
+from scheduler.gang.tenants import cluster_models, tenant_trees
 from scheduler.gang.tenants.tenant_trees import WHOLE
 from scheduler.messages import tenant_messages
 from scheduler.model.causes import Cause
@@ -57,7 +58,7 @@ def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> No
         loop.reconfigure(events.TenantsChanged(tenants), now)
 
 
-def check(name: str, tenant: specs.Tenant, others: Mapping[str, specs.Tenant]) -> None:
+def check(name: str, tenant: tenant_specs.Tenant, others: Mapping[str, tenant_specs.Tenant]) -> None:
     """Raise `DocumentError` if the tenant's `spec.parent` would create a cycle."""
     path, parent = [name], tenant.parent
     while parent in others and parent not in path:
@@ -68,7 +69,7 @@ def check(name: str, tenant: specs.Tenant, others: Mapping[str, specs.Tenant]) -
         raise interfaces.DocumentError(problem, field="spec.parent", remedy="name another parent, or none")
 
 
-def admit(loop: interfaces.Loop, name: str, tenant: specs.Tenant) -> list[str]:
+def admit(loop: interfaces.Loop, name: str, tenant: tenant_specs.Tenant) -> list[str]:
     """Return admission warnings for a Tenant's problems, except a missing parent, which may be applied next."""
     machine = loop.machine
     tenants = [tenant, *(other for other in machine.config.tenants if other.name != name)]
@@ -81,11 +82,11 @@ def admit(loop: interfaces.Loop, name: str, tenant: specs.Tenant) -> list[str]:
     ]
 
 
-def _without_effect(loop: interfaces.Loop, tenant: specs.Tenant) -> list[Cause]:
+def _without_effect(loop: interfaces.Loop, tenant: tenant_specs.Tenant) -> list[Cause]:
     return [Cause.of("NoPrometheus")] if tenant.times.idle_limit_s and not loop.detects_idle else []
 
 
-def status(loop: interfaces.Loop, name: str, tenant: specs.Tenant) -> dict[str, Any]:
+def status(loop: interfaces.Loop, name: str, tenant: tenant_specs.Tenant) -> dict[str, Any]:
     """Return a Tenant's status fields: its quota, usage, fair share and `Active` condition."""
     ledger = loop.machine.ledger
     if name not in ledger.quotas:
@@ -130,7 +131,7 @@ def _coarse(value: float) -> float:
     return _number(float(f"{round(value, 1):.2g}"))
 
 
-KIND: interfaces.Kind[specs.Tenant] = interfaces.Kind(
+KIND: interfaces.Kind[tenant_specs.Tenant] = interfaces.Kind(
     tenant_documents.KIND,
     tenant_documents.checked,
     apply,

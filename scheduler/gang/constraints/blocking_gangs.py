@@ -7,8 +7,8 @@ counting for anti-affinity, in either direction, and for topology spread.
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.gang import holdings
 from scheduler.gang.constraints import separate_roles, spread_placement
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs, node_constraints, reasons
 from scheduler.placement import placements, searches
 from scheduler.placement.evictions import preemption, victim_search

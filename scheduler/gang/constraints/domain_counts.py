@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.gang import holdings
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs, node_constraints, topology_spread
 from scheduler.placement import placements
 from scheduler.snapshot import node_masks, topologies, trees

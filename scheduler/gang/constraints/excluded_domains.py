@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from scheduler.gang import holdings
 from scheduler.gang.constraints import domain_counts
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs
 from scheduler.snapshot import topologies, trees
 

@@ -11,7 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from scheduler.gang import replacements
+from scheduler.gang.constraints import replacements
 from scheduler.model import gangs
 from scheduler.placement import bandwidths, placements, searches
 from scheduler.placement.feasibility import node_capacity

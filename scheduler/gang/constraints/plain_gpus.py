@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 from typing import TypeGuard
 
-from scheduler.gang import holdings
 from scheduler.gang.constraints import separate_roles, spread_placement
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.placement import placements, searches
 from scheduler.placement.feasibility import domain_capacity

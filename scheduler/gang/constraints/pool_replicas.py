@@ -19,7 +19,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import holdings
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.placement import placements, searches
 from scheduler.placement.feasibility import node_capacity

@@ -8,9 +8,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.gang import holdings
-from scheduler.gang.constraints import label_values, mixed_gangs, spread_placement
-from scheduler.gang.reservations import followed_gangs
+from scheduler.gang.constraints import followed_gangs, label_values, mixed_gangs, spread_placement
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement import bandwidths, engine, placements, scorings, searches
@@ -60,7 +59,7 @@ def parted(search: searches.Search, gang: gangs.Gang, answer: placements.Placeme
     return answer if _shared(search.snapshot.topology, gang, answer) is None else place_later(search, gang)
 
 
-def never(search: searches.Search, gang: gangs.Gang) -> reasons.Rejection | None:
+def permanent_rejection(search: searches.Search, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a permanent rejection if anti-affinity between the gang's roles provably fails even in an empty cluster.
 
     Otherwise return None. Rules that count other gangs' pods are ignored, because those pods come and go.

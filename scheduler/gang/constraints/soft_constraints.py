@@ -13,8 +13,8 @@ from functools import lru_cache
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import holdings
 from scheduler.gang.constraints import domain_counts, excluded_domains, separate_roles, spread_placement
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs, node_constraints, requests
 from scheduler.placement import placements, searches
 from scheduler.placement.feasibility import node_capacity

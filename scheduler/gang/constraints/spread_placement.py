@@ -10,8 +10,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.gang import holdings
 from scheduler.gang.constraints import domain_counts, spread_distribution
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause, Source
 from scheduler.placement import engine, placements, searches

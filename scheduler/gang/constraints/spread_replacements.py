@@ -5,8 +5,8 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from scheduler.gang import holdings, replacements
-from scheduler.gang.constraints import domain_counts, label_values, spread_placement
+from scheduler.gang.constraints import domain_counts, label_values, replacements, spread_placement
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs, reasons
 from scheduler.placement import placements, searches
 from scheduler.snapshot import bulk, snapshots, topologies

@@ -7,8 +7,10 @@ from collections.abc import Callable, Container, Iterable
 from dataclasses import replace
 from typing import TypeVar
 
-from scheduler.gang import decision_machine, effects, events, foreign_pods, scheduling_pass
+from scheduler.gang import decision_machine, effects, events
+from scheduler.gang.capacity import foreign_pods
 from scheduler.gang.diagnosis import growth, probes, relaxations, shortfalls, written_rules
+from scheduler.gang.passes import scheduling_pass
 from scheduler.model import causes
 from scheduler.model.causes import Cause, Source
 from scheduler.model.reasons import SHORTAGES, Reason, Rejection

@@ -6,7 +6,7 @@ from functools import cached_property
 
 import numpy as np
 
-from scheduler.gang import replacements
+from scheduler.gang.constraints import replacements
 from scheduler.gang.diagnosis import probes, relaxations, shortfalls
 from scheduler.gang.queries import placing, refilling
 from scheduler.model import gangs
@@ -115,17 +115,19 @@ def of_too_many(probe: GrowthProbe, refusal: Rejection) -> Rejection:
     """Turn a "too large" rejection of a growing gang into its current shortage, since new pods can join gradually."""
     if not probe.running:
         return refusal
-    if never := probe.machine.never(probe.gang):
+    if never := probe.machine.permanent_rejection(probe.gang):
         return never
     new = probe.new
-    too_large = any(probe.machine.never(replace(new, roles=(replace(role, count=1),))) for role in new.roles)
+    too_large = any(
+        probe.machine.permanent_rejection(replace(new, roles=(replace(role, count=1),))) for role in new.roles
+    )
     summed = None if too_large else probe.short(new)
     return replace(summed, causes=(Cause("NeverAtOnce"), *refusal.causes)).of(new) if summed else refusal
 
 
 def beside_quota(probe: GrowthProbe, refusal: Rejection) -> Rejection:
     """Extend a quota rejection if a pod is also too large for every node, which the earlier quota check would hide."""
-    never = engine.never(replace(probe.gang, min_member=0), probe.machine.scoring)
+    never = engine.permanent_rejection(replace(probe.gang, min_member=0), probe.machine.scoring)
     if never is None or never.reason is not Reason.POD_TOO_LARGE:
         return refusal
     return refusal.followed_by(Cause.of("QuotaAndSize", causes=never.causes))

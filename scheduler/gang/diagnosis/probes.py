@@ -6,9 +6,10 @@ from functools import cached_property
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import decision_machine, queues
+from scheduler.gang import decision_machine
+from scheduler.gang.constraints import followed_gangs
+from scheduler.gang.parts import queues
 from scheduler.gang.queries import placing
-from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine
 from scheduler.placement.feasibility import node_capacity, refusals, role_pools

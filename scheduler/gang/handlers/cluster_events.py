@@ -2,9 +2,10 @@
 
 from dataclasses import replace
 
-from scheduler.gang import effects, fleet_changes, holdings, machine_state
+from scheduler.gang import effects, machine_state
+from scheduler.gang.capacity import fleet_changes, node_health
 from scheduler.gang.handlers import gang_repairs
-from scheduler.gang.parts import node_health
+from scheduler.gang.parts import holdings
 from scheduler.gang.reservations import calendars, reserved_nodes
 from scheduler.placement import scorings
 
@@ -79,7 +80,7 @@ def topology_changed(state: machine_state.MachineState, compiled: scorings.Scori
     possible = set()
     for entry in state.queue.in_order():
         if entry.shape not in possible:
-            if (never := state.never(entry.gang)) is None:
+            if (never := state.permanent_rejection(entry.gang)) is None:
                 possible.add(entry.shape)
             else:
                 state.drop(entry, never)

@@ -4,12 +4,13 @@ import itertools
 import math
 from dataclasses import replace
 
-from scheduler.gang import effects, events, holdings, machine_state, replacements, run_limits
+from scheduler.gang import effects, events, machine_state
+from scheduler.gang.constraints import replacements
 from scheduler.gang.handlers import gang_starts, replica_handovers
-from scheduler.gang.parts import gang_memory
+from scheduler.gang.parts import gang_memory, holdings, run_limits
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.queries import exclusions, gang_times, placing
 from scheduler.gang.reservations import calendars
-from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import time_limits
 from scheduler.placement import placements
 from scheduler.snapshot import plugin_gpus

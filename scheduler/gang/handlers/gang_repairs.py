@@ -4,13 +4,15 @@ import bisect
 import math
 from dataclasses import replace
 
-from scheduler.gang import effects, events, eviction_search, holdings, machine_state, replacements
-from scheduler.gang.constraints import growing_gangs
+from scheduler.gang import effects, events, machine_state
+from scheduler.gang.constraints import replacements
+from scheduler.gang.constraints.replacements import Kept
 from scheduler.gang.handlers import gang_starts, notice_periods
-from scheduler.gang.queries import exclusions, gang_times, placing, refilling, wait_reasons
-from scheduler.gang.replacements import Kept
-from scheduler.gang.reservations import reserved_capacity, reserved_nodes, short_gangs
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.gang.parts import holdings, reserved_capacity
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
+from scheduler.gang.preemption import eviction_search
+from scheduler.gang.queries import exclusions, gang_times, growing_gangs, placing, refilling, wait_reasons
+from scheduler.gang.reservations import reserved_nodes, short_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import placements
 from scheduler.placement.evictions import victim_search
@@ -73,7 +75,7 @@ def _clear_for(state: machine_state.MachineState, event: events.GangChanged, now
     leaving = growing_gangs.Growth(state, event.gang, event.stays).leaving(now)
     # A gang below its minimum has suffered a failure, and its GPUs would be idle during a notice.
     if leaving and sum(rank >= 0 for rank in event.stays) >= event.gang.minimum:
-        victims = [state.holders(now).running(state.held[other.name].gang) for other in leaving]
+        victims = [state.eviction_context(now).running(state.held[other.name].gang) for other in leaving]
         if notice_periods.postpone(state, event.gang, leaving[-1].reason, victims, ()):
             return False
     elif notice_periods.awaits_reading(state, (other.name for other in leaving)):
@@ -180,7 +182,9 @@ def _preempt_one(state: machine_state.MachineState, event: events.GangChanged, k
     """Preempt a single gang so that a gang below its minimum size gets its missing pods; return whether one was found."""
     if not (state.config.preempt and event.gang.preempts):
         return False
-    for reason, weaker in eviction_search.victim_sets(event.gang, state.holders(now), shrink=state.config.shrink):
+    for reason, weaker in eviction_search.victim_sets(
+        event.gang, state.eviction_context(now), shrink=state.config.shrink
+    ):
         others = [victim for victim in weaker if victim.gang.name != event.gang.name]
         others.sort(key=lambda other: (not state.held[other.gang.name].ending, other.gang.priority, other.burden))
         for victim in others[:VICTIMS]:
@@ -209,7 +213,7 @@ def _may_keep(
     state: machine_state.MachineState, victim: victim_search.Running, gang: gangs.Gang, kept: Kept, now: float
 ) -> int:
     """Return how many pods an elastic victim can keep while the missing pods of `gang` still fit; 0 for a full eviction."""
-    elastic = state.holders(now).elastic(victim) if state.config.shrink else None
+    elastic = state.eviction_context(now).elastic(victim) if state.config.shrink else None
     sizes = elastic.sizes if elastic else ()
 
     def is_too_many(pods: int) -> bool:

@@ -5,12 +5,12 @@ import math
 from collections.abc import Sequence
 from dataclasses import replace
 
-from scheduler.gang import effects, holdings, machine_state, queues
-from scheduler.gang.constraints import spread_placement
-from scheduler.gang.parts import outboxes
+from scheduler.gang import effects, machine_state
+from scheduler.gang.constraints import followed_gangs, spread_placement
+from scheduler.gang.parts import holdings, outboxes, queues, reserved_capacity
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.gang.queries import placing, refilling
-from scheduler.gang.reservations import followed_gangs, reserved_capacity, short_gangs
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.gang.reservations import short_gangs
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots

@@ -9,13 +9,13 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from scheduler.gang import effects, events, eviction_search, holdings, machine_state, queues
+from scheduler.gang import effects, events, machine_state
 from scheduler.gang.constraints import separate_roles
+from scheduler.gang.parts import holdings, queues, reserved_capacity
 from scheduler.gang.parts.eviction_notices import Notice, Postponed
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
+from scheduler.gang.preemption import eviction_search, prospects
 from scheduler.gang.queries import gang_times, placing
-from scheduler.gang.reservations import reserved_capacity
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
-from scheduler.gang.tenants import prospects
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.placement.evictions import victim_search
@@ -71,7 +71,7 @@ def awaits_reading(state: machine_state.MachineState, victims: Iterable[str]) ->
 def _preempted_as(holding: holdings.Holding, reason: effects.Eviction) -> effects.Eviction:
     if holding.past_idle_limit:
         return effects.Eviction.IDLE
-    return effects.Eviction.SOFT_LIMIT if holding.past_soft_limit else reason
+    return effects.Eviction.SOFT_LIMIT if holding.past_soft_or_idle_limit else reason
 
 
 def share_victims(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
@@ -82,7 +82,7 @@ def share_victims(state: machine_state.MachineState, entry: queues.Waiting) -> b
     victims = [each for name, each in notices.victims().items() if name in state.held]
     if not all(set(each.grants) <= set(state.held[each.gang.name].placement.grants) for each in victims):
         return False  # A victim has moved during this pass.
-    ledger = state.holders(state.now).ledger_without(victims)
+    ledger = state.eviction_context(state.now).ledger_without(victims)
     for name in notices.postponed:
         ledger.charge(state.queue.waiting[name].gang, +1)
     free = state.capacity.open_soon(entry.gang, [grant for each in victims for grant in each.grants]).copy()
@@ -111,7 +111,9 @@ def may_block_preemptors(state: machine_state.MachineState) -> bool:
     return bool(further) and any(
         candidate.gang.name in further
         for gang in preemptors
-        for _, able in eviction_search.victim_sets(gang, state.holders(state.now, gang), True, state.config.shrink)
+        for _, able in eviction_search.victim_sets(
+            gang, state.eviction_context(state.now, gang), True, state.config.shrink
+        )
         for candidate in able
     )
 
@@ -121,7 +123,7 @@ def postpone_next(state: machine_state.MachineState, without_notice: Sequence[ef
 
     `without_notice` is what the machine would decide now if there were no notice periods.
     """
-    notices, holders = state.notices, state.holders(state.now)
+    notices, holders = state.notices, state.eviction_context(state.now)
     chosen = defaultdict[str, dict[str, effects.Eviction]](dict)
     taken = set(notices.victims())
     for effect in without_notice:

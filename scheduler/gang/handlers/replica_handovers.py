@@ -4,11 +4,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from scheduler.gang import events, machine_state
-from scheduler.gang.constraints import blocking_gangs, excluded_domains, separate_roles
+from scheduler.gang.constraints import blocking_gangs, excluded_domains, followed_gangs, separate_roles
 from scheduler.gang.handlers import gang_starts
 from scheduler.gang.parts import handovers
 from scheduler.gang.queries import exclusions, placing, replicas, vacant_devices
-from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs
 from scheduler.placement import placements
 

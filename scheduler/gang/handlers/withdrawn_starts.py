@@ -3,8 +3,10 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
-from scheduler.gang import effects, eviction_search, holdings, machine_state
+from scheduler.gang import effects, machine_state
 from scheduler.gang.constraints import blocking_gangs
+from scheduler.gang.parts import holdings
+from scheduler.gang.preemption import eviction_search
 from scheduler.model import gangs
 
 
@@ -24,7 +26,7 @@ def note_victim(state: machine_state.MachineState, holding: holdings.Holding) ->
     """Remember a gang for `spare` before it is preempted, unless that also ends a notice, a reservation or a right."""
     name = holding.gang.name
     is_reserved_for = any(each.owner.name == name for each in state.reservations)
-    if not (is_reserved_for or holding.past_soft_limit or holding.ending or name in state.notices.given):
+    if not (is_reserved_for or holding.past_soft_or_idle_limit or holding.ending or name in state.notices.given):
         state.outbox.add_victim(holding)
 
 

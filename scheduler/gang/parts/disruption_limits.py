@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from scheduler.gang import run_limits
+from scheduler.gang.parts import run_limits
 from scheduler.model import gangs
 
 

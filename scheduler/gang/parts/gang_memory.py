@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from scheduler.gang import holdings, shared_budgets
+from scheduler.gang.parts import holdings, shared_budgets
 from scheduler.model import gangs
 
 RETRY_S = 1.0

@@ -3,7 +3,8 @@
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from scheduler.gang import effects, holdings
+from scheduler.gang import effects
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs
 
 

@@ -6,9 +6,10 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import NamedTuple
 
-from scheduler.gang import queues, state_views
+from scheduler.gang import state_views
+from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation, Withheld
 from scheduler.gang.queries import gang_times, lending, queue_order
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation, Withheld
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement.evictions import defragmentation

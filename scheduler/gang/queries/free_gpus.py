@@ -8,9 +8,11 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import queues, quotas, state_views
+from scheduler.gang import state_views
+from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.gang.queries import exclusions, wait_reasons
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 from scheduler.model.reasons import Reason
 from scheduler.placement.feasibility import node_capacity

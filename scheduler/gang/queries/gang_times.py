@@ -6,7 +6,8 @@ from collections.abc import Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import deadlines, holdings, run_limits, state_views
+from scheduler.gang import state_views
+from scheduler.gang.parts import deadlines, holdings, run_limits
 from scheduler.model import gangs, time_limits
 
 MANY = 64

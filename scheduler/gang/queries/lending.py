@@ -3,9 +3,11 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from scheduler.gang import queues, quotas, state_views
+from scheduler.gang import state_views
+from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import Loan, Purpose, Reservation, Withheld
 from scheduler.gang.queries import gang_times
-from scheduler.gang.reservations.reserved_capacity import Loan, Purpose, Reservation, Withheld
+from scheduler.gang.tenants import quotas
 from scheduler.gang.tenants.tenant_trees import ROOT
 from scheduler.model import gangs
 

@@ -4,17 +4,18 @@ import math
 from collections.abc import Collection
 from dataclasses import replace
 
-from scheduler.gang import backfill, queues, state_views
+from scheduler.gang import state_views
 from scheduler.gang.constraints import (
     blocking_gangs,
     excluded_domains,
+    followed_gangs,
     plain_gpus,
     separate_roles,
     soft_constraints,
 )
-from scheduler.gang.queries import exclusions, healthy_nodes, lending, queue_order, replicas
-from scheduler.gang.reservations import followed_gangs
-from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.queries import backfill, exclusions, healthy_nodes, lending, queue_order, replicas
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement import engine, placements, searches

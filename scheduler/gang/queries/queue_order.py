@@ -5,7 +5,8 @@ import itertools
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from scheduler.gang import queues, state_views
+from scheduler.gang import state_views
+from scheduler.gang.parts import queues
 from scheduler.gang.queries import lending
 from scheduler.model import gangs
 

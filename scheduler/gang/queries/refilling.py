@@ -6,22 +6,24 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from scheduler.gang import events, holdings, replacements, state_views
+from scheduler.gang import events, state_views
 from scheduler.gang.constraints import (
     faster_placements,
+    followed_gangs,
     joining_pods,
     label_values,
     plain_gpus,
+    replacements,
     separate_roles,
     soft_constraints,
     spread_placement,
     spread_replacements,
 )
 from scheduler.gang.constraints.label_values import Answer
+from scheduler.gang.constraints.replacements import Kept
+from scheduler.gang.parts import holdings
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.queries import healthy_nodes, placing, replicas
-from scheduler.gang.replacements import Kept
-from scheduler.gang.reservations import followed_gangs
-from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine, placements
 from scheduler.placement.feasibility import node_capacity
@@ -83,7 +85,7 @@ def nodes_for_replacements(
 
 def fits_elsewhere(state: state_views.StateView, gang: gangs.Gang, kept: Kept) -> bool:
     """Return whether the whole gang could be placed from scratch if the grants in `kept` were freed."""
-    if engine.never(gang, state.scoring):  # `engine.fits` raises for a level that the cluster lacks.
+    if engine.permanent_rejection(gang, state.scoring):  # `engine.fits` raises for a level that the cluster lacks.
         return False
     free, asked = state.capacity.open_to(gang).copy(), placing.restricted_request(state, gang)
     bulk.release_all(free, tuple(kept.values()))

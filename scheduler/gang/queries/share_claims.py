@@ -3,7 +3,7 @@
 import math
 
 from scheduler.gang import state_views
-from scheduler.gang.tenants import prospects
+from scheduler.gang.preemption import prospects
 from scheduler.model import gangs
 
 REVIEWS = 12

@@ -4,8 +4,9 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from scheduler.gang import quotas, state_views
+from scheduler.gang import state_views
 from scheduler.gang.constraints import blocking_gangs, separate_roles
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.snapshot import bulk, snapshots

@@ -3,9 +3,10 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from scheduler.gang import queues, state_views
+from scheduler.gang import state_views
+from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.queries import exclusions, placing
-from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import causes, gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.snapshot import node_masks

@@ -4,9 +4,9 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from scheduler.gang import state_views
-from scheduler.gang.reservations.reserved_capacity import Entry, Purpose
+from scheduler.gang.parts.reserved_capacity import Entry, Purpose
+from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import accounts, cluster_models
-from scheduler.gang.tenants.specs import ANY
 from scheduler.gang.tenants.tenant_trees import WHOLE, Tree
 from scheduler.model.causes import Cause
 

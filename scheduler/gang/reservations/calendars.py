@@ -8,11 +8,12 @@ import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from scheduler.gang import effects, events, holdings, machine_state, state_views
+from scheduler.gang import effects, events, machine_state, state_views
+from scheduler.gang.parts import holdings, reserved_capacity
+from scheduler.gang.parts.reserved_capacity import Entry, Purpose, Reservation
 from scheduler.gang.queries import gang_times
-from scheduler.gang.reservations import booked_quotas, calendar_nodes, reserved_capacity
+from scheduler.gang.reservations import booked_quotas, calendar_nodes
 from scheduler.gang.reservations.calendar_nodes import Occupants
-from scheduler.gang.reservations.reserved_capacity import Entry, Purpose, Reservation
 from scheduler.model import gangs, requests
 from scheduler.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.model.causes import Cause

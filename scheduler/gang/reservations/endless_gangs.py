@@ -6,11 +6,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
-from scheduler.gang import holdings, queues, quotas, run_limits, state_views
-from scheduler.gang.constraints import pool_replicas
+from scheduler.gang import state_views
+from scheduler.gang.constraints import followed_gangs, pool_replicas
+from scheduler.gang.parts import holdings, queues, run_limits
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.queries import exclusions, gang_times
-from scheduler.gang.reservations import followed_gangs, node_choice
-from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.gang.reservations import node_choice
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 
 FRESH_S = 60.0
@@ -122,7 +124,9 @@ class EndlessGangs:
     def _yields(self, holding: holdings.Holding, gang: gangs.Gang) -> bool:
         """Return whether `gang` may preempt a running gang, at the latest after its minimum runtime and soft limit."""
         state, other, ledger = self.state, holding.gang, self.state.ledger
-        if not (gang.preempts and (state.config.preempt or holding.past_soft_limit or holding.check_at < math.inf)):
+        if not (
+            gang.preempts and (state.config.preempt or holding.past_soft_or_idle_limit or holding.check_at < math.inf)
+        ):
             return False
         if holding.idle_deadline < math.inf:
             return True

@@ -9,9 +9,10 @@ from collections.abc import Iterable
 
 import numpy as np
 
-from scheduler.gang import holdings, machine_state, queues, quotas, state_views
-from scheduler.gang.parts import drain_debts
-from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.gang import machine_state, state_views
+from scheduler.gang.parts import drain_debts, holdings, queues
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 
 

@@ -14,9 +14,11 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import backfill, deadlines, holdings, quotas, state_views
+from scheduler.gang import state_views
 from scheduler.gang.constraints import separate_roles
-from scheduler.gang.queries import gang_times
+from scheduler.gang.parts import deadlines, holdings
+from scheduler.gang.queries import backfill, gang_times
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 from scheduler.placement import engine, placements
 from scheduler.placement.feasibility import node_capacity

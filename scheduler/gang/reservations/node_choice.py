@@ -5,8 +5,9 @@ import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from scheduler.gang import backfill, state_views
+from scheduler.gang import state_views
 from scheduler.gang.constraints import label_values, mixed_gangs, separate_roles
+from scheduler.gang.queries import backfill
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import preemption, victim_search

@@ -10,11 +10,14 @@ An owner that depends on gangs without an end withholds only from services, and 
 import math
 from collections.abc import Iterator
 
-from scheduler.gang import machine_state, queues, quotas, state_views
+from scheduler.gang import machine_state, state_views
+from scheduler.gang.constraints import followed_gangs
+from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.gang.queries import exclusions, gang_times, placing
-from scheduler.gang.reservations import endless_gangs, followed_gangs, nearest_nodes
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
-from scheduler.gang.tenants.specs import ANY
+from scheduler.gang.reservations import endless_gangs, nearest_nodes
+from scheduler.gang.tenant_specs import ANY
+from scheduler.gang.tenants import quotas
 from scheduler.gang.tenants.tenant_trees import FILE, ROOT
 from scheduler.placement import placements
 

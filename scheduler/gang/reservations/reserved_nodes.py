@@ -16,10 +16,12 @@ import heapq
 import math
 from collections.abc import Iterator
 
-from scheduler.gang import machine_state, queues, state_views
+from scheduler.gang import machine_state, state_views
+from scheduler.gang.constraints import followed_gangs
+from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose, Reservation
 from scheduler.gang.queries import exclusions, gang_times, placing, queue_order
-from scheduler.gang.reservations import endless_gangs, followed_gangs, idle_budget, node_choice
-from scheduler.gang.reservations.reserved_capacity import AHEAD_OF_ALL, Purpose, Reservation
+from scheduler.gang.reservations import endless_gangs, idle_budget, node_choice
 from scheduler.model import gangs
 from scheduler.placement import engine
 from scheduler.placement.feasibility import node_capacity

@@ -7,10 +7,12 @@ import functools
 import math
 from collections.abc import Callable, Iterable, Iterator
 
-from scheduler.gang import machine_state, queues, state_views
+from scheduler.gang import machine_state, state_views
+from scheduler.gang.constraints import followed_gangs
+from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.gang.queries import exclusions, gang_times
-from scheduler.gang.reservations import endless_gangs, followed_gangs, idle_budget
-from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.gang.reservations import endless_gangs, idle_budget
 from scheduler.gang.tenants import tenant_trees
 from scheduler.model import gangs
 from scheduler.placement import engine

@@ -3,7 +3,7 @@
 import functools
 from collections.abc import Callable, Iterable
 
-from scheduler.gang import replacements
+from scheduler.gang.constraints import replacements
 from scheduler.model import gangs, reasons
 from scheduler.placement import placements, searches, transactions
 from scheduler.snapshot import snapshots

@@ -5,8 +5,8 @@ from collections.abc import Iterable, Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Self, TypeVar
 
+from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import tenant_trees
-from scheduler.gang.tenants.specs import ANY
 from scheduler.gang.tenants.tenant_trees import FILE, ROOT
 
 K = TypeVar("K")

@@ -11,8 +11,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeVar
 
+from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import accounts
-from scheduler.gang.tenants.specs import ANY
 
 T = TypeVar("T")
 

@@ -1,7 +1,7 @@
 """Builds the causes that explain a quota rejection."""
 
+from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import accounts
-from scheduler.gang.tenants.specs import ANY
 from scheduler.gang.tenants.tenant_trees import FILE, ROOT, WHOLE
 from scheduler.model.causes import Cause
 

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from scheduler.gang import queue_config
-from scheduler.gang.tenants import cluster_models, specs
-from scheduler.gang.tenants.specs import ANY
+from scheduler.gang import queue_config, tenant_specs
+from scheduler.gang.tenant_specs import ANY
+from scheduler.gang.tenants import cluster_models
 from scheduler.model import devices, time_limits
 from scheduler.model.causes import Cause
 
@@ -153,7 +153,7 @@ class Tree:
 
 def resolve(
     quotas: Iterable[queue_config.Quota],
-    tenants: Sequence[specs.Tenant] = (),
+    tenants: Sequence[tenant_specs.Tenant] = (),
     models: cluster_models.ClusterModels | None = None,
 ) -> Tree:
     """Build the tenant tree from the quota file and the Tenant objects. An object overrides a file entry of its name."""
@@ -189,7 +189,7 @@ def lineage(name: str, parents: Mapping[str, str]) -> tuple[str, ...] | Cause:
 @dataclass(slots=True)
 class _Builder:
     models: cluster_models.ClusterModels
-    tenants: dict[str, specs.Tenant]
+    tenants: dict[str, tenant_specs.Tenant]
     nodes: dict[str, Node] = field(default_factory=dict)
     problems: dict[str, tuple[Cause, ...]] = field(default_factory=dict)
     children: dict[str, list[str]] = field(default_factory=dict)
@@ -261,7 +261,7 @@ class _Builder:
             stated = frozenset({ANY, *limits})
         self.nodes[name] = replace(self.nodes[name], limits=limits, stated=stated)
 
-    def _limits(self, tenant: specs.Tenant) -> Iterator[tuple[str, Limit]]:
+    def _limits(self, tenant: tenant_specs.Tenant) -> Iterator[tuple[str, Limit]]:
         for quota in tenant.quotas:
             model = self._model(tenant.name, quota.model) if quota.model else ANY
             if model is None:

@@ -5,7 +5,7 @@ from typing import Any
 
 import numpy as np
 
-from scheduler.gang import quotas
+from scheduler.gang.tenants import quotas
 from scheduler.kubectl.assess import (
     gaps,
     inputs,

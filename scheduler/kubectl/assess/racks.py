@@ -33,7 +33,7 @@ def find(cluster: clusters.Cluster) -> Iterator[SpreadJob]:
     for spread, gang in sorted(_candidates(cluster), key=lambda pair: (-pair[1].gpus, pair[1].name)):
         shape = gang.roles, gang.constraint, gang.balances, gang.roles_apart, gang.label_rules, gang.alike
         if shape not in when_empty:
-            is_possible = machine.never(gang) is None
+            is_possible = machine.permanent_rejection(gang) is None
             when_empty[shape] = is_possible and isinstance(separate_roles.place(empty, gang, ()), placements.Placement)
         if not when_empty[shape]:
             continue

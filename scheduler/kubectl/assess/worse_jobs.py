@@ -37,9 +37,9 @@ def _difference(
     if job.seen.problem and not lacks_devices:
         return differences.invalid(job.seen.problem)
     refusal = answer if isinstance(answer, reasons.Rejection) else None
-    if gang is not None and (never := refusal if refusal and refusal.permanent else machine.never(gang)):
+    if gang is not None and (never := refusal if refusal and refusal.permanent else machine.permanent_rejection(gang)):
         alone = (gangs.single(gang.name, role.request) for role in gang.roles)
-        if not any(map(machine.never, alone)):  # otherwise kube-scheduler could not run it either
+        if not any(map(machine.permanent_rejection, alone)):  # otherwise kube-scheduler could not run it either
             return differences.never_starts(never)
     if starts.is_partly_started(job):
         return differences.PARTLY_STARTED

@@ -82,7 +82,7 @@ def _gains(ctx: Context, gang: TrackedGang, ahead: Sequence[pods.Pod]) -> bool:
     def fits(wanted: gangs.Gang, free: snapshots.Snapshot) -> bool:
         return isinstance(separate_roles.place(machine.search.on(free), wanted, machine.held), placements.Placement)
 
-    if machine.never(fresh) or fits(asked, machine.capacity.open_soon(asked)):
+    if machine.permanent_rejection(fresh) or fits(asked, machine.capacity.open_soon(asked)):
         return False
     idle = machine.capacity.idle_for(asked) or snapshots.empty(machine.snapshot.topology)
     if not fits(asked, idle):

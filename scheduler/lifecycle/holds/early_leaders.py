@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.lifecycle import patience, scale_ups
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang

@@ -8,7 +8,7 @@ reservation for long.
 from collections import Counter
 from dataclasses import replace
 
-from scheduler.gang import eviction_search
+from scheduler.gang.preemption import eviction_search
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.gang_registry import GroupOrder
@@ -66,7 +66,7 @@ def _is_hopeless(ctx: Context, gang: gangs.Gang) -> bool:
     Such a gang is not held, so its status reports the rejection whichever gang is reconciled first.
     """
     refusal = ctx.machine.ledger.refusal(gang)
-    return (refusal is not None and refusal.permanent) or ctx.machine.never(gang) is not None
+    return (refusal is not None and refusal.permanent) or ctx.machine.permanent_rejection(gang) is not None
 
 
 def _too_small(ctx: Context, own: gangs.Gang, others: list[pods.Pod], needed: int) -> Cause | None:
@@ -86,7 +86,7 @@ def _too_small(ctx: Context, own: gangs.Gang, others: list[pods.Pod], needed: in
         return Cause.of("LargerQuota", tenant=own.tenant)
     if needed < len(asked) and len({request for request, _ in asked}) > 1:
         return None  # other pods than the smallest might fit
-    return Cause("LargerFleet") if engine.never(whole, ctx.compiled.scoring) is not None else None
+    return Cause("LargerFleet") if engine.permanent_rejection(whole, ctx.compiled.scoring) is not None else None
 
 
 def _asked(ctx: Context, others: list[pods.Pod]) -> list[tuple[requests.PodRequest, str]]:
@@ -134,7 +134,7 @@ def _victims(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], now: float)
     machine = ctx.machine
     if not (machine.config.preempt and own.preempts):
         return set()
-    holders = machine.holders(now)
+    holders = machine.eviction_context(now)
     evicting = [own, *filter(None, _peers(ctx, waiting))]
     every = (eviction_search.victim_sets(each, holders, widely=True, shrink=machine.config.shrink) for each in evicting)
     return {victim.gang.name for sets in every for _, weaker in sets for victim in weaker}

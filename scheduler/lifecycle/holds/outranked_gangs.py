@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from scheduler.cluster import caches
-from scheduler.gang import decision_machine, preemptible_gangs
+from scheduler.gang import decision_machine
+from scheduler.gang.diagnosis import preemptible_gangs
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang

@@ -9,8 +9,8 @@ from dataclasses import replace
 import numpy as np
 
 from scheduler.cluster import caches
-from scheduler.gang import preemptible_gangs
 from scheduler.gang.constraints import companion_nodes
+from scheduler.gang.diagnosis import preemptible_gangs
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import outranked_gangs, unknown_schedulers

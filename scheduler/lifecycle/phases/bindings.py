@@ -5,8 +5,8 @@ from dataclasses import dataclass, replace
 
 from scheduler.cluster import ownership
 from scheduler.gang import events
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.queries import placing, refilling
-from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import gang_phases, patience, transitions
 from scheduler.lifecycle.actions import Condition, Decide, Do, GiveUp, Requeue, SetCondition, Step, Task, Ungate, WakeAt
 from scheduler.lifecycle.context import Context
@@ -345,7 +345,7 @@ class _Unbound:
         gated = {pod.uid for pod in waiting if names.GATE in pod.gates}
         if blames_nodes and (cause or not unbound_pods.missing_quorum(ctx, gang, waiting)):  # no fault of a node
             explained = gated if cause else gated | self._on_excluded_nodes(waiting)
-            faulty = bool(cause) or ctx.machine.never(refused_nodes.apart(asked, gang.key)) is not None
+            faulty = bool(cause) or ctx.machine.permanent_rejection(refused_nodes.apart(asked, gang.key)) is not None
             ctx.refused.learn(gang, late - explained, self.now, faulty=faulty)
         if gated:
             ctx.refused.hold_back(gang, self.now)

@@ -1,8 +1,9 @@
 """The steps of the Terminating and Vanished phases. A gang ends unless its owner is about to recreate all its pods."""
 
-from scheduler.gang import deadlines, events
+from scheduler.gang import events
+from scheduler.gang.parts import deadlines
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.reservations import short_gangs
-from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import gang_phases, patience, transitions
 from scheduler.lifecycle.actions import CountForeignUsage, Decide, Do, Postpone, Step, Task, WakeAt
 from scheduler.lifecycle.context import Context

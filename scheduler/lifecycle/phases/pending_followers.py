@@ -1,8 +1,8 @@
 """Reserves nodes for follower pods that are created only after their leader runs, and reports the reservation."""
 
 from scheduler.gang import events
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.reservations import short_gangs
-from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.actions import Decide, Step, WakeAt
 from scheduler.lifecycle.context import Context

@@ -7,8 +7,9 @@ import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from scheduler.gang import events, quotas
+from scheduler.gang import events
 from scheduler.gang.queries import vacant_devices
+from scheduler.gang.tenants import quotas
 from scheduler.lifecycle import gang_phases, patience, tracked_gangs, transitions
 from scheduler.lifecycle.actions import Decide, Requeue, Step, WakeAt
 from scheduler.lifecycle.context import Context

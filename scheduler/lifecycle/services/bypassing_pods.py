@@ -10,7 +10,8 @@ from dataclasses import replace
 
 from scheduler.cluster import foreign_usage, ownership
 from scheduler.cluster.indexes import service_index
-from scheduler.gang import events, quotas
+from scheduler.gang import events
+from scheduler.gang.tenants import quotas
 from scheduler.lifecycle.actions import Decide, Step
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.services import vacancies

@@ -1,8 +1,8 @@
 """Compares the devices of a service's replicas with those that its template requests now. Sizes are in milli-GPUs."""
 
 from scheduler.claims import pod_requests
-from scheduler.gang import quotas
 from scheduler.gang.queries import replicas, vacant_devices
+from scheduler.gang.tenants import quotas
 from scheduler.lifecycle.context import Context
 from scheduler.model import gangs, plugin_resources, requests
 from scheduler.objects import pods

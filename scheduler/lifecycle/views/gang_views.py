@@ -350,7 +350,7 @@ def _devices(role: gangs.Role) -> bool:
 
 
 def _is_hopeless(gang: gangs.Gang, compiled: fleet.Compiled) -> bool:
-    return engine.never(spelled(gang, compiled.spellings), compiled.scoring) is not None
+    return engine.permanent_rejection(spelled(gang, compiled.spellings), compiled.scoring) is not None
 
 
 def spelled(gang: gangs.Gang, levels: Mapping[str, str]) -> gangs.Gang:

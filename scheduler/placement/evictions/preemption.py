@@ -69,7 +69,7 @@ def preempt(
             return Preemption((), answer, 0)
         return answer if answer.permanent else answer.followed_by(*causes)
 
-    if not gangs.is_plain(gang) or engine.never(gang, score) or engine.fits(snapshot, gang, score, tiers):
+    if not gangs.is_plain(gang) or engine.permanent_rejection(gang, score) or engine.fits(snapshot, gang, score, tiers):
         plan = without_victims()
         if isinstance(plan, Preemption) or plan.permanent:
             return plan

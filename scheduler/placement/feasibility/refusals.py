@@ -48,7 +48,7 @@ def refuse(
     5. If the roles fit separately but not together, the shortage of their identical pods or of their total resources.
     6. `SEARCH_LIMIT`, the only reason that does not prove infeasibility.
     """
-    impossible = never(snapshot.topology, gang)
+    impossible = permanent_rejection(snapshot.topology, gang)
     if impossible is not None:
         return impossible
     block = _block(snapshot, gang, wanted, within)
@@ -57,7 +57,7 @@ def refuse(
     return block.of(gang)
 
 
-def never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
+def permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a permanent rejection if the gang provably does not fit the empty cluster, otherwise None."""
     anonymous = replace(gang, name="", tenant="", priority=0, expected_s=0.0, decision_id="", template="")
     if node_masks.tainted(fleet) or any(_passes(role.request.nodes) for role in gang.roles):

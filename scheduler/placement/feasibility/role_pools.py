@@ -16,7 +16,7 @@ Gpus = NDArray[np.uint32]
 """A mask of GPUs for each node."""
 
 
-def never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
+def permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a permanent rejection if the roles together exceed their eligible nodes even when those are empty."""
     if gang.size < 2 or not (len(gang.roles) > 1 or gang.roles[0].request.alternatives):
         return None

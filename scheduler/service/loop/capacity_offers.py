@@ -6,8 +6,9 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
-from scheduler.gang import decision_machine, eviction_search
-from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.gang import decision_machine
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.preemption import eviction_search
 from scheduler.service.loop import status_refreshes
 
 LOOKED = 16
@@ -159,7 +160,7 @@ def _state(core: decision_machine.MachineView) -> int:
     """Hash the inputs of a preemption search: free capacity, reservations, the head of the queue and possible victims."""
     starving = core.reservations.starving
     kept = starving and (starving.owner.name, starving.nodes), frozenset(core.reservations.of(Purpose.QUOTA))
-    timed = core.next_deadline() if core.calendar.entries else 0.0, len(core.held.past_soft_limit)
+    timed = core.next_deadline() if core.calendar.entries else 0.0, len(core.held.past_soft_or_idle_limit)
     return hash(
         (
             core.snapshot.version,

@@ -19,9 +19,10 @@ from scheduler.common.apiserver import timestamps
 from scheduler.documents import in_force
 from scheduler.documents.kinds import reservations
 from scheduler.forecast import start_times
-from scheduler.gang import decision_machine, events, foreign_pods, run_times
+from scheduler.gang import decision_machine, events
+from scheduler.gang.capacity import foreign_pods
 from scheduler.gang.diagnosis import diagnoses
-from scheduler.gang.parts import drain_debts
+from scheduler.gang.parts import drain_debts, run_times
 from scheduler.gang.tenants import fair_shares
 from scheduler.lifecycle import (
     gang_registry,

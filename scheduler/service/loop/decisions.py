@@ -5,8 +5,9 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from scheduler.gang import deadlines, decision_machine, effects, events
+from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.diagnosis import diagnoses
+from scheduler.gang.parts import deadlines
 from scheduler.lifecycle import (
     actions,
     context,

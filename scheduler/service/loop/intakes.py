@@ -10,7 +10,7 @@ from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from scheduler.gang import quotas
+from scheduler.gang.tenants import quotas
 from scheduler.gang.tenants.tenant_trees import ROOT
 from scheduler.model import gangs
 from scheduler.workloads import observed_gangs

@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 
 from scheduler.claims import needs
 from scheduler.cluster import shared_claims
-from scheduler.gang import eviction_search
 from scheduler.gang.diagnosis import diagnoses
+from scheduler.gang.preemption import eviction_search
 from scheduler.lifecycle import context, cooldowns, tracked_gangs
 from scheduler.lifecycle.holds import stale_gangs
 from scheduler.lifecycle.views.eviction import retry_limits

@@ -5,7 +5,7 @@ import math
 from collections.abc import Container, Iterator
 from dataclasses import dataclass, field
 
-from scheduler.gang import queues
+from scheduler.gang.parts import queues
 
 FRONT, FRONT_S = 128, 35.0
 """The number of gangs at the front of the queue, and the time after which their outdated statuses go before all others."""

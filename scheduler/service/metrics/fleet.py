@@ -8,7 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 from prometheus_client import metrics_core
 
-from scheduler.gang import holdings
+from scheduler.gang.parts import holdings
 from scheduler.service.metrics.gauges import gauge
 from scheduler.snapshot import snapshots, topologies
 

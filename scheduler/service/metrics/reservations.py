@@ -5,8 +5,9 @@ from collections.abc import Iterator
 
 from prometheus_client import metrics_core
 
-from scheduler.gang import queues, state_views
-from scheduler.gang.reservations import endless_gangs, idle_budget, reserved_capacity
+from scheduler.gang import state_views
+from scheduler.gang.parts import queues, reserved_capacity
+from scheduler.gang.reservations import endless_gangs, idle_budget
 from scheduler.model import reasons
 from scheduler.service.metrics import gauges
 

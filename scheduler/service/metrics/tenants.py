@@ -6,8 +6,10 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from prometheus_client import metrics_core
 
-from scheduler.gang import decision_machine, holdings, queues, quotas
-from scheduler.gang.tenants import summaries
+from scheduler.gang import decision_machine
+from scheduler.gang.parts import holdings, queues
+from scheduler.gang.queries import summaries
+from scheduler.gang.tenants import quotas
 from scheduler.lifecycle import tracked_gangs
 from scheduler.model import reasons
 from scheduler.service.metrics.gauges import gauge

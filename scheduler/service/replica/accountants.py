@@ -9,7 +9,8 @@ import structlog
 from scheduler.accounting import accounts, gpu_meters
 from scheduler.cluster import mirror
 from scheduler.common.apiserver import paths
-from scheduler.gang import effects, events, holdings
+from scheduler.gang import effects, events
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs
 from scheduler.objects import pods
 from scheduler.service.loop import control_loop

@@ -11,7 +11,7 @@ import msgspec
 import structlog
 
 from scheduler.common.apiserver import errors, paths
-from scheduler.gang import run_times
+from scheduler.gang.parts import run_times
 from scheduler.gang.tenants import fair_shares
 from scheduler.service.loop import control_loop
 from scheduler.writer import fenced_client

@@ -1,4 +1,4 @@
-"""The queue ``quick``, compiled: twins of ``scheduler.gang.run_times`` and of the pass over the queue, for plain workloads.
+"""The queue ``quick``, compiled: twins of ``scheduler.gang.parts.run_times`` and of the pass over the queue, for plain workloads.
 
 run_times     -- how long jobs are expected to run
 queues        -- pending jobs, grouped by shape and ordered by starvation deadline

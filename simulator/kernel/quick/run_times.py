@@ -6,7 +6,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import deadlines, run_times
+from scheduler.gang.parts import deadlines, run_times
 from scheduler.gang.queries import gang_times
 from scheduler.model import gangs
 from simulator.kernel import jit

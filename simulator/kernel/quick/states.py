@@ -6,7 +6,9 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import better_placements, deadlines, queue_config
+from scheduler.gang import queue_config
+from scheduler.gang.parts import deadlines
+from scheduler.gang.passes import better_placements
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.model.gangs import Gang
 from simulator.kernel import arrays, gangs, jit, replay, rows, rules, tree

@@ -3,8 +3,7 @@
 from collections import Counter
 from dataclasses import dataclass, field
 
-from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.gang.tenants import specs
+from scheduler.gang import decision_machine, effects, events, queue_config, tenant_specs
 from scheduler.model import gangs, requests
 from scheduler.model.machine_models import gpu_models
 from scheduler.placement import scoring_policies, scorings
@@ -25,13 +24,19 @@ def cluster(l40s=3, b200=3):
 
 def quota(nominal=0, model="", borrow=None, lend=None):
     def amount(value):
-        return specs.Amount(float(value[:-1]), True) if isinstance(value, str) else specs.Amount(float(value))
+        return (
+            tenant_specs.Amount(float(value[:-1]), True)
+            if isinstance(value, str)
+            else tenant_specs.Amount(float(value))
+        )
 
-    return specs.GpuQuota(model, amount(nominal), *(None if each is None else amount(each) for each in (borrow, lend)))
+    return tenant_specs.GpuQuota(
+        model, amount(nominal), *(None if each is None else amount(each) for each in (borrow, lend))
+    )
 
 
 def tenant(name, *quotas, **fields):
-    return specs.Tenant(name, quotas=quotas, **fields)
+    return tenant_specs.Tenant(name, quotas=quotas, **fields)
 
 
 @dataclass

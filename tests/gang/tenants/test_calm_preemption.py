@@ -6,8 +6,9 @@ import random
 
 import pytest
 
-from scheduler.gang import decision_machine, effects, events, queue_config, victims
+from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.gang.handlers import withdrawn_starts
+from scheduler.gang.passes import victims
 from scheduler.model import reasons
 from tests.gang import time_model
 from tests.gang.tenants.teams import quota, tenant

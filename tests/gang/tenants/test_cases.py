@@ -5,9 +5,10 @@ import pickle
 import pytest
 
 from scheduler.forecast import futures
-from scheduler.gang import effects, events, queue_config, scheduling_pass, victims
+from scheduler.gang import effects, events, queue_config, tenant_specs
 from scheduler.gang.diagnosis import diagnoses
-from scheduler.gang.tenants import specs, summaries
+from scheduler.gang.passes import scheduling_pass, victims
+from scheduler.gang.queries import summaries
 from scheduler.messages import refusal_messages, tenant_messages
 from scheduler.record import journals, ledger, logs, replays
 from tests.gang.tenants.teams import B200, L40S, Teams, cluster, quota, tenant
@@ -166,7 +167,7 @@ def test_children_that_promise_too_much_are_lowered_in_proportion():
 
 
 def test_a_parent_that_states_only_a_limit_has_the_quotas_of_its_children():
-    top = tenant("top", specs.GpuQuota(borrowing_limit=specs.Amount(4)))
+    top = tenant("top", tenant_specs.GpuQuota(borrowing_limit=tenant_specs.Amount(4)))
     teams = Teams.of(top, tenant("a", quota(8), parent="top"), tenant("b", quota(4), parent="top"))
     teams.submit("a", 6)
     assert teams.usage() == {"a": 16} and not teams.machine.ledger.tree.problems

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.gang import events, eviction_search
-from scheduler.gang.tenants import prospects
+from scheduler.gang import events
+from scheduler.gang.preemption import eviction_search, prospects
 from scheduler.model import gangs
 from tests.gang.tenants.teams import B200, L40S, Teams, quota, tenant
 
@@ -77,7 +77,10 @@ def check_prospects(machine):
     """The shortcut that spares a search for victims never hides one."""
     found = prospects.of(machine.ledger, machine.held, machine.now, machine.records.claimed_share)
     for entry in machine.queue.waiting.values():
-        gang, holders = machine.ledger.startable(entry.gang, own=True), machine.holders(machine.now, entry.gang)
+        gang, holders = (
+            machine.ledger.startable(entry.gang, own=True),
+            machine.eviction_context(machine.now, entry.gang),
+        )
         if not found.may_have_victims(entry.gang):
             assert not list(eviction_search.victim_sets(gang, holders, widely=True, shrink=True)), gang.name
 

@@ -10,10 +10,11 @@ from unittest import mock
 import pytest
 
 from benchmarks.busy import clusters
-from scheduler.gang import effects, eviction_search, queue_config, queue_walks, scheduling_pass, victims
+from scheduler.gang import effects, queue_config, tenant_specs
+from scheduler.gang.passes import queue_walks, scheduling_pass, victims
+from scheduler.gang.preemption import eviction_search
 from scheduler.gang.queries import gang_times, queue_order
 from scheduler.gang.reservations import reserved_nodes
-from scheduler.gang.tenants import specs
 from scheduler.placement.evictions import pod_counts, victim_search
 
 SIZE = clusters.Size(nodes=14, departments=2, teams=3, waiting=24)
@@ -83,7 +84,7 @@ CASES = {
     "benchmark": (clusters.Cluster, {}),
     "prompt fair share": (clusters.Cluster, {"fair_share_after_s": 0.0}),
     "settings of users": (Varied, {}),
-    "lending limits": (clusters.Cluster, with_quotas(lending_limit=specs.Amount(6))),
+    "lending limits": (clusters.Cluster, with_quotas(lending_limit=tenant_specs.Amount(6))),
     "quotas by model": (clusters.Cluster, with_quotas(model="H100-SXM5-80GB")),
     "skip": (clusters.Cluster, {"mode": "skip", "patience_s": 3600.0, "shrink": False, "awaits_pods": False}),
     "quota file": (Varied, {"tenants": (), "quotas": tuple(queue_config.Quota(f"team-{n}", 18, 8) for n in range(6))}),

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.gang import replacements
+from scheduler.gang.constraints import replacements
 from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import bandwidths, engine, placements

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.gang import foreign_pods
+from scheduler.gang.capacity import foreign_pods
 from scheduler.lifecycle import overdue_pods, patience
 from scheduler.model import gangs, quantities, requests
 from scheduler.model.machine_models import catalog

@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from scheduler.common.apiserver import paths
-from scheduler.gang import run_times
+from scheduler.gang.parts import run_times
 from scheduler.service.replica import run_time_records
 from tests.support import live
 

@@ -5,7 +5,8 @@ import dataclasses
 import numpy as np
 import pytest
 
-from scheduler.gang import deadlines, queue_config
+from scheduler.gang import queue_config
+from scheduler.gang.parts import deadlines
 from scheduler.placement import bandwidths
 from tests.placement import fleets
 from tests.simulator import runs

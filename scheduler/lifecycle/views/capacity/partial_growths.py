@@ -7,8 +7,7 @@ idle. A gang with no pods left starts like a new gang.
 from collections.abc import Iterator
 
 from scheduler.gang import decision_machine
-from scheduler.gang.constraints import growing_gangs
-from scheduler.gang.queries import exclusions, placing, refilling
+from scheduler.gang.queries import exclusions, growing_gangs, placing, refilling
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import running_parts
 from scheduler.model import gangs

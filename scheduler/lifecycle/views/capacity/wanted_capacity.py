@@ -4,9 +4,11 @@ import itertools
 import math
 from collections.abc import Iterator, Sequence
 
-from scheduler.gang import decision_machine, preemptible_gangs, replacements
+from scheduler.gang import decision_machine
+from scheduler.gang.constraints import replacements
+from scheduler.gang.diagnosis import preemptible_gangs
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.queries import placing, refilling
-from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from scheduler.gang import quotas
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs, node_constraints, reasons
 from scheduler.snapshot import node_masks
 from scheduler.workloads import holds, observed_gangs, operators

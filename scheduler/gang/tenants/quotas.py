@@ -10,8 +10,8 @@ from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.gang import queue_config
+from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import accounts, cluster_models, fair_shares, quota_causes, tenant_trees
-from scheduler.gang.tenants.specs import ANY
 from scheduler.model import devices, gangs, plugin_resources, reasons, requests
 from scheduler.model.causes import Cause
 from scheduler.model.machine_models import gpu_models

@@ -4,7 +4,8 @@ import bisect
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.gang import effects, eviction_search, state_views
+from scheduler.gang import effects, state_views
+from scheduler.gang.preemption import eviction_search
 from scheduler.gang.queries import exclusions, placing, refilling
 from scheduler.model import gangs
 from scheduler.placement import placements
@@ -54,7 +55,7 @@ class Growth:
         if exclusions.beyond_quota(state, whole) is not None and ledger.beyond_guarantee(whole):
             return []
         held_back = None if exclusions.beyond_quota(state, whole) is None else whole
-        holders = replace(state.holders(now), ledger=ledger, held_back=held_back)
+        holders = replace(state.eviction_context(now), ledger=ledger, held_back=held_back)
         for reason, weaker in eviction_search.victim_sets(whole, holders, widely=True, shrink=state.config.shrink):
             victims = self._choose([each for each in weaker if each.gang.name != whole.name], holders)
             if victims and eviction_search.is_fair(whole, victims, holders):

@@ -4,8 +4,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from scheduler.gang import holdings
-from scheduler.gang.parts import cluster_capacity
+from scheduler.gang.capacity import cluster_capacity
+from scheduler.gang.parts import holdings
 from scheduler.snapshot import topologies
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import holdings
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs
 
 Floats = NDArray[np.float64]

@@ -4,7 +4,8 @@ Between tenants, a priority only orders the victims. A gang that is not preempti
 as all such gangs of its tenant fit in the nominal quota together.
 """
 
-from scheduler.gang import holdings, quotas
+from scheduler.gang.parts import holdings
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 
 

@@ -6,8 +6,10 @@ from dataclasses import dataclass, field
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import events, foreign_pods, holdings, replacements
-from scheduler.gang.parts import node_health
+from scheduler.gang import events
+from scheduler.gang.capacity import foreign_pods, node_health
+from scheduler.gang.constraints import replacements
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs, node_constraints
 from scheduler.snapshot import bulk, plugin_gpus, snapshots, topologies
 

@@ -5,9 +5,8 @@ import math
 from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from scheduler.gang import quotas
-from scheduler.gang.tenants import cluster_models
-from scheduler.gang.tenants.specs import ANY
+from scheduler.gang.tenant_specs import ANY
+from scheduler.gang.tenants import cluster_models, quotas
 from scheduler.model import activities, devices, gangs, nodes, plugin_resources
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots, topologies
@@ -42,7 +41,7 @@ class Holding:
         What its GPUs do, when `events.ActivityChanged` reported that, and until when an eviction may rely on it.
     idle_limit_s, idle_deadline, past_idle_limit
         While it is idle: its idle time limit, when that is reached, and whether it has been.
-    protected, past_soft_limit : bool
+    protected, past_soft_or_idle_limit : bool
         Whether it is still within its minimum runtime, and whether it has exceeded its soft or idle time limit.
     check_at : float
         When one of those flags next changes, or the hard time limit is reached.
@@ -60,7 +59,7 @@ class Holding:
     ending: bool = False
     hangs: bool = False
     protected: bool = False
-    past_soft_limit: bool = False
+    past_soft_or_idle_limit: bool = False
     check_at: float = math.inf
     cooldown: bool = False
     lacks_retries: bool = False
@@ -84,7 +83,7 @@ class Holding:
     @property
     def user_protected(self) -> bool:
         """Whether its user has exempted the gang from preemption. `protections` says where that ends."""
-        return (self.cooldown or not self.gang.preemptible) and not self.past_soft_limit
+        return (self.cooldown or not self.gang.preemptible) and not self.past_soft_or_idle_limit
 
     @property
     def may_leave(self) -> bool:
@@ -105,7 +104,11 @@ class Holding:
         """
         if self.ending:
             return -math.inf
-        return self.gang.priority + self.gang.resident / 2 - BELOW_ALL * (self.past_soft_limit + self.past_idle_limit)
+        return (
+            self.gang.priority
+            + self.gang.resident / 2
+            - BELOW_ALL * (self.past_soft_or_idle_limit + self.past_idle_limit)
+        )
 
     def ran_s(self, now: float) -> float:
         return self.earlier_s + now - self.since
@@ -183,7 +186,7 @@ class Holdings:
     _by_node: dict[int, dict[str, None]] = field(default_factory=dict)
     _expiring: set[str] = field(default_factory=set)
     _checks: list[tuple[float, str]] = field(default_factory=list)
-    past_soft_limit: set[str] = field(default_factory=set)
+    past_soft_or_idle_limit: set[str] = field(default_factory=set)
     removed: int = 0
     _by_tenant: dict[str, dict[str, Holding]] = field(default_factory=dict)
     _preemptible: dict[str, Preemptible] = field(default_factory=dict)
@@ -201,7 +204,7 @@ class Holdings:
         return self._by_name[name]
 
     def copy(self) -> "Holdings":
-        timers = set(self._expiring), list(self._checks), set(self.past_soft_limit)
+        timers = set(self._expiring), list(self._checks), set(self.past_soft_or_idle_limit)
         tenants = {tenant: dict(own) for tenant, own in self._by_tenant.items()}, dict(self._preemptible)
         return Holdings(dict(self._by_name), dict(self._by_node), *timers, self.removed, *tenants)
 
@@ -263,13 +266,13 @@ class Holdings:
     def _set_timer(self, holding: Holding) -> None:
         if holding.check_at < math.inf:
             bisect.insort(self._checks, (holding.check_at, holding.gang.name))
-        if holding.past_soft_limit:
-            self.past_soft_limit.add(holding.gang.name)
+        if holding.past_soft_or_idle_limit:
+            self.past_soft_or_idle_limit.add(holding.gang.name)
 
     def _clear_timer(self, holding: Holding) -> None:
         if holding.check_at < math.inf:
             del self._checks[bisect.bisect_left(self._checks, (holding.check_at, holding.gang.name))]
-        self.past_soft_limit.discard(holding.gang.name)
+        self.past_soft_or_idle_limit.discard(holding.gang.name)
 
     def confirm(self, name: str) -> None:
         """Confirm a gang's allocation, so that it no longer expires."""

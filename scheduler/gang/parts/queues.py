@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from scheduler.gang import quotas
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.placement import placements
 from scheduler.placement.feasibility import refusals

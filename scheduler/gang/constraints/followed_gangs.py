@@ -36,16 +36,16 @@ def beside_leaders(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     return replace(gang, roles=tuple(_whole(role) if _follows(role, fleet.tree) else role for role in gang.roles))
 
 
-def never(gang: gangs.Gang, fleet: topologies.Topology) -> reasons.Rejection | None:
+def permanent_rejection(gang: gangs.Gang, fleet: topologies.Topology) -> reasons.Rejection | None:
     """Return a permanent rejection if a gang and its followers can never fit on their nodes, else None.
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
     if gang.later_roles and gang.constraint.required:
-        refused = refusals.never(fleet, with_followers(gang, fleet))
+        refused = refusals.permanent_rejection(fleet, with_followers(gang, fleet))
         return refused and refused.preceded_by(Cause("LaterStages"))
     whole = beside_leaders(gang, fleet) if len(gang.roles) > 1 else gang
-    refused = None if whole is gang else role_pools.never(fleet, whole)
+    refused = None if whole is gang else role_pools.permanent_rejection(fleet, whole)
     return refused and refused.preceded_by(Cause("Followers"))
 
 
@@ -133,7 +133,7 @@ def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
         return replace(gang, roles=(leader, replace(later, places=places)), min_member=0)
     shared = gangs.TopologyConstraint(followers.level, together=leader.name)
     whole = replace(gang, roles=tuple(replace(role, constraint=shared) for role in (leader, later)), min_member=0)
-    return gang if refusals.never(fleet, whole) else whole
+    return gang if refusals.permanent_rejection(fleet, whole) else whole
 
 
 def _with_later(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
@@ -148,7 +148,7 @@ def _with_later(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     whole = extended(gangs.with_later_roles(gang, ()), later)
     if gang.constraint.required:
         return whole
-    return gang if refusals.never(fleet, whole) or role_pools.never(fleet, whole) else whole
+    return gang if refusals.permanent_rejection(fleet, whole) or role_pools.permanent_rejection(fleet, whole) else whole
 
 
 def extended(gang: gangs.Gang, later: tuple[gangs.Role, ...]) -> gangs.Gang:

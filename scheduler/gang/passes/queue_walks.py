@@ -9,7 +9,8 @@ import itertools
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
-from scheduler.gang import queues, state_views
+from scheduler.gang import state_views
+from scheduler.gang.parts import queues
 from scheduler.gang.queries import queue_order
 from scheduler.model import reasons
 

@@ -4,7 +4,7 @@ from collections.abc import Set
 from dataclasses import dataclass, field
 from typing import Literal
 
-from scheduler.gang import holdings
+from scheduler.gang.parts import holdings
 from scheduler.model import gangs, node_constraints
 from scheduler.snapshot import snapshots, topologies
 

@@ -18,25 +18,15 @@ import math
 from collections.abc import Collection, Iterator, Set
 from dataclasses import dataclass, field, replace
 
-from scheduler.gang import (
-    backfill,
-    better_placements,
-    effects,
-    eviction_search,
-    machine_state,
-    queue_config,
-    queue_walks,
-    queues,
-    state_views,
-    timetables,
-    victims,
-)
+from scheduler.gang import effects, machine_state, queue_config, state_views
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.handlers import gang_starts, notice_periods
-from scheduler.gang.queries import exclusions, lending, placing, queue_order
+from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose
+from scheduler.gang.passes import better_placements, queue_walks, timetables, victims
+from scheduler.gang.preemption import eviction_search, prospects
+from scheduler.gang.queries import backfill, exclusions, lending, placing, queue_order
 from scheduler.gang.reservations import endless_gangs, nominal_quotas, reserved_nodes, reserved_quotas
-from scheduler.gang.reservations.reserved_capacity import AHEAD_OF_ALL, Purpose
-from scheduler.gang.tenants import prospects
 from scheduler.model import causes, gangs, reasons
 from scheduler.placement import engine, placements
 from scheduler.snapshot import bulk
@@ -175,7 +165,7 @@ class SchedulingPass:
         """Go through the queue once, with the algorithm that suits the queue mode and the preemption settings."""
         state, config = self.state, self.state.config
         notice_periods.reopen(state)
-        evicts = config.preempt or config.defragment or bool(state.held.past_soft_limit)
+        evicts = config.preempt or config.defragment or bool(state.held.past_soft_or_idle_limit)
         if not config.rules.head_blocks and not evicts:
             self._serve_shapes()
         elif config.rules.is_strict and not evicts and not state.ledger.quotas:
@@ -311,7 +301,7 @@ class SchedulingPass:
 
     def _may_regain_quota(self, entry: queues.Waiting) -> bool:
         """Return whether a quota-blocked gang may try to free quota by preemption."""
-        evicts = self.state.config.preempt or bool(self.state.held.past_soft_limit)
+        evicts = self.state.config.preempt or bool(self.state.held.past_soft_or_idle_limit)
         if not evicts or entry.gone or self.state.ledger.allows(entry.gang):
             return False
         self._update_reserved_quota(entry)
@@ -516,7 +506,7 @@ class SchedulingPass:
             return False
         self.moves_sought += 1
         asked = placing.restricted_request(state, entry.gang, entry.key)
-        plan = eviction_search.find_moves(placing.search_for(state, asked), asked, state.holders(now))
+        plan = eviction_search.find_moves(placing.search_for(state, asked), asked, state.eviction_context(now))
         fleet = state.snapshot.topology
         if (
             plan is not None and state.capacity.health.tainted_nodes()

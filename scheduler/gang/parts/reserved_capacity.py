@@ -10,8 +10,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from scheduler.gang import queues, quotas
-from scheduler.gang.tenants import tenant_trees
+from scheduler.gang.parts import queues
+from scheduler.gang.tenants import quotas, tenant_trees
 from scheduler.model import gangs
 from scheduler.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.model.causes import Cause

@@ -7,9 +7,10 @@ import math
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
-from scheduler.gang import holdings, quotas
-from scheduler.gang.tenants import borrowers
-from scheduler.gang.tenants.specs import ANY
+from scheduler.gang.parts import holdings
+from scheduler.gang.preemption import borrowers
+from scheduler.gang.tenant_specs import ANY
+from scheduler.gang.tenants import quotas
 from scheduler.gang.tenants.tenant_trees import ROOT
 from scheduler.model import gangs
 
@@ -101,7 +102,7 @@ def of(
 ) -> Prospects:
     """Build the summary of preemption candidates from those of the tenants. No other tenant may preempt `exempt`."""
     found, tree, use = Prospects(ledger, now, claimed_share), ledger.tree, ledger.use
-    for each in (held[name] for name in held.past_soft_limit):
+    for each in (held[name] for name in held.past_soft_or_idle_limit):
         found.overrun.add(ROOT if each.past_idle_limit or ledger.borrows(each.gang.tenant) else each.gang.tenant)
     least: dict[tuple[str, str], int] = {}
     for tenant in held.tenants():

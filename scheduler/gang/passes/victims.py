@@ -7,9 +7,11 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from scheduler.gang import effects, eviction_search, machine_state, queues
+from scheduler.gang import effects, machine_state
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.handlers import gang_starts, notice_periods, withdrawn_starts
+from scheduler.gang.parts import queues
+from scheduler.gang.preemption import eviction_search
 from scheduler.gang.queries import exclusions, placing
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
@@ -58,7 +60,7 @@ class Preemptor:
         whole = placing.asked_whole(self.state, self.entry)
         self.followed = whole.size > self.entry.gang.size
         self.gang = self.state.ledger.startable(whole, own=True)
-        self.holders = self.state.holders(self.now, self.entry.gang)
+        self.holders = self.state.eviction_context(self.now, self.entry.gang)
         if of_others := self.state.notices.victims():
             booked = self.holders.out_of_reach
             self.holders = replace(self.holders, out_of_reach=lambda gang: {*booked(gang), *of_others})
@@ -66,7 +68,7 @@ class Preemptor:
     def question(self) -> object:
         """Return a key that is equal for attempts of one pass that must end alike, though the gangs' run times may differ."""
         state, gang = self.state, self.gang
-        by_workload = gang.name if state.held.past_soft_limit or self.holders.paused else ""
+        by_workload = gang.name if state.held.past_soft_or_idle_limit or self.holders.paused else ""
         for_share = gang.name in self.holders.claimed_share, self.holders.has_waited
         rights = gang.tenant, gang.priority, gang.kube_priority, for_share, by_workload
         against = exclusions.against(state, self.entry.gang, self.entry.key)
@@ -87,7 +89,7 @@ class Preemptor:
         self.only_ending = bool(ending) and held_back is None and self._fits(state.capacity.open_soon(gang, ending))
         sets = eviction_search.victim_sets(gang, self.holders, widely=True, shrink=state.config.shrink)
         if not state.config.preempt:  # Gangs past a soft time limit can be preempted regardless.
-            sets = itertools.islice(sets, 1 if self.holders.past_soft_limit(gang) else 0)
+            sets = itertools.islice(sets, 1 if self.holders.past_soft_or_idle_limit(gang) else 0)
         for reason, able in sets:
             weaker = [each for each in able if state.held[each.gang.name].ending] if self.only_ending else able
             plan = self._choose(weaker) if weaker and self._may_suffice(reason, weaker) else None

@@ -10,7 +10,8 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from scheduler.gang import backfill, holdings
+from scheduler.gang.parts import holdings
+from scheduler.gang.queries import backfill
 from scheduler.model import gangs
 from scheduler.snapshot import snapshots
 

@@ -12,7 +12,8 @@ this applies within one priority. For lower-priority gangs, see `priority_deadli
 import math
 from dataclasses import dataclass, replace
 
-from scheduler.gang import queue_config, quotas
+from scheduler.gang import queue_config
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 
 UNKNOWN_S = 3600.0

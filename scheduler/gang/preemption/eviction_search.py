@@ -6,11 +6,18 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Literal
 
-from scheduler.gang import effects, holdings, protections, queue_config, quotas, run_limits, shared_budgets
-from scheduler.gang.constraints import blocking_gangs, mixed_gangs, pool_replicas, separate_roles, spread_placement
-from scheduler.gang.parts import eviction_notices
-from scheduler.gang.reservations import followed_gangs
-from scheduler.gang.tenants import accounts, borrowers, tenant_trees
+from scheduler.gang import effects, queue_config
+from scheduler.gang.constraints import (
+    blocking_gangs,
+    followed_gangs,
+    mixed_gangs,
+    pool_replicas,
+    separate_roles,
+    spread_placement,
+)
+from scheduler.gang.parts import eviction_notices, holdings, run_limits, shared_budgets
+from scheduler.gang.preemption import borrowers, protections
+from scheduler.gang.tenants import accounts, quotas, tenant_trees
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import defragmentation, least_loss, preemption, spare_pods, victim_search
@@ -135,18 +142,18 @@ class EvictionContext:
         broken = 0 if self.held[gang.name].ending else self.broken.get(gang.name, 0)
         cost = self.cost_gpu_s(gang.name) + broken * BUDGET_GPU_S
         own = victim_search.Running(gang, self.held[gang.name].placement.grants, cost, broken, self._gives_back(gang))
-        if self.held[gang.name].past_soft_limit:
+        if self.held[gang.name].past_soft_or_idle_limit:
             as_if = replace(as_if or gang, preemptible=True)
         return own if as_if is None else replace(own, gang=as_if, cost=own.price)
 
-    def past_soft_limit(self, gang: gangs.Gang) -> list[victim_search.Running]:
+    def past_soft_or_idle_limit(self, gang: gangs.Gang) -> list[victim_search.Running]:
         """Return the running gangs that `gang` may preempt because they have exceeded their soft time limit.
 
         Another tenant's gangs must be borrowing, and other gangs must have no higher priority, or they would return at
         once. A workload that was itself preempted this way gets no candidates, or two long jobs would take turns forever.
         A gang past its idle time limit yields to any other workload, because it is then `paused`.
         """
-        if not self.held.past_soft_limit:
+        if not self.held.past_soft_or_idle_limit:
             return []
         workload = run_limits.workload(gang)
         ledger, staying = self.ledger, {gang.name, *self.out_of_reach(gang)}
@@ -164,7 +171,7 @@ class EvictionContext:
                 return holding.may_leave and self.held_back is None and ledger.borrows(holding.gang.tenant)
             return holding.may_leave and holding.gang.victim_priority <= gang.priority
 
-        able = filter(yields, (self.held[name] for name in sorted(self.held.past_soft_limit - staying)))
+        able = filter(yields, (self.held[name] for name in sorted(self.held.past_soft_or_idle_limit - staying)))
         return [
             self.running(each.gang, replace(each.gang, priority=gang.priority - 1, top_priority=None)) for each in able
         ]
@@ -173,7 +180,7 @@ class EvictionContext:
         """Return whether preempting a running gang for `gang` would cost its own tenant work that a quota should protect."""
         holding = self.held[name]
         own = bool(self.ledger.quotas) and holding.gang.tenant == gang.tenant
-        return own and not (holding.ending or holding.past_soft_limit)
+        return own and not (holding.ending or holding.past_soft_or_idle_limit)
 
     def importance(self, name: str, gang: gangs.Gang) -> float:
         """Return `Holding.importance` as `gang` sees it: its own tenant's work comes after all borrowers."""
@@ -246,7 +253,8 @@ class EvictionContext:
         if waits is None:
             others = (self.held[each.gang.name] for each in weaker if each.gang.tenant != self.scope.node)
             both = victim_search.quota(weaker) and not all(
-                each.past_soft_limit or self.ledger.has_placeholders(each.gang.tenant, each.gang.victim_priority)
+                each.past_soft_or_idle_limit
+                or self.ledger.has_placeholders(each.gang.tenant, each.gang.victim_priority)
                 for each in others
             )
             return self.scope.milli if both else 0
@@ -319,7 +327,7 @@ def victim_sets(
         return
     candidates = _Candidates(gang, holders, spare=holders.unprotected(gang) if shrink else {})
     lower = candidates.of_lower_priority()
-    if overrun := holders.past_soft_limit(gang):
+    if overrun := holders.past_soft_or_idle_limit(gang):
         yield effects.Eviction.PREEMPTED, overrun
     first = {each.gang.name for each in overrun}
     if placeholders := [each for each in candidates.placeholders() if each.gang.name not in first]:
@@ -510,7 +518,7 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders:
     if ledger.tree.fair:
         if holders.held_back is not None and not holders.ledger_without(victims).allows(gang):
             return False
-        if all(holders.held[other.name].past_soft_limit for other, _ in others):  # Fair shares do not apply.
+        if all(holders.held[other.name].past_soft_or_idle_limit for other, _ in others):  # Fair shares do not apply.
             return len(holders.borrowed(ledger, taken, None)) == len(others)
         ledger = holders.ledger_without(victim for victim in victims if not holders.is_others_work(victim, gang))
         if not ledger.entitled(gang):
@@ -535,7 +543,9 @@ def may_suffice_fairly(
     in_parts = any(grant.partitions or grant.milli != quotas.WHOLE for _, grant in grants)
     if len(models) != 1 or in_parts or pod.alternatives or not pod.total_gpu_milli:
         return True
-    if holders.held.past_soft_limit or gang.apart or gang.balances:  # Victims can be exempt, or open further nodes.
+    if (
+        holders.held.past_soft_or_idle_limit or gang.apart or gang.balances
+    ):  # Victims can be exempt, or open further nodes.
         return True
     claim, held, on_node = (
         borrowers.Claim(ledger, gang, holders.now, holders.has_waited),

@@ -7,8 +7,9 @@ starts at once.
 
 from dataclasses import dataclass
 
-from scheduler.gang import deadlines, machine_state, queues
+from scheduler.gang import machine_state
 from scheduler.gang.constraints import separate_roles
+from scheduler.gang.parts import deadlines, queues
 from scheduler.gang.queries import gang_times, healthy_nodes, placing
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause

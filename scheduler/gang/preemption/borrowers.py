@@ -13,8 +13,8 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from scheduler.gang import quotas
-from scheduler.gang.tenants.specs import ANY
+from scheduler.gang.tenant_specs import ANY
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 
 

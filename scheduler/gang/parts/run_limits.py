@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from scheduler.gang import holdings
+from scheduler.gang.parts import holdings
 from scheduler.model import activities, gangs, time_limits
 
 REMEMBERED = 2000
@@ -46,7 +46,7 @@ def timed(holding: holdings.Holding, limits: Limits, now: float) -> holdings.Hol
 
     The time of the next such check is updated too. A changed idle time limit counts from `now`, as does its warning.
     """
-    if limits == UNLIMITED and not (holding.past_soft_limit or holding.check_at < math.inf):
+    if limits == UNLIMITED and not (holding.past_soft_or_idle_limit or holding.check_at < math.inf):
         return holding
     protected_until, soft_at, evicted_at = (holding.started_at + each for each in limits[:3])
     idle_s = limits.idle_limit_s if holding.activity is activities.Activity.IDLE else math.inf
@@ -55,7 +55,7 @@ def timed(holding: holdings.Holding, limits: Limits, now: float) -> holdings.Hol
     return replace(
         holding,
         protected=now < protected_until,
-        past_soft_limit=now >= min(soft_at, idle_at),
+        past_soft_or_idle_limit=now >= min(soft_at, idle_at),
         check_at=check_at,
         idle_limit_s=idle_s,
         idle_deadline=idle_at,

@@ -3,7 +3,8 @@
 from collections.abc import Set
 from dataclasses import replace
 
-from scheduler.gang import decision_machine, eviction_search, protections
+from scheduler.gang import decision_machine
+from scheduler.gang.preemption import eviction_search, protections
 from scheduler.gang.queries import placing
 from scheduler.model import gangs
 from scheduler.placement import engine
@@ -27,7 +28,7 @@ def names(machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool 
         each.gang
         for each in machine.held
         if each.gang.preemptible
-        or each.past_soft_limit
+        or each.past_soft_or_idle_limit
         or each.gang.name in overridden
         or (partly and each.gang.protected_pods)
     )
@@ -43,7 +44,9 @@ def if_unprotected(machine: decision_machine.MachineView, gang: gangs.Gang) -> s
         )
     running = gang.name in held
     # Reservations are lifted too, or one of them would hide the protected gangs that block it as well.
-    holders = replace(machine.holders(machine.now, None if running else gang), held=held, out_of_reach=lambda _: ())
+    holders = replace(
+        machine.eviction_context(machine.now, None if running else gang), held=held, out_of_reach=lambda _: ()
+    )
 
     def sufficing(widely: bool) -> set[str]:
         victims = {

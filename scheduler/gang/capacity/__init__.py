@@ -1,0 +1,1 @@
+"""What is free in the cluster, given its nodes, their health and the pods of other schedulers."""
