@@ -9,7 +9,7 @@ from scheduler.cluster import foreign_usage
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import events
 from scheduler.gang.parts import run_times
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import candidates, eviction_contexts, eviction_offers, move_search
 from scheduler.gang.tenants import quotas
 from scheduler.kueue import check_controller
 from scheduler.lifecycle.views.capacity import used_quotas
@@ -94,22 +94,22 @@ def defragment(*given: Any, **named: Any) -> Any:
 def moves(*given: Any, **named: Any) -> defragmentation.Defragmentation | None:
     """Find running gangs to move so that a waiting gang fits, or return None. Takes the arguments of release 0.1.0."""
     call = _named("snapshot gang score held tiers before", given, named)
-    return eviction_search.find_moves(
-        _search(call), call["gang"], eviction_search.EvictionContext(call["held"], quotas.Ledger({}), call["before"])
+    return move_search.find_moves(
+        _search(call), call["gang"], eviction_contexts.EvictionContext(call["held"], quotas.Ledger({}), call["before"])
     )
 
 
 def victims(*given: Any, **named: Any) -> Any:
     """Return the sets of gangs that a gang could preempt, in the order to try. Takes the arguments of release 0.1.0."""
     call = _named("gang held ledger", given, named)
-    return eviction_search.victim_sets(call["gang"], eviction_search.EvictionContext(call["held"], call["ledger"]))
+    return candidates.victim_sets(call["gang"], eviction_contexts.EvictionContext(call["held"], call["ledger"]))
 
 
-def offer(*given: Any, **named: Any) -> eviction_search.Offer | None:
+def offer(*given: Any, **named: Any) -> eviction_offers.Offer | None:
     """Propose a preemption or move that lets a gang start, or return None. Takes the arguments of release 0.1.0."""
     call = _named("way gang snapshot score held ledger tiers before", given, named)
-    holders = eviction_search.EvictionContext(call["held"], call["ledger"], call["before"])
-    return eviction_search.find_offer(_search(call), call["gang"], holders, call["way"])
+    holders = eviction_contexts.EvictionContext(call["held"], call["ledger"], call["before"])
+    return eviction_offers.find_offer(_search(call), call["gang"], holders, call["way"])
 
 
 def assign_devices(*given: Any, **named: Any) -> Any:

@@ -17,7 +17,7 @@ from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.handlers import gang_starts
 from scheduler.gang.parts import reserved_capacity
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import eviction_contexts, eviction_search
 from scheduler.gang.queries import placing
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.messages import gang_messages, refusal_messages
@@ -84,7 +84,7 @@ class Trial:
     searches: list[Search] = field(default_factory=list)
     machine: decision_machine.Machine | None = None
     compiled: fleet.Compiled = field(init=False)
-    holders: eviction_search.EvictionContext = field(init=False)
+    holders: eviction_contexts.EvictionContext = field(init=False)
     _allowed: list[gangs.Gang] = field(init=False)
 
     def __post_init__(self) -> None:

@@ -22,7 +22,7 @@ from scheduler.gang.handlers import (
 from scheduler.gang.parts import handovers, outboxes, run_limits
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.passes import scheduling_pass
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import eviction_offers
 from scheduler.gang.queries import exclusions, gang_times, placing, share_claims
 from scheduler.gang.reservations import calendars, idle_budget, nominal_quotas
 from scheduler.model import gangs, reasons
@@ -49,7 +49,7 @@ class MachineView(state_views.StateView, Protocol):
 
     def lacks_pods(self, name: str) -> bool: ...
 
-    def offer(self, name: str, now: float) -> eviction_search.Offer | None: ...
+    def offer(self, name: str, now: float) -> eviction_offers.Offer | None: ...
 
 
 @dataclass(slots=True, eq=False)
@@ -127,7 +127,7 @@ class Machine(machine_state.MachineState):
         """Return whether a running gang is below its minimum size and waits for capacity for its missing pods."""
         return name in self.reservations.of(Purpose.MISSING_PODS)
 
-    def offer(self, name: str, now: float) -> eviction_search.Offer | None:
+    def offer(self, name: str, now: float) -> eviction_offers.Offer | None:
         """Propose a preemption or defragmentation that would let a waiting gang start, without applying it.
 
         The methods in `config.offers` are tried in order. Returns None if none works.
@@ -145,7 +145,7 @@ class Machine(machine_state.MachineState):
         gang = asked(())
         search = placing.search_for(self, gang)
         shrink = self.config.shrink
-        offers = (eviction_search.find_offer(search, gang, holders, way, asked, shrink) for way in self.config.offers)
+        offers = (eviction_offers.find_offer(search, gang, holders, way, asked, shrink) for way in self.config.offers)
         return next((each for each in offers if each and exclusions.allow_moves(self, entry, each.moves)), None)
 
     # Each event goes to its handler, which returns whether capacity may have been freed.

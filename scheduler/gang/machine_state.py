@@ -32,7 +32,7 @@ from scheduler.gang.parts import (
     shared_budgets,
 )
 from scheduler.gang.parts.reserved_capacity import Purpose
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import eviction_contexts
 from scheduler.gang.queries import exclusions, gang_times, share_claims, wait_reasons
 from scheduler.gang.tenants import accounts, cluster_models, quotas, tenant_trees
 from scheduler.model import gangs, reasons
@@ -193,11 +193,11 @@ class MachineState:
             return False
         return 2 * quotas.least_milli(gang) >= self.usable(gang).gpus * quotas.WHOLE > 0
 
-    def eviction_context(self, now: float, waits: gangs.Gang | None = None) -> eviction_search.EvictionContext:
+    def eviction_context(self, now: float, waits: gangs.Gang | None = None) -> eviction_contexts.EvictionContext:
         """Build the input for a preemption or defragmentation search on behalf of the waiting gang `waits`."""
         before = now - self.config.move_after_s
         held_back = waits if waits is not None and not self.ledger.allows(waits) else None
-        return eviction_search.EvictionContext(
+        return eviction_contexts.EvictionContext(
             self.held,
             self.ledger,
             before,

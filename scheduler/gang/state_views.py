@@ -17,7 +17,7 @@ from scheduler.gang.parts import (
     reserved_capacity,
     run_times,
 )
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import eviction_contexts
 from scheduler.gang.tenants import quotas
 from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, scorings, searches
@@ -105,4 +105,4 @@ class StateView(Protocol):
 
     def deadline(self, gang: gangs.Gang, now: float) -> tuple[float, int]: ...
 
-    def eviction_context(self, now: float, waits: gangs.Gang | None = None) -> eviction_search.EvictionContext: ...
+    def eviction_context(self, now: float, waits: gangs.Gang | None = None) -> eviction_contexts.EvictionContext: ...

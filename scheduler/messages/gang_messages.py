@@ -8,7 +8,7 @@ from scheduler import policies
 from scheduler.cluster import fleet
 from scheduler.common import bad_input
 from scheduler.gang import effects
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import eviction_offers
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views.binding import scheduler_signs
 from scheduler.messages import deciding_causes, refusal_messages, step_messages, workload_names
@@ -212,7 +212,7 @@ def _served(placement: placements.Placement) -> str:
     return f"; {kind} of {replica.family}{f': {placement.wish}' if placement.wish else ''}"
 
 
-def offered(offer: eviction_search.Offer, named: Callable[[str], str] = str) -> str:
+def offered(offer: eviction_offers.Offer, named: Callable[[str], str] = str) -> str:
     """Describe a proposed preemption or defragmentation that would let a gang start, and the flag that enables it."""
     place = f"{OFFERED} {offer.placement.where} if"
     if offer.way == "defragment":

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import eviction_offers
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import faulty_pods
@@ -36,6 +36,6 @@ def find(ctx: Context, gang: TrackedGang, wait: waits.Wait) -> Iterator[Cause]:
         yield Cause.of("PodUnhealthy", text=health_messages.unhealthy(ctx, unhealthy))
 
 
-def offered(offer: eviction_search.Offer, lookup: workload_names.Lookup) -> Cause:
+def offered(offer: eviction_offers.Offer, lookup: workload_names.Lookup) -> Cause:
     """Return the cause that names the gangs whose preemption or move would let a gang start."""
     return Cause.of("Offer", text=gang_messages.offered(offer, lambda key: workload_names.of_key(key, lookup)))

@@ -14,7 +14,7 @@ from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.forecast import start_times
 from scheduler.gang.parts import deadlines
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import eviction_offers
 from scheduler.lifecycle import gang_histories
 from scheduler.model import claims, gangs, names
 from scheduler.objects import pods
@@ -203,7 +203,7 @@ def start_stamps(expected: start_times.Expected, offset_s: float) -> dict[str, s
     return {name: timestamps.timestamp(at + offset_s) if at < math.inf else None for name, at in times.items()}
 
 
-def offer(offered: eviction_search.Offer) -> JsonDict:
+def offer(offered: eviction_offers.Offer) -> JsonDict:
     """Build `status.offer`: where the gang could start, which gangs would be preempted or moved, and where to."""
     moves = {holding.running.gang.name: holding.placement for holding in offered.moves}
     gone: list[JsonDict] = []

@@ -14,7 +14,7 @@ from scheduler.cluster import caches, shared_claims
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.forecast import start_times
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import eviction_offers
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.tracked_gangs import NO_FACTS, MessageFacts
 from scheduler.messages import (
@@ -255,7 +255,7 @@ class GangReports:
                 self._record_seldom(gang, reason, word, text)
 
     def report_offered(
-        self, gang: tracked_gangs.TrackedGang, summary: Summary, offer: eviction_search.Offer, quiet: bool = False
+        self, gang: tracked_gangs.TrackedGang, summary: Summary, offer: eviction_offers.Offer, quiet: bool = False
     ) -> None:
         """Report that a waiting gang could start if the gangs in `offer` were preempted or moved.
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings, strategies
 
 from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import eviction_offers, move_search
 from scheduler.placement.evictions import victim_search
 from scheduler.snapshot import snapshots
 from tests.placement import fleets
@@ -65,7 +65,7 @@ def test_a_gang_that_a_disruption_budget_protects_does_not_move() -> None:
 def test_a_gang_that_has_just_started_stays_and_moves_when_it_has_run_for_a_while() -> None:
     core = spread(defragment=True, move_after_s=100.0)
     core.handle(events.GangSubmitted(small_core.gang("big", 2)), 1)
-    assert core.next_tick() == 1 + eviction_search.SEARCH_REST_S
+    assert core.next_tick() == 1 + move_search.SEARCH_REST_S
     now = 1.0
     while now < 90:
         now = core.next_tick()
@@ -82,11 +82,11 @@ def test_nothing_moves_where_strangers_wait_for_what_others_hold() -> None:
 
 
 def test_a_search_for_victims_that_may_not_ask_offers_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(eviction_search, "OFFER_TRIALS", 0)
+    monkeypatch.setattr(eviction_offers, "OFFER_TRIALS", 0)
     core = spread(offers=("preempt",))
     core.handle(events.GangSubmitted(small_core.gang("high", 2, priority=5)), 1)
     assert core.offer("high", 2) is None
-    monkeypatch.setattr(eviction_search, "OFFER_TRIALS", 60)
+    monkeypatch.setattr(eviction_offers, "OFFER_TRIALS", 60)
     assert core.offer("high", 2) is not None
 
 
@@ -115,14 +115,14 @@ def test_settings_that_make_no_sense_are_refused(fields: dict[str, Any], problem
 
 
 def test_a_search_ends_when_it_has_asked_often_enough(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(eviction_search, "TRIALS", 1)
+    monkeypatch.setattr(move_search, "TRIALS", 1)
     core = spread(defragment=True)
     answer = core.handle(events.GangSubmitted(small_core.gang("big", 2)), 1)
     assert [type(effect) for effect in answer] == [effects.Wait]
-    monkeypatch.setattr(eviction_search, "TRIALS", 400)
-    monkeypatch.setattr(eviction_search, "MOST_MOVED", 1)
+    monkeypatch.setattr(move_search, "TRIALS", 400)
+    monkeypatch.setattr(move_search, "MOST_MOVED", 1)
     assert not core.handle(events.Tick(), core.next_tick()), "two gangs would have to move"
-    monkeypatch.setattr(eviction_search, "MOST_MOVED", 2)
+    monkeypatch.setattr(move_search, "MOST_MOVED", 2)
     assert core.handle(events.Tick(), core.next_tick())
 
 
@@ -137,7 +137,7 @@ COMMANDS = strategies.tuples(
 )
 
 
-def carry_out(core: decision_machine.Machine, offer: eviction_search.Offer) -> None:
+def carry_out(core: decision_machine.Machine, offer: eviction_offers.Offer) -> None:
     """Carry an offer out on a copy; what is not free raises."""
     gone = [victim_search.Running(holding.gang, holding.placement.grants) for holding in offer.gone]
     work = fleets.take_all(victim_search.without(core.snapshot, gone), offer.placement.grants)
@@ -153,7 +153,7 @@ def carry_out(core: decision_machine.Machine, offer: eviction_search.Offer) -> N
     trials=strategies.sampled_from([0, 1, 3, 8, 60]),
 )
 def test_whoever_moves_runs_on_and_offers_can_be_carried_out(script: list[Any], preempts: bool, trials: int) -> None:
-    with mock.patch.object(eviction_search, "OFFER_TRIALS", trials):
+    with mock.patch.object(eviction_offers, "OFFER_TRIALS", trials):
         play(script, preempts)
 
 

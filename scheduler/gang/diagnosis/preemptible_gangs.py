@@ -4,7 +4,7 @@ from collections.abc import Set
 from dataclasses import replace
 
 from scheduler.gang import decision_machine
-from scheduler.gang.preemption import eviction_search, protections
+from scheduler.gang.preemption import candidates, eviction_offers, protections
 from scheduler.gang.queries import placing
 from scheduler.model import gangs
 from scheduler.placement import engine
@@ -49,9 +49,7 @@ def if_unprotected(machine: decision_machine.MachineView, gang: gangs.Gang) -> s
     )
 
     def sufficing(widely: bool) -> set[str]:
-        victims = {
-            each.gang.name: each for _, some in eviction_search.victim_sets(gang, holders, widely) for each in some
-        }
+        victims = {each.gang.name: each for _, some in candidates.victim_sets(gang, holders, widely) for each in some}
         if not victims or not (running or holders.ledger_without(victims.values()).allows(gang)):
             return set()
         gone = (each for each in held if each.ending or each.gang.name in victims or each.gang.name == gang.name)
@@ -61,7 +59,7 @@ def if_unprotected(machine: decision_machine.MachineView, gang: gangs.Gang) -> s
     if (found := sufficing(widely=False)) or running or not (machine.ledger.quotas and sufficing(widely=True)):
         return found
     # The borrowing tenants may lose only some of their gangs. Only a search shows whether those suffice.
-    offer = eviction_search.find_offer(placing.search_for(machine, gang), gang, holders, "preempt")
+    offer = eviction_offers.find_offer(placing.search_for(machine, gang), gang, holders, "preempt")
     return {each.gang.name for each in offer.gone} if offer else set()
 
 

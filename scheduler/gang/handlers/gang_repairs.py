@@ -10,7 +10,7 @@ from scheduler.gang.constraints.replacements import Kept
 from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.parts import holdings, reserved_capacity
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import candidates
 from scheduler.gang.queries import exclusions, gang_times, growing_gangs, placing, refilling, wait_reasons
 from scheduler.gang.reservations import reserved_nodes, short_gangs
 from scheduler.model import gangs, reasons
@@ -182,9 +182,7 @@ def _preempt_one(state: machine_state.MachineState, event: events.GangChanged, k
     """Preempt a single gang so that a gang below its minimum size gets its missing pods; return whether one was found."""
     if not (state.config.preempt and event.gang.preempts):
         return False
-    for reason, weaker in eviction_search.victim_sets(
-        event.gang, state.eviction_context(now), shrink=state.config.shrink
-    ):
+    for reason, weaker in candidates.victim_sets(event.gang, state.eviction_context(now), shrink=state.config.shrink):
         others = [victim for victim in weaker if victim.gang.name != event.gang.name]
         others.sort(key=lambda other: (not state.held[other.gang.name].ending, other.gang.priority, other.burden))
         for victim in others[:VICTIMS]:

@@ -14,7 +14,7 @@ from scheduler.gang.constraints import separate_roles
 from scheduler.gang.parts import holdings, queues, reserved_capacity
 from scheduler.gang.parts.eviction_notices import Notice, Postponed
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
-from scheduler.gang.preemption import eviction_search, prospects
+from scheduler.gang.preemption import candidates, eviction_search, prospects
 from scheduler.gang.queries import gang_times, placing
 from scheduler.model import gangs
 from scheduler.placement import placements
@@ -111,9 +111,7 @@ def may_block_preemptors(state: machine_state.MachineState) -> bool:
     return bool(further) and any(
         candidate.gang.name in further
         for gang in preemptors
-        for _, able in eviction_search.victim_sets(
-            gang, state.eviction_context(state.now, gang), True, state.config.shrink
-        )
+        for _, able in candidates.victim_sets(gang, state.eviction_context(state.now, gang), True, state.config.shrink)
         for candidate in able
     )
 

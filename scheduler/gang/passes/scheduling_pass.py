@@ -24,7 +24,7 @@ from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.parts import queues
 from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose
 from scheduler.gang.passes import better_placements, queue_walks, timetables, victims
-from scheduler.gang.preemption import eviction_search, prospects
+from scheduler.gang.preemption import eviction_search, move_search, partial_victims, prospects
 from scheduler.gang.queries import backfill, exclusions, lending, placing, queue_order
 from scheduler.gang.reservations import endless_gangs, nominal_quotas, reserved_nodes, reserved_quotas
 from scheduler.model import causes, gangs, reasons
@@ -385,7 +385,7 @@ class SchedulingPass:
     def _defers_preemptors(self) -> bool:
         """Return whether this pass has had its `PREEMPTORS`, and schedule the next one if so."""
         if self.preemptors >= PREEMPTORS:
-            self.search_again_at = min(self.search_again_at, self.now + eviction_search.SETTLED_S)
+            self.search_again_at = min(self.search_again_at, self.now + partial_victims.SETTLED_S)
         return self.preemptors >= PREEMPTORS
 
     def _free_beside(self, nodes: frozenset[str]) -> int:
@@ -456,7 +456,7 @@ class SchedulingPass:
         if not search.only_ending:
             self._in_vain.add(question)
         if any(each.gang.protected_pods and each.since >= self.now for each in state.held):
-            self.search_again_at = min(self.search_again_at, self.now + eviction_search.SETTLED_S)
+            self.search_again_at = min(self.search_again_at, self.now + partial_victims.SETTLED_S)
         if search.only_ending:
             return False
         moved = state.config.defragment and not (search.followed or search.holders.held_back) and self._move(entry)
@@ -469,7 +469,7 @@ class SchedulingPass:
 
     def _may_any_evict(self, line: queues.Line, milli: int) -> bool:
         """Return False if no gang of a line that needs at least `milli` of quota would search for victims."""
-        if self.preemptors >= PREEMPTORS and self.search_again_at <= self.now + eviction_search.SETTLED_S:
+        if self.preemptors >= PREEMPTORS and self.search_again_at <= self.now + partial_victims.SETTLED_S:
             return False
         return self._has_other_ways(line) or self._current_prospects().may_any_have_victims(
             line.tenant, line.priority, milli
@@ -478,7 +478,7 @@ class SchedulingPass:
     def _has_other_ways(self, waits: gangs.Gang | queues.Line, search_after: float = 0.0) -> bool:
         """Return whether capacity might come from a move, or from pods outside the gangs."""
         state = self.state
-        moves = state.config.defragment and self.now >= search_after and self.moves_sought < eviction_search.SEARCHES
+        moves = state.config.defragment and self.now >= search_after and self.moves_sought < move_search.SEARCHES
         if moves or state.foreign.least < waits.kube_priority:
             return True
         # A gang may claim terminating pods' capacity ahead of lower priorities.
@@ -501,12 +501,12 @@ class SchedulingPass:
         Nothing is moved while non-gang pods overcommit a node, because they would take the freed capacity.
         """
         state, now = self.state, self.now
-        exhausted = self.moves_sought >= eviction_search.SEARCHES and entry.gang.name not in state.notices.earlier
+        exhausted = self.moves_sought >= move_search.SEARCHES and entry.gang.name not in state.notices.earlier
         if state.foreign.short or now < entry.search_after or exhausted:
             return False
         self.moves_sought += 1
         asked = placing.restricted_request(state, entry.gang, entry.key)
-        plan = eviction_search.find_moves(placing.search_for(state, asked), asked, state.eviction_context(now))
+        plan = move_search.find_moves(placing.search_for(state, asked), asked, state.eviction_context(now))
         fleet = state.snapshot.topology
         if (
             plan is not None and state.capacity.health.tainted_nodes()
@@ -517,7 +517,7 @@ class SchedulingPass:
         if plan is not None and not exclusions.allow_moves(state, entry, plan.moves):
             plan = None
         if plan is None or separate_roles.is_broken(fleet, entry.gang, plan.placement, state.held):
-            entry.search_after = now + eviction_search.SEARCH_REST_S
+            entry.search_after = now + move_search.SEARCH_REST_S
             self.search_again_at = min(self.search_again_at, entry.search_after)
             return False
         needed = [*plan.placement.grants, *(grant for move in plan.moves for grant in move.placement.grants)]

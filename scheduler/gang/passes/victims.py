@@ -11,7 +11,7 @@ from scheduler.gang import effects, machine_state
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.handlers import gang_starts, notice_periods, withdrawn_starts
 from scheduler.gang.parts import queues
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import candidates, eviction_contexts, eviction_search, partial_victims
 from scheduler.gang.queries import exclusions, placing
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
@@ -52,7 +52,7 @@ class Preemptor:
     for_members: bool = False
     gang: gangs.Gang = field(init=False)
     followed: bool = field(init=False)
-    holders: eviction_search.EvictionContext = field(init=False)
+    holders: eviction_contexts.EvictionContext = field(init=False)
     only_ending: bool = field(init=False, default=False)
     _inherited: list[str] = field(init=False, default_factory=list)
 
@@ -87,7 +87,7 @@ class Preemptor:
             return not (assuming or self.followed or held_back) and self._take_terminating()
         ending = [grant for holding in state.held if holding.ending for grant in holding.placement.grants]
         self.only_ending = bool(ending) and held_back is None and self._fits(state.capacity.open_soon(gang, ending))
-        sets = eviction_search.victim_sets(gang, self.holders, widely=True, shrink=state.config.shrink)
+        sets = candidates.victim_sets(gang, self.holders, widely=True, shrink=state.config.shrink)
         if not state.config.preempt:  # Gangs past a soft time limit can be preempted regardless.
             sets = itertools.islice(sets, 1 if self.holders.past_soft_or_idle_limit(gang) else 0)
         for reason, able in sets:
@@ -123,7 +123,7 @@ class Preemptor:
             return True
         if self.followed or not state.foreign.members:
             return False
-        sets = eviction_search.victim_sets(self.gang, self.holders, widely=True)
+        sets = candidates.victim_sets(self.gang, self.holders, widely=True)
         weaker = {each.gang.name for _, able in sets for each in able}
         state.capacity.assume_preemption(self.gang, state.held, everywhere=True)
         every = state.foreign.members.items()
@@ -198,7 +198,7 @@ class Preemptor:
 
     def _may_suffice(self, reason: effects.Eviction, weaker: Candidates) -> bool:
         """Return False if a search is futile. Near their fair shares, tenants have many candidates and can lose few."""
-        return reason is not effects.Eviction.FAIR_SHARE or eviction_search.may_suffice_fairly(
+        return reason is not effects.Eviction.FAIR_SHARE or candidates.may_suffice_fairly(
             self.state.capacity.open_soon(self.gang), self.gang, weaker, self.holders
         )
 
@@ -220,9 +220,9 @@ class Preemptor:
             if not isinstance(plan, Plan):
                 break
             if state.config.shrink:
-                less = eviction_search.lessened(search, gang, plan, weaker, holders)
+                less = partial_victims.lessened(search, gang, plan, weaker, holders)
                 plan = self._with_whole_owners(plan, less) if self.for_members else less
-            if not eviction_search.is_fair(gang, plan.victims, holders):
+            if not candidates.is_fair(gang, plan.victims, holders):
                 break
             plan = plan if opens else eviction_search.borrowing(search, gang, plan, holders)
             if self._needs_staying_members(gang, plan):

@@ -5,7 +5,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.gang import effects, state_views
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import candidates, eviction_contexts
 from scheduler.gang.queries import exclusions, placing, refilling
 from scheduler.model import gangs
 from scheduler.placement import placements
@@ -56,9 +56,9 @@ class Growth:
             return []
         held_back = None if exclusions.beyond_quota(state, whole) is None else whole
         holders = replace(state.eviction_context(now), ledger=ledger, held_back=held_back)
-        for reason, weaker in eviction_search.victim_sets(whole, holders, widely=True, shrink=state.config.shrink):
+        for reason, weaker in candidates.victim_sets(whole, holders, widely=True, shrink=state.config.shrink):
             victims = self._choose([each for each in weaker if each.gang.name != whole.name], holders)
-            if victims and eviction_search.is_fair(whole, victims, holders):
+            if victims and candidates.is_fair(whole, victims, holders):
                 return [self._leaving(victim, reason) for victim in victims]
         return []
 
@@ -67,7 +67,7 @@ class Growth:
         cause = reason.between(holding.gang, self.gang)
         return Leaving(victim.gang.name, cause, len(holding.placement.grants) - len(victim.grants))
 
-    def _choose(self, weaker: Victims, holders: eviction_search.EvictionContext) -> Victims:
+    def _choose(self, weaker: Victims, holders: eviction_contexts.EvictionContext) -> Victims:
         """Choose a minimal set of victims, each with the grants that it loses. Bisection keeps placement searches few."""
         quota = holders.lacking(weaker)
 

@@ -8,7 +8,7 @@ reservation for long.
 from collections import Counter
 from dataclasses import replace
 
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import candidates
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.gang_registry import GroupOrder
@@ -136,7 +136,7 @@ def _victims(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], now: float)
         return set()
     holders = machine.eviction_context(now)
     evicting = [own, *filter(None, _peers(ctx, waiting))]
-    every = (eviction_search.victim_sets(each, holders, widely=True, shrink=machine.config.shrink) for each in evicting)
+    every = (candidates.victim_sets(each, holders, widely=True, shrink=machine.config.shrink) for each in evicting)
     return {victim.gang.name for sets in every for _, weaker in sets for victim in weaker}
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from scheduler.gang import decision_machine
 from scheduler.gang.parts.reserved_capacity import Purpose
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import eviction_offers
 from scheduler.service.loop import status_refreshes
 
 LOOKED = 16
@@ -45,7 +45,7 @@ class OfferSearch:
     """
 
     clock: Callable[[], float] = time.perf_counter
-    standing: dict[str, eviction_search.Offer] = field(default_factory=dict)
+    standing: dict[str, eviction_offers.Offer] = field(default_factory=dict)
     _asked: dict[str, tuple[int, float]] = field(default_factory=dict)
     _free_at: float = -math.inf
     _behind: status_refreshes.StatusRefreshes = field(default_factory=status_refreshes.StatusRefreshes)
@@ -60,7 +60,7 @@ class OfferSearch:
 
     def turn(
         self, core: decision_machine.MachineView, now: float
-    ) -> Iterator[tuple[str, eviction_search.Offer | None]]:
+    ) -> Iterator[tuple[str, eviction_offers.Offer | None]]:
         """Run at most one rate-limited search for a preemption or move that would start a waiting gang (an offer).
 
         Yield (gang name, offer) for each status to refresh. The offer is None if no preemption or move helps, or if the
@@ -130,7 +130,7 @@ class ImmediateSearch:
     clock: Callable[[], float] = time.perf_counter
     _free_at: float = -math.inf
 
-    def offer(self, core: decision_machine.MachineView, name: str, now: float) -> eviction_search.Offer | None:
+    def offer(self, core: decision_machine.MachineView, name: str, now: float) -> eviction_offers.Offer | None:
         """Return a preemption or move that would let the gang start, or None if there is none or the time budget is spent."""
         if not core.config.offers or self._free_at > now + AGAIN_S:
             return None

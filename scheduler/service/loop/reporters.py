@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from scheduler.claims import needs
 from scheduler.cluster import shared_claims
 from scheduler.gang.diagnosis import diagnoses
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import eviction_offers
 from scheduler.lifecycle import context, cooldowns, tracked_gangs
 from scheduler.lifecycle.holds import stale_gangs
 from scheduler.lifecycle.views.eviction import retry_limits
@@ -91,7 +91,7 @@ class Reporter:
             self.reports.report_waiting(gang, self.summary(gang, refusal))
 
     def summary(
-        self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection, offer: eviction_search.Offer | None = None
+        self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection, offer: eviction_offers.Offer | None = None
     ) -> wait_summaries.Summary:
         """Find all causes that keep the gang waiting, and summarize them."""
         wait = self._circumstances(gang, refusal)

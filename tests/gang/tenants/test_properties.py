@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings, strategies
 
 from scheduler.gang import events
-from scheduler.gang.preemption import eviction_search, prospects
+from scheduler.gang.preemption import candidates, prospects
 from scheduler.model import gangs
 from tests.gang.tenants.teams import B200, L40S, Teams, quota, tenant
 
@@ -82,7 +82,7 @@ def check_prospects(machine):
             machine.eviction_context(machine.now, entry.gang),
         )
         if not found.may_have_victims(entry.gang):
-            assert not list(eviction_search.victim_sets(gang, holders, widely=True, shrink=True)), gang.name
+            assert not list(candidates.victim_sets(gang, holders, widely=True, shrink=True)), gang.name
 
 
 @settings(max_examples=40, deadline=None)

@@ -12,7 +12,7 @@ import pytest
 from benchmarks.busy import clusters
 from scheduler.gang import effects, queue_config, tenant_specs
 from scheduler.gang.passes import queue_walks, scheduling_pass, victims
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import candidates
 from scheduler.gang.queries import gang_times, queue_order
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.placement.evictions import pod_counts, victim_search
@@ -50,7 +50,7 @@ def without_shortcuts():
             lambda self, entry: bool(self.state.notices.postponed) and is_hopeless(self, entry),
         ),
         mock.patch.object(victims.Preemptor, "question", side_effect=object),
-        mock.patch.object(eviction_search, "may_suffice_fairly", return_value=True),
+        mock.patch.object(candidates, "may_suffice_fairly", return_value=True),
         mock.patch.object(victim_search.LeastBurden, "reaches", return_value=False),
         mock.patch.object(pod_counts, "need", return_value=None),
         mock.patch.object(gang_times, "MANY", 10**6),

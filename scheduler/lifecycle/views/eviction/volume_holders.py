@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from scheduler.cluster import fleet, subscriptions
 from scheduler.gang import decision_machine
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import candidates
 from scheduler.gang.queries import refilling
 from scheduler.lifecycle import gang_registry, tracked_gangs
 from scheduler.lifecycle.views import gang_views, workload_priorities
@@ -87,7 +87,7 @@ class VolumeHolders:
         machine, seen = self.machine, self._as_if_gone(gang, holders)
         if seen is None or not seen.complete or seen.gang is None or not seen.gang.preempts:
             return False
-        sets = eviction_search.victim_sets(seen.gang, machine.eviction_context(now))
+        sets = candidates.victim_sets(seen.gang, machine.eviction_context(now))
         if not leaving <= {victim.gang.name for _, weaker in sets for victim in weaker}:
             return False
         return refilling.fits_without(machine, seen.gang, (), sorted({*leaving, gang.key}))

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 
 from scheduler.gang import decision_machine
-from scheduler.gang.preemption import eviction_search
+from scheduler.gang.preemption import candidates
 from scheduler.gang.queries import placing, refilling, replicas
 from scheduler.lifecycle import tracked_gangs
 from scheduler.placement import placements
@@ -84,7 +84,7 @@ def _reservations(
     """Yield candidate sets of preemptible `unused` gangs: each alone, lowest priority first, and then all together."""
     if not (machine.config.preempt and unused):
         return
-    for _, weaker in eviction_search.victim_sets(machine.held[gang.key].gang, machine.eviction_context(machine.now)):
+    for _, weaker in candidates.victim_sets(machine.held[gang.key].gang, machine.eviction_context(machine.now)):
         able = [victim.gang for victim in weaker if victim.gang.name in unused]
         able.sort(key=lambda other: (other.priority, other.name))
         yield from ((other.name,) for other in able)

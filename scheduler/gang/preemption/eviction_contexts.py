@@ -1,0 +1,232 @@
+"""The input of a victim search: the running gangs, and what the eviction of each would cost and free."""
+
+import math
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass, field, replace
+
+from scheduler.gang.parts import eviction_notices, holdings, run_limits, shared_budgets
+from scheduler.gang.preemption import (
+    borrowers,
+)
+from scheduler.gang.tenants import accounts, quotas
+from scheduler.model import gangs
+from scheduler.placement.evictions import spare_pods, victim_search
+from scheduler.placement.feasibility import refusals
+
+BUDGET_GPU_S = 1 << 32
+"""The cost of violating a disruption budget, in GPU-seconds. It exceeds any real cost, so budgets take precedence."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class EvictionContext:
+    """The input of a victim search: the gangs that hold devices, with their quotas and disruption budgets.
+
+    Attributes
+    ----------
+    before : float
+        Only gangs allocated at or before this time may be moved.
+    broken : Mapping of str to int
+        By gang, the number of disruption budgets that its eviction would violate. Zeros may be omitted.
+    now : float
+        The time up to which lost work is counted.
+    held_back : Gang or None
+        The preemptor, if it is blocked by quota. The victims must then free quota as well as capacity.
+    beyond_nominal : Excess
+        See `Ledger.beyond_nominal`. Only set for a waiting preemptor.
+    scope : Excess
+        Where victims free quota: `Ledger.scope` for a preemptor that is blocked by quota, else `beyond_nominal`.
+    overran, paused
+        See `DisruptionLimits`.
+    claimed_share : collection of str
+        The gangs that have preempted borrowers from beyond their own nominal quota, and may not do so again.
+    out_of_reach : callable
+        Returns the running gangs that a gang may not preempt, because it could not use their booked nodes.
+    has_waited : bool
+        Whether the preemptor has waited long enough to preempt for its fair share.
+    """
+
+    held: holdings.Holdings
+    ledger: quotas.Ledger
+    before: float = math.inf
+    broken: Mapping[str, int] = field(default_factory=dict)
+    _: KW_ONLY
+    now: float = 0.0
+    shared: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
+    held_back: gangs.Gang | None = None
+    beyond_nominal: accounts.Excess = accounts.NONE
+    overran: Collection[str] = ()
+    paused: Mapping[str, str] = field(default_factory=dict)
+    claimed_share: Collection[str] = ()
+    out_of_reach: Callable[[gangs.Gang], Collection[str]] = field(default=lambda _: ())
+    notices: Mapping[str, eviction_notices.Notice] = field(default_factory=dict)
+    has_waited: bool = True
+    scope: accounts.Excess = field(init=False, default=accounts.NONE)
+
+    def __post_init__(self) -> None:
+        scope = self.beyond_nominal if self.held_back is None else self.ledger.scope(self.held_back)
+        object.__setattr__(self, "scope", scope)
+
+    def running(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.Running:
+        """Describe a running gang as a preemption candidate, with its grants, eviction cost and the quota that it frees.
+
+        `as_if` is a copy of the gang with the priority that the search should use instead.
+        """
+        broken = 0 if self.held[gang.name].ending else self.broken.get(gang.name, 0)
+        cost = self.cost_gpu_s(gang.name) + broken * BUDGET_GPU_S
+        own = victim_search.Running(gang, self.held[gang.name].placement.grants, cost, broken, self._gives_back(gang))
+        if self.held[gang.name].past_soft_or_idle_limit:
+            as_if = replace(as_if or gang, preemptible=True)
+        return own if as_if is None else replace(own, gang=as_if, cost=own.price)
+
+    def past_soft_or_idle_limit(self, gang: gangs.Gang) -> list[victim_search.Running]:
+        """Return the running gangs that `gang` may preempt because they have exceeded their soft time limit.
+
+        Another tenant's gangs must be borrowing, and other gangs must have no higher priority, or they would return at
+        once. A workload that was itself preempted this way gets no candidates, or two long jobs would take turns forever.
+        A gang past its idle time limit yields to any other workload, because it is then `paused`.
+        """
+        if not self.held.past_soft_or_idle_limit:
+            return []
+        workload = run_limits.workload(gang)
+        ledger, staying = self.ledger, {gang.name, *self.out_of_reach(gang)}
+
+        def yields(holding: holdings.Holding) -> bool:
+            # A service gains nothing if one of its replicas replaces another.
+            is_own = holding.gang.name in gang.parents or (
+                gang.serves and run_limits.workload(holding.gang) == workload
+            )
+            if holding.past_idle_limit:
+                return holding.may_leave and not is_own
+            if workload in self.overran:
+                return False
+            if ledger.quotas and holding.gang.tenant != gang.tenant:
+                return holding.may_leave and self.held_back is None and ledger.borrows(holding.gang.tenant)
+            return holding.may_leave and holding.gang.victim_priority <= gang.priority
+
+        able = filter(yields, (self.held[name] for name in sorted(self.held.past_soft_or_idle_limit - staying)))
+        return [
+            self.running(each.gang, replace(each.gang, priority=gang.priority - 1, top_priority=None)) for each in able
+        ]
+
+    def is_own_work(self, name: str, gang: gangs.Gang) -> bool:
+        """Return whether preempting a running gang for `gang` would cost its own tenant work that a quota should protect."""
+        holding = self.held[name]
+        own = bool(self.ledger.quotas) and holding.gang.tenant == gang.tenant
+        return own and not (holding.ending or holding.past_soft_or_idle_limit)
+
+    def importance(self, name: str, gang: gangs.Gang) -> float:
+        """Return `Holding.importance` as `gang` sees it: its own tenant's work comes after all borrowers."""
+        return self.held[name].importance + holdings.BELOW_ALL * self.is_own_work(name, gang)
+
+    def borrowed(self, ledger: quotas.Ledger, running: Sequence[gangs.Gang], by: gangs.Gang | None) -> list[gangs.Gang]:
+        """Return `Ledger.borrowed`, except that a gang which has not started yet makes no other gang a borrower."""
+        planned = [each for each in running if self.held[each.name].expires < math.inf]
+        started = [each for each in running if self.held[each.name].expires == math.inf]
+        without = ledger.trial()
+        for holding in self.held.unconfirmed():
+            if by is None or holding.gang.tenant != by.tenant:
+                without.charge(holding.counted(), -1)
+        return ledger.borrowed(planned, by) + without.borrowed(started, by)
+
+    def _gives_back(self, gang: gangs.Gang) -> int:
+        """Return how much quota the eviction of `gang` would free for the preemptor."""
+        if self.scope is accounts.NONE:
+            return 0
+        # Among the tenants of a quota file, `scope` confines a borrower to its own gangs. Idle gangs are open to all.
+        waits = self.held_back
+        node = (self.ledger.excess(waits) if waits and self.held[gang.name].past_idle_limit else self.scope).node
+        if node and node not in self.ledger.tree[gang.tenant].path:
+            return 0
+        return self.ledger.on_model(self.held[gang.name].counted(), self.scope.model)
+
+    def elastic(self, victim: victim_search.Running) -> spare_pods.Elastic | None:
+        """Return the smaller sizes that a preemption candidate can shrink to, or None if it cannot shrink.
+
+        A gang whose devices have just changed, or are only reserved, cannot shrink, because its pods cannot be matched
+        to its grants yet.
+        """
+        holding = self.held[victim.gang.name]
+        gang, pods = holding.gang, len(holding.placement.grants)
+        least = max(gang.minimum, gang.protected_pods)
+        if pods <= least or holding.ending or holding.since >= self.now or holding.expires < math.inf:
+            return None
+        if len(victim.grants) < pods:
+            victim = replace(victim, grants=holding.placement.grants, quota=self._gives_back(gang))
+        if any(role.followers for role in gang.roles):
+            return None
+        sizes = tuple(size for size in map(sum, refusals.parts(gang)) if least <= size < pods)
+        left = (victim.quota and self.ledger.on_model(gangs.first(gang, size), self.scope.model) for size in sizes)
+        back = tuple(victim.quota - milli for milli in left)
+        return spare_pods.Elastic(victim, sizes, back) if sizes else None
+
+    def unprotected(self, gang: gangs.Gang) -> dict[str, victim_search.Running]:
+        """Return, by gang name, the pods beyond each running gang's protected pod count, as a preemption candidate.
+
+        The result is empty if `gang` has inter-pod constraints, because its placement then depends on which pods
+        remain.
+        """
+        if gang.has_pod_rules:
+            return {}
+        partly = (
+            holding.gang
+            for holding in self.held
+            if holding.gang.protected_pods and not (holding.hangs or holding.protected)
+        )
+        able = (self.elastic(self.running(replace(other, preemptible=True))) for other in partly)
+        return {each.whole.gang.name: each.beyond(0) for each in able if each is not None}
+
+    def lacking(self, weaker: Sequence[victim_search.Running]) -> int:
+        """Return how much quota the victims must free for the preemptor.
+
+        If any candidate belongs to another tenant and is not idle, the preemptor must fit in its own quota. If no
+        limit blocks it, that applies only when it preempts both borrowers and gangs of its own tenant.
+        """
+        waits = self.held_back
+        if waits is None:
+            others = (self.held[each.gang.name] for each in weaker if each.gang.tenant != self.scope.node)
+            both = victim_search.quota(weaker) and not all(
+                each.past_soft_or_idle_limit
+                or self.ledger.has_placeholders(each.gang.tenant, each.gang.victim_priority)
+                for each in others
+            )
+            return self.scope.milli if both else 0
+        return self.ledger.lacking(waits, own=any(self.is_others_work(victim, waits) for victim in weaker))
+
+    def is_others_work(self, victim: victim_search.Running, gang: gangs.Gang) -> bool:
+        """Return whether a victim is another tenant's, and neither idle nor a placeholder."""
+        holding = self.held[victim.gang.name]
+        exempt = holding.past_idle_limit or self.ledger.is_placeholder_for(holding.gang, gang)
+        return victim.gang.tenant != gang.tenant and not exempt
+
+    def pods_left(self, victim: victim_search.Running) -> int:
+        """Return how many pods a victim keeps, or 0 if the whole gang is evicted."""
+        return len(self.held[victim.gang.name].placement.grants) - len(victim.grants)
+
+    def parted(self, victim: victim_search.Running) -> borrowers.Offer:
+        """Return the victim's gang as charged to quota before and after preemption; the latter is None if no pod remains."""
+        holding, pods = self.held[victim.gang.name], self.pods_left(victim)
+        return holding.counted(), gangs.first(holding.gang, pods) if pods else None
+
+    def ledger_without(self, victims: Iterable[victim_search.Running]) -> quotas.Ledger:
+        """Return a scratch copy of the quota ledger as it would be after preempting `victims`."""
+        trial = self.ledger.trial()
+        for before, after in map(self.parted, victims):
+            trial.charge(before, -1)
+            if after is not None:
+                trial.charge(after, +1)
+        return trial
+
+    def cost_gpu_s(self, name: str) -> int:
+        """Return the cost by which victims and moves are compared: the GPU-seconds since the gang's start.
+
+        Checkpoints do not count, or reporting them would make a gang the first victim.
+        Once it has notice it is the cheapest, so that the choice does not wander from gang to gang.
+        """
+        holding = self.held[name]
+        if name in self.notices:
+            return 1 if self.notices[name].is_over(holding.saved_at, self.now) else 2
+        return max(1, holding.gpu_s(holding.ran_s(self.now)))
+
+    def lost_gpu_s(self, name: str) -> int:
+        """Return the GPU-seconds of unsaved work that evicting the gang would lose, at least 1."""
+        return max(1, self.held[name].unsaved_gpu_s(self.now))
