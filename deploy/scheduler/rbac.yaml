@@ -200,7 +200,7 @@ rules:
     resources: [inferencepools]
     verbs: [list, watch]
   - apiGroups: [kueue.x-k8s.io]
-    resources: [workloads, admissionchecks, resourceflavors, topologies]
+    resources: [workloads, admissionchecks, clusterqueues, resourceflavors, topologies]
     verbs: [list, watch]
   # Pods are pinned and released (update), stamped by a new leader (patch), and evicted with a reason.
   - apiGroups: [""]

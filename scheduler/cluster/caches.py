@@ -22,7 +22,7 @@ from scheduler.cluster import (
     plan_progress,
     subscriptions,
 )
-from scheduler.cluster.indexes import named_schedulers, pod_sets, pod_terms, pod_twins, service_index
+from scheduler.cluster.indexes import kueue_workloads, named_schedulers, pod_sets, pod_terms, pod_twins, service_index
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names, node_constraints, plugin_resources
@@ -128,6 +128,7 @@ _OWN_KINDS = (
     mirror.Kind("budgets", _each("policy", "poddisruptionbudgets", "v1"), mirror.raw),
     mirror.Kind("inferencepools", _each("inference.networking.k8s.io", "inferencepools", "v1"), mirror.raw),
     mirror.Kind("workloads.raw", _each("kueue.x-k8s.io", "workloads", *kueue.VERSIONS), mirror.raw),
+    mirror.Kind(kueue.QUEUES, _each(kueue.GROUP, kueue.QUEUES, *kueue.VERSIONS), kueue.read_queue, spare=True),
     *KUEUE_KINDS,
 )
 
@@ -206,6 +207,7 @@ class ClusterCache:
     by_uid: dict[str, mirror.Key] = field(default_factory=dict)
     indexed: pod_sets.PodSets = field(init=False)
     services: service_index.ServiceIndex = field(init=False)
+    queued_workloads: kueue_workloads.KueueWorkloads = field(init=False)
     with_image: dict[str, set[mirror.Key]] = field(default_factory=dict, init=False)
     repelling: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
     wishing: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
@@ -232,6 +234,7 @@ class ClusterCache:
         )
         self.indexed = pod_sets.PodSets(self.store)
         self.services = service_index.ServiceIndex(self.store)
+        self.queued_workloads = kueue_workloads.KueueWorkloads(self.store)
 
     def listen(self, *listeners: Callable[[mirror.Change], None]) -> None:
         """Call these functions for every later change, after the indexes are updated."""
@@ -347,6 +350,7 @@ class ClusterCache:
                 with contextlib.suppress(ValueError):  # an invalid template is reported with its gang
                     self.look_for(node_selection.read(template.get("spec") or {}))
         self.recount(self.services.change(change))
+        self.recount(self.queued_workloads.change(change))
         self.gangs.change(change)
         for listen in self.listeners:
             listen(change)

@@ -166,3 +166,8 @@ def waited_s(self: Any, key: str) -> float:
 
 def ended_gangs(self: Any) -> Iterator[Any]:
     yield from map(self.ended_gang, self._ended)
+
+
+def index_workload(self: Any, change: Any) -> None:
+    """Do what `WorkloadPriorities.take` did. The cache has that index now."""
+    self.cache.queued_workloads.change(change)

@@ -237,6 +237,8 @@ class Machine(machine_state.MachineState):
                 if name in self.held:
                     self.held.set_lacks_retries(name, lacks, self.lacks_pods(name))
                 return self.config.defragment and not lacks
+            case events.AdmissionChanged():
+                return gang_events.set_admission(self, event)
             case events.ActivityChanged():
                 return gang_events.set_activity(self, event, now)
             case events.GangHangs(name, hangs, cooldown):

@@ -362,6 +362,14 @@ class GangLacksRetries:
 
 
 @dataclass(frozen=True, slots=True)
+class AdmissionChanged:
+    """Updates `Gang.admitted_by` of a waiting or running gang, for example after its ClusterQueue's policy changed."""
+
+    name: str
+    admitted_by: gangs.QueueAdmission | None
+
+
+@dataclass(frozen=True, slots=True)
 class ActivityChanged:
     """The GPUs of a running gang are idle, hung, active or unknown from now on. A new placement starts as unknown.
 
@@ -528,6 +536,7 @@ Event = (
     | GangEnding
     | GangHangs
     | GangLacksRetries
+    | AdmissionChanged
     | ActivityChanged
     | PreemptionPaused
     | ReservationUnusable
@@ -589,6 +598,8 @@ def describe(event: Event) -> str:
             return f"pods of {name} don't end" if hangs else f"{name} may be preempted again"
         case GangLacksRetries(name):
             return f"retries of {name} changed"
+        case AdmissionChanged(name):
+            return f"ClusterQueue of {name} changed"
         case ActivityChanged(name, activity):
             return f"GPUs of {name} are {activity.value.lower()}"
         case PreemptionPaused(workload, preemptor):

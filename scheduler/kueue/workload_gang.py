@@ -260,7 +260,8 @@ def _of_pods(
     if seen.gang is None or (any(podset.assignment for podset in asked.podsets) and not one_to_one):
         return None
     within = _assigned(seen.gang, {member.role: sets[member.pod.name] for member in seen.members}, asked)
-    gang = gang_views.spelled(workload_priorities.given(seen.gang, asked), compiled.spellings)
+    gang = workload_priorities.given(seen.gang, asked, view.cache.queued_workloads.admission(asked))
+    gang = gang_views.spelled(gang, compiled.spellings)
     owner = asked.owner if asked.owner.uid else pods.Owner()
     ruled = registry.constrain(
         observed_gangs.ObservedGang(identity, owner, gang, seen.members, within=within), view.context(compiled)
@@ -458,7 +459,8 @@ def _bound(
     for role in gang.later_roles:
         add = functools.partial(_flavored, podset=_pod_set(role.name, asked), workload=asked, view=view)
         later.append(replace(role, request=role.request.with_nodes(add)))
-    gang = gang_views.spelled(workload_priorities.given(gangs.with_later_roles(gang, later), asked), compiled.spellings)
+    gang = workload_priorities.given(gang, asked, view.cache.queued_workloads.admission(asked))
+    gang = gang_views.spelled(gangs.with_later_roles(gang, later), compiled.spellings)
     within = (*workload.within, *_assigned(gang, named, asked))
     kept = registry.constrain_templates(replace(workload, gang=gang, within=within), by_role, view.context(compiled))
     if kept.problem:

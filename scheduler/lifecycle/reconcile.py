@@ -3,8 +3,9 @@
 from collections.abc import Callable
 from dataclasses import replace
 
+from scheduler.gang import events
 from scheduler.lifecycle import adoptions, detectors, gang_phases, holds, node_shortages, patience, transitions
-from scheduler.lifecycle.actions import AnnotateTerms, Do, Requeue, Step, Task, Ungate, Unplan, WakeAt
+from scheduler.lifecycle.actions import AnnotateTerms, Decide, Do, Requeue, Step, Task, Ungate, Unplan, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import self_affinity
 from scheduler.lifecycle.phases import (
@@ -118,6 +119,7 @@ def stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
         return  # it is reconciled again when these pods' claims are deallocated
     gang = yield from transitions.track(ctx, workload)
     yield from _observe(ctx, gang, workload, new_owner, now)
+    yield from _sync_admission(ctx, workload)
     phase = gang.enter(phase_of(ctx, gang, terminating))
     if isinstance(phase, gang_phases.Terminating):
         phase.start_incomplete(since or now)  # a second wait would leave an outdated message in its status
@@ -134,6 +136,16 @@ def _awaits_replacement(ctx: Context, gang: TrackedGang, workload: ObservedGang,
     if _is_alive(workload):
         vacancies.release(ctx, gang.key)
     return False
+
+
+def _sync_admission(ctx: Context, workload: ObservedGang) -> Step[None]:
+    """Update in the decision machine which ClusterQueue has admitted a gang, and with which policy."""
+    if not workload.members:
+        return
+    key, admission = workload.identity.key, ctx.priorities.follow_admission(workload)
+    entry = ctx.machine.held[key] if key in ctx.machine.held else ctx.machine.queue.waiting.get(key)
+    if entry is not None and entry.gang.admitted_by != admission:
+        yield Decide(events.AdmissionChanged(key, admission))
 
 
 def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step[bool]:

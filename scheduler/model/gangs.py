@@ -311,6 +311,37 @@ class Companions:
 
 
 @dataclass(frozen=True, slots=True)
+class QueuePolicy:
+    """The ``preemption`` of a Kueue ClusterQueue, with Kueue's values and defaults.
+
+    Attributes
+    ----------
+    within_queue, reclaim : str
+        ``withinClusterQueue`` and ``reclaimWithinCohort``.
+    borrow, max_priority
+        The ``policy`` and ``maxPriorityThreshold`` of ``borrowWithinCohort``.
+    """
+
+    within_queue: str = "Never"
+    reclaim: str = "Never"
+    borrow: str = "Never"
+    max_priority: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class QueueAdmission:
+    """The Kueue ClusterQueue in which a gang's Workload has quota. `queue` is "" while it has none.
+
+    `borrows` is whether the Workload's devices exceed what earlier admissions have left of the nominal quota.
+    """
+
+    queue: str
+    cohort: str = ""
+    policy: QueuePolicy = QueuePolicy()
+    borrows: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class Gang:
     """A set of pods that start together or not at all.
 
@@ -381,6 +412,8 @@ class Gang:
     keeps_order : bool
         Whether Kueue has already decided its turn. Its starvation deadline is then its submission, and no gang
         backfills on the nodes that are reserved for it.
+    admitted_by : QueueAdmission or None
+        None outside Kueue. It is not compared, because it does not affect a placement; `AdmissionChanged` updates it.
     companions : Companions or None
         Its pods without devices that have no node yet. They are not compared: a placement stays valid as they are bound.
 
@@ -427,6 +460,7 @@ class Gang:
     notice_s: float = 0.0
     binds_directly: bool = False
     companions: Companions | None = field(default=None, compare=False)
+    admitted_by: QueueAdmission | None = field(default=None, compare=False)
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

@@ -1,16 +1,17 @@
-"""Parses Kueue's Workloads, ResourceFlavors and AdmissionChecks.
+"""Parses Kueue's Workloads, ClusterQueues, ResourceFlavors and AdmissionChecks.
 
 Both API versions are supported. v1beta1 stores a topology assignment as a plain list of domains, and v1beta2 compresses
 it.
 """
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import names, node_constraints
+from scheduler.model import gangs, names, node_constraints, quantities
 from scheduler.objects import node_selection, pods
 
 GROUP = "kueue.x-k8s.io"
@@ -18,6 +19,7 @@ VERSIONS = ("v1beta2", "v1beta1")
 """Kueue API versions in order of preference. The mirror watches the first one that is served."""
 
 WORKLOADS, CHECKS, FLAVORS, TOPOLOGIES = "workloads", "admissionchecks", "resourceflavors", "topologies"
+QUEUES = "clusterqueues"
 
 FIELD_MANAGER = "muster-admission-check"
 """The field manager with which Muster applies its part of a Kueue status."""
@@ -36,6 +38,8 @@ PREBUILT = f"{GROUP}/prebuilt-workload-name"
 
 _OF_A_JOB = frozenset((f"{GROUP}/job-uid", f"{GROUP}/multikueue-origin"))
 """Labels showing that an ownerless Workload once had a job, or is a MultiKueue copy of one that does."""
+
+_NO_DEVICE = re.compile(r"cpu|memory|pods|ephemeral-storage|hugepages-.*")
 
 _PREEMPTOR = re.compile(r"\(UID: ([^,)]+)")
 
@@ -133,6 +137,27 @@ class Check:
 
 
 @dataclass(frozen=True, slots=True)
+class ClusterQueue:
+    """A parsed ClusterQueue. `nominal` has its quotas by (flavor, resource), in thousandths."""
+
+    cohort: str = ""
+    policy: gangs.QueuePolicy = gangs.QueuePolicy()
+    nominal: Mapping[tuple[str, str], int] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class HeldQuota:
+    """What a Workload holds in the ClusterQueue `queue`, since the timestamp `since`. `queue` is "" if it holds nothing.
+
+    `devices` has the amounts by (flavor, resource), in thousandths.
+    """
+
+    queue: str = ""
+    since: str = ""
+    devices: Mapping[tuple[str, str], int] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
 class Workload:
     """A parsed Kueue Workload.
 
@@ -187,6 +212,7 @@ class Workload:
     ended: bool = False
     judged: bool = False
     refusal: str = ""
+    quota: HeldQuota = field(default_factory=HeldQuota)
 
     @property
     def key(self) -> str:
@@ -286,7 +312,41 @@ def read_workload(item: JsonObject) -> Workload:
         ended=true.get("Finished", {}).get("reason") in ("Succeeded", "Failed"),
         judged=bool(quota),
         refusal=next((each.get("message") or "" for each in quota if each["status"] == "False"), ""),
+        quota=HeldQuota() if "Finished" in true else _held_quota(item, true.get("QuotaReserved", {}), done),
     )
+
+
+def _held_quota(item: JsonObject, reserved: JsonObject, done: Mapping[str, int]) -> HeldQuota:
+    """Parse a Workload's admission, less the reclaimable pods in `done`. `reserved` is its QuotaReserved condition."""
+    admission, devices = (item.get("status") or {}).get("admission") or {}, Counter[tuple[str, str]]()
+    left = {each["name"]: each["count"] - done.get(each["name"], 0) for each in item["spec"]["podSets"]}
+    for assigned in admission.get("podSetAssignments") or ():
+        count, flavors = assigned.get("count") or 1, assigned.get("flavors") or {}
+        active = min(count, left.get(assigned["name"], 0))
+        for resource, amount in (assigned.get("resourceUsage") or {}).items():
+            if not _NO_DEVICE.fullmatch(resource):
+                devices[flavors.get(resource, ""), resource] += quantities.milli(amount) * active // count
+    return HeldQuota(admission.get("clusterQueue") or "", reserved.get("lastTransitionTime") or "", +devices)
+
+
+def read_queue(item: JsonObject) -> ClusterQueue:
+    """Parse a ClusterQueue. v1beta1 calls its cohort ``cohort``, and v1beta2 ``cohortName``."""
+    spec = item.get("spec") or {}
+    preemption = spec.get("preemption") or {}
+    borrowing = preemption.get("borrowWithinCohort") or {}
+    policy = gangs.QueuePolicy(
+        within_queue=preemption.get("withinClusterQueue") or "Never",
+        reclaim=preemption.get("reclaimWithinCohort") or "Never",
+        borrow=borrowing.get("policy") or "Never",
+        max_priority=borrowing.get("maxPriorityThreshold"),
+    )
+    nominal = {
+        (flavor["name"], resource["name"]): quantities.milli(resource.get("nominalQuota") or 0)
+        for group in spec.get("resourceGroups") or ()
+        for flavor in group["flavors"]
+        for resource in flavor["resources"]
+    }
+    return ClusterQueue(spec.get("cohortName") or spec.get("cohort") or "", policy, nominal)
 
 
 def _manages_requeued(metadata: JsonObject) -> bool:

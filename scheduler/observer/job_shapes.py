@@ -28,7 +28,6 @@ class JobShapes:
     def __init__(self, cache: caches.ClusterCache) -> None:
         self._cache, self._view = cache, gang_views.GangView(cache)
         self._priorities = workload_priorities.WorkloadPriorities(cache)
-        cache.listen(self._priorities.take)
         self.spellings: Mapping[str, str] = {}
 
     def request(self, pod: pods.Pod) -> requests.PodRequest:

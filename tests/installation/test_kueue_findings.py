@@ -36,8 +36,6 @@ async def run(home: live.Cluster, name: str, args: list[str], **spec: Any) -> No
 async def test_queues_for_gpus_are_compared_with_the_configuration(
     home: live.Cluster, option: str, configuration: str, verdict: str, said: str
 ) -> None:
-    definitions = paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions")
-    await home.api.create(definitions, fake_kueue.definition("clusterqueues", "ClusterQueue"))
     await fake_kueue.create(home, "resourceflavors", "ResourceFlavor", "racks", {"topologyName": "racks"})
     group = {"coveredResources": ["cpu", "nvidia.com/gpu"], "flavors": [{"name": "racks"}, {"name": "plain"}]}
     await fake_kueue.create(home, "clusterqueues", "ClusterQueue", "main", {"resourceGroups": [group]})
@@ -51,8 +49,6 @@ async def test_queues_for_gpus_are_compared_with_the_configuration(
 
 
 async def test_a_blocked_queue_is_named_and_a_bypass_can_be_undone(home: live.Cluster) -> None:
-    definitions = paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions")
-    await home.api.create(definitions, fake_kueue.definition("clusterqueues", "ClusterQueue"))
     required = [{"name": fake_kueue.CHECK, "onFlavors": ["plain"]}, {"name": "budget"}]
     spec = {"admissionChecksStrategy": {"admissionChecks": required}}
     await fake_kueue.create(home, "clusterqueues", "ClusterQueue", "main", spec)

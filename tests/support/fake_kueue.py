@@ -47,12 +47,18 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
 
 
 async def install(cluster: live.Cluster) -> None:
-    """Create Kueue's kinds, a flavor, and Muster's check. That is set to retry, so its state shows whether a gang fits."""
+    """Create Kueue's kinds, a flavor, a queue that preempts, and Muster's check, set to retry so that it shows what fits."""
     kinds = (("workloads", "Workload", "Namespaced"), ("admissionchecks", "AdmissionCheck"))
-    for kind in (*kinds, ("resourceflavors", "ResourceFlavor"), ("topologies", "Topology")):
+    for kind in (
+        *kinds,
+        ("clusterqueues", "ClusterQueue"),
+        ("resourceflavors", "ResourceFlavor"),
+        ("topologies", "Topology"),
+    ):
         await cluster.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), definition(*kind))
     await create(cluster, "admissionchecks", "AdmissionCheck", CHECK, {"controllerName": admission_check.CONTROLLER})
     await create(cluster, "resourceflavors", "ResourceFlavor", "plain", {})
+    await create(cluster, "clusterqueues", "ClusterQueue", "q", {"preemption": {"withinClusterQueue": "LowerPriority"}})
     await set_without_capacity(cluster.api, kueue.RETRY)
 
 

@@ -134,6 +134,16 @@ def end_back_offs(state: machine_state.MachineState, now: float) -> bool:
     return bool(over)
 
 
+def set_admission(state: machine_state.MachineState, event: events.AdmissionChanged) -> bool:
+    """Update a gang's Kueue admission, and return whether the gang waits or runs. It keeps its position or devices."""
+    if (entry := state.queue.remove(event.name)) is not None:
+        state.enqueue(replace(entry.gang, admitted_by=event.admitted_by), entry.number, entry.since)
+        state.queue.waiting[event.name].absent = entry.absent
+    elif event.name in state.held:
+        state.held.set_admission(event.name, event.admitted_by)
+    return entry is not None or event.name in state.held
+
+
 def set_activity(state: machine_state.MachineState, event: events.ActivityChanged, now: float) -> bool:
     """Record what a running gang's GPUs do. Return whether a scheduling pass is needed, to review its eviction."""
     was_awaited = state.notices.take_reading(event.name)

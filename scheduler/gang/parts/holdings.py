@@ -292,6 +292,11 @@ class Holdings:
         """Record whether a gang is temporarily exempt from preemption; see `events.GangHangs`."""
         self._put(replace(self._by_name[name], hangs=hangs, cooldown=cooldown))
 
+    def set_admission(self, name: str, admitted_by: gangs.QueueAdmission | None) -> None:
+        """Record the terms on which Kueue has admitted a gang."""
+        before = self._by_name[name]
+        self._put(replace(before, gang=replace(before.gang, admitted_by=admitted_by)))
+
     def set_lacks_retries(self, name: str, lacks: bool, lacks_pods: bool) -> None:
         """Record whether a restart would endanger a gang's job; see `events.GangLacksRetries`.
 

@@ -31,6 +31,7 @@ ShapeKey = tuple[
     tuple[gangs.LabelRule, ...],
     tuple[gangs.RolesApart, ...],
     gangs.Companions | None,
+    gangs.QueueAdmission | None,
     object,
     object,
 ]
@@ -486,6 +487,7 @@ class Queue:
             gang.label_rules,
             gang.roles_apart,
             gang.companions,
+            gang.admitted_by,
             self.by_tenant and _borrowing_terms(gang),
             (lasts_s, *_run_time(gang)) if self.by_run_time else lasts_s,
         )

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from scheduler.cluster import fleet
-from scheduler.lifecycle.views import gang_views, held_devices
+from scheduler.lifecycle.views import gang_views, held_devices, workload_priorities
 from scheduler.model import annotations, gangs, requests
 from scheduler.workloads import identities, model_gangs, observed_gangs, operators, outlines, recognition, roles
 
@@ -70,7 +70,8 @@ def _part(
             return part
         members = view.cache.gangs.members(identities.base(workload.identity).key)
         owner = view.owner(workload.identity)
-        return replace(part, gang=model_gangs.with_standing(part.gang, owner, members, view.objects))
+        part = replace(part, gang=model_gangs.with_standing(part.gang, owner, members, view.objects))
+        return workload_priorities.WorkloadPriorities(view.cache).apply(part)
     except (outlines.NotYet, ValueError):
         return None
 

@@ -1,62 +1,60 @@
-"""The priority that Kueue gives a gang: a WorkloadPriorityClass is written into the Workload and not into the pods."""
+"""The priority and the ClusterQueue that Kueue gives a gang. Both are written into the Workload and not into the pods."""
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
-from scheduler.cluster import caches, mirror
+from scheduler.cluster import caches
 from scheduler.model import gangs
-from scheduler.objects import kueue
-from scheduler.workloads import observed_gangs, well_known
+from scheduler.objects import kueue, pods
+from scheduler.workloads import identities, observed_gangs, operators, well_known
 
 
-def given(gang: gangs.Gang, workload: kueue.Workload) -> gangs.Gang:
-    """Return a gang with the priority and the turn of a Workload; kube-scheduler still sees the priority of its pods."""
-    gang = replace(gang, keeps_order="QuotaReserved" in workload.true)
+def given(gang: gangs.Gang, workload: kueue.Workload, admission: gangs.QueueAdmission | None = None) -> gangs.Gang:
+    """Return a gang with the priority, turn and admission of a Workload; kube-scheduler still sees its pods' priority."""
+    gang = replace(gang, keeps_order="QuotaReserved" in workload.true, admitted_by=admission)
     same = workload.priority == gang.priority
     return gang if same else replace(gang, priority=workload.priority, pod_priority=gang.kube_priority)
 
 
 @dataclass(slots=True, eq=False)
 class WorkloadPriorities:
-    """Indexes Kueue Workloads by their owner, in order to apply their priorities to gangs."""
+    """Finds the Kueue Workload of a gang, in order to apply its priority and admission."""
 
     cache: caches.ClusterCache
-    _by_owner: dict[str, set[mirror.Key]] = field(default_factory=dict)
-
-    def __post_init__(self) -> None:
-        for change in self.cache.present(kueue.WORKLOADS):
-            self.take(change)
-
-    def take(self, change: mirror.Change) -> None:
-        """Update the index of Workloads by owner from a watch event."""
-        if change.kind != kueue.WORKLOADS:
-            return
-        if change.before is not None and (keys := self._by_owner.get(change.before.owner.uid)):
-            keys.discard(change.key)
-            if not keys:
-                del self._by_owner[change.before.owner.uid]
-        if change.after is not None and change.after.owner.uid:
-            self._by_owner.setdefault(change.after.owner.uid, set()).add(change.key)
 
     def apply(self, workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
-        """Return a gang with the priority of its Workload, if it has one."""
-        if workload.gang is None:
+        """Return a gang with the priority and the admission of its Workload, if it has one."""
+        if workload.gang is None or (found := self._present(workload)) is None:
             return workload
-        admitted = self._present(workload)
-        if admitted is None:
-            return workload
-        return replace(workload, gang=given(workload.gang, admitted))
+        return replace(workload, gang=given(workload.gang, found, self.cache.queued_workloads.admission(found)))
+
+    def follow_admission(self, workload: observed_gangs.ObservedGang) -> gangs.QueueAdmission | None:
+        """Return the admission of a gang that has pods, or None outside Kueue, and reconcile the gang when it changes."""
+        if (found := self._present(workload)) is None:
+            return None
+        index, pod = self.cache.queued_workloads, workload.members[0].pod
+        index.subscribe((pod.namespace, pod.name), (found.namespace, found.name))
+        return index.admission(found)
 
     def _present(self, workload: observed_gangs.ObservedGang) -> kueue.Workload | None:
-        """Return the gang's Kueue Workload, found by the pods' annotation or else by their owner, or None.
+        """Return the gang's Kueue Workload, found by a name on its pods or else by an owner, or None.
 
-        An unfinished Workload is preferred, because a growing elastic job gets a new one while its pods still name the
-        old one.
+        An unfinished Workload with quota is preferred, because a growing elastic job gets a new one while its pods
+        still name the old one.
         """
-        namespace, store = workload.identity.namespace, self.cache.store[kueue.WORKLOADS]
-        named = [
-            (namespace, member.pod.annotations.get(well_known.KUEUE_WORKLOAD, "")) for member in workload.members[:1]
-        ]
-        owners = workload.owner, *(member.pod.owner for member in workload.members[:1])  # an independent pod's Job
-        keys = (*named, *(key for owner in owners for key in sorted(self._by_owner.get(owner.uid, ()))))
+        identity, store = workload.identity, self.cache.store[kueue.WORKLOADS]
+        if not store:
+            return None
+        first = [member.pod for member in workload.members[:1]]
+        item = operators.of(identity).described(identity, self.cache.gangs.objects)
+        above = pods.controller(item.get("metadata") or {})  # such as the RayJob of a RayCluster
+        owners = workload.owner.uid, *(uid for pod in first for uid in (pod.owner.uid, pod.uid)), above.uid
+        keys = [(identity.namespace, name) for pod in first for name in _workload_names(pod)]
+        keys += (key for uid in owners for key in sorted(self.cache.queued_workloads.by_owner.get(uid, ())))
         theirs: list[kueue.Workload] = [store[key] for key in keys if key in store]
-        return min(theirs, key=lambda each: "Finished" in each.true, default=None)
+        return min(theirs, key=lambda each: ("Finished" in each.true, not each.quota.queue), default=None)
+
+
+def _workload_names(pod: pods.Pod) -> tuple[str, ...]:
+    """Return the names that a pod's Workload may have. Kueue writes the first only with topology-aware scheduling."""
+    prebuilt = pod.annotations.get(kueue.PREBUILT) or pod.labels.get(kueue.PREBUILT, "")
+    return pod.annotations.get(well_known.KUEUE_WORKLOAD, ""), prebuilt, identities.kueue_group_of(pod)

@@ -474,7 +474,7 @@ class ControlLoop:
             core, monitors.HealthMonitor(self.cache, core.health_table, core.wall_clock)
         )
         self._closed = unschedulable_nodes.UnschedulableNodes(self.core)
-        self.cache.listen(core.budgets.take, core.priorities.take, core.signs.take)
+        self.cache.listen(core.budgets.take, core.signs.take)
         self._gangs, self._preparation = gang_updates.GangSync(core), standbys.Preparation(core)
         self._reservations = reservation_requests.ReservationRequests(self.core, self._gangs, self._asked)
         self._services = service_updates.ServiceUpdates(core)

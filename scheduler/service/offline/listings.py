@@ -24,6 +24,7 @@ UNUSED = frozenset(
         "deployments",
         "sandboxwarmpools",
         kueue.CHECKS,
+        kueue.QUEUES,
     )
 )
 """Stores of the mirror that only matter for evictions, preferences, rollouts and the changes of a running cluster."""
