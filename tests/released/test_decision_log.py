@@ -14,8 +14,8 @@ from scheduler.model import mig_modes
 from scheduler.record import gang_records, journals, ledger, lines, logs, replays
 from tests.released import stored
 
-FIRST, SECOND, THIRD, FOURTH = (release / "decisions" for release in stored.RELEASES)
-WRITERS = {FIRST: lines.FIRST_RELEASE, SECOND: lines.SECOND_RELEASE, THIRD: "0.2.0", FOURTH: "0.3.0"}
+FIRST, SECOND, THIRD, FOURTH, FIFTH = (release / "decisions" for release in stored.RELEASES)
+WRITERS = {FIRST: lines.FIRST_RELEASE, SECOND: lines.SECOND_RELEASE, THIRD: "0.2.0", FOURTH: "0.3.0", FIFTH: "0.4.0"}
 LOGS = [
     pytest.param(folder, term, id=f"{folder.parent.name}-{term}")
     for folder in WRITERS
@@ -24,7 +24,7 @@ LOGS = [
 
 
 @pytest.mark.parametrize(
-    ("folder", "kinds"), [(FIRST, (18, 7)), (SECOND, (29, 7)), (THIRD, (34, 8)), (FOURTH, (42, 10))]
+    ("folder", "kinds"), [(FIRST, (18, 7)), (SECOND, (29, 7)), (THIRD, (34, 8)), (FOURTH, (42, 10)), (FIFTH, (45, 10))]
 )
 def test_the_logs_have_every_event_and_every_effect_of_their_release(folder: Path, kinds: tuple[int, int]) -> None:
     entries = [entry for term in journals.terms(folder) for entry in logs.open_log(folder, term).entries()]
@@ -80,12 +80,17 @@ CHANGED_SINCE_FOURTH = CHANGED_FOR_ALL | {
 }
 """The same for the logs of 0.3.0."""
 
+CHANGED_SINCE_FIFTH: dict[str, tuple[int, str, int]] = {}
+"""The same for the logs of 0.4.0."""
+
 
 def check_decisions(folder: Path, term: str) -> None:
-    """Pods with several GPUs no longer get any in MIG mode. That rule is undone, or it would hide all other changes."""
-    with mock.patch.object(mig_modes, "is_excluded_for", return_value=False):
+    """Before 0.4.0, pods with several GPUs got some in MIG mode. That is restored, or it would hide all other changes."""
+    is_excluded = mig_modes.is_excluded_for if folder == FIFTH else lambda _: False
+    with mock.patch.object(mig_modes, "is_excluded_for", is_excluded):
         replayed = replays.replay(folder, term)
-    number, decided, count = (CHANGED_SINCE_FOURTH if folder == FOURTH else CHANGED).get(term, (0, "", 0))
+    changed = {FOURTH: CHANGED_SINCE_FOURTH, FIFTH: CHANGED_SINCE_FIFTH}.get(folder, CHANGED)
+    number, decided, count = changed.get(term, (0, "", 0))
     assert replayed.starts > 0 and len(replayed.differences) == count, replayed.difference
     assert all(first.number == number and first.decided.endswith(decided) for first in replayed.differences[:1])
 
@@ -102,9 +107,16 @@ def test_the_events_of_the_third_release_give_the_same_decisions(term: str) -> N
     check_decisions(THIRD, term)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("term", journals.terms(FOURTH))
 def test_the_events_of_the_fourth_release_give_the_same_decisions(term: str) -> None:
     check_decisions(FOURTH, term)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("term", journals.terms(FIFTH))
+def test_the_events_of_the_fifth_release_give_the_same_decisions(term: str) -> None:
+    check_decisions(FIFTH, term)
 
 
 def test_the_first_release_decided_otherwise_where_rules_were_corrected_since() -> None:

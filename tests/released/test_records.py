@@ -1,9 +1,11 @@
-"""A leader of today goes on with the GPU-hours, the pod mix and the faults of nodes that a released one left."""
+"""A leader of today goes on with the GPU-hours, the pod mix, the faults of nodes and the debts that a released one left."""
 
 import asyncio
 import copy
 import json
+from collections.abc import Iterable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -51,5 +53,33 @@ def test_the_records_are_taken_over_whole(release: Path, tmp_path: Path, monkeyp
         assert missing_s / 32 == pytest.approx(PAUSE_S, abs=5)
 
     monkeypatch.setattr(clocks, "START", timestamps.seconds(was["stopped"]) + PAUSE_S)
+    mock_clusters.quiet_scheduler(monkeypatch)
+    clocks.run(take_over(), monkeypatch)
+
+
+@stored.having("cluster/debts.json")
+def test_a_reservation_goes_on_with_its_debt(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    was = stored.load("cluster/debts.json", release)
+
+    def debt_in(config_maps: Iterable[Any]) -> Any:
+        [record] = (item for item in config_maps if item["metadata"]["name"] == "muster-run-times")
+        [debt] = json.loads(record["data"]["reservation-debts.json"])
+        return debt
+
+    async def take_over() -> None:
+        async with live.cluster(tmp_path, "hgx-h100=2") as home:
+            storages = {kind.plural: kind.storage for kind in home.server.objects.served.values()}
+            await home.api.create("/api/v1/namespaces", {"metadata": {"name": SPACE}})
+            for plural in ("configmaps", "resourceclaimtemplates", "jobs", "pods", "resourceclaims", "gangplacements"):
+                for item in copy.deepcopy(was[plural]):
+                    home.server.store.put(storages[plural], item)
+            await home.start(**was["settings"])
+            await asyncio.sleep(200)
+            before, now = debt_in(was["configmaps"]), debt_in(home.server.store.of("configmaps").values())
+        assert (now["number"], now["nodes"]) == (before["number"], before["nodes"])
+        assert now["backfill_until"] == pytest.approx(before["backfill_until"], abs=1)
+        assert now["debt_gpu_s"] > before["debt_gpu_s"] > 200 * 8, "more than this leader alone can have counted"
+
+    monkeypatch.setattr(clocks, "START", timestamps.seconds(was["stopped"]))
     mock_clusters.quiet_scheduler(monkeypatch)
     clocks.run(take_over(), monkeypatch)

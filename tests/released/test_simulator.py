@@ -58,7 +58,8 @@ def use_former_prices(monkeypatch: pytest.MonkeyPatch, tray: int) -> None:
 def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules and measures were corrected after 0.1.0, so its results keep their form, and those of later ones their values."""
     options = list(OPTIONS)
-    monkeypatch.setattr(mig_modes, "is_excluded_for", lambda _: False)  # Pods with several GPUs got those in MIG mode.
+    if release in stored.RELEASES[:4]:  # Pods with several GPUs got those in MIG mode.
+        monkeypatch.setattr(mig_modes, "is_excluded_for", lambda _: False)
     if release in stored.RELEASES[:3]:
         options.append("--target=trace")
         use_former_prices(monkeypatch, 0 if release in stored.RELEASES[:2] else 500)
