@@ -11,7 +11,7 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.cluster import caches, ownership
-from scheduler.model import names, node_constraints, reasons
+from scheduler.model import annotations, names, node_constraints, reasons
 from scheduler.model.causes import Cause
 from scheduler.objects import claims, nodes, pods, volumes
 from scheduler.workloads import observed_gangs
@@ -229,7 +229,7 @@ def leaves_with(seen: observed_gangs.ObservedGang, other: pods.Pod, cache: cache
 def _may_leave(other: pods.Pod, least: int, cache: caches.ClusterCache) -> bool:
     """Return whether a pod is standalone, preemptible, and of no higher priority than `least`."""
     gang = cache.gang_of(other)
-    stays = other.annotations.get(names.PREEMPTIBLE, "true") != "true" or batch_pod_groups.protects(other)
+    stays = annotations.forbid_preemption(other.annotations) or batch_pod_groups.protects(other)
     return gang is not None and gang.kind == "Pod" and not stays and other.priority <= least
 
 

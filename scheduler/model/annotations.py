@@ -170,6 +170,18 @@ def readable(annotations: Mapping[str, str]) -> GangAnnotations:
     return _parse(_Reader(annotations, ""))
 
 
+def is_invalid_duration(annotations: Mapping[str, str], key: str) -> bool:
+    """Return whether the annotation `key` is present, and is not a duration."""
+    reader = _Reader(annotations, "")
+    reader.duration_s(key)
+    return bool(reader.faults)
+
+
+def forbid_preemption(annotations: Mapping[str, str]) -> bool:
+    """Return whether `names.PREEMPTIBLE` protects a running pod. As in `readable`, an invalid value does."""
+    return _Reader(annotations, "").truth(names.PREEMPTIBLE) is False
+
+
 def _parse(reader: "_Reader") -> GangAnnotations:
     return GangAnnotations(
         gang_name=reader.name(names.GANG_NAME, _SUBDOMAIN, GANG_NAME_LENGTH, "a name of lower-case letters, digits, -"),

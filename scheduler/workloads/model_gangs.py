@@ -145,7 +145,8 @@ def with_standing(
 ) -> gangs.Gang:
     """Apply the priority, preemption settings and time limits of the owner and all pods to a gang rebuilt from running pods.
 
-    A limit on the owner overrides that of the pods even if it is invalid, because it may be meant to extend theirs.
+    A limit on the owner overrides that of the pods even if it is invalid, because it may be meant to extend theirs. A
+    limit of zero counts as absent, as in `of`.
     """
     living = [pod for pod in members if not pod.gone]
     with_devices = [pod for pod in living if pod.has_devices]
@@ -155,6 +156,10 @@ def with_standing(
     most = max((most, *batch_pod_groups.kept_priorities(with_devices, objects)))
     written = outlines.annotations(owner)
     above = annotations.readable(written)
+
+    def limit_s(key: str, of_owner: float, of_pods: float) -> float:
+        return 0.0 if annotations.is_invalid_duration(written, key) else of_owner or of_pods
+
     return replace(
         gang,
         priority=gang.priority if own is None else own,
@@ -169,14 +174,14 @@ def with_standing(
         waits_in_place=batch_pod_groups.grace_s(with_devices, objects, owner) > 0,
         serves=_serve(with_devices),
         resident=_is_resident(living),
-        time_limit_s=above.time_limit_s if names.TIME_LIMIT in written else gang.time_limit_s,
-        soft_limit_s=above.soft_limit_s if names.SOFT_TIME_LIMIT in written else gang.soft_limit_s,
+        time_limit_s=limit_s(names.TIME_LIMIT, above.time_limit_s, gang.time_limit_s),
+        soft_limit_s=limit_s(names.SOFT_TIME_LIMIT, above.soft_limit_s, gang.soft_limit_s),
         notice_s=above.notice_s or gang.notice_s,
     )
 
 
 def _may_leave(members: Sequence[pods.Pod]) -> bool:
-    return all(pod.annotations.get(names.PREEMPTIBLE) != "false" for pod in members)
+    return not any(annotations.forbid_preemption(pod.annotations) for pod in members)
 
 
 def _is_protected(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:

@@ -11,7 +11,7 @@ import orjson
 
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
-from scheduler.model import names
+from scheduler.model import annotations, names
 from scheduler.objects import pods
 from scheduler.workloads import operators, outlines
 from scheduler.workloads.groups import group_labels, group_objects
@@ -183,7 +183,7 @@ def protects(pod: pods.Pod, objects: outlines.Objects = outlines.NOTHING, owner:
 
     Muster's own `names.PREEMPTIBLE` annotation takes precedence.
     """
-    if (gone := _kept_by(pod, objects)) and outlines.annotations(gone.item or {}).get(names.PREEMPTIBLE) == "false":
+    if (gone := _kept_by(pod, objects)) and annotations.forbid_preemption(outlines.annotations(gone.item or {})):
         return True  # an existing PodGroup's annotation is read like any owner's
     return _is_forbidden(pod, objects, owner, group_labels.protects)
 

@@ -6,8 +6,9 @@ import pytest
 
 from scheduler.model import names
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
-from tests.scenarios.differential import cases, sites
+from tests.scenarios.differential import cases, node_pools, sites
 from tests.support import custom_resources, invariants, scenarios
+from tests.support.mixed_cases import POOL, Case, Node, Pod
 
 pytestmark = [pytest.mark.regression, pytest.mark.slow]
 
@@ -71,6 +72,40 @@ def test_the_limit_on_its_owner_overrides_that_of_its_pods_even_if_unreadable(tm
         assert scenarios.running(cluster) == runs
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(2))
+
+
+@pytest.mark.parametrize("limit", [names.TIME_LIMIT, names.SOFT_TIME_LIMIT])
+def test_a_limit_of_zero_on_its_owner_leaves_that_of_its_pods_in_force(tmp_path, monkeypatch, limit):
+    async def play(cluster):
+        for pod in await run_with(cluster, {names.MIN_MEMBER: "two", limit: "0s"}):
+            cluster.patch("pods", pod, {"metadata": {"annotations": {limit: "40s"}}})
+        await cluster.restart()
+        cluster.submit(gang("next", "job", 2))
+        await asyncio.sleep(200)
+        assert scenarios.running(cluster) == {"next"}
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
+
+
+@pytest.mark.parametrize(("preemptible", "runs"), [("true", "urgent"), ("False", "train")])
+def test_a_typo_on_a_pod_without_devices_protects_its_gang(tmp_path, monkeypatch, preemptible, runs):
+    train = Case("train", (Node("a"),), (Pod("worker", 1, 8), Pod("head", 1)))
+    urgent = Case("urgent", (), (Pod("worker", 1, 8),))
+
+    async def play(cluster):
+        node_pools.join(cluster, *train.node_items())
+        for index in range(2):
+            cluster.create("pods", train.pod_item(index, schedulerName=names.SCHEDULER))
+        await asyncio.sleep(10)
+        cluster.patch("pods", "train-1", {"metadata": {"annotations": {names.PREEMPTIBLE: preemptible}}})
+        await cluster.restart()
+        cluster.create(
+            "pods", urgent.pod_item(0, schedulerName=names.SCHEDULER, nodeSelector={POOL: "train"}, priority=9)
+        )
+        await asyncio.sleep(120)
+        assert scenarios.running_pods(cluster) - {"train-1"} == {f"{runs}-0"}
+
+    scenarios.run(tmp_path, monkeypatch, play, "", preempt="execute", bind_pods=True)
 
 
 @pytest.mark.parametrize("typo", [{names.TIME_LIMIT: "two hours"}, {names.MIN_MEMBER: "two"}])
