@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from scheduler.messages import (
     activity_messages,
     companion_advice,
+    cpu_holders,
     device_holders,
     empty_domains,
     eviction_advice,
@@ -59,6 +60,7 @@ WAITING: tuple[waits.Finder, ...] = (
     device_holders.never_enough,
     device_holders.published_twice,
     device_holders.own_pods,
+    cpu_holders.beside_free_gpus,
     share_advice.rounded_up,
     gpu_modes.shared_otherwise,
     empty_domains.counted,

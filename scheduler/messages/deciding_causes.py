@@ -120,6 +120,7 @@ RULES = {
     "LowerPriorityStays": Rule(OF_USE, "wait for them to end"),
     "BorrowersStay": Rule(OF_USE, "wait for them to end"),
     "EvictedAsIdle": Rule(OF_USE),
+    "HeldByPodsWithoutGPUs": Rule(remedy="move them and taint the GPU nodes, or request less"),
     "ReservedGPUs": Rule(remedy="wait until it uses or releases them"),
     "ReservedSlices": Rule(remedy="wait until it uses or releases them"),
     "ShareRoundedUp": Rule(remedy=None),

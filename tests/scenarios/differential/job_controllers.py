@@ -164,7 +164,11 @@ class Submission:
         """Return the metadata of the next Job, and create its JobSet if it needs one."""
         name, topology = self.workload.name, self.workload.topology
         annotations = {names.PREFIX + topology[0]: topology[1]} if topology else {}
-        metadata = {"name": name, "labels": {"gang": name}, "annotations": annotations}
+        metadata = {
+            "name": name,
+            "labels": {"gang": name} | self.workload.labels,
+            "annotations": annotations | self.workload.annotations,
+        }
         if len(self.workload.stages) == 1:
             return metadata
         if self._jobset is None:
