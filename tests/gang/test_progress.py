@@ -4,6 +4,7 @@ import pytest
 
 from scheduler.gang import decision_machine, events, queue_config
 from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.model import gangs
 from scheduler.model.advance_reservations import AdvanceReservation
 from tests.gang.tenants.teams import quota, tenant
 from tests.gang.time_model import AgingDays
@@ -99,6 +100,22 @@ def test_only_the_services_beyond_a_nominal_quota_count_as_reclaimable(pods, is_
     assert bool(days.reserved_for()) == is_reserved and days.blockers("large") == (() if is_reserved else ("own",))
     days.until(DAY)
     assert ("large" in days.running) == is_reserved
+
+
+@pytest.mark.parametrize(
+    ("priority", "warm", "is_reserved"), [(0, 0, True), (1, 0, False), (0, 1, False)], ids=["lower", "equal", "warm"]
+)
+def test_nodes_are_reserved_beside_a_service_only_if_the_gang_may_preempt_it(priority, warm, is_reserved):
+    days = cluster(3, preempt=True)
+    days.submit(gang("chat", 1, serves=True, priority=priority, replica=gangs.Replica("pool", warm=warm)))
+    days.job("runs", 1, HOUR, priority=1, expected_s=HOUR)
+    days.job("large", 3, DAY, priority=1)
+    days.until(200)
+    days.job("small", 1, DAY, priority=1, expected_s=DAY)
+    assert days.waiting == ({"large", "small"} if is_reserved else {"large"})
+    assert days.blockers("large") == (() if is_reserved else ("chat",))
+    days.until(2 * HOUR)
+    assert set(days.running) == ({"large"} if is_reserved else {"chat", "small"})
 
 
 def test_a_service_that_grows_ends_the_reservation_that_it_makes_futile():

@@ -32,6 +32,19 @@ def test_a_restart_gives_no_gpus_to_a_waiting_job(strategy, before_muster, tmp_p
     assert replays.replay(tmp_path).difference is None
 
 
+@pytest.mark.parametrize("by_kueue", [False, True])
+def test_no_gpus_are_reserved_for_a_replacement_that_kueue_has_to_admit(by_kueue):
+    async def play(site):
+        chat = await site.serve("chat", 1, 8, labels={"kueue.x-k8s.io/managed": "true"} if by_kueue else {})
+        train = await site.train("train", 1, 8)
+        chat.stopped = True
+        site.cluster.delete("pods", name_of(chat.ready()[0]), 0)
+        await site.wait(int(patience.REMAKE_S / 2))
+        assert bool(train.running()) == by_kueue
+
+    sites.run(play, "a")
+
+
 def test_a_replacement_that_is_replaced_before_it_starts_passes_the_gpus_on():
     async def play(site):
         chat = await site.serve("chat", 1, 8, strategy=NO_SURGE)
