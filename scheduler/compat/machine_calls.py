@@ -2,13 +2,14 @@
 
 import functools
 import operator
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from scheduler.compat import members, record_views
 from scheduler.gang import machine_state
 from scheduler.gang.capacity import cluster_capacity, node_health
 from scheduler.gang.parts import gang_memory, shared_budgets
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 
 State = machine_state.MachineState
@@ -95,3 +96,21 @@ def copy_budgets(self: shared_budgets.SharedBudgets) -> shared_budgets.SharedBud
 
 def set_cover(self: shared_budgets.SharedBudgets, gang: str, cover: shared_budgets.Cover) -> None:
     self.covers = {name: each for name, each in {**self.covers, gang: cover}.items() if each}
+
+
+def lacking_quota(ledger: quotas.Ledger, gang: gangs.Gang, own: bool) -> int:
+    """Return the milli-GPUs of quota that must be freed before a gang can start; with `own`, without borrowing."""
+    found = ledger.scope(gang)
+    if not own or found.node != gang.tenant:
+        return found.milli
+    nominal = ledger.tree[gang.tenant].limit(found.model).nominal
+    return max(found.milli, ledger.use.of(gang.tenant, found.model) + ledger.least(gang) - nominal)
+
+
+def borrowed(ledger: quotas.Ledger, running: Iterable[gangs.Gang]) -> list[gangs.Gang]:
+    """Return the first of each tenant's `running` gangs, until the rest fit in its nominal quota."""
+    left, found = ledger.trial(), []
+    for gang in filter(left.is_borrowed, running):
+        left.charge(gang, -1)
+        found.append(gang)
+    return found

@@ -15,9 +15,9 @@ from scheduler.kueue import check_controller
 from scheduler.lifecycle.views.capacity import used_quotas
 from scheduler.lifecycle.views.planning import plan_builder
 from scheduler.messages import resource_quotas
-from scheduler.model import reasons
+from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, searches
-from scheduler.placement.evictions import defragmentation, victim_search
+from scheduler.placement.evictions import defragmentation, preemption, victim_search
 from scheduler.placement.packing import bound_gangs, default_rule, role_choice
 from scheduler.writer import event_recorder, evictors, fenced_client
 
@@ -149,3 +149,10 @@ quota_in_the_way = _of_shortage(used_quotas.shortage, resource_quotas.used_up)
 quota_lacking = _of_shortage(used_quotas.shortage, lambda shortage: shortage.resource)
 quota_full = _of_shortage(used_quotas.for_pod, resource_quotas.used_up)
 quota_full_for_claims = _of_shortage(used_quotas.for_claims, resource_quotas.used_up)
+
+
+def borrowing(
+    search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption, holders: eviction_contexts.EvictionContext
+) -> preemption.Preemption:
+    """Return `plan`: the search no longer chooses victims that could keep running on borrowed quota."""
+    return plan

@@ -15,6 +15,7 @@ from scheduler.common.http import problems
 from scheduler.explain import answer_types, explain_gangs, explain_policies, manifest
 from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.constraints import followed_gangs
+from scheduler.gang.diagnosis import preemptible_gangs
 from scheduler.gang.handlers import gang_starts
 from scheduler.gang.parts import reserved_capacity
 from scheduler.gang.preemption import eviction_contexts, eviction_search
@@ -404,11 +405,12 @@ def clearing(
 ) -> answer_types.Clearing:
     """Convert a preemption to its response type, with the victims and their lost work.
 
-    `evicts` is whether the leader would perform it. If None, that is inferred from priorities and configuration.
+    `evicts` is whether the leader would perform it. If None, that is inferred from the gang's rights.
     """
-    lower = gang.preempts and all(victim.gang.priority < gang.priority for victim in clearing.victims)
+    machine = explainer.loop.machine
     if evicts is None:
-        evicts = lower and explainer.loop.machine.config.preempt
+        able = preemptible_gangs.names(machine, gang) if machine.config.preempt and gang.preempts else set()
+        evicts = bool(able) and able.issuperset(victim.gang.name for victim in clearing.victims)
     return answer_types.Clearing(
         allowed=evicts,
         gangs=[

@@ -33,7 +33,7 @@ from scheduler.gang.parts import (
 )
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.preemption import eviction_contexts
-from scheduler.gang.queries import exclusions, gang_times, share_claims, wait_reasons
+from scheduler.gang.queries import exclusions, gang_times, share_claims, usable_gpus, wait_reasons
 from scheduler.gang.tenants import accounts, cluster_models, quotas, tenant_trees
 from scheduler.model import gangs, reasons
 from scheduler.placement import (
@@ -205,7 +205,8 @@ class MachineState:
             now=now,
             shared=shared_budgets.SharedBudgets(self.disruptions.allowed, self.records.covers),
             held_back=held_back,
-            beyond_nominal=accounts.NONE if waits is None else self.ledger.beyond_nominal(waits),
+            hidden=self.records.hidden,
+            is_oversubscribed=partial(usable_gpus.are_oversubscribed, self),
             paused=self.disruptions.paused,
             overran=self.disruptions.overran,
             claimed_share=self.records.claimed_share,

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from scheduler.cluster import shared_claims
 from scheduler.gang import effects, events
 from scheduler.gang.diagnosis import preemptible_gangs
+from scheduler.gang.preemption import rights
 from scheduler.lifecycle import gang_phases, node_shortages, transitions
 from scheduler.lifecycle.actions import (
     Decide,
@@ -77,8 +78,11 @@ def write_failed(
     yield Requeue(gang)
 
 
-def may_stay(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether a gang's preemption can be cancelled: nothing waits for its nodes any more, and it fits its quota."""
+def may_stay(ctx: Context, gang: TrackedGang, by: effects.Claimant | None = None) -> bool:
+    """Return whether a gang's preemption can be cancelled: nothing waits for its nodes any more, and it fits its quota.
+
+    Beside the preemptor `by`, those gangs count that would get the nodes before it, or could reclaim them.
+    """
     machine, asked = ctx.machine, gang.workload.gang
     nodes = frozenset(pod.node for pod in plan_members.evicted_with(ctx.cache, gang.workload))
     if asked is None or not nodes.isdisjoint(machine.foreign.short):
@@ -88,7 +92,9 @@ def may_stay(ctx: Context, gang: TrackedGang) -> bool:
     rivals = (
         other
         for other in filter(None, lacking)
-        if other.priority >= asked.victim_priority or (machine.ledger.quotas and other.tenant != asked.tenant)
+        if (by is not None and by.gang == other.name)
+        or rights.may_take_unused(other, asked)
+        or (other.tenant != asked.tenant and preemptible_gangs.rights_of(machine, other).may_reclaim(asked))
     )
     rivals = (other for other in rivals if preemptible_gangs.selects_any(machine, other, nodes))
     if any(other.name in machine.held or preemptible_gangs.gains(machine, other, asked) for other in rivals):

@@ -8,7 +8,7 @@ from scheduler.common.apiserver import timestamps
 from scheduler.gang import decision_machine
 from scheduler.gang.diagnosis import preemptible_gangs
 from scheduler.gang.parts import holdings, run_times
-from scheduler.gang.preemption import protections
+from scheduler.gang.preemption import rights
 from scheduler.gang.queries import gang_times, refilling
 from scheduler.messages import waits, wording
 from scheduler.model import gangs, reasons
@@ -180,10 +180,14 @@ def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     never = by_pods or not batch_pod_groups.preempts(members, wait.objects)
     evicts_from = batch_pod_groups.evicts_from(members, wait.objects)
     delayed = evicts_from > time.time()
-    lower = [each for each in machine.held if each.gang.victim_priority < gang.priority or each.ending]
-    others = (each for each in lower if not each.ending and each.gang.name != gang.name)
-    others = (each for each in others if not machine.ledger.quotas or each.gang.tenant == gang.tenant)
-    staying = _in_its_way(wait, gang, (each for each in others if never or delayed or not each.gang.preemptible))
+    own = preemptible_gangs.rights_of(machine, gang)
+
+    def has_lower_priority(each: holdings.Holding) -> bool:
+        right = own.over(rights.without_protection(each))
+        return right is not None and right.ground is rights.Ground.PRIORITY and not each.ending
+
+    exempt = (each for each in machine.held if never or delayed or not each.gang.preemptible)
+    staying = _in_its_way(wait, gang, filter(has_lower_priority, exempt))
     if staying and preemptible_gangs.if_unprotected(machine, gang):
         until = evicts_from if delayed and any(each.preemptible for each in staying) else None
         names, partly = tuple(sorted(each.name for each in staying)), any(each.protected_pods for each in staying)
@@ -200,8 +204,8 @@ def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     staying = [machine.held[name] for name in sorted(names.intersection(each.name for each in exempt))]
     if not staying:
         return
-    overridden = protections.overridden(machine.held, machine.ledger, gang)
-    by_users = [each.gang for each in staying if each.user_protected and each.gang.name not in overridden]
+    own = preemptible_gangs.rights_of(machine, gang, partly=False)
+    by_users = [each.gang for each in staying if each.user_protected and not own.over(replace(each, protected=False))]
     of_others = tuple(each.name for each in by_users if each.tenant != gang.tenant and not each.preemptible)
     if of_others and machine.ledger.quotas:
         yield Cause.of("BorrowersStay", gangs=of_others)

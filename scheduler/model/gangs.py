@@ -203,6 +203,10 @@ class Replica:
         spread.
     image_nodes : tuple of str
         The nodes that had its container images when it was submitted.
+    created : float
+        When its service was created, in seconds since 1970, or 0 if unknown. A rollout does not change it.
+    enough : int
+        With this many placed replicas a rollout proceeds, so that further ones are optional. 0 if it needs its surge.
     """
 
     pool: str
@@ -213,6 +217,8 @@ class Replica:
     service: ServiceName | None = None
     revision: str = ""
     image_nodes: tuple[str, ...] = field(default=(), compare=False)
+    created: float = field(default=0.0, compare=False)
+    enough: int = field(default=0, compare=False)
 
     @property
     def family(self) -> str:

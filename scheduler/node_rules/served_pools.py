@@ -80,6 +80,8 @@ def replica(
         service=own.service if own else None,
         revision=own.revision if own and members[0].owner.kind == services.REPLICA_SET else "",
         image_nodes=_image_nodes(members, cache),
+        created=spec.created if spec else 0.0,
+        enough=spec.enough if spec else 0,
     )
 
 

@@ -3,6 +3,7 @@
 import math
 from dataclasses import dataclass, replace
 
+from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names, plugin_resources
 from scheduler.objects import pods
@@ -30,6 +31,8 @@ class ServiceSpec:
         How many replicas a rollout leaves outdated: those below its partition, or all if it is paused or manual.
     templates : tuple of (int, Pod)
         The pods with devices of a new replica, each with their number. They have only their requests.
+    created : float
+        The object's creation time in seconds since 1970.
     """
 
     api_version: str
@@ -43,6 +46,12 @@ class ServiceSpec:
     in_order: bool = False
     exempt: int = 0
     templates: tuple[tuple[int, pods.Pod], ...] = ()
+    created: float = 0.0
+
+    @property
+    def enough(self) -> int:
+        """See `Replica.enough`."""
+        return self.wanted if self.surge and self.unavailable else 0
 
     @property
     def ordinals(self) -> range:
@@ -60,6 +69,7 @@ def read(item: JsonObject) -> ServiceSpec:
         0 if "deletionTimestamp" in metadata else wanted,
         (metadata.get("annotations") or {}).get(names.POOL, ""),
         templates=with_devices(item, (item.get("spec") or {}).get("template")),
+        created=timestamps.seconds(stamp) if (stamp := metadata.get("creationTimestamp")) else 0.0,
     )
 
 

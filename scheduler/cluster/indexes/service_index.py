@@ -34,7 +34,7 @@ class ServiceIndex:
         return sorted(self._pods)
 
     def change(self, change: mirror.Change) -> list[mirror.Key]:
-        """Apply a change of any kind, and return the pods whose pool it changes."""
+        """Apply a change of any kind, and return the pods whose `Replica` it changes."""
         if change.kind == "pods":
             for pod, there in ((change.before, False), (change.after, True)):
                 if name := of_pod(pod):
@@ -50,7 +50,10 @@ class ServiceIndex:
         if change.kind not in services.STORES:
             after = operators.registry().workloads[name.kind].service_spec(after)
         self._specs[name] = after
-        return sorted(self._pods.get(name, ())) if after.pool != (before.pool if before else "") else []
+        if after.pool != (before.pool if before else ""):
+            return sorted(self._pods.get(name, ()))
+        every = self._pods.get(name, ()) if after.enough != (before.enough if before else 0) else ()
+        return sorted(key for key in every if (pod := self.store["pods"].get(key)) and not pod.node)
 
     def _assemble(self, name: ServiceName) -> services.Service:
         every = [self.store["pods"][key] for key in sorted(self._pods[name])]

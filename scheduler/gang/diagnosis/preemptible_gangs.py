@@ -4,63 +4,45 @@ from collections.abc import Set
 from dataclasses import replace
 
 from scheduler.gang import decision_machine
-from scheduler.gang.preemption import candidates, eviction_offers, protections
-from scheduler.gang.queries import placing
+from scheduler.gang.preemption import candidates, rights
 from scheduler.model import gangs
 from scheduler.placement import engine
 from scheduler.snapshot import node_masks, snapshots
 
 
+def rights_of(machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool = True) -> rights.Rights:
+    """Return the rights that a gang has once it has waited long enough for its fair share."""
+    context = machine.eviction_context(machine.now, None if gang.name in machine.held else gang)
+    return rights.Rights(gang, replace(context, has_waited=True), partly and machine.config.shrink)
+
+
 def names(machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool = False) -> set[str]:
-    """Return the running gangs that `gang` could preempt by priority or by reclaiming quota, plus terminating gangs.
+    """Return the running gangs that `gang` may preempt after their minimum runtime and cooldown, plus terminating gangs.
 
-    With `partly`, include gangs of which only some pods are preemptible.
+    With `partly`, include gangs of which their users protect some pods.
     """
-    ledger, overridden = machine.ledger, protections.overridden(machine.held, machine.ledger, gang)
-    entitled = bool(ledger.quotas) and ledger.entitled(gang)
-
-    def yields(other: gangs.Gang) -> bool:
-        if not ledger.quotas or other.tenant == gang.tenant:
-            return other.victim_priority < gang.priority
-        return (entitled and ledger.borrows(other.tenant)) or ledger.is_placeholder_for(other, gang)
-
-    able = (
-        each.gang
-        for each in machine.held
-        if each.gang.preemptible
-        or each.past_soft_or_idle_limit
-        or each.gang.name in overridden
-        or (partly and each.gang.protected_pods)
-    )
-    return {other.name for other in able if yields(other)} | {each.gang.name for each in machine.held if each.ending}
+    own = rights_of(machine, gang, partly)
+    return {each.gang.name for each in machine.held if each.ending or own.over(rights.without_timers(each))}
 
 
 def if_unprotected(machine: decision_machine.MachineView, gang: gangs.Gang) -> set[str]:
     """Return the gangs that `gang` could preempt if nothing protected them, or none if it would still not start."""
     held = machine.held.copy()
     for each in (each for each in machine.held if not each.may_leave):
-        held.retime(
-            replace(each, gang=replace(each.gang, preemptible=True), protected=False, hangs=False, cooldown=False)
-        )
+        held.retime(rights.without_protection(each))
     running = gang.name in held
     # Reservations are lifted too, or one of them would hide the protected gangs that block it as well.
     holders = replace(
         machine.eviction_context(machine.now, None if running else gang), held=held, out_of_reach=lambda _: ()
     )
-
-    def sufficing(widely: bool) -> set[str]:
-        victims = {each.gang.name: each for _, some in candidates.victim_sets(gang, holders, widely) for each in some}
-        if not victims or not (running or holders.ledger_without(victims.values()).allows(gang)):
-            return set()
-        gone = (each for each in held if each.ending or each.gang.name in victims or each.gang.name == gang.name)
-        free = machine.capacity.open_to(gang, [grant for each in gone for grant in each.placement.grants])
-        return set(victims) if engine.fits(free, gang, machine.scoring, machine.tiers) else set()
-
-    if (found := sufficing(widely=False)) or running or not (machine.ledger.quotas and sufficing(widely=True)):
-        return found
-    # The borrowing tenants may lose only some of their gangs. Only a search shows whether those suffice.
-    offer = eviction_offers.find_offer(placing.search_for(machine, gang), gang, holders, "preempt")
-    return {each.gang.name for each in offer.gone} if offer else set()
+    sets = candidates.victim_sets(gang, holders, shrink=machine.config.shrink)
+    victims = {each.gang.name: each for _, some in sets for each in some}
+    if not victims or not (running or holders.ledger_without(victims.values()).allows(gang)):
+        return set()
+    gone = {name: each.grants for name, each in victims.items()}
+    gone |= {each.gang.name: each.placement.grants for each in held if each.ending or each.gang.name == gang.name}
+    free = machine.capacity.open_to(gang, [grant for grants in gone.values() for grant in grants])
+    return set(victims) if engine.fits(free, gang, machine.scoring, machine.tiers) else set()
 
 
 def snapshot_without(
@@ -82,7 +64,7 @@ def snapshot_without(
 def gains(machine: decision_machine.MachineView, gang: gangs.Gang, victim: gangs.Gang) -> bool:
     """Return whether a waiting gang could get quota and capacity by preempting `victim` and every other candidate."""
     ledger = machine.ledger
-    if not (gang.tenant == victim.tenant or ledger.allows(gang) or ledger.entitled(gang)):
+    if not (gang.tenant == victim.tenant or ledger.allows(gang) or rights_of(machine, gang).claims):
         return False
     return engine.fits(snapshot_without(machine, gang, gang.kube_preempts_below), gang, machine.scoring, machine.tiers)
 

@@ -31,7 +31,7 @@ def change(state: machine_state.MachineState, event: events.GangChanged, now: fl
         has_estimate = state.records.of(gang.name).lasts_s is not None
         if has_estimate and entry.gang.expected_s != gang.expected_s:  # The user changed the estimate.
             state.records.set_estimate(gang.name, state.runs.own_s(gang))
-        if differs := (entry.gang, entry.gang.companions) != (gang, gang.companions):
+        if differs := _while_queued(entry.gang) != _while_queued(gang):
             state.queue.remove(gang.name)
             state.admit(gang, entry.number, entry.since)
         return returns or differs
@@ -68,6 +68,11 @@ def change(state: machine_state.MachineState, event: events.GangChanged, now: fl
         state.reservations.add(Reservation(Purpose.MISSING_PODS, gang, key, stays=stays))
         return _end_standstill(state, gang.name, now) or opened
     return opened
+
+
+def _while_queued(gang: gangs.Gang) -> tuple[object, ...]:
+    """Return a gang with those of its fields that are compared only while it waits."""
+    return gang, gang.companions, gang.replica and gang.replica.enough
 
 
 def _clear_for(state: machine_state.MachineState, event: events.GangChanged, now: float) -> bool:

@@ -111,7 +111,7 @@ def may_block_preemptors(state: machine_state.MachineState) -> bool:
     return bool(further) and any(
         candidate.gang.name in further
         for gang in preemptors
-        for _, able in candidates.victim_sets(gang, state.eviction_context(state.now, gang), True, state.config.shrink)
+        for _, able in candidates.victim_sets(gang, state.eviction_context(state.now, gang), shrink=state.config.shrink)
         for candidate in able
     )
 

@@ -2,11 +2,11 @@
 
 import bisect
 import math
-from collections.abc import Collection, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.gang.tenant_specs import ANY
-from scheduler.gang.tenants import cluster_models, quotas
+from scheduler.gang.tenants import cluster_models, quota_cover, quotas
 from scheduler.model import activities, devices, gangs, nodes, plugin_resources
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots, topologies
@@ -82,7 +82,7 @@ class Holding:
 
     @property
     def user_protected(self) -> bool:
-        """Whether its user has exempted the gang from preemption. `protections` says where that ends."""
+        """Whether its user has exempted the gang from preemption. Between tenants, that ends with its cover."""
         return (self.cooldown or not self.gang.preemptible) and not self.past_soft_or_idle_limit
 
     @property
@@ -147,11 +147,14 @@ class Preemptible:
     losses : dict of GPU model to list of (int, str)
         The reclaimable gangs by name, each after the fewest milli-GPUs that it can lose, in ascending order. Gangs
         that are not on exactly one model are under `ANY`, with 0.
+    last_rank : Rank
+        The rank of the gang that gets cover last.
     """
 
     lowest: float
     lowest_elastic: float
     losses: dict[str, list[tuple[int, str]]]
+    last_rank: quota_cover.Rank
 
 
 def _summarize(held: Collection[Holding], on_models: Mapping[str, cluster_models.Held]) -> Preemptible:
@@ -171,6 +174,7 @@ def _summarize(held: Collection[Holding], on_models: Mapping[str, cluster_models
         ),
         min((each.gang.priority for each in held if each.gang.min_member), default=math.inf),
         losses,
+        max(quota_cover.rank(each.gang) for each in held),
     )
 
 
@@ -190,6 +194,7 @@ class Holdings:
     removed: int = 0
     _by_tenant: dict[str, dict[str, Holding]] = field(default_factory=dict)
     _preemptible: dict[str, Preemptible] = field(default_factory=dict)
+    _covers: dict[str, tuple[object, quota_cover.Assignment]] = field(default_factory=dict)
 
     def __iter__(self) -> Iterator[Holding]:
         return iter(self._by_name.values())
@@ -206,7 +211,7 @@ class Holdings:
     def copy(self) -> "Holdings":
         timers = set(self._expiring), list(self._checks), set(self.past_soft_or_idle_limit)
         tenants = {tenant: dict(own) for tenant, own in self._by_tenant.items()}, dict(self._preemptible)
-        return Holdings(dict(self._by_name), dict(self._by_node), *timers, self.removed, *tenants)
+        return Holdings(dict(self._by_name), dict(self._by_node), *timers, self.removed, *tenants, dict(self._covers))
 
     def tenants(self) -> Collection[str]:
         """Return the tenants whose gangs hold devices."""
@@ -222,10 +227,21 @@ class Holdings:
             self._preemptible[tenant] = _summarize(self.of_tenant(tenant), on_models)
         return self._preemptible[tenant]
 
+    def cover(
+        self, tenant: str, inputs: object, assign: Callable[[], quota_cover.Assignment]
+    ) -> quota_cover.Assignment:
+        """Return the result of `assign`, which is cached until a gang of the tenant or the other `inputs` change."""
+        if tenant not in self._by_tenant:
+            return assign()
+        if tenant not in self._covers or self._covers[tenant][0] != inputs:
+            self._covers[tenant] = inputs, assign()
+        return self._covers[tenant][1]
+
     def _put(self, holding: Holding) -> None:
         gang = holding.gang
         self._by_name[gang.name] = self._by_tenant.setdefault(gang.tenant, {})[gang.name] = holding
         self._preemptible.pop(gang.tenant, None)
+        self._covers.pop(gang.tenant, None)
 
     def add(self, holding: Holding) -> None:
         name = holding.gang.name
@@ -243,6 +259,7 @@ class Holdings:
         if not self._by_tenant[tenant]:
             del self._by_tenant[tenant]
         self._preemptible.pop(tenant, None)
+        self._covers.pop(tenant, None)
         self._leave(name, holding.placement)
         self._expiring.discard(name)
         self._clear_timer(holding)

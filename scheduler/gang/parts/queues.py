@@ -237,8 +237,8 @@ class Line:
         The number of its gangs in each shape.
     least_milli : int
         The lowest `Shape.least_milli`.
-    kube_priority, guaranteed
-        The highest `Gang.kube_priority` of the gangs that it has had, and whether any of them was guaranteed.
+    kube_priority, guaranteed, serves
+        The highest `Gang.kube_priority` of the gangs that it has had, and whether any was guaranteed, or a service.
     """
 
     tenant: str
@@ -248,6 +248,7 @@ class Line:
     least_milli: int = sys.maxsize
     kube_priority: int = -sys.maxsize
     guaranteed: bool = False
+    serves: bool = False
 
     def add(self, entry: Waiting) -> None:
         insort(self.order, (entry.rank, entry.turn, entry))
@@ -255,6 +256,7 @@ class Line:
         self.least_milli = min(self.least_milli, entry.shape.least_milli)
         self.kube_priority = max(self.kube_priority, entry.gang.kube_priority)
         self.guaranteed |= entry.gang.guaranteed
+        self.serves |= entry.gang.serves
 
     def past_deadline(self, now: float) -> Iterator[Waiting]:
         return _past(self.order, now, math.inf)
@@ -488,6 +490,7 @@ class Queue:
             gang.roles_apart,
             gang.companions,
             gang.admitted_by,
+            gang.replica and gang.replica.enough and gang.replica.service,
             self.by_tenant and _borrowing_terms(gang),
             (lasts_s, *_run_time(gang)) if self.by_run_time else lasts_s,
         )
@@ -533,7 +536,14 @@ def _past(order: list[tuple[Rank, int, Waiting]], now: float, before: float) -> 
 def _borrowing_terms(gang: gangs.Gang) -> tuple[object, ...]:
     """Return the fields, other than roles and tenant, that determine what a gang may borrow and reclaim."""
     as_victim = gang.preemptible, gang.notice_s > 0, gang.time_limit_s, gang.serves
-    return quotas.least_milli(gang), gang.guaranteed, gang.preempts, gang.parents, as_victim
+    return (
+        quotas.least_milli(gang),
+        gang.guaranteed,
+        gang.preempts,
+        gang.parents,
+        as_victim,
+        gang.replica and gang.replica.created,
+    )
 
 
 def _run_time(gang: gangs.Gang) -> tuple[object, ...]:

@@ -21,10 +21,10 @@ from dataclasses import dataclass, field, replace
 from scheduler.gang import effects, machine_state, queue_config, state_views
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.handlers import gang_starts, notice_periods
-from scheduler.gang.parts import queues
+from scheduler.gang.parts import holdings, queues
 from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose
 from scheduler.gang.passes import better_placements, queue_walks, timetables, victims
-from scheduler.gang.preemption import eviction_search, move_search, partial_victims, prospects
+from scheduler.gang.preemption import eviction_search, move_search, partial_victims, prospects, rights
 from scheduler.gang.queries import backfill, exclusions, lending, placing, queue_order
 from scheduler.gang.reservations import endless_gangs, nominal_quotas, reserved_nodes, reserved_quotas
 from scheduler.model import causes, gangs, reasons
@@ -101,18 +101,16 @@ class SchedulingPass:
 
         It then gets another turn now, while that start can still be withdrawn.
         """
-        state, ledger = self.state, self.state.ledger
-        started = [
-            state.held[name].gang for name in state.outbox.started if state.config.preempt and name in state.held
-        ]
-        return any(
-            ledger.borrows(gang.tenant)
-            if ledger.quotas and entry.gang.tenant != gang.tenant
-            else entry.gang.priority > gang.victim_priority
-            for gang in started
-            for shape in state.queue.shapes.values()
-            if (entry := shape.head())
+        state = self.state
+        started = [state.held[name] for name in state.outbox.started if state.config.preempt and name in state.held]
+        if not started:
+            return False
+        waiting = (
+            entry.gang for shape in state.queue.shapes.values() if (entry := shape.head()) and entry.gang.preempts
         )
+        hopeful = filter(self._current_prospects().may_have_victims, waiting) if state.ledger.tree.fair else waiting
+        every = (rights.Rights(gang, state.eviction_context(self.now, gang), state.config.shrink) for gang in hopeful)
+        return any(own.over(each) for own in every for each in started)
 
     def _is_open_again(self) -> bool:
         """Refresh the reservations after a round, and return whether the queue needs another round.
@@ -455,12 +453,17 @@ class SchedulingPass:
             return started
         if not search.only_ending:
             self._in_vain.add(question)
-        if any(each.gang.protected_pods and each.since >= self.now for each in state.held):
+        if any(each.since >= self.now and self._may_only_shrink(each) for each in state.held):
             self.search_again_at = min(self.search_again_at, self.now + partial_victims.SETTLED_S)
         if search.only_ending:
             return False
         moved = state.config.defragment and not (search.followed or search.holders.held_back) and self._move(entry)
         return moved or (state.config.preempt and search.preempt_with_pods())
+
+    def _may_only_shrink(self, holding: holdings.Holding) -> bool:
+        """Return whether its user's protection, or its tenant's quota, may cover just a part of a running gang."""
+        gang = holding.gang
+        return bool(gang.protected_pods or (gang.min_member and holding.earlier_s and self.state.ledger.quotas))
 
     def _is_hopeless(self, entry: queues.Waiting) -> bool:
         """Return True if a cheap check proves that no preemption or move is possible for a waiting gang."""
@@ -472,7 +475,7 @@ class SchedulingPass:
         if self.preemptors >= PREEMPTORS and self.search_again_at <= self.now + partial_victims.SETTLED_S:
             return False
         return self._has_other_ways(line) or self._current_prospects().may_any_have_victims(
-            line.tenant, line.priority, milli
+            line.tenant, line.priority, milli, line.serves
         )
 
     def _has_other_ways(self, waits: gangs.Gang | queues.Line, search_after: float = 0.0) -> bool:

@@ -87,9 +87,9 @@ class Preemptor:
             return not (assuming or self.followed or held_back) and self._take_terminating()
         ending = [grant for holding in state.held if holding.ending for grant in holding.placement.grants]
         self.only_ending = bool(ending) and held_back is None and self._fits(state.capacity.open_soon(gang, ending))
-        sets = candidates.victim_sets(gang, self.holders, widely=True, shrink=state.config.shrink)
-        if not state.config.preempt:  # Gangs past a soft time limit can be preempted regardless.
-            sets = itertools.islice(sets, 1 if self.holders.past_soft_or_idle_limit(gang) else 0)
+        sets = candidates.victim_sets(
+            gang, self.holders, shrink=state.config.shrink, only_time_limits=not state.config.preempt
+        )
         for reason, able in sets:
             weaker = [each for each in able if state.held[each.gang.name].ending] if self.only_ending else able
             plan = self._choose(weaker) if weaker and self._may_suffice(reason, weaker) else None
@@ -123,7 +123,7 @@ class Preemptor:
             return True
         if self.followed or not state.foreign.members:
             return False
-        sets = candidates.victim_sets(self.gang, self.holders, widely=True)
+        sets = candidates.victim_sets(self.gang, self.holders)
         weaker = {each.gang.name for _, able in sets for each in able}
         state.capacity.assume_preemption(self.gang, state.held, everywhere=True)
         every = state.foreign.members.items()
@@ -216,7 +216,6 @@ class Preemptor:
             if eviction_search.is_uneven(search, gang, first, holders):
                 first = eviction_search.preempt_evenly(placing.search_for(state, gang), gang, weaker, holders)
             plan = first if excluded else self._or_opening_nodes(weaker, first)
-            opens = plan is not first
             if not isinstance(plan, Plan):
                 break
             if state.config.shrink:
@@ -224,7 +223,6 @@ class Preemptor:
                 plan = self._with_whole_owners(plan, less) if self.for_members else less
             if not candidates.is_fair(gang, plan.victims, holders):
                 break
-            plan = plan if opens else eviction_search.borrowing(search, gang, plan, holders)
             if self._needs_staying_members(gang, plan):
                 continue
             if not self._is_contested(plan) or self._fits_after(plan):
@@ -288,7 +286,7 @@ class Preemptor:
         left = {each.gang.name: self.holders.pods_left(each) for each in plan.victims}
         rivals = eviction_search.in_the_way(state.snapshot.topology, self.gang, weaker)
         why = {name: eviction_search.spared(name, left, rivals, self.holders) for name in left}
-        if reason is not effects.Eviction.PREEMPTED and not state.ledger.entitled(self.gang):
+        if reason is effects.Eviction.FAIR_SHARE:
             state.records.set_claimed_share(self.gang.name)
         for name, pods in left.items():
             holding = state.held[name]

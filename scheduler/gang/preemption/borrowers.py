@@ -10,7 +10,7 @@ The imbalance must also be large and have lasted: the gang has waited for `Queue
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from scheduler.gang.tenant_specs import ANY
@@ -116,16 +116,13 @@ Offer = tuple[gangs.Gang, gangs.Gang | None]
 """A running gang and the part of it that would keep running after preemption, or None for a full eviction."""
 
 
-def victim_sets(claim: Claim, offers: Callable[[Callable[[str], bool]], Sequence[Offer]]) -> Iterator[list[gangs.Gang]]:
+def victim_sets(claim: Claim, offers: Iterable[Offer]) -> Iterator[list[gangs.Gang]]:
     """Yield growing sets of fair-share preemption candidates, starting with the tenant that has the highest share.
 
-    `offers` returns the candidates of the tenants that pass a test. The caller must still check that the victims it picks
-    are fair together.
+    Each of the `offers` must be fair on its own. The caller must still check that the victims it picks are fair together.
     """
     ledger, gang, now, tree = claim.ledger, claim.gang, claim.now, claim.ledger.tree
-    each = [offer for offer in offers(claim.is_ahead_of) if claim.may_take(*offer)]
-    if not each:
-        return
+    each = list(offers)
 
     def rank(tenant: str) -> list[float]:
         return [ledger.shares.share(ledger.use, name, now) for name in reversed(tree.sides(gang.tenant, tenant)[1])]

@@ -4,11 +4,11 @@ import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
 
-from scheduler.gang.parts import eviction_notices, holdings, run_limits, shared_budgets
+from scheduler.gang.parts import eviction_notices, gang_memory, holdings, shared_budgets
 from scheduler.gang.preemption import (
     borrowers,
 )
-from scheduler.gang.tenants import accounts, quotas
+from scheduler.gang.tenants import accounts, quotas, tenant_trees
 from scheduler.model import gangs
 from scheduler.placement.evictions import spare_pods, victim_search
 from scheduler.placement.feasibility import refusals
@@ -31,10 +31,12 @@ class EvictionContext:
         The time up to which lost work is counted.
     held_back : Gang or None
         The preemptor, if it is blocked by quota. The victims must then free quota as well as capacity.
-    beyond_nominal : Excess
-        See `Ledger.beyond_nominal`. Only set for a waiting preemptor.
     scope : Excess
-        Where victims free quota: `Ledger.scope` for a preemptor that is blocked by quota, else `beyond_nominal`.
+        Where victims must free quota for `held_back`, and how much; see `Ledger.scope`.
+    hidden : Mapping of str to Hidden
+        The running gangs that are charged, but whose devices are not tracked.
+    is_oversubscribed : callable
+        Returns whether the nominal quotas exceed the usable GPUs, in total or for one of some GPU models.
     overran, paused
         See `DisruptionLimits`.
     claimed_share : collection of str
@@ -53,7 +55,8 @@ class EvictionContext:
     now: float = 0.0
     shared: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
     held_back: gangs.Gang | None = None
-    beyond_nominal: accounts.Excess = accounts.NONE
+    hidden: Mapping[str, gang_memory.Hidden] = field(default_factory=dict)
+    is_oversubscribed: Callable[[Iterable[str]], bool] = field(default=lambda _: False)
     overran: Collection[str] = ()
     paused: Mapping[str, str] = field(default_factory=dict)
     claimed_share: Collection[str] = ()
@@ -61,10 +64,12 @@ class EvictionContext:
     notices: Mapping[str, eviction_notices.Notice] = field(default_factory=dict)
     has_waited: bool = True
     scope: accounts.Excess = field(init=False, default=accounts.NONE)
+    _pool_lacks: int = field(init=False, default=0)
 
     def __post_init__(self) -> None:
-        scope = self.beyond_nominal if self.held_back is None else self.ledger.scope(self.held_back)
+        scope = accounts.NONE if self.held_back is None else self.ledger.scope(self.held_back)
         object.__setattr__(self, "scope", scope)
+        object.__setattr__(self, "_pool_lacks", self.ledger.beyond_pool(self.held_back) if self.held_back else 0)
 
     def running(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.Running:
         """Describe a running gang as a preemption candidate, with its grants, eviction cost and the quota that it frees.
@@ -78,36 +83,6 @@ class EvictionContext:
             as_if = replace(as_if or gang, preemptible=True)
         return own if as_if is None else replace(own, gang=as_if, cost=own.price)
 
-    def past_soft_or_idle_limit(self, gang: gangs.Gang) -> list[victim_search.Running]:
-        """Return the running gangs that `gang` may preempt because they have exceeded their soft time limit.
-
-        Another tenant's gangs must be borrowing, and other gangs must have no higher priority, or they would return at
-        once. A workload that was itself preempted this way gets no candidates, or two long jobs would take turns forever.
-        A gang past its idle time limit yields to any other workload, because it is then `paused`.
-        """
-        if not self.held.past_soft_or_idle_limit:
-            return []
-        workload = run_limits.workload(gang)
-        ledger, staying = self.ledger, {gang.name, *self.out_of_reach(gang)}
-
-        def yields(holding: holdings.Holding) -> bool:
-            # A service gains nothing if one of its replicas replaces another.
-            is_own = holding.gang.name in gang.parents or (
-                gang.serves and run_limits.workload(holding.gang) == workload
-            )
-            if holding.past_idle_limit:
-                return holding.may_leave and not is_own
-            if workload in self.overran:
-                return False
-            if ledger.quotas and holding.gang.tenant != gang.tenant:
-                return holding.may_leave and self.held_back is None and ledger.borrows(holding.gang.tenant)
-            return holding.may_leave and holding.gang.victim_priority <= gang.priority
-
-        able = filter(yields, (self.held[name] for name in sorted(self.held.past_soft_or_idle_limit - staying)))
-        return [
-            self.running(each.gang, replace(each.gang, priority=gang.priority - 1, top_priority=None)) for each in able
-        ]
-
     def is_own_work(self, name: str, gang: gangs.Gang) -> bool:
         """Return whether preempting a running gang for `gang` would cost its own tenant work that a quota should protect."""
         holding = self.held[name]
@@ -118,23 +93,15 @@ class EvictionContext:
         """Return `Holding.importance` as `gang` sees it: its own tenant's work comes after all borrowers."""
         return self.held[name].importance + holdings.BELOW_ALL * self.is_own_work(name, gang)
 
-    def borrowed(self, ledger: quotas.Ledger, running: Sequence[gangs.Gang], by: gangs.Gang | None) -> list[gangs.Gang]:
-        """Return `Ledger.borrowed`, except that a gang which has not started yet makes no other gang a borrower."""
-        planned = [each for each in running if self.held[each.name].expires < math.inf]
-        started = [each for each in running if self.held[each.name].expires == math.inf]
-        without = ledger.trial()
-        for holding in self.held.unconfirmed():
-            if by is None or holding.gang.tenant != by.tenant:
-                without.charge(holding.counted(), -1)
-        return ledger.borrowed(planned, by) + without.borrowed(started, by)
+    def has_started(self, holding: holdings.Holding) -> bool:
+        """Return whether a gang's pods run, and are not only planned."""
+        return holding.expires == math.inf and holding.ran_s(self.now) > 0
 
     def _gives_back(self, gang: gangs.Gang) -> int:
         """Return how much quota the eviction of `gang` would free for the preemptor."""
-        if self.scope is accounts.NONE:
+        if self.held_back is None:
             return 0
-        # Among the tenants of a quota file, `scope` confines a borrower to its own gangs. Idle gangs are open to all.
-        waits = self.held_back
-        node = (self.ledger.excess(waits) if waits and self.held[gang.name].past_idle_limit else self.scope).node
+        node = tenant_trees.FILE if self._pool_lacks else self.scope.node
         if node and node not in self.ledger.tree[gang.tenant].path:
             return 0
         return self.ledger.on_model(self.held[gang.name].counted(), self.scope.model)
@@ -147,7 +114,7 @@ class EvictionContext:
         """
         holding = self.held[victim.gang.name]
         gang, pods = holding.gang, len(holding.placement.grants)
-        least = max(gang.minimum, gang.protected_pods)
+        least = max(gang.minimum, gang.protected_pods, victim.least_pods)
         if pods <= least or holding.ending or holding.since >= self.now or holding.expires < math.inf:
             return None
         if len(victim.grants) < pods:
@@ -176,21 +143,9 @@ class EvictionContext:
         return {each.whole.gang.name: each.beyond(0) for each in able if each is not None}
 
     def lacking(self, weaker: Sequence[victim_search.Running]) -> int:
-        """Return how much quota the victims must free for the preemptor.
-
-        If any candidate belongs to another tenant and is not idle, the preemptor must fit in its own quota. If no
-        limit blocks it, that applies only when it preempts both borrowers and gangs of its own tenant.
-        """
-        waits = self.held_back
-        if waits is None:
-            others = (self.held[each.gang.name] for each in weaker if each.gang.tenant != self.scope.node)
-            both = victim_search.quota(weaker) and not all(
-                each.past_soft_or_idle_limit
-                or self.ledger.has_placeholders(each.gang.tenant, each.gang.victim_priority)
-                for each in others
-            )
-            return self.scope.milli if both else 0
-        return self.ledger.lacking(waits, own=any(self.is_others_work(victim, waits) for victim in weaker))
+        """Return how much quota the victims among `weaker` must free, so that no limit blocks the preemptor."""
+        from_pool = self._pool_lacks and any(each.gang.tenant != self.scope.node for each in weaker)
+        return self._pool_lacks if from_pool else self.scope.milli
 
     def is_others_work(self, victim: victim_search.Running, gang: gangs.Gang) -> bool:
         """Return whether a victim is another tenant's, and neither idle nor a placeholder."""

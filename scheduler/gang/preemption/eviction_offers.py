@@ -65,14 +65,13 @@ def find_offer(
         if plan is None or separate_roles.is_broken(search.snapshot.topology, gang, plan.placement, holders.held):
             return None
         return _offer(way, [move.running for move in plan.moves], holders, plan)
-    for _, weaker in candidates.victim_sets(gang, holders, widely=True, shrink=shrink):
+    for _, weaker in candidates.victim_sets(gang, holders, shrink=shrink):
         clearing = eviction_search.preempt(search, gang, weaker, holders, OFFER_TRIALS)
         if eviction_search.is_uneven(search, gang, clearing, holders):
             clearing = eviction_search.preempt_evenly(search, gang, weaker, holders, OFFER_TRIALS)
         if isinstance(clearing, preemption.Preemption) and clearing.victims:
             clearing = partial_victims.lessened(search, gang, clearing, weaker, holders) if shrink else clearing
             if candidates.is_fair(gang, clearing.victims, holders):
-                clearing = eviction_search.borrowing(search, gang, clearing, holders)
                 return _offer(way, clearing.victims, holders, clearing)
         opening = eviction_search.open_nodes(search, asked, weaker, holders) if asked is not None else None
         if opening is not None and candidates.is_fair(gang, opening.victims, holders):

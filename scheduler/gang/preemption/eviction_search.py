@@ -16,7 +16,6 @@ from scheduler.gang.preemption import (
     eviction_contexts,
 )
 from scheduler.gang.preemption.eviction_contexts import EvictionContext
-from scheduler.gang.tenants import accounts
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, searches
 from scheduler.placement.evictions import least_loss, preemption, victim_search
@@ -121,27 +120,6 @@ def _excess(plan: preemption.Preemption | reasons.Rejection, shared: shared_budg
     return shared.excess(victim.gang.name for victim in plan.victims)
 
 
-def borrowing(
-    search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption, holders: EvictionContext
-) -> preemption.Preemption:
-    """Remove from a preemption the victims of the preemptor's own tenant that can keep running on borrowed quota.
-
-    They were chosen only to free the tenant's own quota, and would restart at once on the same devices.
-    """
-    if holders.scope is accounts.NONE or gang.has_pod_rules or holders.ledger.tree.by_model:
-        return plan
-    ledger, victims = holders.ledger_without(plan.victims), list(plan.victims)
-    held = {victim.gang.name: holders.held[victim.gang.name] for victim in victims}
-    need = ledger.need(gangs.first(gang, len(plan.placement.grants)))
-    for own in sorted(plan.victims, key=lambda each: (-held[each.gang.name].importance, -each.burden, each.gang.name)):
-        rest = [victim for victim in victims if victim is not own]
-        allowed = own.quota and own.gang.tenant == gang.tenant and ledger.allows_more(gang.tenant, need + own.quota)
-        if allowed and is_free(victim_search.without(search.snapshot, rest), plan.placement.grants):
-            victims, need = rest, need + own.quota
-    less = replace(plan, victims=tuple(victims), cost=sum(victim.price for victim in victims))
-    return plan if strands_companions(search, gang, less) else less
-
-
 def strands_companions(search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
     """Return whether the gang's pods without devices would have no nodes after a preemption."""
     if gang.companions is None:
@@ -225,7 +203,7 @@ def preempt_evenly(
 
 
 def _staying(leaving: Sequence[victim_search.Running], holders: EvictionContext) -> list[holdings.Holding]:
-    names = {victim.gang.name for victim in leaving}
+    names = {victim.gang.name for victim in leaving if not holders.pods_left(victim)}
     return [holding for holding in holders.held if holding.gang.name not in names]
 
 

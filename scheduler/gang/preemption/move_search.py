@@ -5,6 +5,7 @@ from scheduler.gang.constraints import (
     pool_replicas,
 )
 from scheduler.gang.parts import holdings
+from scheduler.gang.preemption import covered_gangs
 from scheduler.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.model import gangs
 from scheduler.placement import searches
@@ -61,9 +62,8 @@ def _guaranteed_against(gang: gangs.Gang, holders: EvictionContext) -> set[str]:
     """
     if not holders.ledger.quotas or holders.ledger.entitled(gang):
         return set()
-    newest = sorted(holders.held, key=lambda holding: -holding.decision)
-    others = [holding.counted() for holding in newest if holding.gang.tenant != gang.tenant]
-    return {other.name for other in others} - {other.name for other in holders.ledger.borrowed(others)}
+    cover = covered_gangs.CoveredGangs(holders.held, holders.ledger, holders.hidden)
+    return {each.gang.name for each in holders.held if each.gang.tenant != gang.tenant and cover.pods(each.gang)}
 
 
 def _is_movable(holding: holdings.Holding, gang: gangs.Gang) -> bool:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from scheduler.gang.parts import holdings
 from scheduler.gang.preemption import borrowers
 from scheduler.gang.tenant_specs import ANY
-from scheduler.gang.tenants import quotas
+from scheduler.gang.tenants import quota_cover, quotas
 from scheduler.gang.tenants.tenant_trees import ROOT
 from scheduler.model import gangs
 
@@ -23,6 +23,8 @@ class Prospects:
     ----------
     lowest : dict of tenant to float
         The lowest priority among each tenant's preemptible gangs.
+    last_ranks : dict of tenant to Rank
+        See `Preemptible.last_rank`.
     lowest_elastic, lowest_placeholder : float
         The lowest priority of any elastic gang, and of any placeholder.
     shares : dict of parent tenant to list of (float, float, str)
@@ -35,6 +37,7 @@ class Prospects:
     now: float
     claimed_share: Collection[str]
     lowest: dict[str, float] = field(default_factory=dict)
+    last_ranks: dict[str, quota_cover.Rank] = field(default_factory=dict)
     lowest_elastic: float = math.inf
     lowest_placeholder: float = math.inf
     shares: dict[str, list[tuple[float, float, str]]] = field(default_factory=dict)
@@ -46,8 +49,9 @@ class Prospects:
         ledger = self.ledger
         if self._has_weaker(gang.tenant, gang.priority):
             return True
-        if ledger.entitled(gang):
-            return bool(self.shares) or ledger.tree.by_model
+        if ledger.entitled(gang) or self._outranks(gang.tenant, quota_cover.rank(gang)):
+            over_jobs = gang.serves and min(self.lowest.values(), default=math.inf) < gang.priority
+            return bool(self.shares) or ledger.tree.by_model or over_jobs
         return self._may_claim(gang, later=False)
 
     def may_claim_later(self, gang: gangs.Gang) -> bool:
@@ -60,11 +64,16 @@ class Prospects:
         least = quotas.minimum(gang)
         return self._is_below_share(gang.tenant, self.ledger.dearest_model(least), quotas.gpu_milli(least), later)
 
-    def may_any_have_victims(self, tenant: str, priority: int, milli: int) -> bool:
+    def may_any_have_victims(self, tenant: str, priority: int, milli: int, serves: bool) -> bool:
         """Return False only if `may_have_victims` does for all gangs of a tenant and priority that need at least `milli`."""
         if self._has_weaker(tenant, priority) or self.ledger.may_be_entitled(tenant, milli):
             return True
+        if self._outranks(tenant, (-priority, not serves, 0.0)):
+            return True
         return any(self._is_below_share(tenant, model, milli) for model in (ANY, *self.ledger.tree.models.gpus))
+
+    def _outranks(self, tenant: str, rank: quota_cover.Rank) -> bool:
+        return rank < self.last_ranks.get(tenant, rank)
 
     def _has_weaker(self, tenant: str, priority: int) -> bool:
         lowest = min(self.lowest.get(tenant, math.inf), self.lowest_placeholder)
@@ -108,6 +117,7 @@ def of(
     for tenant in held.tenants():
         own, node = held.preemptible(tenant, ledger.on_models), tree[tenant]
         found.lowest[tenant], found.lowest_elastic = own.lowest, min(found.lowest_elastic, own.lowest_elastic)
+        found.last_ranks[tenant] = own.last_rank
         if ledger.has_placeholders(tenant, own.lowest):
             found.lowest_placeholder = min(found.lowest_placeholder, own.lowest)
         for model, losses in own.losses.items() if node.has_children or use.borrows(tenant) else ():

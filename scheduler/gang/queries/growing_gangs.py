@@ -56,9 +56,9 @@ class Growth:
             return []
         held_back = None if exclusions.beyond_quota(state, whole) is None else whole
         holders = replace(state.eviction_context(now), ledger=ledger, held_back=held_back)
-        for reason, weaker in candidates.victim_sets(whole, holders, widely=True, shrink=state.config.shrink):
+        for reason, weaker in candidates.victim_sets(self.gang, holders, shrink=state.config.shrink):
             victims = self._choose([each for each in weaker if each.gang.name != whole.name], holders)
-            if victims and candidates.is_fair(whole, victims, holders):
+            if victims and candidates.is_fair(self.gang, victims, holders):
                 return [self._leaving(victim, reason) for victim in victims]
         return []
 

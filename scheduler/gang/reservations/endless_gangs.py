@@ -3,16 +3,17 @@
 import math
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 from scheduler.gang import state_views
-from scheduler.gang.constraints import followed_gangs, pool_replicas
+from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.parts import holdings, queues, run_limits
 from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.preemption import eviction_contexts, rights
+from scheduler.gang.preemption.rights import Ground
 from scheduler.gang.queries import exclusions, gang_times
 from scheduler.gang.reservations import node_choice
-from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 
 FRESH_S = 60.0
@@ -50,7 +51,8 @@ class EndlessGangs:
 
     def staying(self, gang: gangs.Gang) -> frozenset[str]:
         """Return the running gangs that have no end, and that a waiting gang cannot preempt."""
-        return self._hidden.union(each.gang.name for each in self._held if not self._yields(each, gang))
+        names = self._hidden.union(each.gang.name for each in self._held)
+        return names.difference(self._yielding(gang)) if gang.preempts and self._held else names
 
     def blockers(self, entry: queues.Waiting) -> tuple[str, ...]:
         """Return gangs that would have to go for a waiting gang to start, but stay. Empty if it depends on none.
@@ -96,23 +98,18 @@ class EndlessGangs:
         )
 
     @cached_property
-    def _warm(self) -> frozenset[str]:
-        return pool_replicas.warm(self._held)
-
-    @cached_property
-    def _lasting_use(self) -> quotas.Ledger:
-        """The use of the quotas once all jobs have ended."""
-        ledger = self.state.ledger.idle()
-        ledger.on_models = self.state.ledger.on_models
-        hidden = (self.state.records.hidden[name].gang for name in self._hidden)
-        for gang in (*(each.counted() for each in self._held), *hidden):
+    def _lasting(self) -> eviction_contexts.EvictionContext:
+        """The cluster once all jobs have ended, and the other gangs are past their minimum runtimes and time limits."""
+        state, held, ledger = self.state, holdings.Holdings(), self.state.ledger.idle()
+        ledger.on_models = state.ledger.on_models
+        hidden = {name: state.records.hidden[name] for name in sorted(self._hidden)}
+        for each in map(rights.without_timers, self._held):
+            is_idle = each.idle_deadline < math.inf
+            ends = is_idle or gang_times.limits(state, each.gang).soft_limit_s < math.inf
+            held.add(replace(each, past_soft_or_idle_limit=True, past_idle_limit=is_idle) if ends else each)
+        for gang in (*(each.counted() for each in held), *(each.gang for each in hidden.values())):
             ledger.charge(gang, +1)
-        return ledger
-
-    @cached_property
-    def _borrowed(self) -> frozenset[str]:
-        """The gangs that can be reclaimed even then. A tenant keeps as many as its nominal quota holds."""
-        return frozenset(each.name for each in self._lasting_use.borrowed(each.counted() for each in self._held[::-1]))
+        return replace(state.eviction_context(state.now), held=held, ledger=ledger, hidden=hidden)
 
     def _is_endless(self, gang: gangs.Gang, started_at: float) -> bool:
         state = self.state
@@ -121,27 +118,22 @@ class EndlessGangs:
             and gang_times.limits(state, gang).limit_s == math.inf
         )
 
-    def _yields(self, holding: holdings.Holding, gang: gangs.Gang) -> bool:
-        """Return whether `gang` may preempt a running gang, at the latest after its minimum runtime and soft limit."""
-        state, other, ledger = self.state, holding.gang, self.state.ledger
-        if not (
-            gang.preempts and (state.config.preempt or holding.past_soft_or_idle_limit or holding.check_at < math.inf)
-        ):
-            return False
-        if holding.idle_deadline < math.inf:
-            return True
-        overran = run_limits.workload(gang) in state.disruptions.overran
-        soft = gang_times.limits(state, other).soft_limit_s < math.inf and not overran
-        if state.config.preempt and other.preemptible and ledger.is_placeholder_for(other, gang):
-            return True
-        if ledger.quotas and other.tenant != gang.tenant:
-            if not (ledger.borrows(other.tenant) and (soft or (state.config.preempt and ledger.entitled(gang)))):
-                return False
-            return other.name in self._borrowed and self._lasting_use.is_borrowed(other, gang.tenant)
-        if soft:
-            return other.victim_priority <= gang.priority
-        weaker = other.victim_priority < gang.priority and other.preemptible
-        return state.config.preempt and weaker and other.name not in self._warm
+    def _yielding(self, gang: gangs.Gang) -> Iterator[str]:
+        """Yield the gangs without an end that `gang` will be able to preempt entirely.
+
+        Fair share is no prospect, since it may allow each of some victims and not all of them. Neither is a claim on
+        quota that the gang does not have yet, since other jobs of its tenant can keep taking that.
+        """
+        state = self.state
+        if not (state.config.preempt or state.held.past_soft_or_idle_limit or state.held.next_check() < math.inf):
+            return
+        grounds = {Ground.TIME_LIMIT}
+        if state.config.preempt:
+            grounds |= {Ground.PLACEHOLDER, Ground.PRIORITY}
+            if rights.Rights(gang, state.eviction_context(state.now)).is_covered:
+                grounds |= {Ground.RECLAIM, Ground.SHORTAGE}
+        later = rights.Rights(gang, self._lasting, state.config.shrink).every()
+        yield from (each.gang.name for each, right in later if right.ground in grounds and not right.keeps)
 
     def _in_quota(self, gang: gangs.Gang, staying: frozenset[str]) -> list[str]:
         """Return the staying gangs whose quota a gang needs, those of its own tenant first."""

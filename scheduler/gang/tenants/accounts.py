@@ -10,12 +10,13 @@ from scheduler.gang.tenants import tenant_trees
 from scheduler.gang.tenants.tenant_trees import FILE, ROOT
 
 K = TypeVar("K")
+V = TypeVar("V")
 
 Table = MutableMapping[tuple[str, str], int]
 """Milli-GPUs by tenant and GPU model."""
 
 
-class Overlay(ChainMap[K, int]):
+class Overlay(ChainMap[K, V]):
     """A copy-on-write layer over a mapping, with a fast `get`. `ChainMap.get` would dominate a victim search."""
 
     def get(self, key: K, default: Any = None) -> Any:

@@ -6,12 +6,12 @@ hold all roles that accept it. No mix of models that the engine chooses can then
 """
 
 import bisect
-from collections.abc import Iterable, Mapping, MutableMapping, Sequence
+from collections.abc import Mapping, MutableMapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.gang import queue_config
 from scheduler.gang.tenant_specs import ANY
-from scheduler.gang.tenants import accounts, cluster_models, fair_shares, quota_causes, tenant_trees
+from scheduler.gang.tenants import accounts, cluster_models, fair_shares, quota_causes, quota_cover, tenant_trees
 from scheduler.model import devices, gangs, plugin_resources, reasons, requests
 from scheduler.model.causes import Cause
 from scheduler.model.machine_models import gpu_models
@@ -71,6 +71,8 @@ class Ledger:
         The part of `used` that guaranteed gangs hold.
     on_models : dict of gang name to Held
         Each running gang's usage by GPU model. Maintained only with Tenant objects.
+    job_sizes : dict of (tenant, GPU model) to dict of int to int
+        How many gangs of each size in milli-GPUs `quota_cover.can_borrow_instead`. The values are never mutated.
     """
 
     quotas: dict[str, queue_config.Quota]
@@ -79,6 +81,7 @@ class Ledger:
     use: accounts.Accounts = field(default=NO_USE, kw_only=True)
     shares: fair_shares.Shares = field(default_factory=fair_shares.Shares, kw_only=True)
     on_models: dict[str, cluster_models.Held] = field(default_factory=dict, kw_only=True)
+    job_sizes: MutableMapping[tuple[str, str], Mapping[int, int]] = field(default_factory=dict, kw_only=True)
 
     def __post_init__(self) -> None:
         if self.use is NO_USE and self.quotas:
@@ -95,12 +98,29 @@ class Ledger:
     def copy(self) -> "Ledger":
         used, guaranteed, on_models = dict(self.used), dict(self.guaranteed), dict(self.on_models)
         use, shares = self.use.copy(), self.shares.copy()
-        return Ledger(self.quotas, used, guaranteed=guaranteed, use=use, shares=shares, on_models=on_models)
+        return Ledger(
+            self.quotas,
+            used,
+            guaranteed=guaranteed,
+            use=use,
+            shares=shares,
+            on_models=on_models,
+            job_sizes=dict(self.job_sizes),
+        )
 
     def trial(self) -> "Ledger":
         """Return a cheap copy-on-write ledger for what-if calls to `charge`. It is valid until this ledger changes."""
         used, guaranteed, use = accounts.Overlay({}, self.used), accounts.Overlay({}, self.guaranteed), self.use.trial()
-        return Ledger(self.quotas, used, guaranteed=guaranteed, use=use, shares=self.shares, on_models=self.on_models)
+        sizes = accounts.Overlay({}, self.job_sizes)
+        return Ledger(
+            self.quotas,
+            used,
+            guaranteed=guaranteed,
+            use=use,
+            shares=self.shares,
+            on_models=self.on_models,
+            job_sizes=sizes,
+        )
 
     def idle(self) -> "Ledger":
         """Return a ledger with the same quotas and zero usage."""
@@ -119,6 +139,10 @@ class Ledger:
     def on_model(self, gang: gangs.Gang, model: str) -> int:
         """Return the milli-GPUs that a running gang, or a part of one, is charged for a GPU model, or in total for `ANY`."""
         return dict(self._held(gang)).get(model, 0) if model else self.need(gang)
+
+    def by_model(self, name: str, milli: int) -> dict[str, int]:
+        """Divide some of a running gang's milli-GPUs among its GPU models."""
+        return dict(_divided(milli, self.on_models.get(name, ())))
 
     def _held(self, gang: gangs.Gang) -> list[tuple[str, int]]:
         return _divided(self.need(gang), self.on_models.get(gang.name, ()))
@@ -156,6 +180,12 @@ class Ledger:
             self.guaranteed[gang.tenant] = self.guaranteed.get(gang.tenant, 0) + sign * need
         for model, milli in _divided(need, held) if held else ():
             self.use.add(gang.tenant, model, sign * milli)
+        if self.quotas and quota_cover.can_borrow_instead(gang):
+            for model in (ANY, held[0][0]) if self.tree.by_model and len(held) == 1 else (ANY,):
+                sizes = dict(self.job_sizes.get((gang.tenant, model), {}))
+                if count := sizes.pop(need, 0) + sign:
+                    sizes[need] = count
+                self.job_sizes[gang.tenant, model] = sizes
 
     # Which gangs may start, and on which GPU models.
 
@@ -214,7 +244,7 @@ class Ledger:
         found = set[str]()
         for needs in self._by_role(gang):
             able = [model for model, need in needs.items() if not self._excess_on(gang, model, need).milli]
-            mine = [model for model in able if own and self.use.is_own(gang.tenant, model, needs[model])]
+            mine = [model for model in able if own and self.has_cover_for(gang.tenant, model, needs[model])]
             found.update(mine or able or [self._nearest(gang, needs).model])
         return found
 
@@ -333,8 +363,25 @@ class Ledger:
             return False
         return all(any(self.use.is_within(name, *each) for each in needs.items()) for needs in by_role)
 
+    def has_cover_for(self, tenant: str, model: str, need: int) -> bool:
+        """Return whether a new gang fits in its tenant's unused nominal quota, at least if small jobs borrow instead."""
+        use, node = self.use, self.tree[tenant]
+        if use.is_own(tenant, model, need):
+            return True
+        limited = [each for each in (ANY, model) if each in node.stated] or [ANY]
+        unused = min(node.limit(each).nominal - use.of(tenant, each) for each in limited)
+        if node.has_children or not quota_cover.may_cover(need, unused):
+            return False
+        if any(use.of(tenant, each) + need > node.limit(each).ceiling for each in (ANY, model)):
+            return False
+        sizes = self.job_sizes.get((tenant, limited[-1]), {})
+        jobs = ((None, milli) for milli, count in sizes.items() for _ in range(count))
+        return bool(quota_cover.displaced(jobs, need - unused, need))
+
     def guarantor(self, gang: gangs.Gang) -> str:
-        """Return the gang's tenant or the lowest ancestor whose unused nominal quota holds its minimum size, else `ROOT`."""
+        """Return the gang's tenant if it is `entitled`, else the lowest ancestor whose unused quota holds it, or `ROOT`."""
+        if self.entitled(gang):
+            return gang.tenant
         use, tree, need = self.use, self.use.tree, least_milli(gang)
         for name in tree[gang.tenant].path:
             if name in self.quotas and (
@@ -349,46 +396,34 @@ class Ledger:
         return self.guarantor(owner) in own and self.guarantor(other) not in theirs
 
     def entitled(self, gang: gangs.Gang) -> bool:
-        """Return whether the gang can start within its tenant's nominal quota, so that it may reclaim."""
-        if self.use.tree.by_model:
-            return gang.tenant in self.quotas and self._is_own(minimum(gang))
-        return self.may_be_entitled(gang.tenant, least_milli(gang))
+        """Return whether its tenant's quota has cover for a waiting gang's minimum size, whatever the gang's priority."""
+        if gang.tenant not in self.quotas:
+            return False
+        by_role = self._by_role(minimum(gang)) if self.use.tree.by_model else []
+        if not by_role or ANY in self.tree[gang.tenant].stated:
+            need = least_milli(gang)
+            if not (self.may_be_entitled(gang.tenant, need) and self.has_cover_for(gang.tenant, ANY, need)):
+                return False
+        return all(any(self.has_cover_for(gang.tenant, *each) for each in needs.items()) for needs in by_role)
 
     def may_be_entitled(self, tenant: str, milli: int) -> bool:
-        """Return False if no gang that needs at least `milli` is `entitled`. It is exact unless quotas are by model."""
+        """Return False if no gang that needs at least `milli` is `entitled`."""
         use = self.use
         if use.tree.by_model:
             return any(use.is_own(tenant, model, min(milli, 1)) for model in (ANY, *use.tree[tenant].stated))
-        return tenant in self.quotas and use.is_own(tenant, ANY, milli)
+        return tenant in self.quotas and quota_cover.may_cover(milli, use.tree[tenant].limit().nominal - use.of(tenant))
 
     def scope(self, gang: gangs.Gang) -> accounts.Excess:
         """Return the tenant subtree and GPU model in which victims must free quota for the gang, with the amount."""
         found = self.excess(gang)
         return found._replace(node=gang.tenant) if not found.milli or found.node == tenant_trees.FILE else found
 
-    def beyond_nominal(self, gang: gangs.Gang) -> accounts.Excess:
-        """Return what a gang's tenant must free for the gang to fit in its nominal quota; `NONE` if it does, or never can."""
-        if gang.tenant not in self.quotas or self.entitled(gang):
-            return accounts.NONE
-        node, need = self.tree[gang.tenant], self.least(gang)
-        models = node.stated.intersection((ANY, *self.usable(gang))) if self.tree.by_model else (ANY,)
-        found = (
-            accounts.Excess(self.use.of(gang.tenant, model) - spare, gang.tenant, model)
-            for model in models
-            if 0 <= (spare := node.limit(model).nominal - need) < self.use.of(gang.tenant, model)
-        )
-        return min(found, default=accounts.NONE)
-
-    def lacking(self, gang: gangs.Gang, own: bool) -> int:
-        """Return the milli-GPUs of quota that must be freed before a gang can start.
-
-        With `own`, a gang that is blocked by its own tenant's limit must also fit without borrowing.
-        """
-        found = self.scope(gang)
-        if not own or found.node != gang.tenant:
-            return found.milli
-        nominal = self.tree[gang.tenant].limit(found.model).nominal
-        return max(found.milli, self.use.of(gang.tenant, found.model) + self.least(gang) - nominal)
+    def beyond_pool(self, gang: gangs.Gang) -> int:
+        """Return what other tenants must free for a gang that only the sum of the quota file's quotas blocks, else 0."""
+        pool = tenant_trees.FILE
+        if pool not in self.tree.nodes or self.excess(gang).node != pool:
+            return 0
+        return self.use.of(pool) + self.least(gang) - self.tree[pool].limit().ceiling
 
     def borrows(self, tenant: str) -> bool:
         """Return whether a tenant uses more than its nominal quota."""
@@ -449,12 +484,6 @@ class Ledger:
         rivals = self.tree.fair and gang.priority == other.priority and gang.tenant != other.tenant
         return rivals and self.shares.goes_before(self.use, gang.tenant, other.tenant, now) and not self.entitled(other)
 
-    def claims(self, gang: gangs.Gang) -> list[str]:
-        """Return the GPU models whose quota a gang may reclaim, with `ANY` for a quota that names no model."""
-        stated = self.tree[gang.tenant].stated
-        models = self.models(minimum(gang), own=True) if self.tree.by_model else ()
-        return sorted({model if model in stated else ANY for model in models}) or [ANY]
-
     def is_borrowed(self, running: gangs.Gang, from_tenant: str | None = None, claims: Sequence[str] = (ANY,)) -> bool:
         """Return whether a running gang's tenant is above its nominal quota for the GPUs that the gang uses.
 
@@ -474,24 +503,6 @@ class Ledger:
             all(model in held and use.is_over(name, model) if model else use.borrows(name, held) for name in side)
             for model in claims
         )
-
-    def borrowed(self, running: Iterable[gangs.Gang], by: gangs.Gang | None = None) -> list[gangs.Gang]:
-        """Return the gangs that run on borrowed quota, in the order of `running`, which should be newest first.
-
-        A tenant's gangs are listed until the rest fit in its nominal quota. With `by`, only quota that this gang may
-        reclaim counts.
-        """
-        left, borrowers, within = self.trial(), [], set[object]()
-        whose = (None, (ANY,)) if by is None else (by.tenant, self.claims(by))
-        for gang in running:
-            if (alike := (gang.tenant, self.on_models.get(gang.name))) in within:
-                continue
-            if left.is_borrowed(gang, *whose):
-                left.charge(gang, -1)
-                borrowers.append(gang)
-            else:
-                within.add(alike)  # Usage only falls from here on.
-        return borrowers
 
 
 def minimum(gang: gangs.Gang) -> gangs.Gang:

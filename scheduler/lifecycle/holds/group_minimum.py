@@ -136,7 +136,7 @@ def _victims(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], now: float)
         return set()
     holders = machine.eviction_context(now)
     evicting = [own, *filter(None, _peers(ctx, waiting))]
-    every = (candidates.victim_sets(each, holders, widely=True, shrink=machine.config.shrink) for each in evicting)
+    every = (candidates.victim_sets(each, holders, shrink=machine.config.shrink) for each in evicting)
     return {victim.gang.name for sets in every for _, weaker in sets for victim in weaker}
 
 

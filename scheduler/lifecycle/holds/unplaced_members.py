@@ -79,7 +79,7 @@ def plan_with_gang(ctx: Context, gang: TrackedGang, workload: ObservedGang, now:
         is_awaited or needed[0].uid in ctx.cache.plans.set_aside or _have_capacity(ctx, whole.gang)
     ):
         return None
-    separable = not (whole.gang.ties or _may_evict(ctx, workload) or _may_reclaim(ctx, workload))
+    separable = not (whole.gang.ties or _may_evict(ctx, workload))
     companions = replace(whole.gang.companions, separable=separable)
     return Verdict(replace(whole, gang=replace(whole.gang, companions=companions)))
 
@@ -143,7 +143,7 @@ def hold_until_members_fit(ctx: Context, gang: TrackedGang, workload: ObservedGa
     assert workload.gang is not None
     unplaced, spare = _needing_nodes(ctx, gang, workload)
     is_placed = gang.key in ctx.machine.held
-    may_evict = bool(unplaced) and (_may_evict(ctx, workload) or _may_reclaim(ctx, workload))
+    may_evict = bool(unplaced) and _may_evict(ctx, workload)
     plans = ctx.cache.plans
     waiting = [pod for pod in unplaced if pod.uid not in plans.assumed and pod.uid not in plans.set_aside]
     if may_evict and waiting and not (workload.gang.ties or is_placed):
@@ -278,17 +278,9 @@ def is_in_the_way(ctx: Context, gang: TrackedGang) -> bool:
 
 
 def _may_evict(ctx: Context, workload: ObservedGang) -> bool:
-    """Return whether preemption is enabled and lower-priority gangs run, whose CPUs a member may need."""
-    machine, gang = ctx.machine, workload.gang
-    assert gang is not None
-    return machine.config.preempt and any(held.gang.priority < gang.priority for held in machine.held)
-
-
-def _may_reclaim(ctx: Context, workload: ObservedGang) -> bool:
-    """Return whether quotas are in use and the gang may preempt running gangs, such as those that borrow its quota."""
-    machine = ctx.machine
+    """Return whether preemption is enabled and has candidates, whose CPUs a member may need."""
     assert workload.gang is not None
-    return bool(machine.config.preempt and machine.ledger.quotas and preemptible_gangs.names(machine, workload.gang))
+    return ctx.machine.config.preempt and bool(preemptible_gangs.names(ctx.machine, workload.gang, partly=True))
 
 
 def _waits_alone(pod: pods.Pod, cache: caches.ClusterCache) -> bool:

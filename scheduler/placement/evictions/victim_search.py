@@ -70,6 +70,8 @@ class Running:
         The number of PodDisruptionBudgets that its eviction would violate. This breaks ties between equal costs.
     quota : int
         The milli-GPUs that its eviction frees in the preemptor's quota.
+    least_pods : int
+        How many of the gang's pods the preemptor has no right to take.
     """
 
     gang: gangs.Gang
@@ -77,6 +79,7 @@ class Running:
     cost: int = -1
     broken: int = 0
     quota: int = 0
+    least_pods: int = 0
 
     @property
     def price(self) -> int:

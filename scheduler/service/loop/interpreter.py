@@ -183,7 +183,7 @@ class Interpreter:
             gang, reason, victims, effect.detail, effect.lost_gpu_s, effect.spared, stopped, by=effect.by
         )
         revocable = reason.rule.preempts and not effect.requested
-        evictions.evict_gang(facts, lambda: revocable and outcomes.may_stay(self.ctx, gang))
+        evictions.evict_gang(facts, lambda: revocable and outcomes.may_stay(self.ctx, gang, effect.by))
 
 
 def _set_condition(reports: PodReports, action: actions.SetCondition) -> None:

@@ -82,7 +82,7 @@ def check_prospects(machine):
             machine.eviction_context(machine.now, entry.gang),
         )
         if not found.may_have_victims(entry.gang):
-            assert not list(candidates.victim_sets(gang, holders, widely=True, shrink=True)), gang.name
+            assert not list(candidates.victim_sets(gang, holders, shrink=True)), gang.name
 
 
 @settings(max_examples=40, deadline=None)

@@ -1,13 +1,13 @@
 """Checks whether a waiting gang could use the capacity that idle pods hold."""
 
 import itertools
-import math
 from collections.abc import Iterator, Sequence
 
 from scheduler.gang import decision_machine
 from scheduler.gang.constraints import replacements
 from scheduler.gang.diagnosis import preemptible_gangs
 from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.preemption import rights
 from scheduler.gang.queries import placing, refilling
 from scheduler.model import gangs
 from scheduler.placement import placements
@@ -24,8 +24,9 @@ def is_selected(machine: decision_machine.MachineView, holder: str, node: str) -
 
 def is_any_selected(machine: decision_machine.MachineView, holder: str, nodes: frozenset[str]) -> bool:
     """Return whether a gang with at least the priority of gang `holder` waits for capacity and may run on any of `nodes`."""
-    least = machine.held[holder].gang.victim_priority if holder in machine.held else math.inf
-    rivals = (gang for gang, _ in _lacking(machine, holder) if gang.priority >= least)
+    if holder not in machine.held:
+        return False
+    rivals = (gang for gang, _ in _lacking(machine, holder) if rights.may_take_unused(gang, machine.held[holder].gang))
     return any(preemptible_gangs.selects_any(machine, gang, nodes) for gang in rivals)
 
 
@@ -72,7 +73,7 @@ def needed_by(
 
 
 def _may_evict(gang: gangs.Gang, holder: gangs.Gang) -> bool:
-    return gang.preempts and gang.priority >= holder.victim_priority and gang.name != holder.name
+    return gang.preempts and rights.may_take_unused(gang, holder)
 
 
 def _lacking(machine: decision_machine.MachineView, holder: str) -> Iterator[tuple[gangs.Gang, replacements.Kept]]:

@@ -1,0 +1,96 @@
+"""Applies `quota_cover` to the running gangs, and to a gang that wants to start or to add pods."""
+
+import math
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from scheduler.gang.parts import gang_memory, holdings
+from scheduler.gang.tenant_specs import ANY
+from scheduler.gang.tenants import quota_cover, quotas
+from scheduler.gang.tenants.quota_cover import Demand
+from scheduler.model import gangs
+from scheduler.placement.feasibility import refusals
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class CoveredGangs:
+    """Which gangs the nominal quotas cover, valid until a gang starts, changes or ends."""
+
+    held: holdings.Holdings
+    ledger: quotas.Ledger
+    hidden: Mapping[str, gang_memory.Hidden]
+    _by_tenant: dict[str, quota_cover.Assignment] = field(default_factory=dict)
+
+    def pods(self, gang: gangs.Gang) -> int:
+        """Return how many pods of a running gang its tenant's quota covers."""
+        return self._of(gang.tenant).pods.get(gang.name, 0)
+
+    def with_gang(self, gang: gangs.Gang, model: str) -> Mapping[str, int]:
+        """Return the covered pods of a tenant's gangs, once `gang` runs with all its pods on a GPU model."""
+        is_running = gang.name in self.held
+        started_at = self.held[gang.name].started_at if is_running else math.inf
+        # Protection gives a waiting gang no cover, or users could reclaim with it beyond their quota.
+        own = self._demands(gang, started_at, is_running and self.held[gang.name].user_protected, model=model)
+        others = (each for each in self._of(gang.tenant).demands if each.name != gang.name)
+        return quota_cover.assign([*others, *own], self._nominal(gang.tenant))
+
+    def has_turn(self, gang: gangs.Gang, model: str) -> bool:
+        """Return whether a waiting gang fits in the quota beside all gangs of its tenant that it does not outrank.
+
+        Borrowers among them count too. Otherwise each remainder of a quota would let a busy tenant reclaim.
+        """
+        own, trial = quota_cover.rank(gang), self.ledger.trial()
+        for each in self.held.of_tenant(gang.tenant):
+            if quota_cover.rank(each.gang) > own and not (each.user_protected or each.gang.guaranteed):
+                trial.charge(each.counted(), -1)
+        return trial.has_cover_for(gang.tenant, model, quotas.gpu_milli(gang))
+
+    def _nominal(self, tenant: str) -> dict[str, int]:
+        node = self.ledger.tree[tenant]
+        return {model: 0 if node.has_children else node.limit(model).nominal for model in (ANY, *node.stated)}
+
+    def _of(self, tenant: str) -> quota_cover.Assignment:
+        if tenant not in self._by_tenant:
+            hidden = [each for each in self.hidden.values() if each.gang.tenant == tenant]
+            inputs = self._nominal(tenant), hidden
+            self._by_tenant[tenant] = self.held.cover(tenant, inputs, lambda: self._assign(tenant, hidden))
+        return self._by_tenant[tenant]
+
+    def _assign(self, tenant: str, hidden: Iterable[gang_memory.Hidden]) -> quota_cover.Assignment:
+        demands = [
+            demand._replace(tier=quota_cover.FIXED, can_borrow=False)
+            for each in hidden
+            for demand in self._demands(each.gang, each.started_at, protected=False)
+        ]
+        for each in self.held.of_tenant(tenant):
+            own = self._demands(each.counted(), each.started_at, each.user_protected)
+            yields = each.ending or each.past_soft_or_idle_limit
+            demands += (demand._replace(tier=quota_cover.YIELDING) for demand in own) if yields else own
+        nominal = self._nominal(tenant)
+        pods = quota_cover.assign(demands, nominal)
+        # A gang that may never start makes no other gang a borrower.
+        if planned := {each.gang.name for each in self.held.of_tenant(tenant) if each.expires < math.inf}:
+            started = quota_cover.assign((each for each in demands if each.name not in planned), nominal)
+            pods |= {name: max(count, pods.get(name, 0)) for name, count in started.items()}
+        return quota_cover.Assignment(demands, pods)
+
+    def _demands(self, gang: gangs.Gang, started_at: float, protected: bool, model: str = ANY) -> Iterator[Demand]:
+        """Yield a demand for each size at which a gang can run. `model` is for a gang that has no GPUs yet."""
+        rank, can_borrow = quota_cover.rank(gang), quota_cover.can_borrow_instead(gang) and not protected
+        started_at = round(started_at, 3)  # Rounding errors must not reorder gangs that have started together.
+        for step, (pods, milli) in enumerate(_sizes(gang)):
+            is_protected = protected and (not step or pods <= (gang.protected_pods or pods))
+            tier = quota_cover.PROTECTED if is_protected else quota_cover.ORDINARY
+            amounts = {ANY: milli, **(self.ledger.by_model(gang.name, milli) or {model: milli})}
+            tier = quota_cover.FIXED if gang.guaranteed else tier
+            yield Demand(tier, rank, step > 0, started_at, gang.name, pods, amounts, can_borrow)
+
+
+def _sizes(gang: gangs.Gang) -> Iterator[tuple[int, int]]:
+    """Yield the pods and the milli-GPUs of each size at which a gang can run, smallest first."""
+    if gang.minimum == gang.size or any(role.followers for role in gang.roles):
+        yield gang.size, quotas.gpu_milli(gang)
+        return
+    for counts in refusals.parts(gang):
+        if sum(counts) >= gang.minimum:
+            yield sum(counts), sum(map(quotas.pods_milli, counts, (role.request for role in gang.roles)))

@@ -1,0 +1,277 @@
+"""The one predicate that says who may preempt whom.
+
+It is about a pair of gangs. `candidates.is_fair` checks what only holds for all victims together, and callers check
+whether preemption is enabled.
+"""
+
+import enum
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import NamedTuple
+
+from scheduler.gang.constraints import pool_replicas
+from scheduler.gang.parts import holdings, run_limits
+from scheduler.gang.preemption import borrowers, covered_gangs, kueue_policies
+from scheduler.gang.preemption.eviction_contexts import EvictionContext
+from scheduler.gang.tenant_specs import ANY
+from scheduler.gang.tenants import quota_cover, quotas
+from scheduler.model import gangs
+
+
+class Ground(enum.Enum):
+    """Why a gang may be preempted."""
+
+    TIME_LIMIT = enum.auto()
+    """It is past its soft or idle time limit."""
+    PLACEHOLDER = enum.auto()
+    """It only fills idle GPUs; see `Ledger.has_placeholders`."""
+    PRIORITY = enum.auto()
+    """It has a lower priority and, with quotas, the preemptor's tenant."""
+    RECLAIM = enum.auto()
+    """It borrows, and the preemptor has a claim on its own tenant's quota."""
+    FAIR_SHARE = enum.auto()
+    """It borrows more than its fair share; see `borrowers`."""
+    SHORTAGE = enum.auto()
+    """It is a job of a lower priority than a covered service, and the quotas exceed the usable GPUs."""
+
+
+class Right(NamedTuple):
+    """The right to preempt a gang, except for `keeps` of its pods."""
+
+    ground: Ground
+    keeps: int = 0
+
+
+@dataclass(eq=False)
+class Rights:
+    """What a waiting gang, or a running one that adds pods, may preempt. Valid while the state does not change.
+
+    With `shrink`, victims can lose single pods.
+    """
+
+    gang: gangs.Gang
+    context: EvictionContext
+    shrink: bool = False
+
+    def over(self, victim: holdings.Holding) -> Right | None:
+        """Return the gang's right to preempt a running gang, or None."""
+        other, ledger = victim.gang, self.context.ledger
+        if (
+            other.name == self.gang.name
+            or not victim.reclaimable
+            or self._is_barred
+            or other.name in self._out_of_reach
+        ):
+            return None
+        is_own = not ledger.quotas or other.tenant == self.gang.tenant
+        if victim.past_soft_or_idle_limit and self._may_end(victim, is_own):
+            right: Right | None = Right(Ground.TIME_LIMIT)
+        elif is_own:
+            right = None if other.name in self._warm else self._by_priority(victim, Ground.PRIORITY)
+        elif victim.may_leave and ledger.is_placeholder_for(other, self.gang):
+            right = Right(Ground.PLACEHOLDER)
+        else:
+            right = self._as_borrower(victim) or self.in_shortage(victim)
+        return right and self._limited(victim, right)
+
+    def in_shortage(self, victim: holdings.Holding) -> Right | None:
+        """Return the one exception to a quota's cover. It can reach further than another right over the same gang."""
+        if victim.gang.serves or not self.is_short_service:
+            return None
+        right = self._by_priority(victim, Ground.SHORTAGE)
+        return right and self._limited(victim, right)
+
+    def every(self) -> Iterator[tuple[holdings.Holding, Right]]:
+        """Yield all gangs that the gang may preempt, each with the right to do so."""
+        held = self.context.held
+        tenants = set(filter(self._may_lose, held.tenants()))
+        able = (each for each in held if each.gang.tenant in tenants or each.past_soft_or_idle_limit)
+        return ((each, right) for each in able if (right := self.over(each)))
+
+    def _may_lose(self, tenant: str) -> bool:
+        """Return False if `over` finds no right over any gang of a tenant that is within its time limits."""
+        ledger = self.context.ledger
+        if (
+            not ledger.quotas
+            or tenant == self.gang.tenant
+            or self.is_short_service
+            or ledger.has_placeholders(tenant, -1)
+        ):
+            return True
+        if not (ledger.tree.by_model or ledger.tree[tenant].has_children or ledger.borrows(tenant)):
+            return False
+        return bool(self.claims) or (self._share is not None and self._share.is_ahead_of(tenant))
+
+    # The grounds.
+
+    def _may_end(self, victim: holdings.Holding, is_own: bool) -> bool:
+        """Return whether a gang past its soft or idle time limit yields.
+
+        Another tenant's must be borrowing, and others must have no higher priority, or they would return at once. None
+        yields to a workload that has overrun itself, or two long jobs would take turns for ever. An idle gang yields to
+        any other workload, because it is then paused.
+        """
+        gang, other, workload = self.gang, victim.gang, run_limits.workload(self.gang)
+        if victim.past_idle_limit:  # A service gains nothing if one of its replicas replaces another.
+            return not (other.name in gang.parents or (gang.serves and run_limits.workload(other) == workload))
+        if workload in self.context.overran:
+            return False
+        if is_own:
+            return other.victim_priority <= gang.priority
+        return self.context.held_back is None and self.cover.pods(other) < len(victim.placement.grants)
+
+    def _by_priority(self, victim: holdings.Holding, ground: Ground) -> Right | None:
+        other = victim.gang
+        if other.victim_priority >= self.gang.priority:
+            return None
+        if not victim.user_protected:
+            return Right(ground)
+        return Right(ground, other.protected_pods) if other.protected_pods and not victim.cooldown else None
+
+    def _as_borrower(self, victim: holdings.Holding) -> Right | None:
+        """Return the right over what another tenant's gang borrows. Its user's protection only gave it cover first."""
+        gang, other, ledger = self.gang, victim.gang, self.context.ledger
+        covered = 0 if self._lacks_quota_for_model(other) else self.cover.pods(other)
+        if covered >= len(victim.placement.grants):
+            return None
+        if not (self.shrink and self.context.has_started(victim)) and not victim.user_protected:
+            covered = 0  # It cannot return its loan in any other way.
+        if self.may_reclaim(other):
+            return Right(Ground.RECLAIM, covered) if ledger.is_borrowed(other, gang.tenant, self.claims) else None
+        if self._share is not None and self._share.may_take(*self.least_loss(victim)):
+            return Right(Ground.FAIR_SHARE, covered)
+        return None
+
+    def may_reclaim(self, borrower: gangs.Gang) -> bool:
+        """Return whether the gang has a claim against a borrower.
+
+        A small job that will leave the cover to a large one also needs a higher priority, or two would take turns.
+        """
+        return self.is_covered or (bool(self.claims) and borrower.victim_priority < self.gang.priority)
+
+    def _lacks_quota_for_model(self, other: gangs.Gang) -> bool:
+        """Return whether the preemptor's quota names a model that a gang holds only under a quota for all models."""
+        ledger = self.context.ledger
+        return ledger.tree.by_model and any(
+            model in self.claims and model not in ledger.tree[other.tenant].stated
+            for model, _ in ledger.on_models.get(other.name, ())
+        )
+
+    def _limited(self, victim: holdings.Holding, right: Right) -> Right | None:
+        """Apply what restricts the grounds: Kueue's policy, the size of a surge, and whether the victim can shrink."""
+        if victim.ending:
+            return Right(right.ground)
+        if right.ground is not Ground.TIME_LIMIT and not kueue_policies.allows(self.gang, victim.gang):
+            return None
+        pods = len(victim.placement.grants)
+        if self._is_optional_surge and (has := quotas.gpu_milli(victim.counted())) > quotas.least_milli(self.gang):
+            right = right._replace(keeps=max(right.keeps, pods - pods * quotas.least_milli(self.gang) // has))
+        return right if not right.keeps or (self.shrink and right.keeps < pods) else None
+
+    def least_loss(self, victim: holdings.Holding) -> borrowers.Offer:
+        """Return a victim as it is charged, and after the smallest possible preemption."""
+        gang, context = victim.counted(), self.context
+        elastic = context.elastic(context.running(gang)) if self.shrink and gang.min_member else None
+        return gang, gangs.first(gang, elastic.sizes[-1]) if elastic else None
+
+    # The preemptor's standing in its own tenant's quota.
+
+    @cached_property
+    def cover(self) -> covered_gangs.CoveredGangs:
+        return covered_gangs.CoveredGangs(self.context.held, self.context.ledger, self.context.hidden)
+
+    @cached_property
+    def claims(self) -> list[str]:
+        """The GPU models whose nominal quota the gang may reclaim, with `ANY` for a quota that names none."""
+        stated = self.context.ledger.tree[self.gang.tenant].stated
+        return sorted({model if model in stated else ANY for model in self._claimed_models})
+
+    @cached_property
+    def _claimed_models(self) -> list[str]:
+        gang, ledger, held = self._asked, self.context.ledger, self.context.held
+        if gang.tenant not in ledger.quotas:
+            return []
+        models = (sorted(ledger.models(gang, own=True)) if ledger.tree.by_model else []) or [ANY]
+        if gang.name in held:
+            return models if self.cover.with_gang(gang, ANY).get(gang.name) == gang.size else []
+        if ledger.entitled(gang):
+            return models
+        outranks = (
+            gang.tenant in held.tenants()
+            and quota_cover.rank(gang) < held.preemptible(gang.tenant, ledger.on_models).last_rank
+        )
+        return [model for model in models if outranks and self.cover.has_turn(gang, model)]
+
+    @cached_property
+    def covered_after(self) -> Mapping[str, int]:
+        """The covered pods of the tenant's gangs once the gang has its pods, if none of them is preempted."""
+        models = self._claimed_models
+        return self.cover.with_gang(self._asked, models[0] if len(models) == 1 else ANY)
+
+    @cached_property
+    def is_covered(self) -> bool:
+        """Whether the gang has a claim, and its tenant's quota will cover it."""
+        return bool(self.claims) and self.gang.name in self.covered_after
+
+    @cached_property
+    def is_short_service(self) -> bool:
+        """Whether the gang is a covered replica of a service, in a cluster that cannot honour all quotas."""
+        return self.gang.serves and self.is_covered and self.context.is_oversubscribed(self.claims)
+
+    @cached_property
+    def _asked(self) -> gangs.Gang:
+        return self.gang if self.gang.name in self.context.held else quotas.minimum(self.gang)
+
+    @cached_property
+    def _share(self) -> borrowers.Claim | None:
+        gang, context = self.gang, self.context
+        by_own_limit = context.held_back is not None and context.scope.node == gang.tenant
+        if by_own_limit or gang.name in context.held or self.is_covered:
+            return None
+        may_claim = borrowers.may_claim(context.ledger, gang, context.claimed_share)
+        return borrowers.Claim(context.ledger, gang, context.now, context.has_waited) if may_claim else None
+
+    @cached_property
+    def _is_barred(self) -> bool:
+        """Whether the gang's workload was evicted as idle, or only its tenant's guaranteed gangs keep it waiting."""
+        gang, context = self.gang, self.context
+        waits = context.held_back is not None and gang.name not in context.held
+        return bool((waits and context.ledger.beyond_guarantee(gang)) or run_limits.paused_for(gang, context.paused))
+
+    @cached_property
+    def _is_optional_surge(self) -> bool:
+        """Whether the gang is a replica beyond those with which its service's rollout proceeds."""
+        replica, held = self.gang.replica, self.context.held
+        if replica is None or not replica.enough or any(name in held for name in (self.gang.name, *self.gang.parents)):
+            return False
+        every = (each.gang for each in (*held.of_tenant(self.gang.tenant), *self.context.hidden.values()))
+        peers = (each for each in every if each.replica and each.replica.service == replica.service)
+        return sum(not any(name in held for name in each.parents) for each in peers) >= replica.enough
+
+    @cached_property
+    def _out_of_reach(self) -> Collection[str]:
+        return self.context.out_of_reach(self.gang)
+
+    @cached_property
+    def _warm(self) -> frozenset[str]:
+        return pool_replicas.warm(self.context.held)
+
+
+def without_timers(victim: holdings.Holding) -> holdings.Holding:
+    """Return a running gang as it will be after its minimum runtime and its cooldown."""
+    is_exempt = victim.protected or victim.hangs or victim.cooldown
+    return replace(victim, protected=False, hangs=False, cooldown=False) if is_exempt else victim
+
+
+def without_protection(victim: holdings.Holding) -> holdings.Holding:
+    """Return a running gang as if neither its user nor a timer protected it."""
+    return replace(without_timers(victim), gang=replace(victim.gang, preemptible=True))
+
+
+def may_take_unused(gang: gangs.Gang, holder: gangs.Gang) -> bool:
+    """Return whether a gang has a right to devices that `holder` cannot use, because its pods are stuck or incomplete.
+
+    As after an idle time limit, no quota covers such devices. A holder of higher priority would return at once.
+    """
+    return gang.priority >= holder.victim_priority and gang.name != holder.name
