@@ -166,8 +166,7 @@ class Machine(machine_state.MachineState):
             case events.GangCancelled(name):
                 return gang_events.forget(self, name)
             case events.Bound(name):
-                gang_events.confirm(self, name)
-                return False
+                return gang_events.confirm(self, name)
             case events.BindFailed(name):
                 return gang_events.back_off(self, name, now)
             case events.EvictionRequested():

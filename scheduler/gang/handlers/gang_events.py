@@ -9,6 +9,7 @@ from scheduler.gang.constraints import replacements
 from scheduler.gang.handlers import gang_starts, replica_handovers
 from scheduler.gang.parts import gang_memory, holdings, run_limits
 from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.preemption import covered_gangs
 from scheduler.gang.queries import exclusions, gang_times, placing
 from scheduler.gang.reservations import calendars
 from scheduler.model import time_limits
@@ -48,11 +49,22 @@ def _keep_loan(state: machine_state.MachineState) -> None:
     state.reservations.reset(Purpose.NOMINAL)
 
 
-def confirm(state: machine_state.MachineState, name: str) -> None:
-    """Make a gang's start final. Until then, a start that fails continues the gang's reservation."""
+def confirm(state: machine_state.MachineState, name: str) -> bool:
+    """Make a gang's start final, and return whether that may turn another gang into a borrower.
+
+    Until then, a start that fails continues the gang's reservation.
+    """
+    if name not in state.held:
+        return False
+    holding, ledger = state.held[name], state.ledger
+    matters = (
+        state.config.preempt and holding.expires < math.inf and ledger.quotas and ledger.borrows(holding.gang.tenant)
+    )
+    cover = covered_gangs.CoveredGangs(state.held, ledger, state.records.hidden)
+    takes_cover = bool(matters) and cover.is_provisional(holding.gang.tenant)
     state.held.confirm(name)
-    if name in state.held:
-        state.drains.end(state.held[name].number, state.held[name].gang.tenant)
+    state.drains.end(holding.number, holding.gang.tenant)
+    return takes_cover
 
 
 def learn(state: machine_state.MachineState, name: str, now: float) -> None:

@@ -34,6 +34,7 @@ ShapeKey = tuple[
     gangs.QueueAdmission | None,
     object,
     object,
+    object,
 ]
 """The fields that must be equal for two gangs to share a `Shape`; see `Queue._key`."""
 

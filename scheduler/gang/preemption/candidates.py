@@ -99,10 +99,10 @@ class _Candidates:
         """Yield growing sets of gangs whose tenants borrow more than their fair share."""
         holders = self._holders
 
-        def weakest_first(each: holdings.Holding) -> tuple[bool, bool, int, bool, float, str]:
+        def weakest_first(each: holdings.Holding) -> tuple[bool, bool, int, bool, float, int]:
             gang = each.gang
             protected = each.user_protected, bool(holders.broken.get(gang.name))
-            return *protected, gang.priority, gang.serves, -each.started_at, gang.name
+            return *protected, gang.priority, gang.serves, -each.started_at, -each.number
 
         if able := sorted(self._by_ground[Ground.FAIR_SHARE], key=weakest_first):
             claim = borrowers.Claim(holders.ledger, self._gang, holders.now, holders.has_waited)

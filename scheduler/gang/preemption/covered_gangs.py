@@ -25,12 +25,16 @@ class CoveredGangs:
         """Return how many pods of a running gang its tenant's quota covers."""
         return self._of(gang.tenant).pods.get(gang.name, 0)
 
+    def is_provisional(self, tenant: str) -> bool:
+        """Return whether a gang of the tenant is covered only until the pods of a planned gang have started."""
+        return self._of(tenant).is_provisional
+
     def with_gang(self, gang: gangs.Gang, model: str) -> Mapping[str, int]:
         """Return the covered pods of a tenant's gangs, once `gang` runs with all its pods on a GPU model."""
         is_running = gang.name in self.held
-        started_at = self.held[gang.name].started_at if is_running else math.inf
+        start = _start(self.held[gang.name]) if is_running else (math.inf, 0)
         # Protection gives a waiting gang no cover, or users could reclaim with it beyond their quota.
-        own = self._demands(gang, started_at, is_running and self.held[gang.name].user_protected, model=model)
+        own = self._demands(gang, start, is_running and self.held[gang.name].user_protected, model=model)
         others = (each for each in self._of(gang.tenant).demands if each.name != gang.name)
         return quota_cover.assign([*others, *own], self._nominal(gang.tenant))
 
@@ -60,30 +64,35 @@ class CoveredGangs:
         demands = [
             demand._replace(tier=quota_cover.FIXED, can_borrow=False)
             for each in hidden
-            for demand in self._demands(each.gang, each.started_at, protected=False)
+            for demand in self._demands(each.gang, (each.started_at, 0), protected=False)
         ]
         for each in self.held.of_tenant(tenant):
-            own = self._demands(each.counted(), each.started_at, each.user_protected)
+            own = self._demands(each.counted(), _start(each), each.user_protected)
             yields = each.ending or each.past_soft_or_idle_limit
             demands += (demand._replace(tier=quota_cover.YIELDING) for demand in own) if yields else own
         nominal = self._nominal(tenant)
-        pods = quota_cover.assign(demands, nominal)
+        pods = final = quota_cover.assign(demands, nominal)
         # A gang that may never start makes no other gang a borrower.
         if planned := {each.gang.name for each in self.held.of_tenant(tenant) if each.expires < math.inf}:
             started = quota_cover.assign((each for each in demands if each.name not in planned), nominal)
-            pods |= {name: max(count, pods.get(name, 0)) for name, count in started.items()}
-        return quota_cover.Assignment(demands, pods)
+            pods = final | {name: max(count, final.get(name, 0)) for name, count in started.items()}
+        return quota_cover.Assignment(demands, pods, pods != final)
 
-    def _demands(self, gang: gangs.Gang, started_at: float, protected: bool, model: str = ANY) -> Iterator[Demand]:
+    def _demands(
+        self, gang: gangs.Gang, start: tuple[float, int], protected: bool, model: str = ANY
+    ) -> Iterator[Demand]:
         """Yield a demand for each size at which a gang can run. `model` is for a gang that has no GPUs yet."""
         rank, can_borrow = quota_cover.rank(gang), quota_cover.can_borrow_instead(gang) and not protected
-        started_at = round(started_at, 3)  # Rounding errors must not reorder gangs that have started together.
         for step, (pods, milli) in enumerate(_sizes(gang)):
             is_protected = protected and (not step or pods <= (gang.protected_pods or pods))
             tier = quota_cover.PROTECTED if is_protected else quota_cover.ORDINARY
             amounts = {ANY: milli, **(self.ledger.by_model(gang.name, milli) or {model: milli})}
             tier = quota_cover.FIXED if gang.guaranteed else tier
-            yield Demand(tier, rank, step > 0, started_at, gang.name, pods, amounts, can_borrow)
+            yield Demand(tier, rank, step > 0, start, gang.name, pods, amounts, can_borrow)
+
+
+def _start(holding: holdings.Holding) -> tuple[float, int]:
+    return round(holding.started_at, 3), holding.number  # Rounding errors must not reorder gangs that started together.
 
 
 def _sizes(gang: gangs.Gang) -> Iterator[tuple[int, int]]:

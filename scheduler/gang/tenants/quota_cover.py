@@ -36,13 +36,14 @@ def can_borrow_instead(gang: gangs.Gang) -> bool:
 class Demand(NamedTuple):
     """What some of a gang's pods need of the quota. Demands sort in the order in which they are covered.
 
-    A gang has one for its minimum, and one that `is_optional` for each larger size.
+    A gang has one for its minimum, and one that `is_optional` for each larger size. `start` has the time, and the
+    submission number for gangs that have started together.
     """
 
     tier: int
     rank: Rank
     is_optional: bool
-    started_at: float
+    start: tuple[float, int]
     name: str
     pods: int
     amounts: Amounts
@@ -54,6 +55,7 @@ class Assignment(NamedTuple):
 
     demands: Sequence[Demand]
     pods: Mapping[str, int]
+    is_provisional: bool
 
 
 def most_displaced(need: int) -> int:

@@ -133,15 +133,15 @@ def test_quotas_and_priorities_preempt_at_once(team, priority, reason):
     assert evictions(days) == [reason]
 
 
-@pytest.mark.parametrize(("ran_s", "victim"), [(60, "large"), (10 * HOUR, "small")])
-def test_an_older_gang_goes_instead_of_a_large_borrower_only_if_it_loses_less(ran_s, victim):
+@pytest.mark.parametrize("ran_s", [60, 10 * HOUR])
+def test_an_older_small_job_borrows_instead_of_a_large_one(ran_s):
     days = time_model.Days(small_core.core(preempt=True, tenants=(tenant("a", quota(20)), tenant("b", quota(4)))))
     days.submit(small_core.gang("small", 1, tenant="a"))
     days.until(10 * HOUR)
     days.submit(small_core.gang("large", 5, tenant="a"))
     days.until(days.now + ran_s)
     submit(days, "b", 1)
-    assert days.waiting == {victim}
+    assert days.waiting == {"small"}
 
 
 @pytest.mark.parametrize("lend", [None, 0])
@@ -150,12 +150,12 @@ def test_an_older_gang_goes_instead_of_a_large_borrower_only_if_it_loses_less(ra
 def test_a_placeholder_yields_to_a_borrower_before_its_own_work(lend, priority, team, theirs, yields):
     teams = tenant("a", quota(12)), tenant("b", quota(4, lend=lend)), tenant("c")
     days = time_model.Days(small_core.core(mode="quick", preempt=True, tenants=teams))
-    days.submit(small_core.gang("own", 3, tenant="a"))
+    submit(days, "a", 3)
     submit(days, team, 3, priority=theirs, serves=True)
     days.until(60)
     days.submit(small_core.gang("more", 1, tenant="a", priority=priority))
     days.until(600)
-    assert (days.running.keys() >= {"own", "more"}) == yields
+    assert (days.running.keys() >= {"a0", "a1", "a2", "more"}) == yields
     assert not yields or evictions(days) == [effects.Eviction.PREEMPTED]
 
 

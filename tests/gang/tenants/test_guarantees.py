@@ -154,8 +154,8 @@ def play(seed, preempt):
     def send(event):
         model.apply(machine.handle(event, float(next(clock))), machine)
         for each in [each for each in model.running if each in model.planned and rng.random() < 0.7]:
-            model.planned.remove(each)
-            assert not machine.handle(events.Bound(each.name), machine.now)
+            model.planned.discard(each)
+            model.apply(machine.handle(events.Bound(each.name), machine.now), machine)
 
     def finish():
         ended = rng.choice(list(model.running))

@@ -141,7 +141,7 @@ def test_a_running_gang_does_not_grow_into_what_an_owner_needs(min_member, nomin
 @pytest.mark.parametrize("sizes", [(3, 2), (2, 3)])
 def test_an_owner_takes_from_a_borrower_before_its_own_gang(sizes):
     teams = Teams.of(tenant("owner", quota(20)), tenant("guest", quota(12)), nodes=(8, 0), preempt=True)
-    extra = {pods: teams.submit("guest", pods=pods, priority=100) for pods in sizes}[2]
+    extra = [teams.submit("guest", pods=pods, priority=100) for pods in sizes][-1]
     background = teams.machine.held[teams.submit("owner", pods=3, priority=10)].gang
     teams.submit("owner", pods=2, priority=100)
     assert evicted(teams) == [extra]
@@ -177,9 +177,9 @@ def test_a_gang_preempts_its_own_tenant_and_a_borrower_if_it_needs_both(owner, t
 def test_a_gang_that_displaces_its_own_tenant_reclaims_no_more_than_the_nominal_quota():
     teams = Teams.of(tenant("owner", quota(16)), tenant("guest", weight=100), nodes=(8, 0), preempt=True)
     teams.submit("guest", 6)
-    teams.submit("owner", 2)
+    teams.submit("owner", pods=2)
     assert teams.submit("owner", pods=3, priority=1) in teams.holds
-    assert teams.used("owner") <= 16 and len(teams.evictions) == 3
+    assert teams.used("owner") <= 16 and len(teams.evictions) == 2
 
 
 def test_two_gangs_that_displace_their_own_tenants_do_not_take_turns():
@@ -203,7 +203,9 @@ def test_a_plan_makes_no_running_gang_a_borrower():
     teams.handle(events.GangCancelled(teams.submit("owner", pods=3, priority=1)))
     assert not teams.evictions
     teams.submit("owner", priority=1)
-    assert evicted(teams) == [plan]
+    assert not teams.evictions
+    teams.handle(events.Bound(plan))
+    assert evicted(teams) == ["b-2"]
 
 
 def test_a_borrower_of_higher_priority_is_not_started_only_to_be_reclaimed():

@@ -1,0 +1,161 @@
+"""Preemptions on small clusters, beside an exhaustive search that knows only the manual's rules and the effects."""
+
+import itertools
+import random
+from collections import Counter
+from dataclasses import dataclass, field
+
+import pytest
+
+from scheduler.gang import effects, events
+from tests.gang.tenants.teams import quota, tenant
+from tests.support.small_core import NAMES, core, gang, nodes_of
+
+GPUS = 4
+MUCH_LESS = 0.75
+SHAPES = [(1, 1), (1, 2), (1, 4), (1, 4), (2, 2), (2, 4), (2, 4), (3, 4)]
+
+
+@dataclass(eq=False)
+class Job:
+    name: str
+    tenant: str
+    pods: int
+    gpus: int
+    priority: int
+    serves: bool
+    start: float
+    nodes: list = field(default_factory=list)
+
+    @property
+    def size(self):
+        return self.pods * self.gpus
+
+    @property
+    def rank(self):
+        return -self.priority, not self.serves
+
+
+def subsets(items):
+    return (some for count in range(len(items) + 1) for some in itertools.combinations(items, count))
+
+
+def size(jobs):
+    return sum(each.size for each in jobs)
+
+
+def giving_way(jobs, new, nominal):
+    """Return the small jobs that borrow so that `new` fits beside the other `jobs`, or None. Later ones are preferred."""
+    small = [each for each in reversed(jobs) if not each.serves and 2 * each.size <= new.size]
+    able = [some for some in subsets(small) if size(jobs) + new.size - nominal <= size(some) <= new.size / 2]
+
+    def order(some):
+        turns = sorted(map(small.index, some), reverse=True)
+        return turns[:1], size(some), turns
+
+    return min(able, key=order, default=None)
+
+
+def covered(jobs, nominal):
+    found = []
+    for job in sorted(jobs, key=lambda each: (each.rank, each.start)):
+        if (small := giving_way(found, job, nominal)) is not None:
+            found = [each for each in found if each not in small] + [job]
+    return found
+
+
+@dataclass
+class Model:
+    nominal: dict
+    cordoned: set = field(default_factory=set)
+    running: dict = field(default_factory=dict)
+
+    def of(self, team):
+        return [each for each in self.running.values() if each.tenant == team]
+
+    def used(self, but=()):
+        return Counter(node for each in self.running.values() if each not in but for node in each.nodes * each.gpus)
+
+    def fits(self, new, victims):
+        used = self.used(victims)
+        return sum((GPUS - used[node]) // new.gpus for node in NAMES if node not in self.cordoned) >= new.pods
+
+    def allowed(self, new):
+        """Return the gangs that `new` may preempt, each with the rule that allows it."""
+        own, nominal, used = self.of(new.tenant), self.nominal[new.tenant], self.used()
+        claims = giving_way([each for each in own if each.rank <= new.rank], new, nominal) is not None
+        is_covered = claims and new in covered([*own, new], nominal)
+        is_short = sum(self.nominal.values()) > sum(used[node] if node in self.cordoned else GPUS for node in NAMES)
+        found = {}
+        for other in self.running.values():
+            is_lower = other.priority < new.priority
+            if other.tenant == new.tenant:
+                found[other] = is_lower and "priority"
+            elif other not in covered(self.of(other.tenant), self.nominal[other.tenant]):
+                found[other] = (is_covered or (claims and is_lower)) and "reclaim"
+            else:
+                found[other] = is_short and is_covered and new.serves and is_lower and not other.serves and "shortage"
+        return {other: rule for other, rule in found.items() if rule}
+
+    def check(self, new, victims, started):
+        """Return the rules that the victims fell under."""
+        allowed = self.allowed(new)
+        assert set(victims) <= allowed.keys(), "a covered gang, or one of the same tenant and priority, was evicted"
+        assert started == self.fits(new, allowed)
+        assert not any(self.fits(new, set(victims) - {each}) for each in victims), "a victim could have stayed"
+
+        def work(some):
+            return sum(each.size * (new.start - each.start) for each in some)
+
+        def work_from(some, victim):
+            return work(each for each in some if allowed[each] == allowed[victim] and each.priority >= victim.priority)
+
+        for other in subsets(list(allowed)) if victims else ():
+            # Priority comes before cost, so another set must not shift the loss to a higher one.
+            if work(other) < MUCH_LESS * work(victims) and self.fits(new, other):
+                assert any(work_from(other, each) > work_from(victims, each) for each in other), (victims, other)
+        rules = {allowed[each] for each in victims}
+        assert "shortage" not in rules or not self.fits(new, [each for each in allowed if allowed[each] != "shortage"])
+        return rules
+
+
+def play(seed):
+    """Only one gang waits at a time, so the order of the queue and fair share take no part."""
+    dice, seen, now = random.Random(seed), Counter(), 0.0
+    model = Model(
+        dict(zip("abc", dice.choice([(12, 12, 0), (8, 8, 8), (12, 8, 4), (8, 8, 0), (16, 12, 0)]), strict=True))
+    )
+    teams = tuple(tenant(name, quota(gpus)) for name, gpus in model.nominal.items())
+    machine = core(mode="skip", preempt=True, shrink=True, awaits_pods=True, tenants=teams)
+    for number in range(40):
+        now += dice.choice((60, 600, 7200))
+        if model.running and dice.random() < 0.2:
+            machine.handle(events.GangFinished(model.running.pop(dice.choice(sorted(model.running))).name), now)
+        if not model.cordoned and dice.random() < 0.04:
+            model.cordoned.add(node := dice.choice(NAMES))
+            machine.handle(events.NodeCordoned(node), now)
+        new = Job(
+            f"g{number}", dice.choice("abc"), *dice.choice(SHAPES), dice.choice((0, 0, 1, 2)), dice.random() < 0.25, now
+        )
+        asked = gang(new.name, new.pods, new.gpus, tenant=new.tenant, priority=new.priority, serves=new.serves)
+        decided = machine.handle(events.GangSubmitted(asked), now)
+        victims = [model.running[each.gang.name] for each in decided if isinstance(each, effects.Evict)]
+        seen.update(model.check(new, victims, new.name in machine.held))
+        for each in victims if new.name in machine.held else [new]:
+            model.running.pop(each.name, None)
+            machine.handle(events.GangCancelled(each.name), now)
+        if new.name in machine.held:
+            new.nodes, model.running[new.name] = nodes_of(machine.held[new.name].placement, machine), new
+    return seen
+
+
+@pytest.mark.slow
+@pytest.mark.regression
+def test_no_victim_is_needless():
+    assert sum(map(play, range(12)), Counter()).keys() == {"priority", "reclaim", "shortage"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(100, 400, 50))
+def test_no_victim_is_needless_in_many_more_histories(first):
+    assert sum(map(play, range(first, first + 50)), Counter()).total() > 50
