@@ -1,0 +1,256 @@
+"""Which gangs a tenant's quota covers, and so who is evicted. Most cases use the tenants of the guide for 16 nodes."""
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import yaml
+
+from scheduler.model import names
+from tests.scenarios.differential import node_pools, sites
+from tests.scenarios.differential.node_pools import name_of
+from tests.support import mock_clusters, scenarios
+from tests.support.mixed_cases import POOL, Case, Node, Pod
+
+pytestmark = [pytest.mark.regression, pytest.mark.slow]
+
+TEAMS = Path(__file__).parents[3] / "deploy/scheduler/small-cluster/teams.yaml"
+LOW, HIGH = -5, 1000
+SETTLE_S = 90
+"""Long enough for victims to terminate, for their Jobs to recreate them, and for these pods to preempt in turn."""
+
+JOBS = {
+    "pretrain": ("vision", 6, 8, 0),
+    "sweep": ("vision", 6, 8, 0),
+    "ablation": ("vision", 6, 8, LOW),
+    "debug": ("vision", 1, 1, LOW),
+    "probe": ("vision", 1, 1, HIGH),
+    "finetune": ("speech", 6, 8, 0),
+    "check": ("speech", 1, 1, 0),
+    "eval": ("speech", 3, 4, LOW),
+}
+"""Tenant, pods, GPUs per pod and priority."""
+
+
+class Teams:
+    """The workloads of several tenants on a site."""
+
+    def __init__(self, site):
+        self.site, self.cluster, self._ran = site, site.cluster, {}
+
+    async def job(self, name, tenant, pods, gpus=8, priority=0, **more):
+        labels = {names.TENANT: tenant}
+        await self.site.train(name, pods, gpus, priority=priority, ignores_disruptions=True, labels=labels, **more)
+        self._note_running()
+
+    async def service(self, name, tenant, replicas, gpus, **more):
+        service = await self.site.serve(name, replicas, gpus, labels={names.TENANT: tenant}, **more)
+        self._note_running()
+        return service
+
+    async def submit(self, *jobs):
+        for name in jobs:
+            await self.job(name, *JOBS[name])
+
+    async def usual_day(self):
+        """Start a service, a notebook, and a job that fills the quota of `vision`. Return the service."""
+        chat = await self.service("chat", "serving", 3, 4)
+        await self.job("notebook", "notebooks", 1, 1, annotations={names.PREEMPTIBLE: "false"})
+        await self.submit("pretrain")
+        return chat
+
+    async def lost(self, seconds=SETTLE_S):
+        """Wait, and return the workloads that have lost a running pod since the last call."""
+        await self.site.wait(seconds)
+        lost = {self._ran.pop(pod) for pod in self._ran.keys() - scenarios.running_pods(self.cluster)}
+        self._note_running()
+        return lost
+
+    def running(self, *workloads):
+        return [scenarios.count_running(self.cluster, name) for name in workloads]
+
+    def leave_idle(self, nodes):
+        """Cordon all idle nodes but so many."""
+        for node in sorted(self.site.idle_nodes())[nodes:]:
+            self.cluster.taint(node, mock_clusters.CORDONED, True)
+
+    def _note_running(self):
+        running = scenarios.running_pods(self.cluster)
+        self._ran |= {
+            name_of(pod): pod["metadata"]["labels"]["gang"] for pod in self.cluster.pods() if name_of(pod) in running
+        }
+
+
+def run(play, nodes=16, **nominal):
+    """Play with the given nominal quotas, or else with the Tenants of the guide."""
+    specs = {name: {"quotas": [{"nominal": gpus}]} for name, gpus in nominal.items()} or {
+        name_of(item): item["spec"] for item in yaml.safe_load_all(TEAMS.read_text()) if item["kind"] == "Tenant"
+    }
+
+    async def with_tenants(site):
+        for name, spec in specs.items():
+            tenant = {"metadata": {"name": name}, "spec": spec | {"namespaces": ["default"]}}
+            site.cluster.create("tenants.muster.dev", tenant)
+        await site.wait(2)
+        await play(Teams(site))
+        scenarios.machine(site.cluster).check_invariants()
+
+    sites.run(with_tenants, "a" * nodes, preempt="execute")
+
+
+def long(*values):
+    return pytest.param(*values, marks=pytest.mark.long)
+
+
+@pytest.mark.parametrize("meanwhile", [long("nothing"), "new leader", long("new pod"), "new pod, new leader"])
+def test_the_job_that_started_last_is_the_borrower(meanwhile):
+    async def play(teams):
+        await teams.submit("pretrain", "sweep")
+        if "new pod" in meanwhile:
+            node_pools.evict(teams.cluster, teams.cluster.pods("pretrain")[0], "EvictionByEvictionAPI")
+            assert await teams.lost(40) == {"pretrain"}
+        if "new leader" in meanwhile:
+            await teams.cluster.restart()
+        assert teams.running("pretrain", "sweep") == [6, 6]
+        await teams.submit("finetune")
+        assert await teams.lost() == {"sweep"}
+        assert teams.running("finetune") == [6]
+
+    run(play)
+
+
+def test_a_rollout_does_not_turn_a_service_into_a_borrower():
+    async def play(teams):
+        chat = await teams.service("chat", "a", 2, 8, strategy="no surge")
+        await teams.job("first", "a", 1)
+        await teams.job("second", "a", 1)
+        chat.restart()
+        assert await teams.lost() == {"chat"} and len(chat.updated()) == 2
+        await teams.job("owner", "b", 2)
+        assert await teams.lost() == {"first", "second"}
+        assert teams.running("chat", "owner") == [2, 2]
+
+    run(play, 4, a=16, b=16)
+
+
+def test_a_new_leader_evicts_the_borrower_that_has_notice():
+    async def play(teams):
+        await teams.job("early", "a", 1)
+        await teams.job("late", "a", 1, annotations={names.NOTICE_PERIOD: "1m"})
+        await teams.job("owner", "b", 1)
+        assert names.EVICTION_TIME in teams.cluster.pods("late")[0]["metadata"]["annotations"]
+        await teams.cluster.restart()
+        assert not await teams.lost(20)
+        assert await teams.lost() == {"late"}
+        assert teams.running("owner") == [1]
+
+    run(play, 2, a=8, b=8)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("borrowers", [(), ("debug",)], ids=["control", "loan"])
+def test_a_low_priority_loan_of_one_gpu_does_not_expose_the_job_that_fills_the_quota(borrowers):
+    async def play(teams):
+        await teams.usual_day()
+        teams.leave_idle(5)
+        await teams.submit(*borrowers, "finetune")
+        assert not await teams.lost()
+        assert teams.running("pretrain", "finetune", "debug") == [6, 0, len(borrowers)]
+
+    run(play)
+
+
+@pytest.mark.parametrize(("idle", "borrows", "lost"), [long(2, False, set()), (2, True, set()), (3, True, {"small"})])
+def test_an_owner_gets_back_only_what_was_borrowed(idle, borrows, lost):
+    async def play(teams):
+        await teams.job("long", "a", 3)
+        teams.leave_idle(idle)
+        if borrows:
+            await teams.job("small", "a", 1, 1)
+        await teams.job("owner", "b", 3)
+        assert await teams.lost() == lost
+        assert teams.running("long", "owner") == [3, 3 if idle == 3 else 0]
+
+    run(play, 6, a=24, b=24)
+
+
+def test_a_waiting_job_takes_the_cover_from_a_small_one_that_can_borrow():
+    async def play(teams):
+        await teams.usual_day()
+        await teams.submit("ablation", "check", "finetune")
+        assert await teams.lost() == {"ablation"}
+        assert teams.running("finetune", "check") == [6, 1]
+
+    run(play)
+
+
+def test_a_covered_job_reclaims_for_a_lost_pod_although_its_team_borrows():
+    async def play(teams):
+        await teams.job("train", "a", 2)
+        await teams.job("small", "a", 1, 1)
+        await teams.job("theirs", "b", 1, 7)
+        await teams.job("borrower", "b", 1, priority=LOW)
+        assert teams.running("train", "small", "theirs", "borrower") == [2, 1, 1, 1]
+        drained, stays = teams.cluster.pods("train")
+        teams.site.drain(drained["spec"]["nodeName"])
+        assert await teams.lost() == {"train", "borrower"}
+        assert teams.running("train") == [2] and name_of(stays) in scenarios.running_pods(teams.cluster)
+
+    run(play, 4, a=16, b=8, idle=8)
+
+
+def test_an_urgent_pod_evicts_a_small_borrower_and_not_the_large_job_of_its_team():
+    """Seven GPUs are free, but `notebooks` does not lend them."""
+
+    async def play(teams):
+        await teams.usual_day()
+        await teams.submit("finetune", "eval")
+        assert teams.running("pretrain", "finetune", "eval") == [6, 6, 3]
+        await teams.submit("probe")
+        assert await teams.lost() == {"eval"}
+        assert teams.running("probe") == [1]
+
+    run(play)
+
+
+@pytest.mark.parametrize(("kind", "priority", "pods"), [("service", HIGH, 2), ("service", LOW, 1), ("job", HIGH, 1)])
+def test_only_a_service_of_higher_priority_preempts_a_covered_job_when_a_node_is_missing(kind, priority, pods):
+    async def play(teams):
+        await getattr(teams, kind)("ours", "a", 2, 8, priority=priority)
+        await teams.job("first", "b", 1, priority=LOW)
+        await teams.job("second", "b", 1, priority=LOW)
+        teams.site.drain(teams.cluster.pods("ours")[0]["spec"]["nodeName"])
+        assert len(await teams.lost() - {"ours"}) == pods - 1
+        assert teams.running("ours") == [pods]
+
+    run(play, 4, a=16, b=16)
+
+
+@pytest.mark.parametrize(
+    ("launchers", "priority", "bystander"), [long(0, 10, False), long(1, 20, False), long(1, 10, False), (1, 10, True)]
+)
+def test_a_launcher_gets_the_cpus_of_a_gang_past_its_soft_limit(tmp_path, monkeypatch, launchers, priority, bystander):
+    """A lower-priority pod on a node that is too small for the launcher makes no difference."""
+    overdue = Case("overdue", (Node("a"), Node("a"), Node("a", gpus=1, cpus=2)), (Pod("worker", 14, 8),) * 2)
+    arriving = replace(overdue, name="arriving", pods=(Pod("worker", 8, 8),) * 2 + (Pod("launcher", 4),) * launchers)
+
+    async def play(cluster):
+        async def submit(case, priority, **annotations):
+            spec = {"schedulerName": names.SCHEDULER, "nodeSelector": {POOL: overdue.name}, "priority": priority}
+            for index in range(len(case.pods)):
+                pod = case.pod_item(index, **spec)
+                pod["metadata"]["annotations"] |= annotations
+                cluster.create("pods", pod)
+            await asyncio.sleep(SETTLE_S)
+            assert scenarios.count_running(cluster, case.name) == len(case.pods)
+
+        for node in overdue.node_items():
+            node_pools.join(cluster, node)
+        await submit(overdue, 10, **{names.SOFT_TIME_LIMIT: "1m"})
+        if bystander:
+            await submit(replace(overdue, name="bystander", pods=(Pod("worker", 1, 1),)), 1)
+        await submit(arriving, priority)
+        assert scenarios.count_running(cluster, "bystander") == bystander
+
+    scenarios.run(tmp_path, monkeypatch, play, "", queue="quick", preempt="execute", bind_pods=True)
