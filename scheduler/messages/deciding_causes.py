@@ -99,6 +99,7 @@ RULES = {
     "OtherSharingMode": Rule(),
     "FitsOnUnschedulable": Rule(),
     "FitsOnUnschedulableGPUs": Rule(),
+    "QueuePolicyForbids": Rule(OF_USE),
     "NoProspect": Rule(OF_USE),
     # The gang's own rules.
     "AntiAffinityToTerminating": Rule(),
