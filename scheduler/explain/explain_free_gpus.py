@@ -28,6 +28,7 @@ OF_WAITING = {
 OF_RESERVATIONS = {
     Purpose.STARVING: "reserved for {owner}, which is past its starvation deadline",
     Purpose.NOTICE: "reserved for {owner}, whose victims have notice of eviction",
+    Purpose.ABSENT: "reserved for the missing pods of {owner}",
     Purpose.MISSING_PODS: "reserved for the missing pods of {owner}",
     Purpose.FOLLOWERS: "reserved for the remaining pods of {owner}",
     Purpose.NOMINAL: "withheld from borrowers for {owner}, which waits within its nominal quota",

@@ -125,7 +125,8 @@ class Machine(machine_state.MachineState):
 
     def lacks_pods(self, name: str) -> bool:
         """Return whether a running gang is below its minimum size and waits for capacity for its missing pods."""
-        return name in self.reservations.of(Purpose.MISSING_PODS)
+        reserved = self.reservations.of(Purpose.MISSING_PODS).get(name)
+        return reserved is not None and not reserved.absent
 
     def offer(self, name: str, now: float) -> eviction_offers.Offer | None:
         """Propose a preemption or defragmentation that would let a waiting gang start, without applying it.
@@ -180,6 +181,8 @@ class Machine(machine_state.MachineState):
                 return gang_events.hide(self, event, now)
             case events.GangChanged():
                 return gang_repairs.change(self, event, now)
+            case events.PodsAwaited():
+                return gang_repairs.await_pods(self, event, now)
             case events.ReservationUnusable(name, ranks):
                 return gang_repairs.free_lost(self, name, ranks, now)
             case events.FollowersAwaited(name, starting):

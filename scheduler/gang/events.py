@@ -27,6 +27,8 @@ class GangSubmitted:
     instead_of : str
         A placeholder gang that reserved devices before this gang had a name. That gang is removed, and this one is
         placed first. During a handover, it names a replica that this gang replaces.
+    absent : bool
+        Whether its pods have yet to be recreated. Like an evicted gang, it may not preempt until a `GangChanged`.
     """
 
     gang: gangs.Gang
@@ -34,6 +36,7 @@ class GangSubmitted:
     queued_us: int = 0
     lasts_s: float | None = None
     instead_of: str = ""
+    absent: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -390,6 +393,17 @@ class PreemptionPaused:
 
 
 @dataclass(frozen=True, slots=True)
+class PodsAwaited:
+    """A placed gang needs devices for pods that its owner has yet to recreate. Nobody is evicted or moved for them.
+
+    `stays` is as in `GangChanged`. Without it, the request is withdrawn.
+    """
+
+    gang: gangs.Gang
+    stays: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class ReservationUnusable:
     """A request to free the devices of a running gang's lost pods, by rank, because replacements could not use them."""
 
@@ -539,6 +553,7 @@ Event = (
     | AdmissionChanged
     | ActivityChanged
     | PreemptionPaused
+    | PodsAwaited
     | ReservationUnusable
     | FollowersAwaited
     | DeviceFailed
@@ -604,6 +619,8 @@ def describe(event: Event) -> str:
             return f"GPUs of {name} are {activity.value.lower()}"
         case PreemptionPaused(workload, preemptor):
             return f"{workload} was idle" if preemptor else f"{workload} may preempt again"
+        case PodsAwaited(gang):
+            return f"{gang.name} is missing pods"
         case ReservationUnusable(name):
             return f"{name} can't use its reserved devices"
         case FollowersAwaited(name):

@@ -1,9 +1,12 @@
 """Adopts gangs whose devices were already allocated, by a previous leader or by kube-scheduler."""
 
+import contextlib
+import math
 from collections.abc import Iterator
 from dataclasses import replace
 
 from scheduler.cluster import double_allocation, foreign_usage
+from scheduler.common.apiserver import timestamps
 from scheduler.gang import effects, events
 from scheduler.lifecycle import overdue_pods, patience, transitions
 from scheduler.lifecycle.actions import Decide, IndexPlan, Postpone, Step, UnindexPlan, WakeAt
@@ -32,7 +35,7 @@ def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
     grants = held_devices.grants(view.cache, running, compiled) if running.complete else None
     if grants is None:
         if node := held_devices.hidden(view.cache, running, compiled):
-            yield from _wait_for(ctx, gang, node)
+            yield from _wait_for(ctx, gang, node, now)
             return True
         gang.hidden = False
         if gang.key in ctx.machine.records.hidden:
@@ -76,7 +79,7 @@ def _take_over(
     crippled = any(held_devices.unplugged(ctx.cache, pod, ctx.compiled) for pod in gang.pods)
     lasts_s = transitions.expected_s(ctx, running, now)
     place = ctx.places.take(workload, now), lasts_s
-    times = _ran_s(ctx, running), ctx.waited_s(gang.key, now)
+    times = _ran_s(ctx, running, now), ctx.waited_s(gang.key, now)
     if gang.key not in ctx.machine.held:  # The log then has the indices that the machine gives a device plugin's GPUs.
         grants = ctx.machine.capacity.on_free_gpus(grants)
     yield Decide(events.Adopted(running.gang, grants, True, holders, crippled, *times, *place, crowded))
@@ -230,7 +233,7 @@ def _has_left(ctx: Context, running: ObservedGang) -> bool:
     return all(member.pod.uid in ending for member in running.members)
 
 
-def _wait_for(ctx: Context, gang: TrackedGang, node: str) -> Step[None]:
+def _wait_for(ctx: Context, gang: TrackedGang, node: str, now: float) -> Step[None]:
     """Keep accounting for a running gang while one of its nodes publishes no devices.
 
     The gang still counts against its tenant's quota, and reservations still use its expected end time.
@@ -241,7 +244,7 @@ def _wait_for(ctx: Context, gang: TrackedGang, node: str) -> Step[None]:
         own = (claim for pod in pods for claim in held_devices.claims_of(ctx.cache, pod).values())
         held_as = foreign_usage.holders(pods, own)
         if machine.records.hidden_gang(gang.key) != running.gang or machine.records.hidden[gang.key].holders != held_as:
-            yield Decide(events.GangHidden(running.gang, held_as, _ran_s(ctx, running)))
+            yield Decide(events.GangHidden(running.gang, held_as, _ran_s(ctx, running, now)))
     gang.hidden = True
     yield Report(gang, Topic.DEVICES_UNPUBLISHED, detail=node)
 
@@ -273,6 +276,16 @@ def _kept_pods(running: ObservedGang) -> int:
     return staying[-1] if spare or staying[-1] >= running.gang.minimum else len(running.members)
 
 
-def _ran_s(ctx: Context, workload: ObservedGang) -> float:
-    """Return the seconds since the gang's earliest pod started, or 0 if none has."""
-    return max([0.0, *(-ctx.seconds_until(each.pod.started) for each in workload.members if each.pod.started)])
+def _ran_s(ctx: Context, workload: ObservedGang, now: float) -> float:
+    """Return the seconds since the gang got its devices, and at least since its earliest pod started.
+
+    Users can edit the annotation, so it counts only after the gang was queued. The other times have whole seconds.
+    """
+    starts, queued = [ctx.epoch_s + now], ctx.places.since_s(workload.identity.key)
+    for pod in (member.pod for member in workload.members):
+        start = timestamps.seconds(pod.started) if pod.started else math.inf
+        with contextlib.suppress(ValueError):
+            planned = timestamps.seconds(pod.annotations.get(names.PLANNED_START, "") if pod.ungated else "")
+            start = planned if queued - 1 < planned < start + 1 else start
+        starts.append(start)
+    return starts[0] - min(starts)

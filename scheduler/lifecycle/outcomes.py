@@ -154,7 +154,12 @@ def _start(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
             yield Requeue(gang)
         else:
             yield from transitions.write(ctx, gang, now)
-    elif same and gang.plan is not None and gang.uids and set(gang.uids) < gang.planned:
+    elif (
+        same
+        and gang.plan is not None
+        and len(gang.uids) >= len(gang.placement.grants)
+        and set(gang.uids) < gang.planned
+    ):
         yield from transitions.narrow_plan(gang, gang.plan, gang.uids)  # terminating pods take no write, and need none
     elif gang.reserver:
         yield Report(gang, Topic.RESERVED_FOR_KUEUE)

@@ -27,6 +27,8 @@ NODE_S = 600.0
 REMAKE_S = 20.0
 """The time that a controller without back-off needs to recreate an evicted gang's pods after the last one is gone."""
 
+JOB_BACK_OFF_S = 10.0
+"""The Job controller's pause after the first failed pod."""
 
 ENDING_S = 5.0
 """How long to wait for the pods of a deleted or suspended owner.

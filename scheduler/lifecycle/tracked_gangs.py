@@ -39,6 +39,9 @@ class State(Enum):
     REJECTED = "Rejected"
 
 
+NO_POD = ""
+"""The entry of `TrackedGang.ranked` for devices that are reserved for a pod which does not exist yet."""
+
 AnyPhase = TypeVar("AnyPhase", bound=gang_phases.Phase)
 
 
@@ -165,6 +168,8 @@ class TrackedGang:
         UID of the Workload whose admission check named the devices. Unlike `reserver`, it stays set once pods exist.
     evicted_at : float or None
         When Muster last began to delete the pods.
+    restarts : bool
+        Whether `evicted_at` is only when a new leader found that the owner was recreating all pods.
     failures : int
         The number of consecutive failed writes.
     lone : bool
@@ -230,6 +235,7 @@ class TrackedGang:
     because: str = ""
     reserver: str = ""
     evicted_at: float | None = None
+    restarts: bool = field(default=False, init=False)
     failures: int = 0
     lone: bool = False
     renamed: bool = False
@@ -478,9 +484,16 @@ class TrackedGang:
     def evicted(self, now: float) -> plans.Plan | None:
         """Record an eviction: drop the plan, switch to `WAITING`, and return the dropped plan."""
         plan = self.drop_plan()
-        self.evicted_at = now
+        self.evicted_at, self.restarts = now, False
         self.waits()
         return plan
+
+    def awaits_pods(self, now: float, restarts: bool, replica: Pod | None) -> None:
+        """Record that the gang lost its devices under an earlier leader. `replica` stands for a service's missing pod."""
+        self.evicted_at, self.restarts = now, restarts
+        self.ranked = tuple(pod.uid for pod in self.pods if pod.node)
+        if replica is not None:
+            self.last_pod, self.lone, self.renamed = replica, True, True
 
     def shrinks(self, uids: frozenset[str], unwritten: bool) -> None:
         """Record that the pods `uids` were preempted. `unwritten` means that devices of remaining pods are not written yet."""

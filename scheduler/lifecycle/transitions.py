@@ -3,7 +3,7 @@
 import math
 from dataclasses import replace
 
-from scheduler.common.apiserver import backoffs
+from scheduler.common.apiserver import backoffs, timestamps
 from scheduler.gang import events
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
 from scheduler.lifecycle.actions import Decide, Do, IndexPlan, Postpone, Requeue, Step, Task, UnindexPlan, Write
@@ -30,7 +30,7 @@ def track(ctx: Context, workload: ObservedGang) -> Step[TrackedGang]:
     return gang
 
 
-def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "") -> Step[None]:
+def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "", absent: bool = False) -> Step[None]:
     """Submit a gang to the decision machine at its queue position, with credit for the time that it has already waited.
 
     In mode `quick`, that time counts from when it got the position; otherwise from when its pods were created.
@@ -46,7 +46,7 @@ def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "
         waited_s = ctx.waited_s(key, now) if resumes or predates_leader else 0.0
     else:
         waited_s = max(0.0, -ctx.seconds_until(created)) if predates_leader else 0.0
-    yield Decide(events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of))
+    yield Decide(events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of, absent))
     if waited_s and _lacks_its_nodes(ctx, key):
         yield Decide(events.QueueAged())
 
@@ -98,6 +98,8 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         yield from after_failed_write(ctx, gang, str(problem), now)
         return
     plan = ctx.pins.loosened(plan, gang.workload, ctx.machine.foreign.short)
+    if (holding := ctx.holding(gang)) is not None:
+        plan = plan.started(timestamps.micro_timestamp(ctx.epoch_s + holding.started_at))
     before = gang.plan
     if changed := write_checks.unwritten(plan, before):
         gang.writes(plan)

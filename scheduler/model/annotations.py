@@ -65,6 +65,8 @@ WRITTEN = (
     names.PLANNED_RANK,
     names.PLANNED_DEVICES,
     names.PLANNED_SIZE,
+    names.PLANNED_START,
+    names.QUEUED_AT,
     names.PLANNED_NODE,
     names.PLANNED_GROUP,
     names.ADDED_DO_NOT_DISRUPT,

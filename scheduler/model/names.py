@@ -463,6 +463,24 @@ Set by: Muster
 Values: device names
 """
 
+PLANNED_START = "muster.dev/planned-start"
+"""When the pod's gang got its devices. Pods that join the gang later have the same value, and a new leader reads it.
+
+Kind: annotation
+Object: Pod
+Set by: Muster
+Values: a time in RFC 3339
+"""
+
+QUEUED_AT = "muster.dev/queued-at"
+"""The queue position of a service's replica that waits, or that has inherited its position. A new leader reads it.
+
+Kind: annotation
+Object: Pod
+Set by: Muster
+Values: a time in RFC 3339
+"""
+
 PLANNED_SIZE = "muster.dev/planned-size"
 """The number of pods in the gang's placement.
 

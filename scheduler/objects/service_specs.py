@@ -33,6 +33,8 @@ class ServiceSpec:
         The pods with devices of a new replica, each with their number. They have only their requests.
     created : float
         The object's creation time in seconds since 1970.
+    template : JsonObject or None
+        The whole ``spec.template``, if it requests devices.
     """
 
     api_version: str
@@ -47,6 +49,7 @@ class ServiceSpec:
     exempt: int = 0
     templates: tuple[tuple[int, pods.Pod], ...] = ()
     created: float = 0.0
+    template: JsonObject | None = None
 
     @property
     def enough(self) -> int:
@@ -63,12 +66,15 @@ def read(item: JsonObject) -> ServiceSpec:
     """Parse the fields that all kinds of service have."""
     metadata, replicas = item["metadata"], (item.get("spec") or {}).get("replicas")
     wanted = replicas if isinstance(replicas, int) else 1
+    template = (item.get("spec") or {}).get("template")
+    templates = with_devices(item, template)
     return ServiceSpec(
         item.get("apiVersion", ""),
         metadata.get("uid", ""),
         0 if "deletionTimestamp" in metadata else wanted,
         (metadata.get("annotations") or {}).get(names.POOL, ""),
-        templates=with_devices(item, (item.get("spec") or {}).get("template")),
+        templates=templates,
+        template=template if templates else None,
         created=timestamps.seconds(stamp) if (stamp := metadata.get("creationTimestamp")) else 0.0,
     )
 

@@ -1,6 +1,6 @@
 """Plans express a placement in API terms: the node of each pod, and the devices of each of its claims."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from scheduler.model import claims
 from scheduler.workloads import observed_gangs
@@ -21,7 +21,8 @@ class PlannedPod:
 
     Unless it is `pinned`, only its claim's allocation ties it to the node.
 
-    `group_terms` is the value of the `names.PLANNED_GROUP` annotation, or "". It is not stored in the GangPlacement.
+    `group_terms` and `start` are the values of the annotations `names.PLANNED_GROUP` and `names.PLANNED_START`, or "".
+    They are not stored in the GangPlacement.
     """
 
     rank: int
@@ -32,6 +33,7 @@ class PlannedPod:
     claims: tuple[PlannedClaim, ...] = ()
     pinned: bool = True
     group_terms: str = field(default="", compare=False)
+    start: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,3 +66,6 @@ class Plan:
     because: str = ""
     links_assumed: bool = False
     policy: str = ""
+
+    def started(self, start: str) -> "Plan":
+        return replace(self, pods=tuple(replace(pod, start=start) for pod in self.pods))

@@ -135,7 +135,9 @@ def _owners(gang: observed_gangs.ObservedGang) -> list[JsonDict]:
     owners = {owner.uid: owner} if owner.uid else {}
     if owner.kind == "Pod" or all(member.pod.deleting for member in gang.members):
         alive = (member.pod for member in gang.members if not member.pod.gone)
-        owners = {pod.uid: pods.Owner("v1", "Pod", pod.name, pod.uid) for pod in alive} or owners
+        own = {pod.uid: pods.Owner("v1", "Pod", pod.name, pod.uid) for pod in alive}
+        # An evicted workload's queue position has to outlast its pods.
+        owners = owners | own if gang.evicted and owner.kind != "Pod" else own or owners
     return [
         {"apiVersion": entry.api_version, "kind": entry.kind, "name": entry.name, "uid": entry.uid}
         for entry in owners.values()
@@ -261,6 +263,21 @@ def read_queued(items: Iterable[Mapping[str, Any]]) -> dict[str, Queued]:
             lasts_s = None if written is None else float(written)
             queued[f"{metadata['namespace']}/{metadata['name']}"] = Queued(at_s, owners, lasts_s)
     return queued
+
+
+def read_owned(items: Iterable[Mapping[str, Any]]) -> list[tuple[observed_gangs.Identity, bool]]:
+    """Return the gangs whose GangPlacements belong to their workloads, each with whether it has a plan."""
+    return [
+        (
+            observed_gangs.Identity(
+                item["metadata"]["namespace"], item["metadata"]["name"], owner["kind"], owner["name"]
+            ),
+            bool(item["spec"].get("plan")),
+        )
+        for item in items
+        for owner in item["metadata"].get("ownerReferences") or ()
+        if owner["kind"] == item["spec"].get("kind")
+    ]
 
 
 def read_stops(items: Iterable[Mapping[str, Any]]) -> dict[str, gang_histories.Stop]:

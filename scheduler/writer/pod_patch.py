@@ -59,7 +59,8 @@ def _annotations(planned: plans.PlannedPod, size: int, present: Mapping[str, str
     place = ({names.PLANNED_DEVICES: devices} if devices else {}) | (
         {} if planned.pinned else {names.PLANNED_NODE: planned.node}
     )
-    return rank | place | group | (consolidation.protection(present) if size > 1 else {})
+    start = {names.PLANNED_START: planned.start} if planned.start else {}
+    return rank | place | group | start | (consolidation.protection(present) if size > 1 else {})
 
 
 def unplanned(pod: pods.Pod) -> JsonDict:

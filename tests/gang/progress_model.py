@@ -18,6 +18,7 @@ from tests.gang.watched_cluster import LONGEST_S, Cluster
 
 NAMED_BY = {
     Purpose.STARVING: "ReservedForGang",
+    Purpose.ABSENT: "ReservedForMissingPods",
     Purpose.NOTICE: "ReservedForPreemptor",
     Purpose.MISSING_PODS: "ReservedForMissingPods",
     Purpose.FOLLOWERS: "ReservedForFollowers",

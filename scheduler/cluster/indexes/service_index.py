@@ -30,6 +30,10 @@ class ServiceIndex:
     def spec(self, name: ServiceName) -> service_specs.ServiceSpec | None:
         return self._specs.get(name)
 
+    def with_templates(self) -> list[services.Service]:
+        """Return the services whose replicas are single pods with devices, also if they have none now."""
+        return [self[name] for name in sorted(self._specs) if self._specs[name].template]
+
     def with_pods(self) -> list[ServiceName]:
         return sorted(self._pods)
 

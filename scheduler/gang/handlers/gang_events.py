@@ -35,6 +35,8 @@ def submit(state: machine_state.MachineState, event: events.GangSubmitted, now: 
         state.records.set_estimate(event.gang.name, event.lasts_s)
     state.admit(event.gang, state.records.take_number(event.queued_us), now - event.waited_s)
     entry = state.queue.waiting.get(event.gang.name)
+    if entry is not None:
+        entry.absent = event.absent
     freed = freed or exclusions.completes_leaders(state, event.gang)
     if freed and entry is not None and state.ledger.allows(entry.gang):
         _keep_loan(state)

@@ -75,6 +75,29 @@ def _while_queued(gang: gangs.Gang) -> tuple[object, ...]:
     return gang, gang.companions, gang.replica and gang.replica.enough
 
 
+def await_pods(state: machine_state.MachineState, event: events.PodsAwaited, now: float) -> bool:
+    """Allocate devices for pods that do not exist yet, or reserve the next that suit them; return whether any were freed."""
+    gang = event.gang
+    if gang.name not in state.held:
+        return False
+    before = state.reservations.remove(Purpose.MISSING_PODS, gang.name)
+    opened = before is not None and bool(before.nodes)
+    if not event.stays or exclusions.beyond_quota(state, gang) is not None:
+        return opened
+    holding, kept = state.held[gang.name], refilling.staying(state, gang, event.stays)
+    gone = refilling.not_kept(holding.placement, kept)
+    state.capacity.give_back(gone)
+    answer = refilling.place_missing(state, gang, kept, replacements.choices(holding.placement, kept))
+    if isinstance(answer, placements.Placement):
+        _exchange(state, holding, answer, kept, now)
+        return opened or bool(gone)
+    state.capacity.hold_again(gone)
+    if len(kept) < gang.minimum:
+        key = reserved_capacity.ahead_of_equals(gang)
+        state.reservations.add(Reservation(Purpose.MISSING_PODS, gang, key, stays=event.stays, absent=True))
+    return opened
+
+
 def _clear_for(state: machine_state.MachineState, event: events.GangChanged, now: float) -> bool:
     """Preempt other gangs so that a running gang's new pods fit; return whether any were preempted."""
     leaving = growing_gangs.Growth(state, event.gang, event.stays).leaving(now)
@@ -125,7 +148,7 @@ def _end_standstill(state: machine_state.MachineState, name: str, now: float) ->
         guarded = key in state.records.broken_budgets and short[key].owner.waits_in_place
         return -holding.gang.priority, not (guarded or holding.lacks_retries), holding.number
 
-    for other in [other for other in short if other != name]:
+    for other in [other for other in short if other != name and not short[other].absent]:
         both = state.held[name], state.held[other]
         stays, leaves = sorted(both, key=order)
         # The holding has the settings from the gang's last allocation. The reservation has the current ones.

@@ -25,6 +25,8 @@ def start(
         placement = spread_placement.in_turns(state.scoring.topology, gang, placement)
     placement = replace(placement, policy=state.scoring.for_gang(gang).policy.metadata.name)
     state.queue.remove(gang.name)
+    if state.reservations.remove(Purpose.ABSENT, gang.name):
+        state.queue.unblock(state.snapshot.free_gpus)
     state.capacity.take(gang, placement.grants)
     state.count_decision()
     state.keep(holdings.Holding(gang, placement, entry.number, state.decisions, now), confirmed=False)
@@ -71,6 +73,8 @@ def reserve_for_followers(
     [nodes] = short_gangs.nodes_for(state.search, [(gangs.closed_to(asked, taken), by_rank)])
     if taken and not nodes:
         [nodes] = short_gangs.nodes_for(state.search, [(asked, by_rank)])
+    if not nodes and state.foreign.ending:  # The workers of the group that it replaces may still be terminating.
+        [nodes] = short_gangs.nodes_for(state.search.on(state.capacity.open_soon(whole)), [(asked, by_rank)])
     key, until = reserved_capacity.ahead_of_equals(gang), now + short_gangs.LEADER_S
     _await(state, Reservation(Purpose.FOLLOWERS, gang, key, nodes, until=until), whole.size - len(by_rank))
 

@@ -29,6 +29,7 @@ class Purpose(enum.StrEnum):
     QUOTA = enum.auto()  # quota for gangs that are past their starvation deadline
     NOTICE = enum.auto()  # nodes for a gang whose victims have notice of eviction
     MISSING_PODS = enum.auto()  # nodes for the missing pods of a running gang
+    ABSENT = enum.auto()  # nodes for a queued gang that will preempt once its pods are recreated
     FOLLOWERS = enum.auto()  # nodes for the pods that are created once their leaders run
     CALENDAR = enum.auto()  # nodes of an advance reservation, from `needed_at` on; the owner has its name and tenant
     NOMINAL = enum.auto()  # nodes and quota that are not lent, for gangs that wait within a nominal quota
@@ -71,6 +72,9 @@ POLICIES = {
         _is_owner, lambda found: Cause.of("ReservedForPreemptor", gang=found[0].owner.name), stops_growth=True
     ),
     Purpose.MISSING_PODS: Policy(
+        _is_owner, lambda found: Cause.of("ReservedForMissingPods", gangs=_owners(found)), stops_growth=False
+    ),
+    Purpose.ABSENT: Policy(
         _is_owner, lambda found: Cause.of("ReservedForMissingPods", gangs=_owners(found)), stops_growth=False
     ),
     Purpose.FOLLOWERS: Policy(
@@ -121,6 +125,8 @@ class Reservation:
         For `STARVING`, the gangs without an end that ran on the nodes when these were chosen, and leave enough of them.
     services_only : bool
         For `NOMINAL`, whether the owner has no prospect. Jobs may then borrow, but services would be further blockers.
+    absent : bool
+        For `MISSING_PODS`, whether those pods have yet to be created.
     """
 
     purpose: Purpose
@@ -140,6 +146,7 @@ class Reservation:
     review_at: float = math.inf
     beside: frozenset[str] = frozenset()
     services_only: bool = False
+    absent: bool = False
 
     @property
     def cause(self) -> Cause:

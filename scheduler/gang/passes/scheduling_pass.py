@@ -26,7 +26,7 @@ from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose
 from scheduler.gang.passes import better_placements, queue_walks, timetables, victims
 from scheduler.gang.preemption import eviction_search, move_search, partial_victims, prospects, rights
 from scheduler.gang.queries import backfill, exclusions, lending, placing, queue_order
-from scheduler.gang.reservations import endless_gangs, nominal_quotas, reserved_nodes, reserved_quotas
+from scheduler.gang.reservations import absent_gangs, endless_gangs, nominal_quotas, reserved_nodes, reserved_quotas
 from scheduler.model import causes, gangs, reasons
 from scheduler.placement import engine, placements
 from scheduler.snapshot import bulk
@@ -163,6 +163,7 @@ class SchedulingPass:
         """Go through the queue once, with the algorithm that suits the queue mode and the preemption settings."""
         state, config = self.state, self.state.config
         notice_periods.reopen(state)
+        absent_gangs.update(state)
         evicts = config.preempt or config.defragment or bool(state.held.past_soft_or_idle_limit)
         if not config.rules.head_blocks and not evicts:
             self._serve_shapes()
@@ -249,6 +250,7 @@ class SchedulingPass:
         state, name = self.state, entry.gang.name
         if name not in state.notices.postponed:
             self.owners_changed = True
+            absent_gangs.update(state)
             return True
         state.capacity.assumed.end()
         if name not in state.notices.earlier:

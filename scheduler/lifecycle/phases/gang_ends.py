@@ -7,7 +7,7 @@ from scheduler.gang.reservations import short_gangs
 from scheduler.lifecycle import gang_phases, patience, transitions
 from scheduler.lifecycle.actions import CountForeignUsage, Decide, Do, Postpone, Step, Task, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import missing_pods
+from scheduler.lifecycle.phases import awaited_pods, missing_pods
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.services import vacancies
 from scheduler.lifecycle.tracked_gangs import TrackedGang
@@ -41,7 +41,8 @@ def step_vanished(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         keep_place(ctx, gang, now)
     elif is_vacant or (gang.plan is not None and _comes_back(ctx, gang, phase.start(now), now)):
         yield Postpone(gang, now + patience.LOOK_S)  # poll, because the owner may be deleted meanwhile
-        if gang.plan is not None and now >= phase.start(now) + patience.REPORT_S:
+        yield from awaited_pods.request(ctx, gang)
+        if gang.placement is not None and now >= phase.start(now) + patience.REPORT_S:
             gang.lacks = True
             yield Report(gang, Topic.VANISHED, seconds=max(_kept_s(ctx, gang), patience.REMAKE_S * is_vacant))
         return
@@ -109,12 +110,12 @@ def report_reserved(ctx: Context, gang: TrackedGang, obstacle: Cause, now: float
 def _wait_after_eviction(ctx: Context, gang: TrackedGang, evicted_at: float, since: float, now: float) -> Step[bool]:
     """Return whether to keep waiting for an evicted gang's replacement pods, and if so schedule the next check."""
     until, left = evicted_at + ctx.patience.respawn_s, ctx.all_stages(gang)
-    under_way = bool(left) or gang.placement is not None
+    under_way = bool(left) or (gang.placement is not None and not gang.restarts)
     if now >= until or not (under_way or _comes_back(ctx, gang, since, now)):
         return False
     if missing_pods.is_unwanted(ctx, gang.workload.identity) or _leaders_wait(ctx, gang):
         return False
-    yield Postpone(gang, until if under_way else min(until, since + patience.REMAKE_S))
+    yield Postpone(gang, until if under_way else min(until, since + _recreation_s(ctx, gang)))
     if gang.placement is not None and all(pod.finished for pod in left):
         yield from report_reserved(ctx, gang, Cause("PodsNotRecreated"), now)
     return True
@@ -143,6 +144,15 @@ def _kept_s(ctx: Context, gang: TrackedGang) -> float:
             return 0.0
 
 
+def _recreation_s(ctx: Context, gang: TrackedGang) -> float:
+    """Return how long an owner gets to recreate all pods of a gang. A Job's back-off doubles with each disrupted pod."""
+    is_disrupted = gang.evicted_at is not None or (gang.last_pod is not None and gang.last_pod.disrupted)
+    if not (is_disrupted and replacements.backs_off(gang.workload)):
+        return patience.REMAKE_S
+    back_off_s = patience.JOB_BACK_OFF_S * 2.0 ** (min(len(gang.ranked) or gang.workload.needed, 10) - 1)
+    return max(patience.REMAKE_S, min(back_off_s + patience.BEHIND_S, ctx.patience.respawn_s))
+
+
 def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
     """Return how many seconds a gang of workers, which are created after their leader pod, keeps devices without pods.
 
@@ -151,7 +161,7 @@ def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
     machine, tree = ctx.machine, ctx.compiled.topology.tree
     leaders = next((machine.held[key] for key in _parents(gang) if key in machine.held), None)
     if leaders is None or gang.placement is None:
-        return 0.0 if _leaders_wait(ctx, gang) else patience.REMAKE_S
+        return 0.0 if _leaders_wait(ctx, gang) else _recreation_s(ctx, gang)
     for (_, role, _), leader in zip(leaders.gang.ranks(), leaders.placement.grants, strict=False):
         if role.followers is None:
             continue

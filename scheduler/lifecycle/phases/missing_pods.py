@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from scheduler.lifecycle import patience, tracked_gangs, transitions
 from scheduler.lifecycle.actions import GiveUp, Requeue, Step, WakeAt
 from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.phases import awaited_pods
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import running_parts
@@ -57,6 +58,9 @@ def reserve_for_replacements(ctx: Context, gang: TrackedGang, since: float, now:
         return
     if (yield from _release_succeeded(ctx, gang, since, now)) or (yield from _give_up_unbound(ctx, gang, since, now)):
         return
+    yield from (awaited_pods.withdraw if _gap(ctx, gang, since, now).expired else awaited_pods.request)(ctx, gang)
+    if ctx.holding(gang) is None:
+        return
     gap = _gap(ctx, gang, since, now)
     if now < since + patience.ENDING_S:
         yield WakeAt(gang, since + patience.ENDING_S)
@@ -95,7 +99,7 @@ def _gap(ctx: Context, gang: TrackedGang, since: float, now: float) -> _Gap:
 
 
 def _report(ctx: Context, gang: TrackedGang, gap: _Gap, since: float, now: float) -> Step[None]:
-    if (gap.reserves or gap.has_new) and gap.reserved_s and not gap.expired:
+    if (gap.reserves or gap.has_new or gang.key in ctx.registry.short) and gap.reserved_s and not gap.expired:
         yield WakeAt(gang, gap.until)
     if now < since + patience.REPORT_S:
         yield WakeAt(gang, since + patience.REPORT_S)
@@ -175,13 +179,15 @@ def expire_unusable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     For example, the node is unschedulable or the gang's spec is invalid.
     """
     staying = {pod.uid for pod in gang.pods if not (pod.gone or pod.deleting)}
-    if not gang.settled or gang.planned <= staying or not (reserved_s := unusable_s(ctx, gang)):
+    is_whole = gang.planned <= staying and not (gang.plan and tracked_gangs.NO_POD in gang.ranked)
+    if not gang.settled or is_whole or not (reserved_s := unusable_s(ctx, gang)):
         return
     # Without these devices the gang would not count as one that has lost pods, and would not move after its grace period.
     until = max(gang.recovery.start_unplaced(now) + reserved_s, gang.recovery.grace_until + patience.BEHIND_S)
     if now < until:
         yield WakeAt(gang, until)
     elif (part := running_parts.remaining(ctx.view, _planned_part(gang), ctx.compiled)) is None:
+        ctx.places.keep(gang.key, now, now + patience.OWNER_S)
         yield from give_back(ctx, gang)
     else:
         yield from transitions.hold_only(ctx, gang, part, now)
@@ -382,6 +388,6 @@ def _planned_part(gang: TrackedGang) -> ObservedGang:
 
     The problem does not affect pods that already have devices. A stuck pod outside the plan counts as foreign usage.
     """
-    planned = gang.planned
+    planned = gang.planned.intersection(gang.ranked)
     members = tuple(member for member in gang.workload.members if member.pod.uid in planned)
     return replace(gang.workload, members=members, problem="")

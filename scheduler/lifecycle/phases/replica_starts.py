@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from scheduler.gang import events
+from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.queries import vacant_devices
 from scheduler.gang.tenants import quotas
 from scheduler.lifecycle import gang_phases, patience, tracked_gangs, transitions
@@ -58,13 +59,20 @@ def absorbed_by(ctx: Context, workload: ObservedGang) -> list[str]:
     new, key = workload.gang, workload.identity.key
     if not (ctx.services.vacancies and new and workload.complete and key in ctx.machine.held):
         return []
-    if not replica_sizes.is_whole(new) or quotas.gpu_milli(new) <= vacant_devices.milli_of(ctx.machine, key):
+    if replica_sizes.with_workers(new) <= replica_sizes.of_replica(ctx, key):
         return []
     if any(each.pod.place or services.is_leaving(each.pod) or ctx.is_planned(each.pod) for each in workload.members):
         return []
-    if not (others := vacancies.open_to(ctx, new)):
+    own = [key, *(each.gang.name for each in ctx.machine.held if each.gang.follows(key))]
+    workers = filter(None, (ctx.cache.pod_of(uid) for name in own[1:] for uid in ctx.registry.gangs[name].ranked))
+    others = [name for name in vacancies.open_to(ctx, new, any_stage=True) if name not in own]
+    if not (others and all(map(services.is_leaving, workers))):
         return []
-    return list(dict.fromkeys([key, *(vacant_devices.match(ctx.machine, [new], [key, *others]).needed or others)]))
+    whole = followed_gangs.with_followers(new, ctx.compiled.topology)
+    fitting, needed = vacant_devices.match(ctx.machine, [whole], [*own, *others])
+    if not (fitting or replica_sizes.is_whole(new)):
+        return []  # The workers of the other groups are deleted only after their leaders.
+    return list(dict.fromkeys([*own, *(needed or others)]))
 
 
 def _submit(ctx: Context, exchange: Exchange, now: float) -> Step[None]:

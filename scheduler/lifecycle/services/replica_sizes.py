@@ -30,12 +30,24 @@ def is_whole(gang: gangs.Gang) -> bool:
     return not (gang.parents or any(role.followers for role in gang.roles))
 
 
-def awaited(ctx: Context, service: services.Service, key: str) -> int:
-    """Return the total size of the replicas that a rollout has yet to place, if they are larger than the gang `key`."""
-    old, size = vacant_devices.gang_of(ctx.machine, key), of_template(ctx, service)
-    if not (service.spec and old and is_whole(old) and quotas.gpu_milli(old) < size):
+def of_replica(ctx: Context, key: str) -> int:
+    """Return the size of the replica that a gang is, or whose leader or workers it has, or 0 if it is unknown."""
+    if (gang := vacant_devices.gang_of(ctx.machine, key)) is None:
         return 0
-    updated = sum(quotas.gpu_milli(each) >= size for each in replicas.of_service(ctx.machine, service.name))
+    leaders = (vacant_devices.gang_of(ctx.machine, name) for name in gang.parents)
+    return with_workers(next(filter(None, leaders), gang))
+
+
+def with_workers(gang: gangs.Gang) -> int:
+    return max(quotas.gpu_milli(gang), quotas.least_milli(gang))
+
+
+def awaited(ctx: Context, service: services.Service, key: str) -> int:
+    """Return the total size of the replicas that a rollout has yet to place, if they are larger than that of `key`."""
+    size = of_template(ctx, service)
+    if not (service.spec and 0 < of_replica(ctx, key) < size):
+        return 0
+    updated = sum(with_workers(each) >= size for each in replicas.of_service(ctx.machine, service.name))
     return max(0, service.spec.wanted - service.spec.exempt - updated) * size
 
 

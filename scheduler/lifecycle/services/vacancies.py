@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 
-from scheduler.gang.queries import vacant_devices
 from scheduler.lifecycle import patience, service_records
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.services import replica_sizes
@@ -42,7 +41,7 @@ def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, par
     wanted = (partly or turn < service.lacking(planned)) and not replacements.is_scaled_away(members[0], ctx.objects)
     # Which of the smaller replicas a larger one needs is known only when it is placed.
     awaited = replica_sizes.awaited(ctx, service, key)
-    is_next = turn * vacant_devices.milli_of(ctx.machine, key) < awaited and replica_sizes.is_progressing(ctx, service)
+    is_next = turn * replica_sizes.of_replica(ctx, key) < awaited and replica_sizes.is_progressing(ctx, service)
     if not (wanted or awaited) or _has_expired(ctx, vacancy, members, is_next, now):
         release(ctx, key)
         return False
@@ -79,14 +78,14 @@ def _has_expired(
     return now >= min(vacancy.due_at + turns * patience.REMAKE_S, vacancy.gone_at + patience.OWNER_S)
 
 
-def open_to(ctx: Context, gang: gangs.Gang) -> list[str]:
+def open_to(ctx: Context, gang: gangs.Gang, any_stage: bool = False) -> list[str]:
     """Return the gangs whose place a waiting replica may take. Devices that can be used soonest go first."""
     if not (gang.replica and gang.replica.service):
         return []
     choices = []
     for key in ctx.services.vacancies_of(gang.replica.service):
         if old := ctx.registry.gangs.get(key):
-            same_stage = bool(identities.parents(old.workload.identity)) == bool(gang.parents)
+            same_stage = any_stage or bool(identities.parents(old.workload.identity)) == bool(gang.parents)
             if key == gang.name or old.last_pod is None or not same_stage:
                 continue
             if _returns(ctx, old) and not _waits_for(ctx, old, gang.name):

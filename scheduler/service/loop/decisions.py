@@ -90,7 +90,7 @@ class Decisions(context.Context):
             asked, created = equal, pods.newest_created(self.members(key))
         else:
             return queued_s
-        if asked is None or not created or created >= self.places.began:
+        if asked is None or not (self.places.is_inherited(key) or "" < created < self.places.began):
             return queued_s
         if queued_s == math.inf:
             queued_s = queue_places.by_age_s(created)

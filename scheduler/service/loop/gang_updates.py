@@ -4,9 +4,19 @@ import math
 from collections.abc import Container, Iterable
 from dataclasses import dataclass, field
 
-from scheduler.lifecycle import adoptions, late_writes, outcomes, patience, queue_places, reconcile, transitions
+from scheduler.lifecycle import (
+    adoptions,
+    late_writes,
+    outcomes,
+    patience,
+    queue_places,
+    reconcile,
+    takeovers,
+    transitions,
+)
 from scheduler.lifecycle.holds import gated_members, stale_gangs
 from scheduler.lifecycle.phases import gang_ends, incomplete_gangs, inherited_claims, running_gangs
+from scheduler.lifecycle.services import replica_positions
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.messages import report_messages, unplanned_devices
 from scheduler.objects import pods
@@ -28,6 +38,8 @@ class GangSync:
         PodGroups without devices whose ignored topology requirement was already reported.
     _not_planned : set of gang key
         Gangs for which it was already reported that Muster manages none of their devices.
+    _absent : dict of gang key to Absent
+        The gangs without pods that a new leader has yet to queue.
     """
 
     core: decisions.Decisions
@@ -36,6 +48,7 @@ class GangSync:
     _unranked: dict[str, dict[str, float]] = field(default_factory=dict)
     _without_level: set[str] = field(default_factory=set)
     _not_planned: set[str] = field(default_factory=set, init=False)
+    _absent: dict[str, takeovers.Absent] = field(default_factory=dict, init=False)
     _inherited: inherited_claims.ClaimInheritance = field(init=False)
     _subgroups: stale_gangs.SubgroupEvictions = field(init=False)
     _waiters: equal_waiters.EqualWaiters = field(init=False)
@@ -47,15 +60,27 @@ class GangSync:
 
     def adopt_running(self, now: float) -> None:
         """Take over at startup the gangs that already have devices, before any other gang is placed."""
-        core = self.core
+        core, absent = self.core, list[takeovers.Absent]()
+        for service in core.cache.services.with_templates():
+            replica_positions.restore(core, service, now)
         for identity in list(core.cache.pending.gangs.values()):
             for workload in map(core.priorities.apply, self._waiters.see(identity)):
-                if not workload.evicted and any(not member.pod.gone for member in workload.members):
+                if workload.evicted:
+                    absent += takeovers.of_evicted(core, workload)
+                elif any(not member.pod.gone for member in workload.members):
                     gang = self.track(workload)
                     gang.see(workload)
                     core.run(adoptions.adopt(core, gang, now), now)
                     core.run(running_gangs.sync_unevictable(core, gang, now), now)
         self._waiters.drop_examples()
+        absent += takeovers.of_workloads(core, core.executor.writer.records.take_owned(), now)
+        for service in core.cache.services.with_templates():
+            absent += takeovers.of_service(core, service, now)
+        self._absent = {
+            each.workload.identity.key: each for each in absent if not identities.parents(each.workload.identity)
+        }
+        for each in self._absent.values():
+            core.registry.mark(each.workload.identity)
 
     def apply_write_results(self, results: Iterable[executors.WriteResult], now: float) -> None:
         """Apply the success or failure of finished writes to their gangs, ignoring results for superseded plans."""
@@ -93,6 +118,9 @@ class GangSync:
             turn[key] = True, True, turn[key][2], 0.0
             # Update its eviction cost before possible preemptors are reconciled.
             core.run(running_gangs.sync_eviction_cost(core, core.registry.gangs[key], now), now)
+        for key in changed.keys() & self._absent.keys() if self._absent else ():
+            if asked := self._absent[key].workload.gang:
+                turn[key] = True, not self._absent[key].had_devices, -asked.priority, core.turn_s(key, now, asked)
         first = {} if self.intake.done.is_set() else self._precedence(sorted(changed, key=turn.__getitem__))
         placed = {
             key: (changed[key], intakes.Position(*at[:2], first.get(key, 0), *at[2:])) for key, at in turn.items()
@@ -100,6 +128,8 @@ class GangSync:
         for identity in self.intake.next_gangs(placed, core.machine.queue.waiting):
             core.budgets.update(now)  # the gang before may have preempted others
             equals.pop(identity.key, None)
+            if absent := self._absent.pop(identity.key, None):
+                core.run(takeovers.queue(core, absent, now), now)
             self._reconcile(identity, now)
         core.run(self._inherited.count(), now)
         for name, gang in self._inherited.heirs():
@@ -113,6 +143,7 @@ class GangSync:
         machine, tracked, waiting = self.core.machine, self.core.registry.gangs, {}
         for key in keys if machine.ledger.quotas else ():
             gang = tracked[key].workload.gang if key in tracked else self._waiters.underived.get(key)
+            gang = self._absent[key].workload.gang if key in self._absent else gang
             if gang is not None and not machine.knows(key):
                 waiting[key] = gang
         return intakes.precedence(machine.ledger, waiting)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from scheduler.cluster import mirror
 from scheduler.cluster.indexes import service_index
 from scheduler.lifecycle import patience
-from scheduler.lifecycle.services import bypassing_pods, deletion_costs
+from scheduler.lifecycle.services import bypassing_pods, deletion_costs, replica_positions
 from scheduler.messages import service_messages
 from scheduler.model.gangs import ServiceName
 from scheduler.objects import pods
@@ -128,13 +128,20 @@ class ServiceUpdates:
             del self._due[name]
             self._schedule_partners(name, now)
             self._report_rollout(cache.services[name], now)
-            for pod, annotations in deletion_costs.changes(core, cache.services[name]):
+            for pod, annotations in self._annotations(cache.services[name]):
                 if writes == MOST_WRITES:
                     self._rest_until = now + SETTLE_S
                     self._schedule(name, now)
                     return
                 core.executor.pod_reports.annotate_unchanged(pod, annotations)
                 writes += 1
+
+    def _annotations(self, service: services.Service) -> list[tuple[pods.Pod, dict[str, str | None]]]:
+        """Return the annotations to write, in one write for each pod."""
+        merged: dict[str, tuple[pods.Pod, dict[str, str | None]]] = {}
+        for pod, notes in (*replica_positions.changes(self.core, service), *deletion_costs.changes(self.core, service)):
+            merged.setdefault(pod.uid, (pod, {}))[1].update(notes)
+        return list(merged.values())
 
     def _schedule(self, name: ServiceName, at: float) -> None:
         self._due[name] = min(at, self._due.get(name, math.inf))

@@ -43,13 +43,16 @@ class Job:
         alive = (pod for pod in self.pods() if "deletionTimestamp" not in pod["metadata"])
         return [pod for pod in alive if pod["status"]["phase"] == "Running"]
 
-    def step(self, now: float) -> None:
+    def step(self, now: float, creates: bool = True) -> None:
         if ended := list(filter(self._has_ended, self.pods())):
             self._count(ended, now)
-        if not self.end and now >= self._create_at:
+        if creates and not self.end and now >= self._create_at:
             left = set(range(self._spec["completions"])) - self._succeeded - set(map(_index, self.pods()))
             for index in sorted(left)[: self._spec["parallelism"] - len(self._tracked)]:
                 self._create(index)
+
+    def reset_back_off(self) -> None:
+        self._in_a_row = 0
 
     def stop(self) -> None:
         for name in self._tracked:
@@ -107,7 +110,7 @@ class Submission:
         self._jobset: Item | None = None
         self._pod_s: Counter[str] = Counter()
         self.jobs: list[Job] = []
-        self.worked_s = 0
+        self.worked_s, self.stopped = 0, False
         self.end = ""
 
     def running(self) -> list[Item]:
@@ -121,7 +124,7 @@ class Submission:
             self.jobs.append(Job(self._cluster, self._next_metadata(), self._spec(len(self.jobs)), self._gated))
         self._work(passed_s)
         for job in self.jobs:
-            job.step(now)
+            job.step(now, creates=not self.stopped)
         ends = [job.end for job in self.jobs]
         if "Failed" in ends or all(ends):
             self.end = "Failed" if "Failed" in ends else "Completed"

@@ -26,7 +26,7 @@ class Site:
     """Time passes only in `wait`. A node's name begins with its zone."""
 
     def __init__(self, cluster: mock_clusters.MockCluster) -> None:
-        self.cluster, self.now, self.managed = cluster, 0, False
+        self.cluster, self.now, self.managed, self.has_standby = cluster, 0, False, False
         self.services: dict[str, service_controllers.Controller] = {}
         self._jobs: list[job_controllers.Submission] = []
 
@@ -36,7 +36,11 @@ class Site:
 
     def gates(self) -> Item:
         """Return what the webhook adds to a pod. It is skipped while Muster is down."""
-        return {"schedulingGates": [{"name": names.GATE}]} if self.managed and self.cluster.home.task else {}
+        return (
+            {"schedulingGates": [{"name": names.GATE}]}
+            if self.managed and (self.cluster.home.task or self.has_standby)
+            else {}
+        )
 
     def add_service(self, service: service_controllers.Service) -> service_controllers.Controller:
         self.services[service.name] = service_controllers.Controller(self.cluster, service, self.gates)

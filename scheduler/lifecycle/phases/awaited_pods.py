@@ -1,0 +1,73 @@
+"""Requests devices for the pods that a placed gang's owner has yet to recreate, if none that they could use are reserved.
+
+The request follows from the owner's spec and the pods that exist, so a new leader makes the same one. It evicts nobody.
+"""
+
+from scheduler.gang import events
+from scheduler.gang.parts import holdings
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.queries import refilling
+from scheduler.lifecycle.actions import Decide, Step
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.tracked_gangs import NO_POD, TrackedGang
+from scheduler.model import names
+from scheduler.workloads import outlines, replacements
+
+
+def request(ctx: Context, gang: TrackedGang) -> Step[None]:
+    """Reserve devices for the gang's missing pods, or have them wait ahead of the queued gangs of their priority."""
+    holding, ranked = ctx.holding(gang), gang.ranked
+    event = None
+    if holding is not None and _expects_pods(ctx, gang, holding):
+        event = _without_devices(gang, holding) or _on_unusable_devices(ctx, gang, holding)
+    if holding is None or event is None:
+        yield from withdraw(ctx, gang)
+        return
+    yield Decide(event)
+    if gang.plan is not None and (after := ctx.holding(gang)) is not None and after.decision != holding.decision:
+        gang.ranked = tuple(ranked[old] if old >= 0 else NO_POD for old in event.stays)[: len(after.placement.grants)]
+    else:
+        ctx.registry.set_short(gang, True)
+
+
+def withdraw(ctx: Context, gang: TrackedGang) -> Step[None]:
+    """End the wait of missing pods that have got no devices."""
+    reserved = ctx.machine.reservations.of(Purpose.MISSING_PODS).get(gang.key)
+    if reserved is not None and reserved.absent:
+        yield Decide(events.PodsAwaited(reserved.owner))
+
+
+def _expects_pods(ctx: Context, gang: TrackedGang, holding: holdings.Holding) -> bool:
+    is_written = gang.plan is not None and gang.settled and not gang.unwritten
+    if not is_written or len(gang.ranked) != len(holding.placement.grants) or gang.workload.evicted:
+        return False
+    ends = holding.ending or gang.renamed or replacements.is_unwanted(gang.workload.identity, ctx.objects)
+    # The workers of a group go wherever their recreated leader does.
+    follows = bool(holding.gang.parents) and not gang.runs_in(gang.workload)
+    return holding.gang.movable and not (ends or follows)
+
+
+def _without_devices(gang: TrackedGang, holding: holdings.Holding) -> events.PodsAwaited | None:
+    """Return the request of a gang that was placed whole and now holds less than its minimum, as after an adoption."""
+    whole = gang.workload.gang
+    if whole is None or not gang.workload.missing or len(holding.placement.grants) >= whole.minimum:
+        return None
+    if all(pod.annotations.get(names.PLANNED_SIZE) != str(whole.size) for pod in gang.pods):
+        return None
+    stays = dict(zip((member.rank for member in gang.workload.members), gang.stays(gang.uids), strict=True))
+    return events.PodsAwaited(whole, tuple(stays.get(rank, -1) for rank in range(whole.size)))
+
+
+def _on_unusable_devices(ctx: Context, gang: TrackedGang, holding: holdings.Holding) -> events.PodsAwaited | None:
+    """Return the request of a gang whose lost or terminating pods were on a drained node or a failed GPU."""
+    by_rank = enumerate(map(ctx.cache.pod_of, gang.ranked))
+    lost = {
+        rank for rank, pod in by_rank if not pod or ((pod.deleting or pod.gone) and not outlines.has_succeeded(pod))
+    }
+    placed, nodes = holding.counted(), ctx.compiled.topology.nodes
+    unusable = set(refilling.unusable(ctx.machine, holding, lost) if lost else ())
+    for (rank, role, _), grant in zip(placed.ranks(), holding.placement.grants, strict=True):
+        if rank in lost and ctx.compiled.closes(nodes[grant.node].name, role.request.nodes):
+            unusable.add(rank)
+    stays = tuple(-1 if rank in unusable else rank for rank in range(placed.size))
+    return events.PodsAwaited(placed, stays) if unusable else None

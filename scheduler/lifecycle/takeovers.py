@@ -1,0 +1,92 @@
+"""Queues what a new leader finds in the middle of being recreated, before the gangs that only wait.
+
+The demand comes from the owners' specs. From then on the usual steps pass it to the new pods, or let it expire.
+"""
+
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import NamedTuple
+
+from scheduler.common.apiserver import timestamps
+from scheduler.gang import events
+from scheduler.gang.queries import vacant_devices
+from scheduler.gang.tenants import quotas
+from scheduler.lifecycle import patience, transitions
+from scheduler.lifecycle.actions import Decide, Step
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.services import replica_positions
+from scheduler.lifecycle.views import expected_gangs
+from scheduler.objects import pods
+from scheduler.workloads import identities, operators, replacements, services
+from scheduler.workloads.observed_gangs import Identity, ObservedGang
+
+MOST_REPLICAS = 256
+"""The most missing replicas that are queued for one service."""
+
+
+class Absent(NamedTuple):
+    """A gang that waits for its pods. `pod` stands for those of a replica."""
+
+    workload: ObservedGang
+    had_devices: bool
+    pod: pods.Pod | None = None
+
+
+def of_workloads(ctx: Context, recorded: Iterable[tuple[Identity, bool]], now: float) -> Iterable[Absent]:
+    """Yield the gangs that have a GangPlacement, with or without a plan, and of whose pods none runs and some are missing."""
+    for identity, had_plan in recorded:
+        if identity.kind not in operators.registry().workloads or identity != identities.base(identity):
+            continue
+        alive = [pod for pod in ctx.members(identity.key) if not pod.gone]
+        if ctx.machine.knows(identity.key) or any(pod.place or not had_plan for pod in alive):
+            continue
+        if replacements.is_wanted(identity, ctx.objects) and (workload := expected_gangs.of_owner(ctx, identity)):
+            ctx.places.meet(workload, now)
+            if ctx.places.is_inherited(identity.key) and not ctx.stopped.get(identity.key, workload.owner.uid):
+                yield Absent(workload, had_plan)
+
+
+def of_service(ctx: Context, service: services.Service, now: float) -> Iterable[Absent]:
+    """Yield a gang for each replica that a service lacks, unless a terminating or queued pod already stands for it."""
+    planned, spec = ctx.cache.plans.planned, service.spec
+    if spec is None or not (lacking := service.lacking(planned)) or any(replica_positions.queued(service, planned)):
+        return
+    created = pods.newest_created(each.members[0] for each in service.waiting(planned))
+    if created and timestamps.seconds(created) < spec.created + patience.BEHIND_S:
+        return  # These are its first pods.
+    if spec.in_order:
+        lacking = int(all(each.ready for each in service.placed(planned)))
+    keys = (identity.key for identity in map(ctx.gang_of, service.terminating) if identity)
+    old = next(filter(None, (vacant_devices.gang_of(ctx.machine, key) for key in keys)), None)
+    for number in range(len(service.terminating), MOST_REPLICAS):
+        pod = expected_gangs.replica_pod(ctx, service, number)
+        workload = expected_gangs.of_replica(ctx, pod) if pod else None
+        if workload is None or workload.gang is None:
+            return
+        # While a resize waits for the last old pods, what the others have left has their size.
+        gang = replace(workload.gang, roles=(old or workload.gang).roles, preempts=False, notice_s=0.0)
+        if number * (quotas.gpu_milli(gang) or 1) >= lacking * (quotas.gpu_milli(workload.gang) or 1):
+            return
+        position = spec.created + number / 1e6, frozenset[str](), None
+        ctx.places.restore({gang.name: position}, now + patience.OWNER_S)
+        yield Absent(replace(workload, gang=gang), True, pod)
+
+
+def of_evicted(ctx: Context, workload: ObservedGang) -> Iterable[Absent]:
+    """Yield a gang whose eviction has been carried out, and whose old pods are still terminating."""
+    old = [member.pod for member in workload.members if member.pod.node and not member.pod.gone]
+    is_stopped = ctx.stopped.get(workload.identity.key, workload.owner.uid)
+    if workload.gang and workload.gang.movable and old and all(pod.deleting for pod in old) and not is_stopped:
+        yield Absent(workload, False)
+
+
+def queue(ctx: Context, absent: Absent, now: float) -> Step[None]:
+    """Queue a gang as if it had just been evicted. It gets free devices, but preempts nobody until it has pods."""
+    if ctx.machine.knows(absent.workload.identity.key):
+        return
+    gang = yield from transitions.track(ctx, absent.workload)
+    gang.see(absent.workload)
+    gang.awaits_pods(now, absent.had_devices, absent.pod)
+    yield from transitions.submit(ctx, absent.workload, now, absent=True)
+    if absent.pod and gang.placement:
+        yield Decide(events.Bound(gang.key))  # `vacancies` has the timeout.
