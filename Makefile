@@ -55,8 +55,8 @@ cluster-down: $(STAMP) ## stop the clusters that `make cluster` has started
 
 # Static checks
 
-check: $(STAMP) ## within a minute: lint, import contracts, the tests of the folders that differ from BASE
-	@$(BIN)/python -m tools.check $(BASE)
+check: $(STAMP) ## within a minute: lint, import contracts, the tests and scenarios of the folders that differ from BASE
+	@$(BIN)/python -m tools.check $(BASE) $(LIMIT:%=--limit=%)
 
 lint: $(STAMP) ## style
 	$(BIN)/ruff check $(SOURCES)
@@ -77,10 +77,11 @@ arch: $(STAMP) ## import contracts
 test: ## lint, import contracts, types and the quick tests; needs no Go, no root and no other program
 test-fast: ## the tests of `make test`, without lint and types
 test-ci: ## what CI adds to `make test`: known regressions, and proofs on real parts; needs root
+test-long: ## the tests that CI leaves out and that need no cluster; an interrupted run resumes
 test-cluster: ## every test that `make test` leaves out; needs root
 test-all: ## every test; ONLY="tests/gang tests/live" limits it to folders; needs root
 
-test test-fast test-ci test-cluster test-all $(STAGES:%=stage-%): stages
+test test-fast test-ci test-long test-cluster test-all $(STAGES:%=stage-%): stages
 	@:
 
 # One run serves all targets of a command, such as `make test test-ci`.
@@ -94,7 +95,7 @@ kernels: $(STAMP) # compiled once here; workers that all did it at once would co
 	@$(BIN)/python -m pytest -qq tests/simulator/test_compiled.py -k "in_pieces or (quick and kueue) or (odd_sizes and easy)" >/dev/null 2>&1 || true
 
 parts: $(STAMP) # of the testbed: a test that had to build them would exceed its time limit; where they can't be built, tests say so
-	@$(BIN)/python -m tests.testbed build $(if $(filter long,$(or $(TIERS),long)),,--proofs) || true
+	@$(BIN)/python -m tests.testbed build $(PARTS) $(if $(filter long,$(or $(TIERS),long)),,--proofs) || true
 
 test-live: $(STAMP) ## the end-to-end tests alone, on the newest Kubernetes and the oldest, under larger loads
 	MUSTER_TESTBED_REQUIRED=1 MUSTER_FLOOR=1 MUSTER_LARGE_LOADS=1 $(BIN)/python -m pytest -n 2 --dist loadgroup -q \

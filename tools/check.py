@@ -1,4 +1,4 @@
-"""`make check`: lint, import contracts, and the quick tests of the folders that changed, within a minute."""
+"""`make check`: lint, import contracts, and the tests and scenarios of the folders that changed, within a minute."""
 
 import argparse
 import os
@@ -6,14 +6,13 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Sequence
 from pathlib import Path
 
 import pytest
 
 ROOT = Path(__file__).parents[1]
 LIMIT_S = 50
-"""No test starts after this time."""
 TESTS_OF = {
     "scheduler/compat/": "tests/released/",
     "scheduler/": "tests/",
@@ -25,12 +24,60 @@ TESTS_OF = {
     "benchmarks/": "tests/bench/",
     "tools/manifests.py": "tests/chart/test_chart.py",
     "tools/stage_runner.py": "tests/release/test_stage_runner.py",
+    "tools/passed_tests.py": "tests/release/test_passed_tests.py",
+    "tools/check.py": "tests/release/test_check.py",
     "tools/": "tests/",
     "tests/support/": "tests/scenarios/",
     "tests/scripts/": "tests/gang/",
     "tests/": "tests/",
 }
 """Where the tests of a folder are; the first prefix that matches counts."""
+SCENARIOS = "tests/scenarios"
+SCENARIOS_OF = {
+    "claims/": "starting node_failures",
+    "cluster/health/": "device_plugin node_failures",
+    "cluster/indexes/service_": "services",
+    "cluster/": "device_plugin starting episodes",
+    "documents/": "documents",
+    "explain/": "waiting",
+    "forecast/": "waiting",
+    "gang/capacity/": "node_failures device_plugin",
+    "gang/constraints/": "starting services",
+    "gang/diagnosis/": "waiting",
+    "gang/handlers/replica_": "services",
+    "gang/handlers/": "lost_pods preemption starting",
+    "gang/preemption/": "preemption",
+    "gang/reservations/": "waiting documents",
+    "gang/tenants/": "documents preemption",
+    "gang/": "preemption waiting episodes",
+    "kubectl/assess/": "agreement",
+    "kueue/": "agreement",
+    "lifecycle/detectors/": "node_failures preemption",
+    "lifecycle/holds/": "starting operators preemption",
+    "lifecycle/node_shortages": "scaling",
+    "lifecycle/phases/replica_": "services",
+    "lifecycle/scale_ups": "scaling",
+    "lifecycle/service": "services",
+    "lifecycle/views/binding/": "node_failures starting",
+    "lifecycle/views/capacity/": "scaling waiting",
+    "lifecycle/views/eviction/": "preemption differential",
+    "lifecycle/views/planning/": "starting device_plugin",
+    "lifecycle/": "lost_pods starting node_failures preemption episodes",
+    "messages/": "waiting",
+    "model/": "starting device_plugin",
+    "node_rules/": "starting waiting",
+    "objects/": "starting operators",
+    "placement/evictions/": "preemption",
+    "placement/": "starting",
+    "policies/": "documents",
+    "service/": "episodes starting waiting",
+    "snapshot/": "device_plugin",
+    "web/": "starting agreement",
+    "workloads/services": "services",
+    "workloads/": "operators lost_pods",
+    "writer/": "starting preemption episodes",
+}
+"""The scenarios for the paths below scheduler/, the closest first. The first prefix that matches counts."""
 
 
 def changed(base: str) -> list[str]:
@@ -52,11 +99,54 @@ def tests_for(name: str) -> str:
     return next((folder.as_posix() for folder in path.parents[:-2] if any((ROOT / folder).rglob("test_*.py"))), "")
 
 
-class Deadline:
-    """A plugin that runs changed test files first, stops the run in time, and says what did not run."""
+def scenarios_for(name: str) -> list[str]:
+    """Return the folders of the scenarios that concern a changed file."""
+    matches = (folders for prefix, folders in SCENARIOS_OF.items() if name.startswith(f"scheduler/{prefix}"))
+    return [] if name.endswith(".md") else [f"{SCENARIOS}/{folder}" for folder in next(matches, "").split()]
 
-    def __init__(self, end: float, first: Iterable[str]) -> None:
-        self.end, self.first = end, {ROOT / name for name in first}
+
+def paths_for(names: Sequence[str]) -> list[str]:
+    """Return the tests for some changed files in the order of the run: single files, folders, and then scenarios."""
+    own = sorted({tests_for(name) for name in names} - {""}, key=lambda path: (not path.endswith(".py"), path))
+    scenarios = sorted(each for name in names for each in enumerate(scenarios_for(name)))
+    return list(dict.fromkeys([*own, *(path for _, path in scenarios)]))
+
+
+class Selection:
+    """A plugin that selects the quick tests and all scenarios without real parts, in the order of `paths`."""
+
+    def __init__(self, paths: Sequence[str]) -> None:
+        self.paths = [ROOT / path for path in paths]
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_collection_modifyitems(
+        self, config: pytest.Config, items: list[pytest.Item]
+    ) -> Generator[None, None, None]:
+        yield  # until all markers are set
+        from tests import stages  # pytest has to import its plugins first
+
+        def is_wanted(item: pytest.Item) -> bool:
+            if item.path.is_relative_to(ROOT / SCENARIOS):
+                return not any(map(item.get_closest_marker, stages.ON_REAL_PARTS))
+            return stages.tier_of(item) == "quick"
+
+        def turn(item: pytest.Item) -> tuple[int, int, int]:
+            """Put slow scenarios last, and their first cases first, so that a run that is cut off covers more."""
+            cases[function := item.nodeid.partition("[")[0]] += 1
+            path = next(number for number, path in enumerate(self.paths) if item.path.is_relative_to(path))
+            is_quick = stages.tier_of(item) == "quick"
+            return (0, path, 0) if is_quick or item.path in self.paths else (1, path, cases[function])
+
+        cases: Counter[str] = Counter()
+        config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
+        items[:] = sorted(filter(is_wanted, items), key=turn)
+
+
+class Deadline:
+    """A plugin that stops the run in time, and says what did not run."""
+
+    def __init__(self, end: float) -> None:
+        self.end = end
         self.pending: set[pytest.Item] = set()
         self.deselected = self.failed = 0
 
@@ -64,7 +154,6 @@ class Deadline:
         self.deselected += len(items)
 
     def pytest_collection_finish(self, session: pytest.Session) -> None:
-        session.items.sort(key=lambda item: item.path not in self.first)
         self.pending = set(session.items)
 
     @pytest.hookimpl(wrapper=True)
@@ -72,7 +161,7 @@ class Deadline:
         result = yield
         self.pending.discard(item)
         if time.monotonic() > self.end and self.pending:
-            item.session.shouldstop = "the minute is over"
+            item.session.shouldstop = "the time is over"
         return result
 
     def passed(self, code: int) -> bool:
@@ -85,28 +174,32 @@ class Deadline:
 
     def left_out(self) -> list[str]:
         folders = Counter(item.path.parent.relative_to(ROOT) for item in self.pending)
-        lines = [f"{count} tests in {folder}, for lack of time" for folder, count in sorted(folders.items())]
+        lines = [
+            f"{count} tests in {folder}, for lack of time; LIMIT=SECONDS gives more"
+            for folder, count in sorted(folders.items())
+        ]
         return lines + [f"{self.deselected} tests of these folders that `make test-all` runs"] * bool(self.deselected)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("base", help="the branch or commit to compare with")
-    base, end = parser.parse_args().base, time.monotonic() + LIMIT_S
+    parser.add_argument("--limit", type=float, default=LIMIT_S, help="the seconds after which no test starts")
+    args = parser.parse_args()
+    base, deadline = args.base, Deadline(time.monotonic() + args.limit)
     os.chdir(ROOT)
     names = changed(base)
-    found = {tests_for(name) for name in names} - {""}
-    paths = sorted(path for path in found if not any(path.startswith(f"{other}/") for other in found))
+    found = paths_for(names)
+    paths = [path for path in found if not any(path.startswith(f"{other}/") for other in found)]
     print(f"{len(names)} files differ from {base}; tests: {' '.join(paths) or 'none'}", flush=True)
-    deadline = Deadline(end, names)
     static = ["make", "--silent", "--keep-going", "lint", "arch"]
     with subprocess.Popen(static, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as lint:
-        passed = not paths or deadline.passed(pytest.main(["-q", "--tier=quick", *paths], plugins=[deadline]))
+        passed = not paths or deadline.passed(pytest.main(["-q", *paths], plugins=[Selection(found), deadline]))
         output, _ = lint.communicate()
     print(output if lint.returncode else "Lint and import contracts pass.")
     left_out = [
         *deadline.left_out(),
-        *(f"{name}, which has no tests of its own" for name in names if not tests_for(name)),
+        *(f"{name}, which has no tests of its own" for name in names if not paths_for([name])),
     ]
     print("Left out:", *left_out, "types, and the tests of all other folders: `make test`", sep="\n  ")
     return 0 if passed and not lint.returncode else 1

@@ -7,27 +7,35 @@ import argparse
 import asyncio
 import os
 import re
+import shutil
 import sys
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from tools import passed_tests
+
 LOGS, REPORTS = Path("build/stages"), Path("build/junit")
 FOLDERS = ("scheduler", "simulator", "dra_driver", "muster_gateway", "benchmarks", "tools", "tests")
 RELEASED = "tests/released"
+ON_CLUSTERS = ("testbed", "installation")
 MAKE = ("make", "--no-print-directory")
 
 TIERS = {
     "test": ("quick",),
     "test-fast": ("quick",),
     "test-ci": ("ci",),
+    "test-long": ("long",),
     "test-cluster": ("ci", "long"),
     "test-all": ("quick", "ci", "long"),
     "stage-quick-computing": ("quick",),
     "stage-quick-waiting": ("quick",),
 }
 """The tiers of each make target. Other targets run all tiers."""
+
+RESUMED = ("test-long", "test-cluster", "test-all")
+"""The targets that leave out what has passed in an unfinished run of the same command on the same sources."""
 
 NO_TESTS = 5
 """pytest's exit code if the folders have no test of the tiers."""
@@ -62,20 +70,29 @@ def wanted(goals: Sequence[str], tiers: Sequence[str], only: Sequence[str]) -> l
     if single and not any(goal in TIERS and not goal.startswith("stage-") for goal in goals):
         return single
     static = ["lint", "arch", "types"] if {"test", "test-all"} & set(goals) and not only else []
-    on_real_parts = ["testbed", "installation"] if set(tiers) != {"quick"} else []
+    beyond_quick = {goal for goal in goals if goal in TIERS and TIERS[goal] != ("quick",)}
+    on_real_parts = ON_CLUSTERS if set(tiers) != {"quick"} and beyond_quick != {"test-long"} else ()
     return list(dict.fromkeys([*static, "collection", "computing", "waiting", "released", *on_real_parts, *single]))
 
 
-def define(names: Sequence[str], tiers: Sequence[str], only: Sequence[str], flags: Sequence[str]) -> dict[str, Stage]:
-    """Return all stages for a run of those in `names`. `only` limits the tests to folders, and `flags` go to pytest."""
+def define(
+    names: Sequence[str], tiers: Sequence[str], only: Sequence[str], flags: Sequence[str], record: Path | None
+) -> dict[str, Stage]:
+    """Return all stages for a run of those in `names`.
+
+    `only` limits the tests to folders, `flags` go to pytest, and `record` keeps the tests that have passed.
+    """
     folders = [os.path.relpath(path) for path in only] or FOLDERS
     released = [RELEASED] if "tests" in folders else [path for path in folders if path.startswith(RELEASED)]
     others = [path for path in folders if not path.startswith(RELEASED)]
     replays = any(path == "tests" or path.startswith(("tests/simulator", "tests/bench")) for path in folders)
     prepared = ["collection", "kernels"] if replays and "long" in tiers else ["collection"]
+    parts = [*MAKE, "parts", f"TIERS={' '.join(tiers)}"]
+    parts += ["PARTS=--without-cluster"] if "long" in tiers and {"parts", *ON_CLUSTERS}.isdisjoint(names) else []
 
     pytest = [sys.executable, "-m", "pytest", "-q", "-rfEs", "--continue-on-collection-errors"]
     pytest += [f"--tier={tier}" for tier in tiers]
+    pytest += ["-p", passed_tests.__name__, f"--passed={record}"] if record else []
     staged = [*pytest, "-p", "tests.without_compat", "-p", "tests.stages", f"--stage-files={LOGS}", *others]
 
     def tests(name: str, options: str) -> list[str]:
@@ -88,7 +105,7 @@ def define(names: Sequence[str], tiers: Sequence[str], only: Sequence[str], flag
         "types": Stage(["nice", *MAKE, "types"]),
         "kernels": Stage([*MAKE, "kernels"]),
         "collection": Stage([*staged, "--collect-only", "-q"] if others else [], may_be_empty=True),
-        "parts": Stage([*MAKE, "parts", f"TIERS={' '.join(tiers)}"], ["collection"], listed=True, shown=True),
+        "parts": Stage(parts, ["collection"], listed=True, shown=True),
         "computing": Stage(
             ["nice", *tests("computing", "-n 2 --dist worksteal --timeout 1800")], prepared, listed=True, shown=True
         ),
@@ -181,10 +198,19 @@ def main() -> int:
     args = parser.parse_args()
     tiers = args.tiers or sorted({tier for goal in args.goals for tier in TIERS.get(goal, ())}) or TIERS["test-all"]
     names = wanted(args.goals, tiers, args.only)
+    command = names, tiers, args.only, args.pytest
+    record = passed_tests.open_record(command) if set(RESUMED) & set(args.goals) else None
+    if earlier := record and passed_tests.earlier(record):
+        print(f"Resuming after {len(earlier)} passed tests. To run them again, remove {record}.", flush=True)
     try:
-        return 0 if asyncio.run(Run(define(names, tiers, args.only, args.pytest)).passes(names)) else 1
+        passed = asyncio.run(Run(define(*command, record)).passes(names))
     except KeyboardInterrupt:
         return 130
+    if earlier:
+        print(f"== resumed after {len(earlier)} passed tests")
+    if passed and record:
+        shutil.rmtree(record)
+    return 0 if passed else 1
 
 
 if __name__ == "__main__":

@@ -23,6 +23,8 @@ def shell(script, *after, **options):
         (["test", "test-ci"], ["ci", "quick"], [], ["lint", "arch", "types", *QUICK, "testbed", "installation"]),
         (["test", "docs"], ["quick"], ["tests/gang"], QUICK),
         (["test-fast"], ["quick"], [], QUICK),
+        (["test-long"], ["long"], [], QUICK),
+        (["test-long", "test-cluster"], ["ci", "long"], [], [*QUICK, "testbed", "installation"]),
         (["stage-quick-waiting"], ["quick"], [], ["waiting"]),
     ],
 )

@@ -56,7 +56,7 @@ def up(name: str, kubernetes: str, nodes: int, fleet: str, controllers: str, own
         return
     wanted = serve.Wanted(name, _version(kubernetes), _nodes(nodes), _fleet(fleet), _chosen(controllers), own_network)
     try:
-        build.everything(wanted.version, wanted.controllers, bool(wanted.real_nodes), _elapsed())
+        build.everything(wanted.version, wanted.controllers, bool(wanted.real_nodes), _elapsed(), bool(wanted.fleet))
     except (build.CannotBuild, OSError) as error:
         raise click.ClickException(str(error)) from error
     _clean(home)
@@ -133,12 +133,16 @@ def env(name: str) -> None:
 
 @main.command("build")
 @click.option("--proofs", is_flag=True, help="Build only the parts that the tests of CI need.")
-def build_command(proofs: bool) -> None:
+@click.option("--without-cluster", is_flag=True, help="Build only the parts that tests without a cluster need.")
+def build_command(proofs: bool, without_cluster: bool) -> None:
     """Install or compile the parts that tests need, unless the cache has them."""
     report = _elapsed()
     try:
-        build.everything(versions.NEWEST, ("kueue", "jobset", "lws", "helm"), real=True, report=report)
         build.wheel("envoy", "envoy", report)
+        if without_cluster:
+            build.binary("prometheus", report)
+            return
+        build.everything(versions.NEWEST, ("kueue", "jobset", "lws", "helm"), real=True, report=report)
         if not proofs:
             for version in versions.ASSUMED:
                 build.everything(version, (*versions.PINS["tool"], *build.OPERATORS), real=True, report=report)
