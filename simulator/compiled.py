@@ -65,7 +65,7 @@ def refusal(
 ) -> str:
     """Return why compiled code can't replay this, "" when it can; it can with every model of `times`."""
     if not kernel.AVAILABLE:
-        return "numba is not installed (extra 'sim')"
+        return kernel.PROBLEM
     if queue.mode not in MODES:
         return f"it does not know the queue {queue.mode}"
     if queue.quotas or queue.tenants or queue.preempt or queue.defragment or queue.reservation_s:

@@ -23,6 +23,25 @@ inflate        -- the FGD study's protocol
 """
 
 import importlib.util
+import warnings
 
-AVAILABLE = importlib.util.find_spec("numba") is not None
+
+def _problem() -> str:
+    if importlib.util.find_spec("numba") is None:
+        return "numba is not installed (extra 'sim')"
+    try:
+        from simulator.kernel import jit, linking, notices, references  # noqa: F401  all that use numba's internals
+
+        linking.check()
+    except (ImportError, AttributeError, TypeError, LookupError) as error:
+        problem = f"this version of numba is not supported ({error})"
+        remedy = "The simulator gives the same results without it, more slowly. Install numba 0.68 for full speed."
+        warnings.warn(f"{problem}. {remedy}", RuntimeWarning, stacklevel=1)
+        return problem
+    return ""
+
+
+PROBLEM = _problem()
+"""Why compiled code cannot be used here, or ""."""
+AVAILABLE = not PROBLEM
 """Whether compiled code can be used here."""

@@ -2,16 +2,18 @@
 
 By itself, numba does both for every function, each time with a copy of all functions below it. The placement search
 would be compiled a dozen times. The methods that are overridden here are private to numba: if it stops calling them,
-compilation is slower and the results are the same.
+compilation is slower and the results are the same. If `check` fails, the simulator uses the NumPy engine.
 """
 
+import contextlib
 from typing import Any
 
-from numba.core import codegen, compiler
+from numba.core import codegen, compiler, registry
 
 # numba has no annotations for these.
 _codegen: Any = codegen
 _compiler: Any = compiler
+_target: Any = registry.cpu_target
 _Library: Any = _codegen.JITCodeLibrary
 _Compiler: Any = _compiler.Compiler
 _llvm = _codegen.ll
@@ -49,6 +51,18 @@ def _relink(module: Any, before: str, after: str) -> None:
             function.linkage = after
 
 
+def check() -> None:
+    """Optimise two empty libraries. That raises if numba or llvmlite has changed a name or signature that they use."""
+    for kind in (_Part, _Whole):
+        _new_library(kind, _target.target_context, "check")._optimize_final_module()
+
+
+def _new_library(kind: Any, context: Any, name: str) -> Any:
+    library = kind(context.codegen(), name)
+    library.enable_object_caching()
+    return library
+
+
 class WholeCompiler(_Compiler):  # type: ignore[misc]
     """The ``pipeline_class`` for a function that Python calls."""
 
@@ -56,8 +70,8 @@ class WholeCompiler(_Compiler):  # type: ignore[misc]
 
     def define_pipelines(self) -> Any:
         """Return numba's own passes, which then fill our kind of library."""
-        self.state.library = self.library(self.state.targetctx.codegen(), self.state.func_id.func_qualname)
-        self.state.library.enable_object_caching()
+        with contextlib.suppress(AttributeError):  # `check` has no compiler's state; numba then makes its own library
+            self.state.library = _new_library(self.library, self.state.targetctx, self.state.func_id.func_qualname)
         return super().define_pipelines()
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from numba.core import event
 
-_events: Any = event  # it has no annotations
+_install: Any = event.install_listener  # it has no annotations
 
 
 class _Listener(event.Listener):
@@ -23,5 +23,5 @@ class _Listener(event.Listener):
 @contextlib.contextmanager
 def before_compiling(notify: Callable[[], None]) -> Iterator[None]:
     """Call `notify` before each function is compiled. If it raises, the function is not compiled."""
-    with _events.install_listener("numba:compile", _Listener(notify)):
+    with _install("numba:compile", _Listener(notify)):
         yield

@@ -13,9 +13,12 @@ from numba.core.typing import templates
 # numba has no annotations for these.
 _api: Any = numba.extending
 _types: Any = types
-_ir: Any = cgutils
-_results: Any = imputils
 _templates: Any = templates
+# These are looked up here, so that a missing one fails the import and not a compilation.
+_NamedTuple: Any = _types.BaseNamedTuple
+_address_of: Any = cgutils.gep_inbounds
+_stack_copy: Any = cgutils.alloca_once_value
+_borrowed: Any = imputils.impl_ret_borrowed
 
 
 class _Reference(_types.Type):  # type: ignore[misc]
@@ -38,19 +41,19 @@ class _Fields(_templates.AttributeTemplate):  # type: ignore[misc]
 
     def generic_resolve(self, reference: _Reference, name: str) -> Any:
         field = dict(zip(reference.target.fields, reference.target.types, strict=True)).get(name)
-        return _Reference(field) if isinstance(field, _types.BaseNamedTuple) else field
+        return _Reference(field) if isinstance(field, _NamedTuple) else field
 
 
 def _field(context: Any, builder: Any, reference: _Reference, pointer: Any, name: str) -> Any:
     index = reference.target.fields.index(name)
-    field, address = reference.target.types[index], _ir.gep_inbounds(builder, pointer, 0, index)
-    if isinstance(field, _types.BaseNamedTuple):
+    field, address = reference.target.types[index], _address_of(builder, pointer, 0, index)
+    if isinstance(field, _NamedTuple):
         return address
-    return _results.impl_ret_borrowed(context, builder, field, builder.load(address))
+    return _borrowed(context, builder, field, builder.load(address))
 
 
 def _on_the_stack(_: Any, target: Any) -> Any:
-    return _Reference(target)(target), lambda _, builder, __, values: _ir.alloca_once_value(builder, values[0])
+    return _Reference(target)(target), lambda _, builder, __, values: _stack_copy(builder, values[0])
 
 
 _api.register_model(_Reference)(_Pointer)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from simulator import compilation, compiled
+from simulator import compilation, compiled, kernel
 from simulator.planning import cases
 from tests.simulator import command_line
 
@@ -44,3 +44,34 @@ def test_one_compilation_serves_every_plan_with_the_results_of_the_engine(monkey
     assert results[0] == results[1] and results[0][0] == 0
     loops = compiled.begin, compiled.advance, compiled.backfill.advance, compiled.replays.advance
     assert [len(loop.signatures) for loop in loops] == [1] * 4
+
+
+def test_the_locked_numba_is_supported():
+    assert kernel.PROBLEM == ""
+
+
+def test_a_private_name_that_is_gone_is_noticed_without_compiling(monkeypatch):
+    monkeypatch.delattr("numba.core.codegen.CPUCodegen._module_pass_manager")
+    with pytest.warns(RuntimeWarning, match="same results"):
+        assert "_module_pass_manager" in kernel._problem()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name", ["registry.cpu_target.target_context.codegen()._tm", "codegen.JITCodeLibrary", "cgutils.gep_inbounds"]
+)
+def test_a_plan_that_would_compile_has_the_same_result_without_a_private_name(monkeypatch, name):
+    program = f"""
+import sys, numba
+del numba.core.{name}
+from simulator import cli, compilation
+from simulator.planning import cases
+compilation.COMPILING_S = cases.FAST_JOBS = 0
+sys.exit(cli.main(sys.argv[1:]))
+"""
+    words = "plan", *RECORDED, *GOAL, "--workers", "1"
+    done = subprocess.run([sys.executable, "-c", program, *words], capture_output=True, text=True, check=False)
+    monkeypatch.setattr(cases, "FAST_JOBS", 0)
+    monkeypatch.setattr(compilation, "pays", lambda _: False)
+    assert (done.returncode, done.stdout) == (0, command_line.call(*words)[1]), done.stderr
+    assert "numba is not supported" in done.stderr and name.rpartition(".")[2] in done.stderr
