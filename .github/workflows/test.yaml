@@ -34,6 +34,8 @@ jobs:
     name: Real clusters, installation and upgrades
     runs-on: ubuntu-24.04
     timeout-minutes: 300 # the first run compiles Kubernetes
+    env:
+      TARGET: ${{ (github.event_name == 'pull_request' || (github.event_name == 'push' && github.ref_type == 'branch')) && 'test-ci' || 'test-all' }}
     steps:
       - uses: actions/checkout@v6
         with:
@@ -44,13 +46,30 @@ jobs:
           python-version: "3.11"
       - name: Install what the image builds need
         run: sudo apt-get update -q && sudo apt-get install -y -q buildah mmdebstrap debian-archive-keyring
+      - name: Restore the parts of the testbed
+        id: parts
+        uses: actions/cache/restore@v5
+        with:
+          path: ~/.cache/muster/testbed/bin
+          key: parts-${{ runner.arch }}-${{ env.PINS }}-${{ env.TARGET }}
+          restore-keys: parts-${{ runner.arch }}-${{ env.PINS }}-
+        env:
+          PINS: ${{ hashFiles('tests/testbed/harness/**', 'tests/testbed/versions.*', 'tests/testbed/build.py', 'tests/testbed/controllers/*.py') }}
+      - name: Build the missing parts
+        run: |
+          make setup
+          .venv/bin/python -m tests.testbed build ${{ env.TARGET == 'test-ci' && '--proofs' || '' }}
+      - name: Save the parts before a test can fail
+        if: steps.parts.outputs.cache-hit != 'true'
+        uses: actions/cache/save@v5
+        with:
+          path: ~/.cache/muster/testbed/bin
+          key: ${{ steps.parts.outputs.cache-primary-key }}
       - name: Run the tests as root, which real kubelets need
         run: |
           sudo git config --system --add safe.directory '*'
-          sudo env "PATH=$PATH" HYPOTHESIS_PROFILE=ci MUSTER_PATIENCE=10 \
+          sudo env "PATH=$PATH" "XDG_CACHE_HOME=$HOME/.cache" HYPOTHESIS_PROFILE=ci MUSTER_PATIENCE=10 \
             MUSTER_TESTBED_REQUIRED=1 MUSTER_INSTALLATION_REQUIRED=1 make "$TARGET"
-        env:
-          TARGET: ${{ (github.event_name == 'pull_request' || (github.event_name == 'push' && github.ref_type == 'branch')) && 'test-ci' || 'test-all' }}
       - if: failure()
         uses: actions/upload-artifact@v7
         with:
