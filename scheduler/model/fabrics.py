@@ -1,7 +1,7 @@
 """The tree of domains over the nodes: zone, spine, block, rack, NVLink domain, node.
 
 This is the authoring form. It is a networkx arborescence that people and tests can query; placement reads the arrays
-that ``scheduler.snapshot.trees`` compiles from it.
+that ``scheduler.snapshot.trees`` compiles from it. The live scheduler builds those arrays from the nodes' paths instead.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
