@@ -112,6 +112,11 @@ class Meter:
         for effect in follows:
             if isinstance(effect, effects.Evict) and effect.reason.rule.requeues:
                 self._lose(effect.gang, cause_of(effect.reason), now)
+            elif isinstance(effect, effects.Refill) and effect.shrunk:
+                if not (
+                    effect.gang.min_member or effect.gang.division.min_pods
+                ):  # The rest only stays to save retries.
+                    self._lose(effect.gang, cause_of(effect.shrunk), now)
             elif isinstance(effect, effects.EvictPods):
                 self.lose_pod(effect.gang.name, cause_of(effect.reason), now)
         if self.machine.snapshot is not self._snapshot:
@@ -124,7 +129,7 @@ class Meter:
         """Record that a gang has lost a pod. It goes back to its last checkpoint, unless it can run without the pod."""
         if name in self.machine.held:
             holding = self.machine.held[name]
-            if not 0 < holding.gang.min_member < len(holding.placement.grants):
+            if len(holding.placement.grants) <= holding.gang.working_minimum:
                 self._lose(holding.gang, cause, now)
 
     def update(self, now: float) -> bool:

@@ -5,6 +5,8 @@ from collections.abc import Callable, Iterator
 from typing import Any, cast
 
 from scheduler.gang.effects import Eviction
+from scheduler.lifecycle.views.eviction import retry_limits
+from scheduler.lifecycle.views.planning import plan_members
 from scheduler.messages import eviction_messages, gang_messages
 from scheduler.messages.eviction_messages import EvictionFacts
 from scheduler.service.loop import reporters
@@ -131,7 +133,7 @@ def evict(
             executor.staying.add(gang.key)
         return stays
 
-    victims = executor.evictions.victims(gang, reason)
+    victims = retry_limits.deleted(gang, reason, plan_members.evicted_with(executor.cache, gang.workload))
     executor.evictions.evict_gang(EvictionFacts(gang, reason, victims, "", lost_gpu_s, spared), is_spared)
 
 

@@ -390,7 +390,7 @@ class Calendar(Value, frozen=True):
 
 
 class Victim(Value, frozen=True):
-    """A gang that would have to be preempted, and its GPUs."""
+    """A gang that would have to be preempted, and the GPUs that it would lose."""
 
     gang: str
     tenant: str

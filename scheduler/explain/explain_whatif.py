@@ -5,7 +5,8 @@ It runs on a copy of the decision machine with separate caches, and never change
 
 import sys
 import time
-from collections.abc import Collection
+from collections import Counter
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -18,7 +19,7 @@ from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.diagnosis import preemptible_gangs
 from scheduler.gang.handlers import gang_starts
 from scheduler.gang.parts import reserved_capacity
-from scheduler.gang.preemption import eviction_contexts, eviction_search
+from scheduler.gang.preemption import eviction_contexts, eviction_search, partial_victims
 from scheduler.gang.queries import placing
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.messages import gang_messages, refusal_messages
@@ -164,6 +165,8 @@ class Trial:
             if eviction_search.is_uneven(search, whole, clearing, self.holders):
                 able = [each for each in weaker if each.gang.preemptible]
                 clearing = eviction_search.preempt_evenly(search, whole, able, self.holders)
+            if machine.config.shrink:
+                clearing = partial_victims.lessened(search, whole, clearing, weaker, self.holders)
             if isinstance(clearing, preemption.Preemption) and clearing.victims:
                 return clearing
             if opening := eviction_search.open_nodes(search, asked, weaker, self.holders):
@@ -238,16 +241,35 @@ def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.
         return None
     after, holders = machine.copy(), machine.eviction_context(machine.now)
     after.skip_notices()
-    losing = {
-        effect.gang.name: len(effect.keeps) if isinstance(effect, effects.Refill) else 0
+    kept = {
+        effect.gang.name: effect.placement.grants if isinstance(effect, effects.Refill) else ()
         for effect in after.handle(events.GangSubmitted(gang), machine.now)
         if isinstance(effect, effects.Evict) or (isinstance(effect, effects.Refill) and effect.shrunk)
     }
-    victims = tuple(holders.running(machine.held[name].gang) for name in losing if name in machine.held)
+    victims = tuple(_victim(holders, name, grants) for name, grants in kept.items() if name in machine.held)
     if not victims or gang.name not in after.held:
         return None
-    cost = sum(each.price - each.price * losing[each.gang.name] // max(1, len(each.grants)) for each in victims)
-    return preemption.Preemption(victims, after.held[gang.name].placement, cost)
+    return preemption.Preemption(victims, after.held[gang.name].placement, sum(each.price for each in victims))
+
+
+def _victim(
+    holders: eviction_contexts.EvictionContext, name: str, kept: Sequence[snapshots.Grant]
+) -> victim_search.Running:
+    """Describe a running gang that loses all its grants but `kept`."""
+    whole, left, keeps, lost = holders.running(holders.held[name].gang), Counter(kept), [], []
+    for rank, grant in enumerate(whole.grants):
+        left[grant] -= 1
+        if left[grant] < 0:
+            lost.append(grant)
+        else:
+            keeps.append(rank)
+    part = replace(whole, grants=tuple(lost), keeps=tuple(keeps))
+    return replace(part, cost=holders.share_of(part, whole.price))
+
+
+def _lost_gpus(victim: victim_search.Running) -> int:
+    had = gangs.first(victim.gang, len(victim.grants) + len(victim.keeps))
+    return had.gpus - (gangs.subset(had, victim.keeps).gpus if victim.keeps else 0)
 
 
 def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) -> explanations.Explanation:
@@ -415,7 +437,7 @@ def clearing(
         allowed=evicts,
         gangs=[
             answer_types.Victim(
-                gang=victim.gang.name, tenant=victim.gang.tenant, priority=victim.gang.priority, gpus=victim.gang.gpus
+                gang=victim.gang.name, tenant=victim.gang.tenant, priority=victim.gang.priority, gpus=_lost_gpus(victim)
             )
             for victim in clearing.victims
         ],

@@ -128,6 +128,8 @@ class Adopted:
         As in `GangSubmitted`. They restore its queue position after an eviction.
     crowded : bool
         Whether `Occupied` holders legitimately overlap with its grants. They are then charged only for the rest.
+    lacks_retries : bool
+        See `GangLacksRetries`. A waiting gang may preempt this one at once.
     """
 
     gang: gangs.Gang
@@ -140,6 +142,7 @@ class Adopted:
     queued_us: int = 0
     lasts_s: float | None = None
     crowded: bool = False
+    lacks_retries: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -409,43 +409,41 @@ class MachineState:
     def preempt(
         self,
         holding: holdings.Holding,
-        pods: int,
+        keeps: tuple[int, ...],
         why: effects.Eviction,
         now: float,
         spared: str = "",
         by: effects.Claimant | None = None,
     ) -> None:
-        """Preempt a running gang: shrink it to `pods` pods, or evict it entirely if `pods` is 0."""
+        """Preempt a running gang: take all its pods but those of the ranks `keeps`."""
         if holding.past_idle_limit and not holding.ending:
             why = effects.Eviction.IDLE
             self.disruptions.set_paused(run_limits.workload(holding.gang), by.gang if by else "")
         elif holding.past_soft_or_idle_limit and not holding.ending:
             why = effects.Eviction.SOFT_LIMIT
             self.disruptions.add_overrun(holding.gang)
-        if pods:
-            self.shrink(holding, pods, why, now, by)
+        if keeps:
+            self.keep_only(holding, keeps, why, by)
         else:
             self.evict(holding, why, now, spared, by=by)
 
-    def shrink(
+    def keep_only(
         self,
         holding: holdings.Holding,
-        pods: int,
+        keeps: tuple[int, ...],
         why: effects.Eviction,
-        now: float,
         by: effects.Claimant | None = None,
     ) -> None:
-        """Shrink a running gang to its first `pods` pods, free the devices of the rest, and emit the decision."""
-        gang, before = holding.gang, holding.placement
-        rest = replacements.located(self.snapshot.topology, gang, before.grants[:pods], self.scoring, self.tiers)
-        rest = replace(rest, choices=before.choices[:pods])
+        """Shrink a running gang to the ranks `keeps`, free the devices of the rest, and emit the decision."""
+        gang, before, kept = gangs.shrunk(holding.gang, keeps), holding.placement, set(keeps)
+        grants = tuple(before.grants[rank] for rank in keeps)
+        rest = replacements.located(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
+        rest = replace(rest, choices=before.choices and tuple(before.choices[rank] for rank in keeps))
         self.forget_holding(gang.name)
-        self.capacity.give_back(before.grants[pods:])
+        self.capacity.give_back([grant for rank, grant in enumerate(before.grants) if rank not in kept])
         self.count_decision()
-        self.keep(replace(holding, placement=rest), confirmed=True)
-        self.outbox.emit(
-            effects.Refill(gang, rest, (), self.decisions, self.outbox.because, tuple(range(pods)), why, by)
-        )
+        self.keep(replace(holding, gang=gang, placement=rest), confirmed=True)
+        self.outbox.emit(effects.Refill(gang, rest, (), self.decisions, self.outbox.because, keeps, why, by))
 
     def requeue(
         self, holding: holdings.Holding, why: effects.Eviction, now: float, lost_gpu_s: int = 0, spared: str = ""

@@ -2,7 +2,7 @@
 
 import contextlib
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.cluster import double_allocation, foreign_usage
@@ -14,6 +14,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import held_devices, running_parts
+from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.lifecycle.views.planning import plan_members
 from scheduler.model import devices, names
 from scheduler.objects import claims
@@ -44,8 +45,9 @@ def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
         grants = held_devices.grants(view.cache, running, compiled) if running is not gang.workload else None
     if grants is None or running.gang is None or _has_left(ctx, running):
         return False
-    if (pods := _kept_pods(running)) < len(running.members):
-        running, grants = running_parts.some(running, running.members[:pods]), grants[:pods]
+    if len(kept := _kept_ranks(running)) < len(running.members):
+        running = running_parts.some(running, [running.members[rank] for rank in kept])
+        grants = tuple(grants[rank] for rank in kept)
     yield from _take_over(ctx, gang, running, grants, now)
     return True
 
@@ -82,7 +84,8 @@ def _take_over(
     times = _ran_s(ctx, running, now), ctx.waited_s(gang.key, now)
     if gang.key not in ctx.machine.held:  # The log then has the indices that the machine gives a device plugin's GPUs.
         grants = ctx.machine.capacity.on_free_gpus(grants)
-    yield Decide(events.Adopted(running.gang, grants, True, holders, crippled, *times, *place, crowded))
+    lacks = running.gang.division.is_guess and retry_limits.against_move(ctx, gang) is not None
+    yield Decide(events.Adopted(running.gang, grants, True, holders, crippled, *times, *place, crowded, lacks))
     if (holding := ctx.holding(gang)) is not None:
         gang.placement = holding.placement
         yield Report(gang, Topic.ADOPTED)
@@ -263,17 +266,17 @@ def _is_ours(member: observed_gangs.Member) -> bool:
     return member.pod.ungated or names.GATE in member.pod.gates
 
 
-def _kept_pods(running: ObservedGang) -> int:
-    """Return how many pods of a running gang to take over, omitting trailing terminating pods above its minimum.
+def _kept_ranks(running: ObservedGang) -> Sequence[int]:
+    """Return which pods of a running gang to take over: not preempted ones, nor terminating last ones above its minimum.
 
     The previous leader may have reassigned their devices, and adopting them would get this gang preempted again.
     """
-    staying = [turn for turn, member in enumerate(running.members, 1) if not member.pod.deleting]
+    pods = [member.pod for member in running.members]
+    staying = [turn for turn, pod in enumerate(pods, 1) if not pod.deleting]
     if not staying or running.gang is None:
-        return len(running.members)
-    # The minimum of a gang with missing pods is unknown, but only pods above the minimum are preempted individually.
-    spare = all(member.pod.disrupted in overdue_pods.FOR_CAPACITY for member in running.members[staying[-1] :])
-    return staying[-1] if spare or staying[-1] >= running.gang.minimum else len(running.members)
+        return range(len(pods))
+    pods = pods[: staying[-1]] if staying[-1] >= running.gang.minimum else pods
+    return [rank for rank, pod in enumerate(pods) if not (pod.deleting and pod.disrupted in overdue_pods.FOR_CAPACITY)]
 
 
 def _ran_s(ctx: Context, workload: ObservedGang, now: float) -> float:

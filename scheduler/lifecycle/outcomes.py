@@ -232,7 +232,7 @@ def _evict(ctx: Context, gang: TrackedGang, effect: effects.Evict, now: float) -
         yield Requeue(gang)
     else:
         stopped_jobs.note(ctx, gang, effect)
-        ctx.note_evicted(retry_limits.deleted(gang, effect.reason, plan_members.evicted_with(ctx.cache, gang.workload)))
+        ctx.note_evicted(retry_limits.victims(ctx, gang, effect.reason))
         yield EvictGang(gang, effect)
     yield Report(gang, Topic.EVICTED)
 

@@ -50,7 +50,7 @@ def without_level(group: group_objects.PodGroup, pod: Pod) -> str:
 def shrunk(gang: TrackedGang, spare: Sequence[Pod], reason: effects.Eviction) -> str:
     """Format the message that an elastic gang's pods above its minimum are preempted."""
     some = reasons.first([pod.name for pod in spare], NAMED)
-    return f"pods above the minimum are deleted ({some}): {gang_messages.shrunk(reason, len(gang.ranked))}"
+    return f"some pods are deleted ({some}): {gang_messages.shrunk(reason, len(gang.ranked))}"
 
 
 def unowned(own: Sequence[str]) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
-from scheduler.model import causes, node_constraints, requests
+from scheduler.model import causes, divisions, node_constraints, requests
 
 ATTRIBUTES = ("rail", "driverVersion", "cudaDriverVersion", "productName", "architecture", "nvlinkDomain")
 """The device attributes that can be required to match across all devices of a gang."""
@@ -422,6 +422,8 @@ class Gang:
         None outside Kueue. It is not compared, because it does not affect a placement; `AdmissionChanged` updates it.
     companions : Companions or None
         Its pods without devices that have no node yet. They are not compared: a placement stays valid as they are bound.
+    division : Division
+        Which pods a preemption can take while the others keep running.
 
     Raises
     ------
@@ -467,6 +469,7 @@ class Gang:
     binds_directly: bool = False
     companions: Companions | None = field(default=None, compare=False)
     admitted_by: QueueAdmission | None = field(default=None, compare=False)
+    division: divisions.Division = field(default=divisions.DEFAULT, compare=False)
 
     def __post_init__(self) -> None:
         for problem in _problems(self):
@@ -528,6 +531,11 @@ class Gang:
     def minimum(self) -> int:
         """Return how many pods must be placed for the gang to start."""
         return self.min_member or self.size
+
+    @property
+    def working_minimum(self) -> int:
+        """The fewest pods with which the gang works once it has started."""
+        return min(self.division.min_pods or self.minimum, self.minimum)
 
     def ranks(self) -> Iterator[tuple[int, Role, int]]:
         """Yield ``(rank, role, index within the role)`` in rank order."""
@@ -639,6 +647,22 @@ def left(gang: Gang, ranks: Collection[int]) -> Gang:
         if counts[role.name]
     )
     return replace(gang, roles=roles, min_member=min(gang.min_member, len(ranks)))
+
+
+def subset(gang: Gang, ranks: Iterable[int]) -> Gang:
+    """Return `gang` reduced to the pods in `ranks`. A role keeps its segments if its remaining pods fill whole ones."""
+    wanted, roles, start = set(ranks), [], 0
+    for role in gang.roles:
+        if indices := [index for index in range(role.count) if start + index in wanted]:
+            segment = None if role.segment and len(indices) % role.segment.size else role.segment
+            roles.append(replace(role, count=len(indices), segment=segment, places=role.places_of(indices)))
+        start += role.count
+    return replace(gang, roles=tuple(roles), min_member=min(gang.min_member, len(wanted)))
+
+
+def shrunk(gang: Gang, keeps: tuple[int, ...]) -> Gang:
+    """Return the gang of a placement that keeps only the ascending ranks `keeps`. A placement has no gaps in its ranks."""
+    return gang if gang.minimum <= len(keeps) == keeps[-1] + 1 else subset(gang, keeps)
 
 
 def single(name: str, pod: requests.PodRequest, **gang_fields: object) -> Gang:

@@ -176,6 +176,12 @@ class _Ledger:
             return tuple(dict.fromkeys((*account.asked, *account.placed)))
         if decision.keeps and decision.eviction is None:  # The gang continues without its pods on a lost node.
             return tuple(gangs.left(gang, decision.keeps) for gang in account.placed)
+        if decision.keeps and any(
+            each.division.is_guess or each.working_minimum <= len(decision.keeps)
+            for each in (*account.placed, *account.asked)
+        ):
+            able = (gang for gang in account.placed if max(decision.keeps) < gang.size)
+            return tuple(gangs.shrunk(gang, decision.keeps) for gang in able) or account.placed
         changed = isinstance(event, events.GangChanged) and event.gang.name == decision.gang
         return account.asked if changed and not decision.keeps else account.placed
 

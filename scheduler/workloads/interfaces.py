@@ -94,6 +94,10 @@ class Operator:
         """Return whether the pod is known to create the other pods of its gang, so that it must not wait for them."""
         return False
 
+    def stands_alone(self, pod: pods.Pod) -> bool:
+        """Return whether a pod without devices and the rest of its gang each keep running if the other is preempted."""
+        return False
+
     def is_irreplaceable(self, pod: pods.Pod) -> bool:
         """Return whether losing this pod ends its job or loses the job's state, even though the pod has a controller."""
         return False
@@ -175,6 +179,8 @@ class GangOperator(Operator, ABC):
     """The reason of the Events that explain why the owner cannot create pods."""
     expects_followers = False
     """Whether it is an error for a leader pod to run for long without its follower pods."""
+    first_pod_leads = False
+    """Whether the other pods cannot work without the pod of rank 0, whatever the gang's minimum."""
     keeps_companions = False
     """Whether pods without devices keep running when the gang is evicted."""
 

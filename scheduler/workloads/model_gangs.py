@@ -8,6 +8,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import annotations, gangs, names, reasons
 from scheduler.objects import pods
 from scheduler.workloads import (
+    gang_divisions,
     identities,
     operators,
     outlines,
@@ -107,6 +108,7 @@ def _described(
     return replace(
         shape,
         parents=_parents(outline),
+        division=gang_divisions.of(outline, shape, gang_roles) if gang_roles else shape.division,
         tenant=_tenant(outline, [latest, *members] if latest else members, objects),
         priority=priority,
         pod_priority=least if members and priority != least else None,

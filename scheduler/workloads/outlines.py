@@ -1,5 +1,6 @@
 """Outlines describe the structure of a gang as its owner object defines it, before the pods' requests are read."""
 
+import enum
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -146,6 +147,27 @@ class IndexedPod:
     turn: Turn = (0, False, False)
 
 
+class Cohesion(enum.Enum):
+    """What happens to a gang's other pods when some are preempted."""
+
+    DECLARED = enum.auto()
+    """They go too if they fall below the minimum with which the gang starts."""
+    BY_ROLE = enum.auto()
+    """They go too if a role falls below its `RoleOutline.survives_with`."""
+    GUESSED = enum.auto()
+    """As `DECLARED`, but only within the job's retry limits."""
+    INDEPENDENT = enum.auto()
+    """They keep running."""
+
+
+@dataclass(frozen=True, slots=True)
+class GroupMinimum:
+    """The fewest pods that all roles of one `group` need together."""
+
+    group: str
+    pods: int
+
+
 @dataclass(frozen=True, slots=True)
 class RoleOutline:
     """Describes the pods of one template, as the owner object defines them.
@@ -192,6 +214,8 @@ class RoleOutline:
         Tasks that the gang may start without. Each joins with its full minimum or not at all.
     grows : bool
         The final number of pods is unknown.
+    survives_with : GroupMinimum or None
+        What must remain after a preemption, if that is not `least`.
     """
 
     role: str
@@ -215,6 +239,7 @@ class RoleOutline:
     task_minimums: Mapping[str, int] = field(default_factory=dict)
     optional_tasks: frozenset[str] = frozenset()
     grows: bool = False
+    survives_with: GroupMinimum | None = None
 
     @property
     def annotations(self) -> Mapping[str, str]:
@@ -284,6 +309,7 @@ class GangOutline:
     movable: bool = True
     later: "tuple[GangOutline, ...]" = ()
     leader: observed_gangs.Identity | None = None
+    cohesion: Cohesion = Cohesion.DECLARED
 
     @property
     def full(self) -> int:

@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 from scheduler.cluster import caches
 from scheduler.gang import effects
 from scheduler.lifecycle import tracked_gangs
-from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.lifecycle.views.planning import plan_members
 from scheduler.messages import (
     event_messages,
@@ -79,12 +78,6 @@ class GangEvictions:
         for job in jobs:
             write = functools.partial(failed_jobs.fail, self.evictor.api, job, reason, text)
             self.tasks.until_written(f"fail {job.status_path}", write, lambda: True)
-
-    def victims(self, gang: tracked_gangs.TrackedGang, reason: effects.Eviction) -> Sequence[pods.Pod]:
-        """Return the pods to delete when the whole gang is evicted."""
-        if reason.rule.with_companions:
-            return retry_limits.deleted(gang, reason, plan_members.evicted_with(self.cache, gang.workload))
-        return retry_limits.deleted(gang, reason, (pod for pod in gang.pods if not pod.gone))
 
     def evict_pods(
         self,

@@ -234,7 +234,14 @@ def adopt(state: machine_state.MachineState, event: events.Adopted, now: float) 
         state.outbox.emit(effects.Conflict(gang, taken, state.outbox.because))
         return counted
     holding = holdings.Holding(
-        gang, placement, number, state.decisions, now, crippled=event.crippled, earlier_s=event.ran_s
+        gang,
+        placement,
+        number,
+        state.decisions,
+        now,
+        crippled=event.crippled,
+        earlier_s=event.ran_s,
+        lacks_retries=event.lacks_retries,
     )
     state.keep(holding, event.confirmed)
     record = state.records.of(gang.name)

@@ -1,6 +1,5 @@
 """Handles changes in a gang's pods: resizes running gangs, and replaces the pods and devices that they lose."""
 
-import bisect
 import math
 from dataclasses import replace
 
@@ -47,6 +46,7 @@ def change(state: machine_state.MachineState, event: events.GangChanged, now: fl
     before, kept = state.reservations.remove(Purpose.MISSING_PODS, gang.name), refilling.staying(state, gang, stays)
     opened = resized or (before is not None and bool(before.nodes))
     if holding.gang == gang and stays == tuple(range(len(grants))):
+        state.held.set_division(gang.name, gang.division)
         return opened
     if event.evicts:
         opened |= _clear_for(state, event, now)
@@ -102,14 +102,14 @@ def _clear_for(state: machine_state.MachineState, event: events.GangChanged, now
     """Preempt other gangs so that a running gang's new pods fit; return whether any were preempted."""
     leaving = growing_gangs.Growth(state, event.gang, event.stays).leaving(now)
     # A gang below its minimum has suffered a failure, and its GPUs would be idle during a notice.
-    if leaving and sum(rank >= 0 for rank in event.stays) >= event.gang.minimum:
+    if leaving and sum(rank >= 0 for rank in event.stays) >= event.gang.working_minimum:
         victims = [state.eviction_context(now).running(state.held[other.name].gang) for other in leaving]
         if notice_periods.postpone(state, event.gang, leaving[-1].reason, victims, ()):
             return False
     elif notice_periods.awaits_reading(state, (other.name for other in leaving)):
         return False
     for other in leaving:
-        state.preempt(state.held[other.name], other.pods, other.reason, now, by=effects.Claimant.of(event.gang))
+        state.preempt(state.held[other.name], other.keeps, other.reason, now, by=effects.Claimant.of(event.gang))
     return bool(leaving)
 
 
@@ -154,6 +154,8 @@ def _end_standstill(state: machine_state.MachineState, name: str, now: float) ->
         # The holding has the settings from the gang's last allocation. The reservation has the current ones.
         if not leaves.may_move or short[leaves.gang.name].owner.waits_in_place:
             continue
+        if any(_works(short[each.gang.name]) for each in both):
+            continue
         asks = short[stays.gang.name]
         kept = refilling.staying(state, asks.owner, asks.stays)
         if refilling.fits_now(state, stays, asks.owner, kept):
@@ -164,6 +166,11 @@ def _end_standstill(state: machine_state.MachineState, name: str, now: float) ->
             state.evict(leaves, effects.Eviction.MEMBER_LOST, now, by=effects.Claimant.of(stays.gang))
             return True
     return False
+
+
+def _works(short: Reservation) -> bool:
+    """Return whether a gang that misses pods makes progress without them."""
+    return sum(rank >= 0 for rank in short.stays) >= short.owner.working_minimum
 
 
 def _refill(
@@ -182,7 +189,7 @@ def _refill(
     )
     if isinstance(answer, reasons.Rejection):
         answer = refilling.fill_as_before(state, before, gang, kept, gone) or answer
-    stands = isinstance(answer, reasons.Rejection) and len(kept) < gang.minimum
+    stands = isinstance(answer, reasons.Rejection) and len(kept) < gang.working_minimum
     if stands and not refilling.should_move(state, gang, kept) and _preempt_one(state, event, kept, now):
         answer = refilling.place_missing(state, gang, kept, replacements.choices(before, kept))
     if isinstance(answer, placements.Placement):
@@ -237,19 +244,15 @@ def _preempt_one(state: machine_state.MachineState, event: events.GangChanged, k
 
 def _may_keep(
     state: machine_state.MachineState, victim: victim_search.Running, gang: gangs.Gang, kept: Kept, now: float
-) -> int:
-    """Return how many pods an elastic victim can keep while the missing pods of `gang` still fit; 0 for a full eviction."""
-    elastic = state.eviction_context(now).elastic(victim) if state.config.shrink else None
-    sizes = elastic.sizes if elastic else ()
+) -> tuple[int, ...]:
+    """Return the ranks that a victim can keep while the missing pods of `gang` still fit."""
+    divisible = state.eviction_context(now).divisible(victim) if state.config.shrink else None
 
-    def is_too_many(pods: int) -> bool:
-        free = state.capacity.open_to(gang, state.held[victim.gang.name].placement.grants[pods:])
-        return isinstance(
-            refilling.fill_in(state, free, placing.restricted_request(state, gang), kept), reasons.Rejection
-        )
+    def suffices(part: victim_search.Running) -> bool:
+        free, asked = state.capacity.open_to(gang, part.grants), placing.restricted_request(state, gang)
+        return isinstance(refilling.fill_in(state, free, asked, kept), placements.Placement)
 
-    able = bisect.bisect(sizes, False, key=is_too_many)
-    return sizes[able - 1] if able else 0
+    return ((divisible and divisible.least_loss(suffices)) or victim).keeps
 
 
 def _exchange(

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import cluster_models, quota_cover, quotas
-from scheduler.model import activities, devices, gangs, nodes, plugin_resources
+from scheduler.model import activities, devices, divisions, gangs, nodes, plugin_resources
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots, topologies
 
@@ -96,6 +96,24 @@ class Holding:
         return self.may_leave and self.gang.movable and not self.lacks_retries
 
     @property
+    def spares_retries(self) -> bool:
+        """Whether a preemption takes no more pods than it needs, even if the others then wait for their return."""
+        return self.lacks_retries and self.gang.division.is_guess
+
+    @property
+    def min_pods(self) -> int:
+        """The number of pods below which a preemption takes the remaining ones too."""
+        return 1 if self.spares_retries else self.gang.working_minimum
+
+    @property
+    def can_shrink(self) -> bool:
+        """Whether the gang has started, and has more than `min_pods`. Leaders stay with the pods that follow them."""
+        pods = len(self.placement.grants)
+        if pods == 1 or pods <= self.min_pods or self.ending or self.expires < math.inf:
+            return False
+        return not any(role.followers and role.followers.level for role in self.gang.roles)
+
+    @property
     def importance(self) -> float:
         """The sort key for choosing preemption victims, lowest first.
 
@@ -159,7 +177,7 @@ class Preemptible:
 
 def _summarize(held: Collection[Holding], on_models: Mapping[str, cluster_models.Held]) -> Preemptible:
     def least_loss(each: Holding) -> int:
-        if len(each.placement.grants) > each.gang.minimum:
+        if len(each.placement.grants) > each.min_pods:
             return min(quotas.pods_milli(1, role.request) for role in each.gang.roles)
         return quotas.gpu_milli(each.counted())
 
@@ -172,7 +190,10 @@ def _summarize(held: Collection[Holding], on_models: Mapping[str, cluster_models
         min(
             (each.gang.victim_priority for each in held if each.may_leave or each.gang.protected_pods), default=math.inf
         ),
-        min((each.gang.priority for each in held if each.gang.min_member), default=math.inf),
+        min(
+            (each.gang.priority for each in held if each.gang.min_member or each.gang.division.min_pods),
+            default=math.inf,
+        ),
         losses,
         max(quota_cover.rank(each.gang) for each in held),
     )
@@ -300,6 +321,12 @@ class Holdings:
     def saved(self, name: str, at: float) -> None:
         """Record the time of a gang's last checkpoint."""
         self._put(replace(self._by_name[name], saved_at=at))
+
+    def set_division(self, name: str, division: divisions.Division) -> None:
+        """Record which pods a gang can lose. Its placement does not depend on that."""
+        before = self._by_name[name]
+        if before.gang.division != division:
+            self._put(replace(before, gang=replace(before.gang, division=division)))
 
     def ends(self, name: str, ending: bool) -> None:
         """Record whether all pods of a gang are terminating."""

@@ -34,6 +34,10 @@ class Outbox:
     def emit(self, effect: effects.Effect) -> None:
         self.emitted.append(effect)
 
+    def refilled(self) -> set[str]:
+        """Return the running gangs that this event has given other pods. Which pod has which rank is only known after it."""
+        return {each.gang.name for each in self.emitted if isinstance(each, effects.Refill) and not each.keeps}
+
     def add_queued(self, name: str) -> None:
         self.queued.append(name)
 

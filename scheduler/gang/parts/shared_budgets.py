@@ -15,11 +15,19 @@ class SharedBudgets:
     allowed: Mapping[str, int] = field(default_factory=dict)
     covers: Mapping[str, Cover] = field(default_factory=dict)
 
-    def excess(self, leaving: Iterable[str]) -> int:
-        """Return by how many pods the eviction of the gangs in `leaving` would exceed the budgets, in total."""
+    def allowance(self, gang: str) -> int:
+        """Return how many pods a gang can lose within the strictest of its budgets, or 0 if none is known."""
+        return min((self.allowed.get(budget, 0) for budget, _ in self.covers.get(gang, ())), default=0)
+
+    def excess(self, leaving: Iterable[str], lost: Mapping[str, int] | None = None) -> int:
+        """Return by how many pods the eviction of the gangs in `leaving` would exceed the budgets, in total.
+
+        `lost` has the numbers of pods for the gangs that lose only some.
+        """
         going: Counter[str] = Counter()
         for gang in leaving:
-            going.update(dict(self.covers.get(gang, ())))
+            for budget, pods in self.covers.get(gang, ()):
+                going[budget] += min(pods, lost.get(gang, pods)) if lost else pods
         return sum(max(0, pods - self.allowed.get(budget, pods)) for budget, pods in going.items())
 
     def breaking(self, leaving: Iterable[str]) -> set[str]:

@@ -448,6 +448,8 @@ class SchedulingPass:
             return False
         if notice_periods.share_victims(state, entry):
             return True
+        if any(name in state.held and state.held[name].can_shrink for name in state.outbox.refilled()):
+            self.search_again_at = min(self.search_again_at, self.now + partial_victims.SETTLED_S)
         search = victims.Preemptor(state, entry, self.now, self._try)
         question = search.question()
         if question not in self._in_vain and (started := search.preempt()) is not None:

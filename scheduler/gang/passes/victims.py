@@ -99,6 +99,8 @@ class Preemptor:
                 return True
             if notice_periods.postpone(state, self.entry.gang, reason, plan.victims, plan.placement.grants):
                 return True
+            if any(each.keeps and each.gang.name in state.outbox.refilled() for each in plan.victims):
+                return False
             contested = self.followed or self._is_contested(plan)
             evicted = self._evict(plan, reason, weaker)
             if contested:
@@ -176,7 +178,9 @@ class Preemptor:
         """
         state = self.state
         waiting = (other.gang for other in state.queue.waiting.values())
-        rivals = itertools.chain(waiting, (other.gang for other in state.held if other.gang.min_member))
+        rivals = itertools.chain(
+            waiting, (other.gang for other in state.held if other.gang.min_member or other.gang.division.min_pods)
+        )
         if not (state.config.preempt and any(other.priority < self.gang.priority for other in rivals)):
             return False
         answer = self._place_soon(self.gang)
@@ -216,11 +220,13 @@ class Preemptor:
             if eviction_search.is_uneven(search, gang, first, holders):
                 first = eviction_search.preempt_evenly(placing.search_for(state, gang), gang, weaker, holders)
             plan = first if excluded else self._or_opening_nodes(weaker, first)
-            if not isinstance(plan, Plan):
-                break
             if state.config.shrink:
                 less = partial_victims.lessened(search, gang, plan, weaker, holders)
-                plan = self._with_whole_owners(plan, less) if self.for_members else less
+                if self.for_members and isinstance(plan, Plan) and isinstance(less, Plan):
+                    less = self._with_whole_owners(plan, less)
+                plan = less
+            if not isinstance(plan, Plan):
+                break
             if not candidates.is_fair(gang, plan.victims, holders):
                 break
             if self._needs_staying_members(gang, plan):
@@ -283,12 +289,12 @@ class Preemptor:
     def _evict(self, plan: Plan, reason: effects.Eviction, weaker: Candidates) -> set[str]:
         """Evict or shrink the plan's victims, and return the names of those evicted entirely."""
         state = self.state
-        left = {each.gang.name: self.holders.pods_left(each) for each in plan.victims}
+        left = {each.gang.name: each.keeps for each in plan.victims}
         rivals = eviction_search.in_the_way(state.snapshot.topology, self.gang, weaker)
         why = {name: eviction_search.spared(name, left, rivals, self.holders) for name in left}
         if reason is effects.Eviction.FAIR_SHARE:
             state.records.set_claimed_share(self.gang.name)
-        for name, pods in left.items():
+        for name, keeps in left.items():
             holding = state.held[name]
             eviction, by = reason.between(holding.gang, self.gang), effects.Claimant.of(self.gang)
             if name in state.outbox.started:
@@ -296,8 +302,8 @@ class Preemptor:
             else:
                 if not self.members:
                     withdrawn_starts.note_victim(state, holding)
-                state.preempt(holding, pods, eviction, self.now, why[name], by)
-        return {name for name, pods in left.items() if not pods}
+                state.preempt(holding, keeps, eviction, self.now, why[name], by)
+        return {name for name, keeps in left.items() if not keeps}
 
     # Pods without devices that are evicted with their gangs.
 

@@ -131,8 +131,8 @@ class _Candidates:
         whole = self._holders.running(other, as_if)
         if not keeps:
             return whole
-        elastic = self._holders.elastic(replace(whole, least_pods=keeps))
-        return elastic.beyond(0) if elastic else None
+        divisible = self._holders.divisible(replace(whole, least_pods=keeps))
+        return divisible.most() if divisible else None
 
 
 def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders: EvictionContext) -> bool:

@@ -9,9 +9,8 @@ from scheduler.gang.preemption import (
     borrowers,
 )
 from scheduler.gang.tenants import accounts, quotas, tenant_trees
-from scheduler.model import gangs
+from scheduler.model import divisions, gangs
 from scheduler.placement.evictions import spare_pods, victim_search
-from scheduler.placement.feasibility import refusals
 
 BUDGET_GPU_S = 1 << 32
 """The cost of violating a disruption budget, in GPU-seconds. It exceeds any real cost, so budgets take precedence."""
@@ -106,41 +105,46 @@ class EvictionContext:
             return 0
         return self.ledger.on_model(self.held[gang.name].counted(), self.scope.model)
 
-    def elastic(self, victim: victim_search.Running) -> spare_pods.Elastic | None:
-        """Return the smaller sizes that a preemption candidate can shrink to, or None if it cannot shrink.
+    def least_pods(self, victim: victim_search.Running) -> int:
+        """Return how many pods a candidate must keep, unless it is evicted whole."""
+        holding = self.held[victim.gang.name]
+        return max(holding.min_pods, holding.gang.protected_pods, victim.least_pods)
 
-        A gang whose devices have just changed, or are only reserved, cannot shrink, because its pods cannot be matched
-        to its grants yet.
+    def divisible(self, victim: victim_search.Running) -> spare_pods.Divisible | None:
+        """Return what a candidate can lose while its other pods keep running, or None if it can only go whole.
+
+        A candidate with only some of its gang's grants may lose other pods instead, but never all.
         """
         holding = self.held[victim.gang.name]
-        gang, pods = holding.gang, len(holding.placement.grants)
-        least = max(gang.minimum, gang.protected_pods, victim.least_pods)
-        if pods <= least or holding.ending or holding.since >= self.now or holding.expires < math.inf:
+        if not holding.can_shrink or (victim.least_pods and not self.has_started(holding)):
             return None
-        if len(victim.grants) < pods:
-            victim = replace(victim, grants=holding.placement.grants, quota=self._gives_back(gang))
-        if any(role.followers for role in gang.roles):
-            return None
-        sizes = tuple(size for size in map(sum, refusals.parts(gang)) if least <= size < pods)
-        left = (victim.quota and self.ledger.on_model(gangs.first(gang, size), self.scope.model) for size in sizes)
-        back = tuple(victim.quota - milli for milli in left)
-        return spare_pods.Elastic(victim, sizes, back) if sizes else None
-
-    def unprotected(self, gang: gangs.Gang) -> dict[str, victim_search.Running]:
-        """Return, by gang name, the pods beyond each running gang's protected pod count, as a preemption candidate.
-
-        The result is empty if `gang` has inter-pod constraints, because its placement then depends on which pods
-        remain.
-        """
-        if gang.has_pod_rules:
-            return {}
-        partly = (
-            holding.gang
-            for holding in self.held
-            if holding.gang.protected_pods and not (holding.hangs or holding.protected)
+        gang, grants = holding.counted(), holding.placement.grants
+        whole = (
+            replace(self.running(holding.gang), gang=victim.gang, least_pods=victim.least_pods)
+            if self.pods_left(victim)
+            else victim
         )
-        able = (self.elastic(self.running(replace(other, preemptible=True))) for other in partly)
-        return {each.whole.gang.name: each.beyond(0) for each in able if each is not None}
+        division = divisions.DEFAULT if holding.spares_retries else gang.division
+        # A quota covers the first pods. Others can stand in for them only if they are as large.
+        covered = victim.least_pods if len({grant.gpu_milli for grant in grants}) > 1 else 0
+        divisible = spare_pods.Divisible(
+            whole,
+            gang,
+            units=tuple(spare_pods.units(gang, max(gang.protected_pods, division.leaders, covered)))[::-1],
+            spare=len(grants) - self.least_pods(victim),
+            minimums=division.minimums,
+            may_end=whole is victim and not victim.least_pods,
+            stalls=len(grants) <= gang.working_minimum,
+            quota_of=lambda part: self.ledger.on_model(part, self.scope.model),
+        )
+        return divisible if divisible.affordable(divisible.units) else None
+
+    def share_of(self, victim: victim_search.Running, gpu_s: int) -> int:
+        """Return how much of its gang's work `gpu_s` a victim loses: that of its lost pods, if the others work on."""
+        holding = self.held[victim.gang.name]
+        if self.pods_left(victim) < holding.gang.working_minimum:
+            return gpu_s
+        return spare_pods.share(gpu_s, victim.weight, replace(victim, grants=holding.placement.grants).weight)
 
     def lacking(self, weaker: Sequence[victim_search.Running]) -> int:
         """Return how much quota the victims among `weaker` must free, so that no limit blocks the preemptor."""
@@ -159,8 +163,8 @@ class EvictionContext:
 
     def parted(self, victim: victim_search.Running) -> borrowers.Offer:
         """Return the victim's gang as charged to quota before and after preemption; the latter is None if no pod remains."""
-        holding, pods = self.held[victim.gang.name], self.pods_left(victim)
-        return holding.counted(), gangs.first(holding.gang, pods) if pods else None
+        holding = self.held[victim.gang.name]
+        return holding.counted(), gangs.subset(holding.gang, victim.keeps) if victim.keeps else None
 
     def ledger_without(self, victims: Iterable[victim_search.Running]) -> quotas.Ledger:
         """Return a scratch copy of the quota ledger as it would be after preempting `victims`."""

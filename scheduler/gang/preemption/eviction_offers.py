@@ -69,10 +69,14 @@ def find_offer(
         clearing = eviction_search.preempt(search, gang, weaker, holders, OFFER_TRIALS)
         if eviction_search.is_uneven(search, gang, clearing, holders):
             clearing = eviction_search.preempt_evenly(search, gang, weaker, holders, OFFER_TRIALS)
-        if isinstance(clearing, preemption.Preemption) and clearing.victims:
-            clearing = partial_victims.lessened(search, gang, clearing, weaker, holders) if shrink else clearing
-            if candidates.is_fair(gang, clearing.victims, holders):
-                return _offer(way, clearing.victims, holders, clearing)
+        if shrink:
+            clearing = partial_victims.lessened(search, gang, clearing, weaker, holders, OFFER_TRIALS)
+        if (
+            isinstance(clearing, preemption.Preemption)
+            and clearing.victims
+            and candidates.is_fair(gang, clearing.victims, holders)
+        ):
+            return _offer(way, clearing.victims, holders, clearing)
         opening = eviction_search.open_nodes(search, asked, weaker, holders) if asked is not None else None
         if opening is not None and candidates.is_fair(gang, opening.victims, holders):
             return _offer(way, opening.victims, holders, opening)
@@ -87,7 +91,7 @@ def _offer(
 ) -> Offer:
     names = [leaving.gang.name for leaving in gone]
     moves = plan.moves if isinstance(plan, defragmentation.Defragmentation) else ()
-    lost_gpu_s = tuple(map(holders.lost_gpu_s, names))
+    lost_gpu_s = tuple(holders.share_of(each, holders.lost_gpu_s(each.gang.name)) for each in gone)
     held = tuple(holders.held[name] for name in names)
     keeps = tuple(map(holders.pods_left, gone))
     return Offer(way, held, moves, plan.placement, lost_gpu_s, keeps if any(keeps) else ())

@@ -1,44 +1,209 @@
-"""Revises a preemption so that its victims lose only some of their pods."""
+"""Revises a preemption so that its victims lose only the pods whose capacity is needed.
 
-from collections.abc import Sequence
+The search among whole gangs settles the highest priority that has to yield. It is then repeated up to that priority,
+with each pod or segment of a divisible gang as a candidate of its own.
+"""
 
-from scheduler.gang.preemption import eviction_search
+import itertools
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from scheduler.gang.constraints import spread_placement
+from scheduler.gang.preemption import candidates, eviction_search
 from scheduler.gang.preemption.eviction_contexts import EvictionContext
-from scheduler.model import gangs
-from scheduler.placement import searches
-from scheduler.placement.evictions import preemption, spare_pods, victim_search
+from scheduler.model import gangs, reasons
+from scheduler.placement import engine, placements, searches
+from scheduler.placement.evictions import least_loss, preemption, spare_pods, victim_search
+from scheduler.placement.evictions.spare_pods import Divisible, Unit
+from scheduler.placement.evictions.victim_search import Running
 
 MOST_SHRUNK = 32
-"""The maximum number of elastic gangs that are considered for shrinking instead of the victims, lowest priority first."""
+"""The maximum number of gangs besides the first victims that are divided, lowest priority and cost per GPU first."""
 
 SETTLED_S = 1.0
-"""The delay before preemption is retried when a victim can only shrink, and was allocated too recently to do so."""
+"""The delay before preemption is retried when a victim's devices have changed in the same event."""
+
+ROUNDS = 3
+"""The maximum number of searches among pods. One is repeated if it takes more from a gang than that can afford."""
+
+RESTART_GPU_S = 600
+"""What each evicted pod costs besides its work, for its retry and its restart. Of similar losses, fewer pods win."""
+
+TIES = 1024
+"""The factor of lost work in a candidate's cost. What is added breaks ties: fewer pods, higher ranks, no whole gang."""
+
+COST_BITS = 22
+"""Lost work is scaled down to this many bits, so that sums of costs fit in the search's 64-bit integers."""
+
+Plan = preemption.Preemption
 
 
 def lessened(
     search: searches.Search,
     gang: gangs.Gang,
-    plan: preemption.Preemption,
-    weaker: Sequence[victim_search.Running],
+    plan: Plan | reasons.Rejection,
+    weaker: Sequence[Running],
     holders: EvictionContext,
-) -> preemption.Preemption:
-    """Revise a preemption to shrink elastic gangs instead of evicting whole gangs, where that frees enough capacity.
+    trials: int = victim_search.NO_LIMIT,
+) -> Plan | reasons.Rejection:
+    """Return the preemption that loses least if gangs can lose single pods, or `plan` if none is better.
 
-    Other candidates may shrink too, unless they outrank the chosen victims or a disruption budget protects them. The
-    plan is unchanged if `gang` has inter-pod constraints.
+    A rejection can become a plan too, if a candidate that may lose only some pods has offered the wrong ones.
     """
-    if not plan.victims or gang.has_pod_rules:
+    victims = plan.victims if isinstance(plan, Plan) else ()
+    if not (victims if isinstance(plan, Plan) else any(each.keeps for each in weaker)):
         return plan
-    priority = {victim.gang.name: holders.importance(victim.gang.name, gang) for victim in weaker}
-    chosen = [victim.gang.name for victim in plan.victims]
-    highest = max(priority[name] for name in chosen)
-    able: list[spare_pods.Elastic] = []
-    for victim in sorted(weaker, key=lambda each: (priority[each.gang.name], each.burden, each.gang.name)):
-        name, elastic = victim.gang.name, holders.elastic(victim)
-        if elastic is None or priority[name] > highest:
-            continue
-        asked = {name, *(each.whole.gang.name for each in able)}
-        if name in chosen or not (victim.broken or len(able) >= MOST_SHRUNK or holders.shared.excess(asked)):
-            able.append(elastic)
-    less = spare_pods.lessen(search, gang, plan, able[::-1], holders.lacking(weaker)) if able else plan
-    return plan if eviction_search.strands_companions(search, gang, less) else less
+    if not any(holders.held[each.gang.name].can_shrink for each in weaker):
+        return plan
+    options = _Revision(search, gang, victims, weaker, holders, trials).better_plans()
+    if gang.has_pod_rules and isinstance(plan, Plan):  # The engine ignores such rules, but the plan's nodes meet them.
+        bound = spread_placement.bound_to(search.snapshot.topology, gang, plan.placement)
+        options = itertools.chain(options, _Revision(search, bound, victims, weaker, holders, trials).better_plans())
+    valid = (each for each in options if not eviction_search.is_uneven(search, gang, each, holders))
+    return next((each for each in valid if candidates.is_fair(gang, each.victims, holders)), plan)
+
+
+@dataclass(slots=True, eq=False)
+class _Revision:
+    """One search for smaller losses than those of the `first` victims."""
+
+    search: searches.Search
+    gang: gangs.Gang
+    first: Sequence[Running]
+    weaker: Sequence[Running]
+    holders: EvictionContext
+    trials: int
+    _importance: dict[str, float] = field(init=False)
+    _highest: float = field(init=False)
+    _quota: int = field(init=False)
+
+    def better_plans(self) -> Iterator[Plan]:
+        """Yield plans that lose no more than the first victims, best first."""
+        search, holders = self.search, self.holders
+        self._importance = {each.gang.name: holders.importance(each.gang.name, self.gang) for each in self.weaker}
+        self._highest = max(self._importance[each.gang.name] for each in self.first or self.weaker)
+        self._quota = holders.lacking(self.weaker)
+        options = [each for each in (self._among_pods(), self._trimmed()) if each]
+        for victims in sorted(options, key=self._loss):
+            if self.first and (victims == list(self.first) or self._loss(victims) > self._loss(self.first)):
+                return
+            answer = engine.place(
+                victim_search.without(search.snapshot, victims), self.gang, search.score, search.tiers
+            )
+            if isinstance(answer, placements.Placement) and victim_search.quota(victims) >= self._quota:
+                yield Plan(tuple(victims), answer, sum(each.price for each in victims))
+
+    def _loss(self, victims: Sequence[Running]) -> tuple[int, ...]:
+        """Return the sort key of a set of victims: disruption budgets, then the work lost at each priority."""
+        holders, lost = self.holders, Counter[bool]()
+        for each in victims:
+            name = each.gang.name
+            lost[self._importance[name] == self._highest] += self._cost_gpu_s(each)
+        pods = {each.gang.name: len(each.grants) for each in victims if each.keeps}
+        excess = holders.shared.excess((each.gang.name for each in victims), pods)
+        return excess, lost[True], lost[False], sum(len(each.grants) for each in victims), len(victims) - len(pods)
+
+    def _cost_gpu_s(self, victim: Running) -> int:
+        name = victim.gang.name
+        return self.holders.share_of(victim, self.holders.cost_gpu_s(name)) + self._restarts_gpu_s(name, victim)
+
+    def _restarts_gpu_s(self, name: str, victim: Running) -> int:
+        """A gang that has notice stays the cheapest, so that the choice does not wander."""
+        return 0 if name in self.holders.notices else RESTART_GPU_S * len(victim.grants)
+
+    def _trimmed(self) -> list[Running]:
+        """Return the first victims, each without the pods that need not go. The most important keep theirs first."""
+        victims, search = {each.gang.name: each for each in self.first}, self.search
+
+        def suffices(name: str, part: Running) -> bool:
+            leaving = list((victims | {name: part}).values())
+            free = victim_search.without(search.snapshot, leaving)
+            return victim_search.quota(leaving) >= self._quota and engine.fits(
+                free, self.gang, search.score, search.tiers
+            )
+
+        for victim in sorted(self.first, key=self._cheapest_first, reverse=True):
+            if divisible := self.holders.divisible(victim):
+                victims[victim.gang.name] = divisible.least_loss(partial(suffices, victim.gang.name)) or victim
+        return list(victims.values())
+
+    def _cheapest_first(self, victim: Running) -> tuple[float, float, str]:
+        return self._importance[victim.gang.name], victim.price / victim.weight, victim.gang.name
+
+    def _among_pods(self) -> list[Running]:
+        """Choose among the units of divisible gangs and all other candidates. Return [] if that finds nothing."""
+        able = [each for each in self.weaker if self._importance[each.gang.name] <= self._highest]
+        able = eviction_search.in_the_way(self.search.snapshot.topology, self.gang, able)
+        divided = self._divided([each for each in able if each.gang.preemptible])
+        whole = [each for each in able if each.gang.name not in divided and not each.broken]
+        offered = {name: _affordable_by_node(each) for name, each in divided.items()}
+        for _ in range(ROUNDS if divided else 0):
+            victims, lost = self._choose(whole, divided, offered)
+            overdrawn = [name for name, units in lost.items() if not divided[name].can_lose(units)]
+            if not overdrawn:
+                return victims + [divided[name].losing(units) for name, units in lost.items()]
+            for name in overdrawn:
+                offered[name] = divided[name].affordable(dict.fromkeys((*lost[name], *offered[name])))
+        return []
+
+    def _divided(self, able: Sequence[Running]) -> dict[str, Divisible]:
+        """Return the candidates that work on with fewer pods, each limited to what its disruption budgets allow."""
+        chosen, divided = {each.gang.name for each in self.first}, dict[str, Divisible]()
+        for victim in sorted(able, key=self._cheapest_first):
+            name = victim.gang.name
+            each = self.holders.divisible(victim) if name in chosen or len(divided) < MOST_SHRUNK else None
+            if each is not None and not each.stalls:
+                spare = min(each.spare, self.holders.shared.allowance(name))
+                divided[name] = replace(each, spare=spare, may_end=False) if victim.broken else each
+        return divided
+
+    def _choose(
+        self, whole: Sequence[Running], divided: Mapping[str, Divisible], offered: Mapping[str, list[Unit]]
+    ) -> tuple[list[Running], dict[str, list[Unit]]]:
+        """Return the cheapest of the `whole` candidates and of the `offered` units with which the gang fits."""
+        search, gang, holders = self.search, self.gang, self.holders
+        undivided = {each.gang.name: each for each in whole}
+        shift = max(0, max(map(holders.cost_gpu_s, (*undivided, *divided))).bit_length() - COST_BITS)
+
+        def cost(name: str, lost_gpu_s: int, tie: int) -> int:
+            factor = eviction_search.IMPORTANT if self._importance[name] == self._highest else 1
+            return ((lost_gpu_s >> shift) * TIES + tie) * factor
+
+        pool = [replace(each, cost=cost(name, self._cost_gpu_s(each), TIES - 1)) for name, each in undivided.items()]
+        units: dict[str, tuple[str, Unit]] = {}
+        for name, each in divided.items():
+            for unit, part in _as_candidates(each, offered[name], holders.cost_gpu_s(name)):
+                tie = TIES - 2 - spare_pods.share(TIES // 4, unit.ranks.start, len(each.whole.grants))
+                units[part.gang.name] = name, unit
+                pool.append(replace(part, cost=cost(name, part.cost + self._restarts_gpu_s(name, part), tie)))
+        plan = preemption.preempt(search.snapshot, gang, search.score, pool, search.tiers, self.trials)
+        plan = preemption.with_quota(search, gang, pool, plan, self._quota)
+        if not (isinstance(plan, Plan) and plan.victims):
+            return [], {}
+        plan = least_loss.least(search, gang, pool, plan, min(self.trials, least_loss.TRIALS), self._quota)
+        chosen, lost = {each.gang.name for each in plan.victims}, defaultdict(list)
+        for name, unit in (owned for key, owned in units.items() if key in chosen):
+            lost[name].append(unit)
+        return [each for name, each in undivided.items() if name in chosen], lost
+
+
+def _affordable_by_node(victim: Divisible) -> list[Unit]:
+    """Return the units to offer first: on each node, as many as the gang could lose if it lost no others."""
+    on_node = defaultdict(list)
+    for unit in victim.units:
+        on_node[victim.whole.grants[unit.ranks.start].node].append(unit)
+    able = {unit for some in on_node.values() for unit in (some if victim.can_lose(some) else victim.affordable(some))}
+    able.update(victim.affordable(victim.units) if any(each.optional for each in victim.minimums) else ())
+    return [unit for unit in victim.units if unit in able]
+
+
+def _as_candidates(victim: Divisible, units: Sequence[Unit], cost: int) -> Iterator[tuple[Unit, Running]]:
+    """Yield each unit as a candidate with a name of its own, and with its share of the gang's `cost` and quota."""
+    whole, weight = victim.whole, victim.whole.weight
+    for unit in units:
+        gang = gangs.Gang(f"{whole.gang.name} {unit.ranks.start}", whole.gang.roles[:1], priority=whole.gang.priority)
+        part = Running(gang, whole.grants[unit.ranks.start : unit.ranks.stop])
+        own_cost, quota = (spare_pods.share(amount, part.weight, weight) for amount in (cost, whole.quota))
+        yield unit, replace(part, cost=own_cost, quota=quota)

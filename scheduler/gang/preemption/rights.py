@@ -172,8 +172,8 @@ class Rights:
     def least_loss(self, victim: holdings.Holding) -> borrowers.Offer:
         """Return a victim as it is charged, and after the smallest possible preemption."""
         gang, context = victim.counted(), self.context
-        elastic = context.elastic(context.running(gang)) if self.shrink and gang.min_member else None
-        return gang, gangs.first(gang, elastic.sizes[-1]) if elastic else None
+        divisible = context.divisible(context.running(gang)) if self.shrink and victim.can_shrink else None
+        return context.parted(divisible.smallest()) if divisible else (gang, None)
 
     # The preemptor's standing in its own tenant's quota.
 

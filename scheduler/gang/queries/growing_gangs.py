@@ -9,7 +9,7 @@ from scheduler.gang.preemption import candidates, eviction_contexts
 from scheduler.gang.queries import exclusions, placing, refilling
 from scheduler.model import gangs
 from scheduler.placement import placements
-from scheduler.placement.evictions import spare_pods, victim_search
+from scheduler.placement.evictions import victim_search
 from scheduler.snapshot import snapshots
 
 Victims = Sequence[victim_search.Running]
@@ -17,11 +17,12 @@ Victims = Sequence[victim_search.Running]
 
 @dataclass(frozen=True, slots=True)
 class Leaving:
-    """A gang to preempt. `pods` is the number of pods that it keeps, 0 for a full eviction."""
+    """A gang to preempt. It keeps `pods` pods, which have the ranks `keeps`."""
 
     name: str
     reason: effects.Eviction
     pods: int = 0
+    keeps: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -65,7 +66,7 @@ class Growth:
     def _leaving(self, victim: victim_search.Running, reason: effects.Eviction) -> Leaving:
         holding = self.state.held[victim.gang.name]
         cause = reason.between(holding.gang, self.gang)
-        return Leaving(victim.gang.name, cause, len(holding.placement.grants) - len(victim.grants))
+        return Leaving(victim.gang.name, cause, len(victim.keeps), victim.keeps)
 
     def _choose(self, weaker: Victims, holders: eviction_contexts.EvictionContext) -> Victims:
         """Choose a minimal set of victims, each with the grants that it loses. Bisection keeps placement searches few."""
@@ -76,9 +77,9 @@ class Growth:
 
         if not suffice(weaker):
             return []
-        elastic = {each.gang.name: holders.elastic(each) for each in weaker} if self.state.config.shrink else {}
+        elastic = {each.gang.name: holders.divisible(each) for each in weaker} if self.state.config.shrink else {}
         # Shrink elastic gangs before evicting a whole gang of the same priority.
-        parts = [each.beyond(0) for each in elastic.values() if each is not None]
+        parts = [each.most() for each in elastic.values() if each is not None and not each.stalls]
         turns = sorted(
             [*((False, each) for each in parts), *((True, each) for each in weaker)],
             key=lambda turn: (
@@ -92,8 +93,9 @@ class Growth:
         def first(count: int) -> dict[str, victim_search.Running]:
             return {each.gang.name: each for _, each in turns[:count]}
 
-        def least(sizes: Victims, others: Victims) -> victim_search.Running:
-            return sizes[bisect.bisect(sizes, False, hi=len(sizes) - 1, key=lambda part: suffice([*others, part]))]
+        def least(victim: victim_search.Running, others: Victims) -> victim_search.Running:
+            divisible = elastic.get(victim.gang.name)
+            return (divisible and divisible.least_loss(lambda part: suffice([*others, part]))) or victim
 
         victims = first(bisect.bisect(range(len(turns)), False, key=lambda count: suffice([*first(count).values()])))
         place = self._without([*victims.values()])
@@ -103,7 +105,7 @@ class Growth:
         for name in reversed(list(victims)):
             whole = victims.pop(name)
             if not suffice([*victims.values()]):
-                victims[name] = least(_ever_more(whole, elastic.get(name)), [*victims.values()])
+                victims[name] = least(whole, [*victims.values()])
         return [*victims.values()]
 
     def _spare(self) -> list[snapshots.Grant]:
@@ -122,9 +124,3 @@ class Growth:
         asked = placing.restricted_request(state, self.gang, gone=gone)
         answer = refilling.fill(state, free, asked, refilling.staying(state, self.gang, self.stays), gone=gone)
         return answer if isinstance(answer, placements.Placement) else None
-
-
-def _ever_more(most: victim_search.Running, elastic: spare_pods.Elastic | None) -> Victims:
-    """Return the options for preempting a victim, from the fewest lost pods up to `most`."""
-    parts = [] if elastic is None else [elastic.beyond(step) for step in reversed(range(len(elastic.sizes)))]
-    return [*(part for part in parts if len(part.grants) < len(most.grants)), most]

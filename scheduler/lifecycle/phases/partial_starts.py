@@ -86,7 +86,8 @@ def _may_be_starting(ctx: Context, gang: TrackedGang, now: float) -> bool:
     """
     planned = gang.startup.planned.values()
     is_young = all(now < bound_at + ctx.patience.bind_s for bound_at in gang.startup.bound_at.values())
-    return is_young and 0 < len(planned) < gang.workload.needed and all(pod.ungated for pod in planned)
+    needed = gang.workload.gang.working_minimum if gang.workload.gang else gang.workload.needed
+    return is_young and 0 < len(planned) < needed and all(pod.ungated for pod in planned)
 
 
 def _outrun(ctx: Context, gang: TrackedGang) -> list[Pod]:

@@ -108,7 +108,7 @@ def some(
 ) -> observed_gangs.ObservedGang:
     """Return the gang restricted to `members`, which are in rank order, keeping every constraint that can still apply."""
     assert workload.gang is not None
-    return _closed_up(workload, _smaller(workload.gang, members), members)
+    return _closed_up(workload, gangs.subset(workload.gang, (member.rank for member in members)), members)
 
 
 def _closed_up(
@@ -121,26 +121,6 @@ def _closed_up(
         for rank, (member, name) in enumerate(zip(left, names, strict=True))
     )
     return replace(workload, gang=gang, members=members, missing=0, waiting_for="", held=None, problem="")
-
-
-def _smaller(gang: gangs.Gang, left: Sequence[observed_gangs.Member]) -> gangs.Gang:
-    """Return the gang with its roles and its minimum reduced to the members `left`."""
-    indices: dict[str, list[int]] = {}
-    ranks = {member.rank for member in left}
-    for rank, role, index in gang.ranks():
-        if rank in ranks:
-            indices.setdefault(role.name, []).append(index)
-    roles = tuple(_fewer(role, indices[role.name]) for role in gang.roles if role.name in indices)
-    return replace(gang, roles=roles, min_member=min(gang.min_member, len(left)))
-
-
-def _fewer(role: gangs.Role, indices: Sequence[int]) -> gangs.Role:
-    """Return the role reduced to the pods at `indices`.
-
-    Its split into fixed-size groups is dropped unless they fill whole groups.
-    """
-    segment = None if role.segment and len(indices) % role.segment.size else role.segment
-    return replace(role, count=len(indices), segment=segment, places=role.places_of(indices))
 
 
 def _of_pods(

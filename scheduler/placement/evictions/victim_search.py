@@ -63,7 +63,7 @@ class Running:
     Attributes
     ----------
     grants : tuple of Grant
-        All its allocations.
+        The allocations that it would lose.
     cost : int
         The cost of evicting it, such as the GPU-seconds since its start. -1 selects the default of `price`.
     broken : int
@@ -72,6 +72,8 @@ class Running:
         The milli-GPUs that its eviction frees in the preemptor's quota.
     least_pods : int
         How many of the gang's pods the preemptor has no right to take.
+    keeps : tuple of int
+        The ranks of the pods that would keep running, ascending.
     """
 
     gang: gangs.Gang
@@ -80,6 +82,12 @@ class Running:
     broken: int = 0
     quota: int = 0
     least_pods: int = 0
+    keeps: tuple[int, ...] = ()
+
+    @property
+    def weight(self) -> int:
+        """The milli-GPUs of its grants, at least 1 for each."""
+        return sum(max(1, grant.gpu_milli) for grant in self.grants)
 
     @property
     def price(self) -> int:

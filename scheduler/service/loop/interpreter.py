@@ -11,6 +11,7 @@ from scheduler.lifecycle.actions import Condition, Task
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report
 from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.lifecycle.views.planning import plan_members
 from scheduler.messages import notice_messages, overdue_messages, step_messages
 from scheduler.messages.eviction_messages import EvictionFacts
@@ -168,15 +169,20 @@ class Interpreter:
         """Update the pods that an eviction would delete. Those that are being evicted keep their notice."""
         ctx = self.ctx
         if ctx.leads:
-            every = plan_members.evicted_with(ctx.cache, gang.workload)
+            notice = ctx.machine.notices.given.get(gang.key)
+            every = (
+                retry_limits.victims(ctx, gang, notice.reason)
+                if notice
+                else plan_members.evicted_with(ctx.cache, gang.workload)
+            )
             running = (pod for pod in every if pod.node and not (pod.deleting or pod.uid in ctx.victims))
-            self.executor.notices.show(running, ctx.machine.notices.given.get(gang.key), self.reporter.epoch_s)
+            self.executor.notices.show(running, notice, self.reporter.epoch_s)
 
     def _evict_gang(self, gang: TrackedGang, effect: effects.Evict) -> None:
         """Delete the pods of a gang. Only a victim of another gang is spared when its nodes are no longer needed."""
         evictions, reason = self.executor.evictions, effect.reason
         victims, stopped = (
-            evictions.victims(gang, reason),
+            retry_limits.victims(self.ctx, gang, reason),
             bool(self.ctx.stopped.get(gang.key, gang.workload.owner.uid)),
         )
         facts = EvictionFacts(

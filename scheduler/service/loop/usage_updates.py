@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.cluster import caches, foreign_devices, foreign_usage, pending_daemons, shared_claims
 from scheduler.gang import events
+from scheduler.lifecycle.views.planning import plan_members
 from scheduler.model import claims, node_constraints, nodes, requests
 from scheduler.node_rules import node_name, node_volume_limits, registry
 from scheduler.objects import pods
@@ -166,6 +167,8 @@ class UsageUpdates:
         """Yield the events that update, in the decision machine, the resource usage of a pod outside Muster's plans."""
         identity = self.cache.gangs.gang_of((pod.namespace, pod.name))
         gang = identity.key if identity is not None and identity.kind != "Pod" else ""
+        if gang and not pod.has_devices and plan_members.stands_alone(pod):
+            gang = ""
         plans = self.cache.plans
         if not pod.node and (node := plans.assumed.get(pod.uid) or plans.set_aside.get(pod.uid)):
             pod = replace(pod, node=node)

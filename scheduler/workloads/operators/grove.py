@@ -26,6 +26,10 @@ class PodGang(interfaces.GangOperator):
     def owner_name(self, pod: pods.Pod) -> str:
         return ""
 
+    def stands_alone(self, pod: pods.Pod) -> bool:
+        """Return whether this is one of Grove's pods. A frontend or router also serves the workers of other PodGangs."""
+        return CLIQUE in pod.labels
+
     def adopt(
         self, own: interfaces.GangOperator, pod: pods.Pod, objects: outlines.Objects
     ) -> observed_gangs.Identity | None:

@@ -10,7 +10,7 @@ index then replaces a finished one, so the gang keeps its size until the last in
 import bisect
 import itertools
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
@@ -22,6 +22,7 @@ from scheduler.workloads import (
     independent_pods,
     interfaces,
     kueue_domains,
+    launch_commands,
     observed_gangs,
     operators,
     outlines,
@@ -177,6 +178,11 @@ class Job(interfaces.WorkloadOperator):
             least = 1
         if least and disruptions.only_whole(scheduling):
             least = max(least, disruptions.running(indexed.pod for indexed in left.indexed_pods))
+        notes = [pod.annotations for pod in own]
+        least = least or _minimum_for_others(identity.namespace, item, own, objects)
+        least = least or elastic_minimum({**item, "spec": spec}, *notes)
+        # Without a retry, the loss of one pod ends the work of all.
+        survives = bool(spec.get("backoffLimit")) or spec.get(PER_INDEX) is not None
         return (
             outlines.GangOutline(
                 identity,
@@ -185,7 +191,8 @@ class Job(interfaces.WorkloadOperator):
                 (part,),
                 item,
                 required=outlines.topology(scheduling, where),
-                min_member=min(least or _minimum_for_others(identity.namespace, item, own, objects), len(left.slots)),
+                min_member=min(least, len(left.slots)),
+                cohesion=outlines.Cohesion.DECLARED if least else cohesion([{**item, "spec": spec}], survives, *notes),
                 suspended=bool(spec.get("suspend")),
             ),
         )
@@ -262,11 +269,39 @@ def _is_labelled_part(pod: pods.Pod, objects: outlines.Objects) -> bool:
         return False  # the Job is rejected for this error elsewhere
 
 
+def elastic_minimum(job: JsonObject, *others: Mapping[str, str]) -> int:
+    """Return the minimum that a Job's command states, or 0. A gang policy and annotations of size take precedence."""
+    template = job["spec"].get("template") or {}
+    least = launch_commands.elastic_minimum(template)
+    if not least or independent_pods.declares_gang(job, *others):
+        return 0
+    every = outlines.annotations(job), outlines.annotations(template), *others
+    return 0 if any(key in each for each in every for key in OWN_SIZES) else least
+
+
+def cohesion(several: Sequence[JsonObject], survives: bool, *others: Mapping[str, str]) -> outlines.Cohesion:
+    """Return the cohesion of a gang of Jobs. `survives` is whether their owner lets the rest run if one pod fails.
+
+    No retry is spent on the guess that pods need each other, unless something suggests that they do.
+    """
+    if any(independent_pods.declares_gang(job, *others) for job in several):
+        return outlines.Cohesion.DECLARED
+    if not survives or any(
+        _ignores_evictions(job["spec"]) or independent_pods.may_cooperate(job, *others) for job in several
+    ):
+        return outlines.Cohesion.GUESSED
+    return outlines.Cohesion.INDEPENDENT
+
+
+def _ignores_evictions(spec: JsonObject) -> bool:
+    rules = (spec.get("podFailurePolicy") or {}).get("rules") or ()
+    return any(rule.get("action") == "Ignore" and _disrupted(rule) for rule in rules)
+
+
 def missing_fields(spec: JsonObject) -> tuple[str, ...]:
     """Return the fields that a Job spec lacks to keep evictions from using up its backoff limit or delaying replacements."""
     lacks = []
-    rules = (spec.get("podFailurePolicy") or {}).get("rules") or ()
-    if not any(rule.get("action") == "Ignore" and _disrupted(rule) for rule in rules):
+    if not _ignores_evictions(spec):
         lacks.append(POLICY)
         if ((spec.get("template") or {}).get("spec") or {}).get("restartPolicy") == "OnFailure":
             lacks.append(NEVER)

@@ -46,6 +46,8 @@ JOB_ATTEMPT = "jobset.sigs.k8s.io/job-restart-attempt"
 EXCLUSIVE = "alpha.jobset.sigs.k8s.io/exclusive-topology"
 NODE_SELECTOR = "alpha.jobset.sigs.k8s.io/node-selector"
 
+RESTARTS_OF_ONE_JOB = frozenset({"RestartJob", "RestartJobAndIgnoreMaxRestarts"})
+
 SCALED = ("parallelism", "completions")
 """Fields in which a Job may come to differ from its template."""
 
@@ -110,7 +112,9 @@ class JobSet(interfaces.WorkloadOperator):
         for job in _replicated(item, where, current, objects):
             stages.setdefault(job.stage, []).append(job)
         total = sum(job.part.full for stage in stages.values() for job in stage)
-        base = outlines.GangOutline(identity, owner, where, (), item, suspended=suspended, in_all_stages=total)
+        base = outlines.GangOutline(
+            identity, owner, where, (), item, suspended=suspended, in_all_stages=total, cohesion=_cohesion(item)
+        )
         gang_stages: list[outlines.GangOutline] = []
         for count, stage in enumerate(stages.values()):
             mine = identities.staged(identity, stage[0].part.role) if count else identity
@@ -221,6 +225,14 @@ class JobSet(interfaces.WorkloadOperator):
         failed = failed_leaders(item, objects.members(first), follower) if item and first != stage else []
         rule = "JobSet 0.12 refuses new pods of a Job that has two leaders"
         return f"; if no pod comes, delete the failed leader {failed[0].name}: {rule}" if failed else ""
+
+
+def _cohesion(item: JsonObject) -> outlines.Cohesion:
+    """Return a JobSet's cohesion. A failure policy that restarts single Jobs shows that the others can run on."""
+    replicated, policy = item["spec"].get("replicatedJobs") or (), item["spec"].get("failurePolicy") or {}
+    actions = {action for job in replicated for action in _failure_actions(policy, job["name"], "BackoffLimitExceeded")}
+    templates = [{**(job.get("template") or {}), "spec": _job_spec(job)} for job in replicated]
+    return jobs.cohesion(templates, actions <= RESTARTS_OF_ONE_JOB, outlines.annotations(item))
 
 
 def _is_in_order(spec: JsonObject) -> bool:
@@ -422,6 +434,8 @@ def _part(
     template = {**(job.get("template") or {}), "spec": {"completionMode": "Indexed", **spec}}
     if independent_pods.start_alone(template, outlines.annotations(item)) and not _exclusive(item, job, where):
         part = replace(part, least=min(1, len(slots)))
+    elif replicas == 1 and (least := jobs.elastic_minimum(template, outlines.annotations(item))):
+        part = part if _exclusive(item, job, where) else replace(part, least=min(least, len(slots)))
     return part, stride
 
 

@@ -87,7 +87,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
     kind, prefix, suffix = KIND, "lws", r"(?:\d+|[0-9a-f]{40})"
     revision_label = REVISION
     watches = (SETS, REVISIONS)
-    serves = whole_roles = recreates_controllers = expects_followers = True
+    serves = whole_roles = recreates_controllers = expects_followers = first_pod_leads = True
     pod_set_names = {BESIDE: WORKER}
     exclusive_labels = {GROUP_KEY: (EXCLUSIVE, KIND, "group"), SUBGROUP_KEY: (SUBGROUP_EXCLUSIVE, KIND, "subgroup")}
     spec_types = {

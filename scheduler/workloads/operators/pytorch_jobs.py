@@ -7,11 +7,8 @@ import re
 from collections.abc import Iterator
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.workloads import custom_workloads, outlines
+from scheduler.workloads import custom_workloads, launch_commands, outlines
 from scheduler.workloads.operators import kubeflow
-
-NNODES = re.compile(r"""--nnodes[=\s]+["']?([^\s"':;]+)""")
-"""Matches torchrun's ``--nnodes`` option, and captures its single value or its lower bound."""
 
 
 class PyTorchJob(kubeflow.TrainingJob):
@@ -39,9 +36,8 @@ class PyTorchJob(kubeflow.TrainingJob):
     def _nnodes(self, spec: JsonObject) -> Iterator[str]:
         """Yield the minimum of each ``--nnodes`` in the commands of a job, unless it repeats the operator's variable."""
         for template in self.templates({"spec": spec}):
-            for container in (template.get("spec") or {}).get("containers") or ():
-                line = " ".join(map(str, (*(container.get("command") or ()), *(container.get("args") or ()))))
-                yield from (text for text in NNODES.findall(line) if "PET_NNODES" not in text)
+            for line in launch_commands.lines(template):
+                yield from (text for text in launch_commands.NNODES.findall(line) if "PET_NNODES" not in text)
 
 
 class TFJob(kubeflow.TrainingJob):

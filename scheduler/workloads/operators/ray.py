@@ -30,6 +30,9 @@ class Ray(interfaces.Operator):
         """Return whether this is the Redis cleanup pod, which KubeRay copies from the head after all other pods are gone."""
         return pod.labels.get(NODE_TYPE) == "redis-cleanup"
 
+    def stands_alone(self, pod: pods.Pod) -> bool:
+        return pod.labels.get(NODE_TYPE) == "worker"
+
     def is_irreplaceable(self, pod: pods.Pod) -> bool:
         return (pod.labels.get(OWNER), pod.labels.get(NODE_TYPE)) == ("RayJob", "head")
 

@@ -1,7 +1,7 @@
 """Treats a RayCluster's head and worker groups as a gang, including clusters created by a RayJob or RayService.
 
-A fixed-size cluster needs all its pods. An autoscaling cluster needs ``minReplicas`` of each group, as in KubeRay's
-PodGroups for Volcano. A multi-host replica is all-or-nothing, so each is a separate role.
+A running cluster needs ``minReplicas`` of each group, and most clusters start with as few; see `_starts_in_part`. A
+multi-host replica is all-or-nothing, so each is a separate role.
 """
 
 import itertools
@@ -57,8 +57,8 @@ class RayCluster(custom_workloads.CustomWorkload):
             by_group[pod.labels.get(ray.GROUP, "")].append(pod)
         parts = [_unnumbered(HEAD, f"{where}, headGroupSpec", spec.get("headGroupSpec") or {}, 1, by_group[HEAD])]
         for group in spec.get("workerGroupSpecs") or ():
-            name, scales = group["groupName"], bool(spec.get("enableInTreeAutoscaling"))
-            parts += _of_group(group, f"{where}, worker group {name}", by_group[name], scales)
+            name = group["groupName"]
+            parts += _of_group(item, group, f"{where}, worker group {name}", by_group[name])
         # At least one running role must be required, or the gang would appear to have lost its required pods.
         running = [part for part in parts if _runs(part)]
         if running and all(part.optional for part in running):
@@ -70,6 +70,9 @@ class RayCluster(custom_workloads.CustomWorkload):
     ) -> tuple[outlines.GangOutline, ...]:
         """Describe the gang. A RayJob's cluster is not movable if its head has devices, since losing the head ends the job."""
         [whole] = super().outline(identity, members, objects)
+        notes = outlines.annotations(whole.item), *(part.annotations for part in whole.parts)
+        if not any(names.MIN_MEMBER in each for each in notes):
+            whole = replace(whole, cohesion=outlines.Cohesion.BY_ROLE)
         head = (part for part in whole.parts if part.role == HEAD and outlines.has_devices(part.template))
         return (replace(whole, movable=not (outlines.labels(whole.item).get(ray.OWNER) == "RayJob" and any(head))),)
 
@@ -90,22 +93,36 @@ class RayCluster(custom_workloads.CustomWorkload):
         field = (
             CLUSTER_FIELDS.get(item["kind"]) if str(item.get("apiVersion")).startswith(f"{ray.API_GROUP}/") else None
         )
-        return (
-            {"metadata": item["metadata"], "spec": item["spec"][field]} if field and item["spec"].get(field) else None
-        )
+        if not (field and item["spec"].get(field)):
+            return None
+        labels = {**outlines.labels(item), ray.OWNER: item["kind"]}
+        return {"metadata": {**item["metadata"], "labels": labels}, "spec": item["spec"][field]}
 
 
 def _of_group(
-    group: JsonObject, where: str, members: Sequence[pods.Pod], scales: bool
+    cluster: JsonObject, group: JsonObject, where: str, members: Sequence[pods.Pod]
 ) -> Iterator[outlines.RoleOutline]:
     """Yield the roles of a worker group."""
     least, wanted, hosts = _counts(group, where)
-    least = least if scales else wanted
+    minimum = outlines.GroupMinimum(group["groupName"], least * hosts)
+    least = least if _starts_in_part(cluster, least) else wanted
     if hosts > 1 and all(REPLICA_INDEX in pod.labels for pod in members):
-        yield from _replicas(group, where, members, least)
+        yield from (replace(part, survives_with=minimum) for part in _replicas(group, where, members, least))
         return
     part = _unnumbered(group["groupName"], where, group, wanted * hosts, members)
+    part = replace(part, survives_with=minimum if hosts == 1 else None)  # no label says which hosts belong together
     yield replace(part, least=min(len(part.slots), max(1, least * hosts)), optional=not (least or _runs(part)))
+
+
+def _starts_in_part(cluster: JsonObject, min_replicas: int) -> bool:
+    """Return whether a worker group may start with only its ``minReplicas``.
+
+    KubeRay submits a RayJob once all workers are ready, so fewer would be idle. And 0 is the field's default, which
+    declares nothing about a cluster of a fixed size.
+    """
+    if cluster["spec"].get("enableInTreeAutoscaling"):
+        return True
+    return min_replicas > 0 and outlines.labels(cluster).get(ray.OWNER) != "RayJob"
 
 
 def _counts(group: JsonObject, where: str) -> tuple[int, int, int]:

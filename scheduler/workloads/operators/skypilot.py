@@ -33,7 +33,7 @@ class SkyPilotCluster(interfaces.GangOperator):
     """The operator that forms a gang from the pods of a SkyPilot cluster, unless they name a pod group."""
 
     kind, prefix = "SkyPilotCluster", "skypilot"
-    provisional = True
+    provisional = first_pod_leads = True
     gang_holds = (hold_while_pods_arrive,)
 
     def owner_name(self, pod: pods.Pod) -> str:

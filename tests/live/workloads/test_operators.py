@@ -36,7 +36,7 @@ WORKLOADS = {
     "mpijob": (mpi_job("g", 2, launcherCreationPolicy="WaitForWorkersReady"), 3),
     "pytorchjob": (pytorch_job("g", 1), 2),
     "raycluster": (ray_cluster("g", worker_group("gpus", 1, numOfHosts=2)), 3),
-    "rayjob": (ray_job("g", worker_group("gpus", 2), shutdownAfterJobFinishes=True), 4),
+    "rayjob": (ray_job("g", worker_group("gpus", 2, minReplicas=2), shutdownAfterJobFinishes=True), 4),
 }
 """Each has two pods that fill a node, and so many pods in all."""
 

@@ -1,11 +1,14 @@
 """Elastic gangs give up pods above their minimum before any gang leaves whole."""
 
+import itertools
+from collections import Counter
 from dataclasses import replace
 from typing import Any
 
 from hypothesis import given, strategies
 
 from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang.preemption import partial_victims
 from scheduler.model import gangs
 from tests.support.small_core import core, gang
 
@@ -63,7 +66,7 @@ def test_spare_pods_that_a_budget_protects_stay_where_another_gang_can_leave() -
 
 def test_several_gangs_give_up_pods_the_less_important_one_first() -> None:
     machine = running(gang("a", 3, min_member=1, priority=1), gang("b", 3, min_member=1))
-    assert after(machine, high(4))[0] == {"a": 1, "b": 1, "high": 4}
+    assert after(machine, high(4))[0] == {"a": 2, "high": 4}
     machine = running(gang("a", 3, min_member=1, priority=1), gang("b", 3, min_member=2))
     assert after(machine, high(4))[0] == {"a": 2, "high": 4}
 
@@ -97,7 +100,7 @@ def test_pods_leave_for_those_that_a_gang_lacks() -> None:
     strategies.integers(1, 6),
     strategies.sampled_from(["", "rack"]),
 )
-def test_a_gang_starts_wherever_it_would_by_whole_evictions_and_no_more_gangs_leave(
+def test_a_gang_starts_wherever_it_would_by_whole_evictions_and_no_more_work_is_lost(
     shapes: list[tuple[int, int, int, int]], pods: int, required: str
 ) -> None:
     several = [
@@ -107,10 +110,15 @@ def test_a_gang_starts_wherever_it_would_by_whole_evictions_and_no_more_gangs_le
     outcomes = []
     for shrink in (False, True):
         machine = running(*several, shrink=shrink)
-        answer = machine.handle(high(pods, required=required), 10)
+        had = {each.gang.name: len(each.placement.grants) for each in machine.held}
+        answer, lost = machine.handle(high(pods, required=required), 10), Counter[int]()
         machine.check_invariants()
-        until_start = next((turn for turn, effect in enumerate(answer) if isinstance(effect, effects.Start)), 0)
-        evicted = {effect.gang.name for effect in answer[:until_start] if isinstance(effect, effects.Evict)}
-        outcomes.append(("high" in machine.held, evicted))
-    (started, whole), (starts, fewer) = outcomes
-    assert starts == started and fewer <= whole
+        for effect in itertools.takewhile(lambda each: not isinstance(each, effects.Start), answer):
+            if isinstance(effect, effects.Evict | effects.Refill):
+                gone = had[effect.gang.name] - len(getattr(effect, "keeps", ()))
+                lost[effect.gang.priority] += gone * (
+                    11 * effect.gang.roles[0].request.gpus + partial_victims.RESTART_GPU_S
+                )
+        outcomes.append(("high" in machine.held, max(lost.items(), default=(0, 0))))
+    (started, whole), (starts, less) = outcomes
+    assert starts == started and less <= whole

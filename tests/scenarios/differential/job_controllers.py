@@ -15,7 +15,7 @@ TRACKING = "batch.kubernetes.io/job-tracking"
 DISRUPTED = {"type": "DisruptionTarget", "status": "True"}
 
 
-def _owned_by(owner: Item) -> Item:
+def owned_by(owner: Item) -> Item:
     reference = {key: owner[key] for key in ("apiVersion", "kind")} | {"name": name_of(owner)}
     return {"ownerReferences": [reference | {"uid": owner["metadata"]["uid"], "controller": True}]}
 
@@ -96,7 +96,7 @@ class Job:
         metadata = {"name": f"{job}-{index}-{self._made}", "labels": labels, "annotations": indexed}
         spec = self._spec["template"]["spec"] | ({"schedulingGates": [{"name": names.GATE}]} if self._gated else {})
         self._cluster.create(
-            "pods", {"metadata": metadata | _owned_by(self._item) | {"finalizers": [TRACKING]}, "spec": spec}
+            "pods", {"metadata": metadata | owned_by(self._item) | {"finalizers": [TRACKING]}, "spec": spec}
         )
         self._tracked.append(metadata["name"])
         self._made += 1
@@ -180,4 +180,4 @@ class Submission:
             self._jobset = self._cluster.create(owner_objects.JOBSETS, {"metadata": metadata, "spec": spec})
         role = f"s{len(self.jobs)}"
         labels = {jobsets.NAME: name, jobsets.REPLICATED_JOB: role, jobsets.JOB_INDEX: "0", jobsets.ATTEMPT: "0"}
-        return {"name": f"{name}-{role}-0", "labels": labels | {"gang": name}} | _owned_by(self._jobset)
+        return {"name": f"{name}-{role}-0", "labels": labels | {"gang": name}} | owned_by(self._jobset)

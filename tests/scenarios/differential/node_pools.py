@@ -39,7 +39,7 @@ def pods_on(cluster: MockCluster, node: str) -> list[Item]:
 
 
 def _gpus(pod: Item) -> int:
-    return int(pod["spec"]["containers"][0]["resources"]["limits"][GPU])
+    return int(pod["spec"]["containers"][0]["resources"]["limits"].get(GPU, 0))
 
 
 def _free(cluster: MockCluster, nodes: list[Item]) -> dict[str, int]:

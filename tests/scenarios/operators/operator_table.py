@@ -54,7 +54,7 @@ def kubeflow(kind: str, field: str, version: str = "v1", role_label: str = "repl
 
 def ray(labels: Mapping[str, str], scales: bool = False, **counts: int) -> Operator:
     """Return a RayCluster whose workers are the pods."""
-    workers = [{"groupName": "gpus", "template": TEMPLATE, **counts}]
+    workers = [{"groupName": "gpus", "template": TEMPLATE, "minReplicas": counts["replicas"], **counts}]
     spec = {"headGroupSpec": {"template": TEMPLATE}, "workerGroupSpecs": workers, "enableInTreeAutoscaling": scales}
     cluster = Resource("ray.io/v1", "RayCluster", spec)
     return Operator(

@@ -264,12 +264,13 @@ async def test_running_pods_become_a_gang_when_their_kind_is_watched(tmp_path, m
 @pytest.mark.parametrize(
     ("spec", "a", "b", "started"),
     [
-        ({}, {"minReplicas": 1}, {"minReplicas": 1}, {}),
+        ({}, {}, {}, {}),
+        ({}, {"minReplicas": 1}, {"minReplicas": 2}, {"headgroup": 1, "a": 1, "b": 2}),
         (SCALES, {"minReplicas": 1}, {"minReplicas": 2}, {"headgroup": 1, "a": 1, "b": 2}),
         (SCALES, {"minReplicas": 2}, {"minReplicas": 2}, {}),
         (SCALES, {}, {"minReplicas": 2}, {"headgroup": 1, "a": 1, "b": 2}),
     ],
-    ids=["fixed size", "minimums fit", "minimums do not fit", "a group without a minimum"],
+    ids=["fixed size", "no autoscaler", "minimums fit", "minimums do not fit", "a group without a minimum"],
 )
 async def test_two_groups_of_two_ray_workers_on_three_nodes(cluster, spec, a, b, started):
     groups = worker_group("a", 2, **a), worker_group("b", 2, **b), worker_group("off", 2, suspend=True)
@@ -313,13 +314,11 @@ async def test_a_replica_with_several_hosts_joins_whole(cluster, spec):
         assert await ray.bound() == {"headgroup": 1, "a": 4}
 
         await job(ray.cluster, "urgent", priority=9)
-        assert await ray.bound() == Counter(headgroup=1, a=2 if spec else 0), (
-            "only a replica above the minimum leaves alone"
-        )
+        assert await ray.bound() == {"headgroup": 1, "a": 2}
 
 
 async def test_the_head_of_ray_outlives_the_eviction_of_its_workers(cluster):
-    async with cluster(ray_cluster("g", worker_group("a", 2)), 2) as ray:
+    async with cluster(ray_cluster("g", worker_group("a", 2, minReplicas=2)), 2) as ray:
         ray.ray("headgroup")
         ray.ray("a", 2)
         await job(ray.cluster, "urgent", priority=9)

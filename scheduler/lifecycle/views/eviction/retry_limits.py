@@ -39,14 +39,24 @@ def against_move(ctx: Context, gang: TrackedGang) -> Cause | None:
     return replacements.retry_limit(_restarted(ctx, gang), ctx.objects, spare)
 
 
+def victims(ctx: Context, gang: TrackedGang, reason: effects.Eviction) -> list[Pod]:
+    """Return the pods to delete when the whole gang is evicted."""
+    if not reason.rule.with_companions:
+        return deleted(gang, reason, (pod for pod in gang.pods if not pod.gone))
+    if reason.rule.preempts:
+        return deleted(
+            gang, reason, plan_members.preempted_with(ctx.cache, gang.workload, ctx.machine.foreign.is_overfull)
+        )
+    return deleted(gang, reason, plan_members.evicted_with(ctx.cache, gang.workload))
+
+
 def deleted(gang: TrackedGang, reason: effects.Eviction, members: Iterable[Pod]) -> list[Pod]:
     """Return those of `members` that are deleted when the whole gang is evicted."""
-    restarts = reason.rule.requeues and not reason.rule.preempts
-    return [pod for pod in members if not (restarts and _outlasts_restart(gang, pod))]
+    return [pod for pod in members if not (reason.rule.requeues and _outlasts_restart(gang, pod))]
 
 
 def _restarted(ctx: Context, gang: TrackedGang) -> list[Pod]:
-    return deleted(gang, effects.Eviction.MEMBER_LOST, plan_members.evicted_with(ctx.cache, gang.workload))
+    return victims(ctx, gang, effects.Eviction.MEMBER_LOST)
 
 
 def _with_siblings(ctx: Context, some: Iterable[Pod]) -> Iterable[Pod]:

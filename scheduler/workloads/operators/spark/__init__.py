@@ -26,6 +26,9 @@ class Spark(interfaces.Operator):
     def is_executor(self, pod: pods.Pod) -> bool:
         return pod.labels.get(applications.ROLE) == "executor"
 
+    def stands_alone(self, pod: pods.Pod) -> bool:
+        return self.is_executor(pod)
+
     def executors(self, driver: pods.Pod, objects: outlines.Objects) -> Iterable[pods.Pod] | None:
         if not applications.is_driver(driver) or driver.gone or driver.deleting:
             return None
