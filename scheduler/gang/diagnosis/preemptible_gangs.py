@@ -11,9 +11,11 @@ from scheduler.snapshot import node_masks, snapshots
 
 
 def rights_of(machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool = True) -> rights.Rights:
-    """Return the rights that a gang has once it has waited long enough for its fair share."""
+    """Return the rights that a gang has once it has waited long enough for its fair share, and no nodes are booked."""
     context = machine.eviction_context(machine.now, None if gang.name in machine.held else gang)
-    return rights.Rights(gang, replace(context, has_waited=True), partly and machine.config.shrink)
+    return rights.Rights(
+        gang, replace(context, has_waited=True, out_of_reach=lambda _: ()), partly and machine.config.shrink
+    )
 
 
 def names(machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool = False) -> set[str]:

@@ -127,6 +127,8 @@ class Reservation:
         For `NOMINAL`, whether the owner has no prospect. Jobs may then borrow, but services would be further blockers.
     absent : bool
         For `MISSING_PODS`, whether those pods have yet to be created.
+    displaces : bool
+        For `NOMINAL`, see `Ledger.displaces`.
     """
 
     purpose: Purpose
@@ -147,6 +149,7 @@ class Reservation:
     beside: frozenset[str] = frozenset()
     services_only: bool = False
     absent: bool = False
+    displaces: bool = False
 
     @property
     def cause(self) -> Cause:
@@ -176,6 +179,12 @@ class Loan(NamedTuple):
     reclaimable: bool
     ends_at: float
     serves: bool = False
+
+    def yields_to(self, owner: Reservation, tree: tenant_trees.Tree) -> bool:
+        """Return whether another tenant's owner has the better claim. Of two gangs, at most one has."""
+        if self.guarantor == self.tenant:  # Only the small jobs that the gang displaces would borrow.
+            return owner.guarantor == owner.owner.tenant and not owner.displaces
+        return self.guarantor == tenant_trees.ROOT or self.guarantor in tree[owner.guarantor].path
 
 
 class Withheld(NamedTuple):
@@ -366,7 +375,7 @@ class Reservations:
                 for each in every
                 if each.guarantor not in path
                 and (loan.serves or not each.services_only)
-                and (loan.guarantor == tenant_trees.ROOT or loan.guarantor in tree[each.guarantor].path)
+                and loan.yields_to(each, tree)
                 and not ((loan.reclaimable and each.reclaims) or loan.ends_at <= each.needed_at)
             )
             for key, milli in (part for each in found for part in each.load):

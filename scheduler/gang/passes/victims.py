@@ -101,6 +101,7 @@ class Preemptor:
                 return True
             if any(each.keeps and each.gang.name in state.outbox.refilled() for each in plan.victims):
                 return False
+            plan = self._beside_larger_victims(plan)
             contested = self.followed or self._is_contested(plan)
             evicted = self._evict(plan, reason, weaker)
             if contested:
@@ -240,6 +241,15 @@ class Preemptor:
             excluded |= contested
             gang = gangs.closed_to(gang, contested)
         return None
+
+    def _beside_larger_victims(self, plan: Plan) -> Plan:
+        """Keep a gang that only lacks quota off the nodes of larger victims, so that they can return there."""
+        needs = sum(grant.gpu_milli for grant in plan.placement.grants)
+        is_smaller = any(sum(grant.gpu_milli for grant in each.grants) > needs for each in plan.victims)
+        if not (self.holders.held_back and is_smaller) or self.gang.has_pod_rules:
+            return plan
+        answer = separate_roles.place(placing.search_for(self.state, self.gang), self.gang, self.state.held)
+        return replace(plan, placement=answer) if isinstance(answer, placements.Placement) else plan
 
     def _search_soon(self, gang: gangs.Gang) -> searches.Search:
         """Return the context for a victim search. Unless the gang already fits, terminating pods count as gone."""

@@ -86,10 +86,12 @@ class EvictionContext:
         """Return whether preempting a running gang for `gang` would cost its own tenant work that a quota should protect."""
         holding = self.held[name]
         own = bool(self.ledger.quotas) and holding.gang.tenant == gang.tenant
-        return own and not (holding.ending or holding.past_soft_or_idle_limit)
+        if not own or holding.ending or holding.past_soft_or_idle_limit:
+            return False
+        return gang.name in self.held or self.ledger.guarantor(gang) != tenant_trees.ROOT
 
     def importance(self, name: str, gang: gangs.Gang) -> float:
-        """Return `Holding.importance` as `gang` sees it: its own tenant's work comes after all borrowers."""
+        """Return `Holding.importance` as `gang` sees it: `is_own_work` comes after all borrowers."""
         return self.held[name].importance + holdings.BELOW_ALL * self.is_own_work(name, gang)
 
     def has_started(self, holding: holdings.Holding) -> bool:

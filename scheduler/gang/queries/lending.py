@@ -16,12 +16,12 @@ NOTHING = Withheld()
 
 def may_borrow(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether a waiting gang could borrow, if only for optional pods, or on another GPU model."""
-    return gang.minimum < gang.size or state.ledger.tree.by_model or not state.ledger.entitled(gang)
+    return gang.minimum < gang.size or state.ledger.tree.by_model or not state.ledger.is_within_unused(gang)
 
 
 def owners_behind(state: state_views.StateView, head: gangs.Gang) -> Iterator[queues.Waiting]:
     """Yield the waiting gangs whose nominal quota `head` would have to borrow, in queue order."""
-    if state.reservations.of(Purpose.NOMINAL) and not state.ledger.entitled(head):
+    if state.reservations.of(Purpose.NOMINAL) and not state.ledger.is_within_unused(head):
         yield from (each for each in state.queue.in_order() if state.ledger.lends_to(each.gang, head))
 
 
@@ -39,12 +39,9 @@ def withheld(state: state_views.StateView, gang: gangs.Gang) -> Withheld:
             return NOTHING
         ledger, gang = ledger.trial(), replace(gang, min_member=0)
         ledger.charge(holding.counted(), -1)
-    guarantor = ledger.guarantor(gang)
-    return (
-        as_borrower(state, gang, guarantor)
-        if guarantor != gang.tenant and (gang.gpus or ledger.least(gang))
-        else NOTHING
-    )
+    if ledger.is_within_unused(gang) or not (gang.gpus or ledger.least(gang)):
+        return NOTHING
+    return as_borrower(state, gang, ledger.guarantor(gang))
 
 
 def as_borrower(state: state_views.StateView, gang: gangs.Gang, guarantor: str = ROOT) -> Withheld:
@@ -52,7 +49,9 @@ def as_borrower(state: state_views.StateView, gang: gangs.Gang, guarantor: str =
     if not state.reservations.of(Purpose.NOMINAL):
         return NOTHING
     limits = gang_times.limits(state, gang)
-    at_once = gang.preemptible and not (limits.min_runtime_s or gang_times.notice_s(state, gang))
+    at_once = (
+        guarantor != gang.tenant and gang.preemptible and not (limits.min_runtime_s or gang_times.notice_s(state, gang))
+    )
     loan = Loan(gang.tenant, guarantor, at_once, state.now + limits.limit_s, gang.serves)
     return state.reservations.nominal_against(loan, state.ledger.tree)
 

@@ -82,7 +82,10 @@ def _needed(state: state_views.StateView) -> Iterator[Reservation]:
             continue
         shared = [key for key in ledger.tree.bounds(least.tenant) if key[0] not in (least.tenant, FILE)]
         before, copies = {key: ledger.use.load_of(key) for key in shared}, 0
-        while copies < entry.shape.count and (not copies or ledger.guarantor(least) == guarantor):
+        displaces = ledger.displaces(least)
+        while copies < entry.shape.count and (
+            not copies or (ledger.guarantor(least), ledger.displaces(least)) == (guarantor, displaces)
+        ):
             ledger.charge(least, +1)
             copies += 1
         # What it could reclaim at once is not lent first, only to be taken back in the same pass.
@@ -97,6 +100,7 @@ def _needed(state: state_views.StateView) -> Iterator[Reservation]:
             guarantor=guarantor,
             reclaims=reclaims,
             review_at=endless.next_at,
+            displaces=displaces,
             services_only=entry in blocked,
             load=tuple((key, more) for key in shared if (more := ledger.use.load_of(key) - before[key])),
         )
@@ -121,7 +125,14 @@ def _owners(state: state_views.StateView) -> list[tuple[str, queues.Waiting]]:
         gang = entry.gang
         if (guarantor := ledger.guarantor(gang)) != ROOT and ledger.least(gang):
             found.append((guarantor, entry))
-    return sorted(found, key=lambda each: (ledger.tree[each[1].gang.tenant].path.index(each[0]), each[1].key))
+    return sorted(
+        found,
+        key=lambda each: (
+            ledger.tree[each[1].gang.tenant].path.index(each[0]),
+            ledger.displaces(each[1].gang),
+            each[1].key,
+        ),
+    )
 
 
 def _can_get_quota(state: state_views.StateView, entry: queues.Waiting) -> bool:

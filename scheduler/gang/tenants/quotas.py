@@ -393,6 +393,8 @@ class Ledger:
     def lends_to(self, owner: gangs.Gang, other: gangs.Gang) -> bool:
         """Return whether `owner` waits within a nominal quota that the waiting gang `other` would have to borrow."""
         own, theirs = self.tree.sides(owner.tenant, other.tenant)
+        if self.displaces(other):
+            return bool(own) and self.is_within_unused(owner)
         return self.guarantor(owner) in own and self.guarantor(other) not in theirs
 
     def entitled(self, gang: gangs.Gang) -> bool:
@@ -405,6 +407,16 @@ class Ledger:
             if not (self.may_be_entitled(gang.tenant, need) and self.has_cover_for(gang.tenant, ANY, need)):
                 return False
         return all(any(self.has_cover_for(gang.tenant, *each) for each in needs.items()) for needs in by_role)
+
+    def is_within_unused(self, gang: gangs.Gang) -> bool:
+        """Return whether a gang can start without its tenant borrowing anything."""
+        if self.use.tree.by_model:
+            return gang.tenant in self.quotas and self._is_own(minimum(gang))
+        return gang.tenant in self.quotas and self.use.is_own(gang.tenant, ANY, least_milli(gang))
+
+    def displaces(self, gang: gangs.Gang) -> bool:
+        """Return whether a gang is `entitled` only if small jobs borrow. They get nothing that another owner waits for."""
+        return self.entitled(gang) and not self.is_within_unused(gang)
 
     def may_be_entitled(self, tenant: str, milli: int) -> bool:
         """Return False if no gang that needs at least `milli` is `entitled`."""
@@ -457,7 +469,7 @@ class Ledger:
         `other`.
         """
         same = gang.tenant == other.tenant
-        if not self.least(gang) or (not same and self.entitled(gang)):
+        if not self.least(gang) or (not same and self.is_within_unused(gang)):
             return False
         if same and self.quotas:
             theirs, ceiling = least_milli(other), self.tree[gang.tenant].limit().ceiling
