@@ -204,8 +204,13 @@ def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     staying = [machine.held[name] for name in sorted(names.intersection(each.name for each in exempt))]
     if not staying:
         return
-    own = preemptible_gangs.rights_of(machine, gang, partly=False)
-    by_users = [each.gang for each in staying if each.user_protected and not own.over(replace(each, protected=False))]
+    cover = preemptible_gangs.rights_of(machine, gang).cover
+    by_users = [
+        each.gang
+        for each in staying
+        if each.user_protected
+        and (not machine.ledger.quotas or each.gang.tenant == gang.tenant or cover.pods(each.gang))
+    ]
     of_others = tuple(each.name for each in by_users if each.tenant != gang.tenant and not each.preemptible)
     if of_others and machine.ledger.quotas:
         yield Cause.of("BorrowersStay", gangs=of_others)

@@ -61,10 +61,10 @@ class Assignment(NamedTuple):
 def most_displaced(need: int) -> int:
     """Return how many milli-GPUs of small jobs may lose their cover to a gang that needs `need`.
 
-    Up to a half, the tenant gains at least as much cover as these jobs lose. Beyond that, a job that has started within
-    the quota would become a borrower for one that is hardly larger.
+    The tenant then gains at least twice the cover that they lose. A closer trade does harm: jobs that have started
+    within the quota become borrowers, and the loan is scattered over nodes, where an owner cannot use it.
     """
-    return need // 2
+    return need // 3
 
 
 def may_cover(need: int, unused: int) -> bool:

@@ -46,8 +46,8 @@ def size(jobs):
 
 def giving_way(jobs, new, nominal):
     """Return the small jobs that borrow so that `new` fits beside the other `jobs`, or None. Later ones are preferred."""
-    small = [each for each in reversed(jobs) if not each.serves and 2 * each.size <= new.size]
-    able = [some for some in subsets(small) if size(jobs) + new.size - nominal <= size(some) <= new.size / 2]
+    small = [each for each in reversed(jobs) if not each.serves and 3 * each.size <= new.size]
+    able = [some for some in subsets(small) if size(jobs) + new.size - nominal <= size(some) <= new.size / 3]
 
     def order(some):
         turns = sorted(map(small.index, some), reverse=True)
