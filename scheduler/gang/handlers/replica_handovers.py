@@ -70,10 +70,10 @@ def submit(
         gang_starts.start(state, entry, max(found, key=lambda each: _rank(state, each)), now)
 
 
-def _rank(state: machine_state.MachineState, placement: placements.Placement) -> tuple[bool, list[int]]:
-    """Free devices are there sooner, but that is worth neither a suspect node nor the last replica in another zone."""
+def _rank(state: machine_state.MachineState, placement: placements.Placement) -> tuple[bool, list[int], bool]:
+    """Free devices are there sooner, but that is worth no suspect node, no redundancy, and no other gang's start."""
     is_healthy = state.faults.signals.keys().isdisjoint(state.capacity.nodes_of(placement.grants))
-    return is_healthy, replicas.redundancy(state, placement)
+    return is_healthy, replicas.redundancy(state, placement), not replicas.rolls_onto_wanted_node(state, placement)
 
 
 def _as_running(state: machine_state.MachineState, gang: gangs.Gang, handover: handovers.Handover) -> gangs.Gang:

@@ -5,9 +5,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
 
 from scheduler.gang.parts import eviction_notices, gang_memory, holdings, shared_budgets
-from scheduler.gang.preemption import (
-    borrowers,
-)
+from scheduler.gang.preemption import borrowers
 from scheduler.gang.tenants import accounts, quotas, tenant_trees
 from scheduler.model import divisions, gangs
 from scheduler.placement.evictions import spare_pods, victim_search
@@ -39,7 +37,7 @@ class EvictionContext:
     overran, paused
         See `DisruptionLimits`.
     claimed_share : collection of str
-        The gangs that have preempted borrowers from beyond their own nominal quota, and may not do so again.
+        The gangs that have preempted for their fair share, and may not do so again.
     out_of_reach : callable
         Returns the running gangs that a gang may not preempt, because it could not use their booked nodes.
     has_waited : bool

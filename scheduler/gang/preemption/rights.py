@@ -135,13 +135,17 @@ class Rights:
         covered = 0 if self._lacks_quota_for_model(other) else self.cover.pods(other)
         if covered >= len(victim.placement.grants):
             return None
-        if not (self.shrink and self.context.has_started(victim)) and not victim.user_protected:
+        if covered and not self._can_shrink_to(victim, covered):
             covered = 0  # It cannot return its loan in any other way.
         if self.may_reclaim(other):
             return Right(Ground.RECLAIM, covered) if ledger.is_borrowed(other, gang.tenant, self.claims) else None
         if self._share is not None and self._share.may_take(*self.least_loss(victim)):
             return Right(Ground.FAIR_SHARE, covered)
         return None
+
+    def _can_shrink_to(self, victim: holdings.Holding, pods: int) -> bool:
+        context = self.context
+        return self.shrink and context.divisible(replace(context.running(victim.gang), least_pods=pods)) is not None
 
     def may_reclaim(self, borrower: gangs.Gang) -> bool:
         """Return whether the gang has a claim against a borrower.
@@ -245,7 +249,8 @@ class Rights:
         replica, held = self.gang.replica, self.context.held
         if replica is None or not replica.enough or any(name in held for name in (self.gang.name, *self.gang.parents)):
             return False
-        every = (each.gang for each in (*held.of_tenant(self.gang.tenant), *self.context.hidden.values()))
+        every = [each.gang for each in held.of_tenant(self.gang.tenant)]
+        every += (each.gang for each in self.context.hidden.values())
         peers = (each for each in every if each.replica and each.replica.service == replica.service)
         return sum(not any(name in held for name in each.parents) for each in peers) >= replica.enough
 

@@ -29,6 +29,17 @@ def redundancy(state: state_views.StateView, placement: placements.Placement) ->
     return pool_replicas.redundancy(state.scoring.topology.tree, placement, others)
 
 
+def rolls_onto_wanted_node(state: state_views.StateView, placement: placements.Placement) -> bool:
+    """Return whether a rollout would open an idle node while a larger gang waits, such as one that its surge has evicted."""
+    gang, free = placement.gang, state.snapshot
+    own = gang.replica
+    if own is None or not any(free.free_mask[row] == free.topology.all_gpus[row] for row in placement.nodes):
+        return False
+    others = (each.replica for each in peers(state, gang))
+    rolls = any(each.service == own.service and each.revision != own.revision for each in others)
+    return rolls and any(shape.count and shape.whole_gpus > gang.gpus for shape in state.queue.shapes.values())
+
+
 def follows_leader(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether a gang has the later pods of a replica whose leader is placed, and so is no further replica."""
     return any(name in state.held for name in gang.parents)

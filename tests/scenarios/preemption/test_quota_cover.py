@@ -254,3 +254,30 @@ def test_a_launcher_gets_the_cpus_of_a_gang_past_its_soft_limit(tmp_path, monkey
         assert scenarios.count_running(cluster, "bystander") == bystander
 
     scenarios.run(tmp_path, monkeypatch, play, "", queue="quick", preempt="execute", bind_pods=True)
+
+
+def test_a_borrower_returns_after_a_rollout_that_cannot_proceed_without_its_quota():
+    """With three replicas, none may be unavailable. The free GPUs are not lent, and `eval` is covered."""
+
+    async def play(teams):
+        chat = await teams.usual_day()
+        await teams.submit("ablation", "eval")
+        chat.restart()
+        assert await teams.lost(400) == {"chat", "ablation"}
+        assert len(chat.updated()) == 3 and teams.running("ablation", "eval") == [6, 3]
+
+    run(play)
+
+
+@pytest.mark.parametrize(("gpus", "lost"), [(8, {"chat"}), long(4, {"chat", "borrower"})])
+def test_an_optional_surge_evicts_no_larger_gang(gpus, lost):
+    async def play(teams):
+        await teams.job("borrower", "b", 1, gpus)
+        if gpus < 8:
+            await teams.job("rest", "a", 1, 8 - gpus)
+        chat = await teams.service("chat", "a", 4, 4)
+        chat.restart()
+        assert await teams.lost(400) == lost
+        assert len(chat.updated()) == 4 and teams.running("borrower") == [1]
+
+    run(play, 3, a=24, b=0)

@@ -62,6 +62,8 @@ def find(
         answer = refilling.fill(machine, available, placing.restricted_request(machine, holding.gang), kept)
         if not isinstance(answer, placements.Placement) or levels.index(answer.level) < widest:
             return False
+        if gang.stays_near and replicas.rolls_onto_wanted_node(machine, answer):
+            return False
         return not gang.stays_spread or replicas.redundancy(machine, answer) >= replicas.redundancy(machine, planned)
 
     if fits(available):
