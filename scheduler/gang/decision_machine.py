@@ -181,6 +181,12 @@ class Machine(machine_state.MachineState):
                 return gang_events.hide(self, event, now)
             case events.GangChanged():
                 return gang_repairs.change(self, event, now)
+            case events.LostPodsRestored():
+                gang_repairs.restore_lost(self, event)
+                return False
+            case events.StartRestored(name, ago_s):
+                gang_events.restore_start(self, name, now - ago_s)
+                return False
             case events.PodsAwaited():
                 return gang_repairs.await_pods(self, event, now)
             case events.ReservationUnusable(name, ranks):

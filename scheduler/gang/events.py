@@ -407,6 +407,26 @@ class PodsAwaited:
 
 
 @dataclass(frozen=True, slots=True)
+class LostPodsRestored:
+    """An earlier leader kept devices on `nodes` for the lost pods of an adopted gang. `stays` is as in `GangChanged`.
+
+    The nodes may be drained. The gang then still keeps its quota, and its right to move.
+    """
+
+    gang: gangs.Gang
+    stays: tuple[int, ...]
+    nodes: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class StartRestored:
+    """A gang that has just got devices continues a run that began `ago_s` seconds ago, under an earlier leader."""
+
+    name: str
+    ago_s: float
+
+
+@dataclass(frozen=True, slots=True)
 class ReservationUnusable:
     """A request to free the devices of a running gang's lost pods, by rank, because replacements could not use them."""
 
@@ -557,6 +577,8 @@ Event = (
     | ActivityChanged
     | PreemptionPaused
     | PodsAwaited
+    | LostPodsRestored
+    | StartRestored
     | ReservationUnusable
     | FollowersAwaited
     | DeviceFailed
@@ -622,7 +644,9 @@ def describe(event: Event) -> str:
             return f"GPUs of {name} are {activity.value.lower()}"
         case PreemptionPaused(workload, preemptor):
             return f"{workload} was idle" if preemptor else f"{workload} may preempt again"
-        case PodsAwaited(gang):
+        case StartRestored(name):
+            return f"{name} started under an earlier leader"
+        case PodsAwaited(gang) | LostPodsRestored(gang):
             return f"{gang.name} is missing pods"
         case ReservationUnusable(name):
             return f"{name} can't use its reserved devices"

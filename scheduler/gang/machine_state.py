@@ -317,6 +317,7 @@ class MachineState:
         self.records.set_submitted(entry.gang.name, None)
         self.records.set_estimate(entry.gang.name, None)
         self.queue.remove(entry.gang.name)
+        self.reservations.remove(Purpose.ABSENT, entry.gang.name)
         self.outbox.emit(effects.Reject(entry.gang, wait_reasons.confined(entry.gang, never), self.outbox.because))
 
     def report_refusal(self, entry: queues.Waiting, refused: reasons.Rejection) -> None:

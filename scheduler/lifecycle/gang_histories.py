@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.workloads import observed_gangs
 
 REMEMBERED = 10_000
 """The maximum size of `StoppedJobs`. Owners of gangs without pods vanish unnoticed, so the oldest entries are dropped."""
@@ -112,3 +113,12 @@ class DeclinedGangs:
                 del self._outdated_at[key]
             if key in self.gangs:
                 yield *self.gangs[key], at
+
+
+@dataclass(frozen=True, slots=True)
+class Recorded:
+    """What a workload's GangPlacement showed when this leader began. Without a plan, it has no `nodes` and no `start`."""
+
+    identity: observed_gangs.Identity
+    nodes: tuple[str, ...]
+    start: str

@@ -133,6 +133,7 @@ class Startup:
 
     preparing_since: dict[str, float] = field(default_factory=dict)
     partial_since: float = math.inf
+    was_drained: bool = field(default=False, init=False)  # under an earlier leader, which explains its missing pods
     planned: dict[str, Pod] = field(default_factory=dict)
     bound_at: dict[str, float] = field(default_factory=dict)
 

@@ -3,6 +3,7 @@
 The demand comes from the owners' specs. From then on the usual steps pass it to the new pods, or let it expire.
 """
 
+import contextlib
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import NamedTuple
@@ -11,30 +12,32 @@ from scheduler.common.apiserver import timestamps
 from scheduler.gang import events
 from scheduler.gang.queries import vacant_devices
 from scheduler.gang.tenants import quotas
-from scheduler.lifecycle import patience, transitions
+from scheduler.lifecycle import gang_histories, patience, transitions
 from scheduler.lifecycle.actions import Decide, Step
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.services import replica_positions
 from scheduler.lifecycle.views import expected_gangs
 from scheduler.objects import pods
 from scheduler.workloads import identities, operators, replacements, services
-from scheduler.workloads.observed_gangs import Identity, ObservedGang
+from scheduler.workloads.observed_gangs import ObservedGang
 
 MOST_REPLICAS = 256
 """The most missing replicas that are queued for one service."""
 
 
 class Absent(NamedTuple):
-    """A gang that waits for its pods. `pod` stands for those of a replica."""
+    """A gang that waits for its pods. `pod` stands for those of a replica. `start` is that of a run that goes on."""
 
     workload: ObservedGang
     had_devices: bool
     pod: pods.Pod | None = None
+    start: str = ""
 
 
-def of_workloads(ctx: Context, recorded: Iterable[tuple[Identity, bool]], now: float) -> Iterable[Absent]:
-    """Yield the gangs that have a GangPlacement, with or without a plan, and of whose pods none runs and some are missing."""
-    for identity, had_plan in recorded:
+def of_workloads(ctx: Context, recorded: Iterable[gang_histories.Recorded], now: float) -> Iterable[Absent]:
+    """Yield the gangs that have a GangPlacement, but no pod, or a plan and only new pods."""
+    for each in recorded:
+        identity, had_plan = each.identity, bool(each.nodes)
         if identity.kind not in operators.registry().workloads or identity != identities.base(identity):
             continue
         alive = [pod for pod in ctx.members(identity.key) if not pod.gone]
@@ -43,7 +46,7 @@ def of_workloads(ctx: Context, recorded: Iterable[tuple[Identity, bool]], now: f
         if replacements.is_wanted(identity, ctx.objects) and (workload := expected_gangs.of_owner(ctx, identity)):
             ctx.places.meet(workload, now)
             if ctx.places.is_inherited(identity.key) and not ctx.stopped.get(identity.key, workload.owner.uid):
-                yield Absent(workload, had_plan)
+                yield Absent(workload, had_plan, start=each.start)
 
 
 def of_service(ctx: Context, service: services.Service, now: float) -> Iterable[Absent]:
@@ -90,3 +93,6 @@ def queue(ctx: Context, absent: Absent, now: float) -> Step[None]:
     yield from transitions.submit(ctx, absent.workload, now, absent=True)
     if absent.pod and gang.placement:
         yield Decide(events.Bound(gang.key))  # `vacancies` has the timeout.
+    if gang.placement:
+        with contextlib.suppress(ValueError):
+            yield Decide(events.StartRestored(gang.key, max(0.0, ctx.epoch_s + now - timestamps.seconds(absent.start))))

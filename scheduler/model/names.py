@@ -467,7 +467,7 @@ PLANNED_START = "muster.dev/planned-start"
 """When the pod's gang got its devices. Pods that join the gang later have the same value, and a new leader reads it.
 
 Kind: annotation
-Object: Pod
+Object: Pod, GangPlacement
 Set by: Muster
 Values: a time in RFC 3339
 """

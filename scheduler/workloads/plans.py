@@ -22,7 +22,7 @@ class PlannedPod:
     Unless it is `pinned`, only its claim's allocation ties it to the node.
 
     `group_terms` and `start` are the values of the annotations `names.PLANNED_GROUP` and `names.PLANNED_START`, or "".
-    They are not stored in the GangPlacement.
+    The GangPlacement stores only `start`.
     """
 
     rank: int

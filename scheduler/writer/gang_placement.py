@@ -117,6 +117,8 @@ def body(
             spec["pool"] = gang.gang.replica.pool
     if planned is not None:
         spec["plan"] = _plan(planned, term)
+        if start := next((pod.start for pod in planned.pods), ""):
+            metadata.setdefault("annotations", {})[names.PLANNED_START] = start
     return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": metadata, "spec": spec}
 
 
@@ -265,19 +267,21 @@ def read_queued(items: Iterable[Mapping[str, Any]]) -> dict[str, Queued]:
     return queued
 
 
-def read_owned(items: Iterable[Mapping[str, Any]]) -> list[tuple[observed_gangs.Identity, bool]]:
-    """Return the gangs whose GangPlacements belong to their workloads, each with whether it has a plan."""
-    return [
-        (
-            observed_gangs.Identity(
-                item["metadata"]["namespace"], item["metadata"]["name"], owner["kind"], owner["name"]
-            ),
-            bool(item["spec"].get("plan")),
-        )
-        for item in items
-        for owner in item["metadata"].get("ownerReferences") or ()
-        if owner["kind"] == item["spec"].get("kind")
-    ]
+def read_owned(items: Iterable[Mapping[str, Any]]) -> Iterable[gang_histories.Recorded]:
+    """Yield the gangs whose GangPlacements belong to their workloads."""
+    for item in items:
+        metadata, planned = item["metadata"], (item["spec"].get("plan") or {}).get("pods") or ()
+        for owner in metadata.get("ownerReferences") or ():
+            if owner["kind"] == item["spec"].get("kind"):
+                yield gang_histories.Recorded(
+                    observed_gangs.Identity(metadata["namespace"], metadata["name"], owner["kind"], owner["name"]),
+                    tuple(sorted({pod["node"] for pod in planned})),
+                    _start(metadata) if planned else "",
+                )
+
+
+def _start(metadata: Mapping[str, Any]) -> str:
+    return str((metadata.get("annotations") or {}).get(names.PLANNED_START, ""))
 
 
 def read_stops(items: Iterable[Mapping[str, Any]]) -> dict[str, gang_histories.Stop]:
@@ -311,7 +315,7 @@ def read_plan(item: Mapping[str, Any]) -> plans.Plan | None:
         plan.get("bandwidthMBs", 0),
         links_assumed=plan.get("linksAssumed", False),
         policy=plan.get("policy", ""),
-    )
+    ).started(_start(metadata))
 
 
 def _plan(plan: plans.Plan, term: int) -> JsonDict:

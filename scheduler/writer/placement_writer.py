@@ -65,7 +65,7 @@ class PlacementWriter:
     counts: Callable[[str], gang_placement.PodCounts | None] = field(default=lambda _: None, kw_only=True)
     shown: dict[str, Shown] = field(default_factory=dict, init=False)
     inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
-    _owned: list[tuple[observed_gangs.Identity, bool]] = field(default_factory=list, init=False)
+    _owned: list[gang_histories.Recorded] = field(default_factory=list, init=False)
     forecast: set[str] = field(default_factory=set, init=False)
     stopped: gang_histories.StoppedJobs = field(default_factory=gang_histories.StoppedJobs, init=False)
     behind: set[str] = field(default_factory=set, init=False)
@@ -80,12 +80,12 @@ class PlacementWriter:
     def inherit(self, listed: list[JsonDict]) -> None:
         """Load queue positions, stopped jobs, start estimates and pod counts from the listed GangPlacements."""
         self.inherited = gang_placement.read_queued(listed)
-        self._owned = gang_placement.read_owned(listed)
+        self._owned = list(gang_placement.read_owned(listed))
         self.stopped.restore(gang_placement.read_stops(listed))
         self.forecast = {_identity(item).key for item in listed if (item.get("status") or {}).get("starts")}
         self.note_counts(listed)
 
-    def take_owned(self) -> list[tuple[observed_gangs.Identity, bool]]:
+    def take_owned(self) -> list[gang_histories.Recorded]:
         """Return `gang_placement.read_owned` as of when this leader began, once."""
         owned, self._owned = self._owned, []
         return owned

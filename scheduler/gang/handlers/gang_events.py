@@ -252,6 +252,13 @@ def adopt(state: machine_state.MachineState, event: events.Adopted, now: float) 
     return counted or waiting is not None
 
 
+def restore_start(state: machine_state.MachineState, name: str, started_at: float) -> None:
+    if name in state.held:
+        holding = replace(state.held[name], earlier_s=state.held[name].since - started_at)
+        state.held.retime(run_limits.timed(holding, gang_times.limits(state, holding.gang), state.now))
+        state.notices.check(name)
+
+
 def _adopt_again(state: machine_state.MachineState, event: events.Adopted) -> bool:
     """Replace a tracked gang's allocation with the one that its pods really have, atomically so no other gang gets it."""
     gang, grants, before = event.gang, event.grants, state.held[event.gang.name]

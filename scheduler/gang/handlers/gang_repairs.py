@@ -98,6 +98,21 @@ def await_pods(state: machine_state.MachineState, event: events.PodsAwaited, now
     return opened
 
 
+def restore_lost(state: machine_state.MachineState, event: events.LostPodsRestored) -> None:
+    """Give an adopted gang the devices of its lost pods, if they are still free. Nothing is to be written for them."""
+    gang, rows = event.gang, state.scoring.topology.row
+    if gang.name not in state.held or exclusions.beyond_quota(state, gang) is not None:
+        return
+    free, kept = state.snapshot.copy(), refilling.staying(state, gang, event.stays)
+    for node in rows.keys() & event.nodes:
+        free.set_up(rows[node], True)
+    answer = refilling.fill(state, free, gangs.closed_to(gang, rows.keys() - event.nodes), kept)
+    if isinstance(answer, placements.Placement) and len(answer.grants) == gang.size:
+        holding = state.forget_holding(gang.name)
+        state.capacity.hold_again([grant for rank, grant in enumerate(answer.grants) if rank not in kept])
+        state.keep(replace(holding, gang=gang, placement=replace(answer, gang=gang)), confirmed=True)
+
+
 def _clear_for(state: machine_state.MachineState, event: events.GangChanged, now: float) -> bool:
     """Preempt other gangs so that a running gang's new pods fit; return whether any were preempted."""
     leaving = growing_gangs.Growth(state, event.gang, event.stays).leaving(now)

@@ -7,6 +7,7 @@ from scheduler.gang import events
 from scheduler.gang.parts import holdings
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.queries import refilling
+from scheduler.lifecycle import patience
 from scheduler.lifecycle.actions import Decide, Step
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import NO_POD, TrackedGang
@@ -19,7 +20,8 @@ def request(ctx: Context, gang: TrackedGang) -> Step[None]:
     holding, ranked = ctx.holding(gang), gang.ranked
     event = None
     if holding is not None and _expects_pods(ctx, gang, holding):
-        event = _without_devices(gang, holding) or _on_unusable_devices(ctx, gang, holding)
+        event = _without_devices(gang, holding) if gang.workload.missing else None
+        event = event or _on_unusable_devices(ctx, gang, holding)
     if holding is None or event is None:
         yield from withdraw(ctx, gang)
         return
@@ -28,6 +30,20 @@ def request(ctx: Context, gang: TrackedGang) -> Step[None]:
         gang.ranked = tuple(ranked[old] if old >= 0 else NO_POD for old in event.stays)[: len(after.placement.grants)]
     else:
         ctx.registry.set_short(gang, True)
+
+
+def restore(ctx: Context, gang: TrackedGang, nodes: tuple[str, ...]) -> Step[None]:
+    """Reserve again what an earlier leader kept for the lost pods of an adopted gang. `nodes` are those of its plan."""
+    holding, ranked = ctx.holding(gang), gang.ranked
+    if holding is None or not (lost := _without_devices(gang, holding)) or not _expects_pods(ctx, gang, holding):
+        return
+    gang.startup.was_drained = any(node in ctx.compiled.closed for node in nodes)
+    replacing = (pod for pod in gang.pods if pod.uid not in ranked and not pod.gone)
+    if any(pod.place or ctx.seconds_until(pod.created, patience.OWNER_S) < 0 for pod in replacing):
+        return
+    yield Decide(events.LostPodsRestored(lost.gang, lost.stays, nodes))
+    if (after := ctx.holding(gang)) is not None and len(after.placement.grants) == len(lost.stays):
+        gang.placement, gang.ranked = after.placement, tuple(ranked[old] if old >= 0 else NO_POD for old in lost.stays)
 
 
 def withdraw(ctx: Context, gang: TrackedGang) -> Step[None]:
@@ -50,7 +66,7 @@ def _expects_pods(ctx: Context, gang: TrackedGang, holding: holdings.Holding) ->
 def _without_devices(gang: TrackedGang, holding: holdings.Holding) -> events.PodsAwaited | None:
     """Return the request of a gang that was placed whole and now holds less than its minimum, as after an adoption."""
     whole = gang.workload.gang
-    if whole is None or not gang.workload.missing or len(holding.placement.grants) >= whole.minimum:
+    if whole is None or len(holding.placement.grants) >= whole.minimum:
         return None
     if all(pod.annotations.get(names.PLANNED_SIZE) != str(whole.size) for pod in gang.pods):
         return None

@@ -43,7 +43,7 @@ def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     gang.startup.bound_at = {
         uid: _bound_at(ctx, gang, pod, now) for uid, pod in gang.startup.planned.items() if pod.node
     }
-    if is_first_look and holding.gang.movable and _may_be_starting(ctx, gang, now):
+    if is_first_look and holding.gang.movable and not gang.startup.was_drained and _may_be_starting(ctx, gang, now):
         gang.startup.partial_since = now
     if not gang.settled:
         return

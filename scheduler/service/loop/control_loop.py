@@ -269,6 +269,7 @@ class ControlLoop:
         self._update_nodes(now)
         if self.leads:
             self._services.begin(now)
+            self._gangs.find_missing(now)
         self.core.run(pending_followers.reserve_again(self.core, now), now)
 
     async def taken_in(self) -> None:

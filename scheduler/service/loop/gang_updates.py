@@ -15,7 +15,7 @@ from scheduler.lifecycle import (
     transitions,
 )
 from scheduler.lifecycle.holds import gated_members, stale_gangs
-from scheduler.lifecycle.phases import gang_ends, incomplete_gangs, inherited_claims, running_gangs
+from scheduler.lifecycle.phases import awaited_pods, gang_ends, incomplete_gangs, inherited_claims, running_gangs
 from scheduler.lifecycle.services import replica_positions
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.messages import report_messages, unplanned_devices
@@ -60,27 +60,35 @@ class GangSync:
 
     def adopt_running(self, now: float) -> None:
         """Take over at startup the gangs that already have devices, before any other gang is placed."""
-        core, absent = self.core, list[takeovers.Absent]()
+        core = self.core
         for service in core.cache.services.with_templates():
             replica_positions.restore(core, service, now)
         for identity in list(core.cache.pending.gangs.values()):
             for workload in map(core.priorities.apply, self._waiters.see(identity)):
                 if workload.evicted:
-                    absent += takeovers.of_evicted(core, workload)
+                    self._await(takeovers.of_evicted(core, workload))
                 elif any(not member.pod.gone for member in workload.members):
                     gang = self.track(workload)
                     gang.see(workload)
                     core.run(adoptions.adopt(core, gang, now), now)
                     core.run(running_gangs.sync_unevictable(core, gang, now), now)
         self._waiters.drop_examples()
-        absent += takeovers.of_workloads(core, core.executor.writer.records.take_owned(), now)
+
+    def find_missing(self, now: float) -> None:
+        """Derive at startup what owners are about to recreate. Call this once all usage has been counted."""
+        core, recorded = self.core, self.core.executor.writer.records.take_owned()
+        for each in recorded:
+            if gang := core.registry.gangs.get(each.identity.key):
+                core.run(awaited_pods.restore(core, gang, each.nodes), now)
+        self._await(takeovers.of_workloads(core, recorded, now))
         for service in core.cache.services.with_templates():
-            absent += takeovers.of_service(core, service, now)
-        self._absent = {
-            each.workload.identity.key: each for each in absent if not identities.parents(each.workload.identity)
-        }
-        for each in self._absent.values():
-            core.registry.mark(each.workload.identity)
+            self._await(takeovers.of_service(core, service, now))
+
+    def _await(self, absent: Iterable[takeovers.Absent]) -> None:
+        for each in absent:
+            if not identities.parents(identity := each.workload.identity):  # Later stages come with their first.
+                self._absent[identity.key] = each
+                self.core.registry.mark(identity)
 
     def apply_write_results(self, results: Iterable[executors.WriteResult], now: float) -> None:
         """Apply the success or failure of finished writes to their gangs, ignoring results for superseded plans."""

@@ -2,13 +2,14 @@
 
 import pytest
 
+from scheduler.common.apiserver import paths
 from scheduler.lifecycle import patience
 from scheduler.model import names
 from scheduler.record import replays
-from tests.scenarios.differential import group_controllers, sites
+from tests.scenarios.differential import cases, group_controllers, sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.scenarios.differential.service_controllers import RECREATE, ROLLING, STATEFUL
-from tests.support import mock_clusters, scenarios
+from tests.support import live, mock_clusters, scenarios
 
 pytestmark = [pytest.mark.slow, pytest.mark.regression]
 
@@ -20,13 +21,13 @@ def node_of(job) -> str:
 
 
 @pytest.mark.parametrize("restart_s", [None, pytest.param(4, marks=pytest.mark.long), 16])
-@pytest.mark.parametrize("pods", [1, 2])
+@pytest.mark.parametrize("pods", [pytest.param(1, marks=pytest.mark.long), 2])
 def test_a_drained_gang_gets_the_spare_node_before_a_later_job(pods, restart_s, tmp_path):
     async def play(site):
         gang = await site.train("gang", pods, 8, ignores_disruptions=True)
         site.drain(node_of(gang))
         await site.wait(2)
-        small = site.add_job(sites.cases.Workload("small", (1,), 1))
+        small = site.add_job(cases.Workload("small", (1,), 1))
         if restart_s:
             await site.wait(restart_s - 2)
             await site.cluster.restart()
@@ -100,7 +101,7 @@ def test_a_pod_that_never_comes_evicts_nobody_and_loses_its_claim(spare):
 
 
 @pytest.mark.parametrize("startup", ["LeaderReady", pytest.param("LeaderCreated", marks=pytest.mark.long)])
-@pytest.mark.parametrize(("size", "gpus"), [(2, 8), (4, 4)])
+@pytest.mark.parametrize(("size", "gpus"), [(2, 8), pytest.param(4, 4, marks=pytest.mark.long)])
 def test_two_groups_that_become_one_keep_their_gpus(startup, size, gpus):
     async def play(site):
         chat = site.services["chat"] = await group_controllers.create(site.cluster, startup, 2, 2, 4)
@@ -116,7 +117,7 @@ def test_two_groups_that_become_one_keep_their_gpus(startup, size, gpus):
 
 
 @pytest.mark.parametrize("created", [False, True], ids=["no pods", "gated pods"])
-@pytest.mark.parametrize("strategy", [RECREATE, STATEFUL])
+@pytest.mark.parametrize("strategy", [RECREATE, pytest.param(STATEFUL, marks=pytest.mark.long)])
 def test_a_new_leader_keeps_the_quota_of_replicas_that_are_gone(strategy, created):
     async def play(site):
         site.quota(16)
@@ -156,7 +157,7 @@ def test_a_new_leader_waits_only_briefly_for_a_workload_without_pods(kind):
     sites.run(play, "a")
 
 
-@pytest.mark.parametrize("strategy", [ROLLING, STATEFUL])
+@pytest.mark.parametrize("strategy", [ROLLING, pytest.param(STATEFUL, marks=pytest.mark.long)])
 def test_a_drained_replica_keeps_its_position_under_a_new_leader(strategy):
     async def play(site):
         chat = await site.serve("chat", 1, 8, strategy=strategy)
@@ -210,12 +211,41 @@ def test_the_start_of_a_gang_outlasts_its_pods_and_its_leader():
             core = site.cluster.home.scheduler.loop.core
             return core.epoch_s + core.machine.held["default/job-gang"].started_at
 
-        gang = await site.train("gang", 1, 8)
+        gang = await site.train("gang", 1, 8, ignores_disruptions=True)
         first = start()
         site.cluster.delete("pods", name_of(gang.running()[0]))
-        await site.wait(30)
+        await site.wait(sites.END_S + 4)
+        await site.cluster.restart()
+        await site.wait(14)
         replaced = start()
         await site.cluster.restart()
         assert gang.running() and [replaced, start()] == pytest.approx([first] * 2, abs=1e-3)
 
     sites.run(play, "a")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("startup", ["LeaderReady", "LeaderCreated"])
+def test_a_new_leader_keeps_the_gpus_of_a_group_that_has_no_pods(startup):
+    async def play(site):
+        chat = site.services["chat"] = await group_controllers.create(site.cluster, startup, 1, 2, 8)
+        await site.wait(16)
+        small = await site.train("small", 1, 1)
+        for pod in chat.updated():
+            site.cluster.delete("pods", name_of(pod), 0)
+        await site.cluster.restart()
+        await site.wait(30)
+        assert len(chat.updated()) == 2 and not small.worked_s
+
+    sites.run(play, "aa")
+
+
+async def test_a_missing_replica_with_a_claim_template_gets_its_devices(tmp_path):
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await home.manage()
+        spec = {"replicas": 1, "template": {"spec": live.pod("chat", gated=False)["spec"]}}
+        await home.api.create(
+            paths.of("apps/v1", "deployments", "default"), {"metadata": {"name": "chat"}, "spec": spec}
+        )
+        await home.start()
+        assert [each.gang.gpus for each in home.scheduler.loop.machine.held] == [8]

@@ -1,0 +1,164 @@
+"""A restart changes nothing: the same history starts and evicts the same gangs, with and without changes of leader."""
+
+import functools
+import os
+import random
+from collections import Counter
+from dataclasses import replace
+from typing import NamedTuple
+
+import pytest
+
+from scheduler.lifecycle import adoptions, takeovers
+from scheduler.model import names
+from tests.scenarios.differential import node_pools, sites
+from tests.scenarios.differential.cases import Workload
+from tests.scenarios.differential.node_pools import name_of
+from tests.scenarios.differential.service_controllers import STRATEGIES, Service
+from tests.support import mock_clusters
+
+IN_CI = (13, 19)
+SEEDS = [int(seed) for seed in os.environ.get("MUSTER_SEEDS", "").split()] or range(40)
+
+TENANTS, NODES, QUOTA = ("speech", "vision"), "aaaaa", 16
+PAUSE_S, NOTICE_S = 120, 40
+"""The time between two changes, in which a notice ends and a Job's back-off passes."""
+
+pytestmark = pytest.mark.slow
+
+
+class Change(NamedTuple):
+    """Something that happens to a workload. In one of the two runs, the leader changes at each of `restart_s` after it.
+
+    `rival` is a small job that arrives while pods are missing.
+    """
+
+    kind: str
+    of: Workload | Service
+    restart_s: tuple[int, ...] = ()
+    rival: Workload | None = None
+
+
+def job(name: str, tenant: str, pods: int, gpus: int = 8, priority: int = 0, notice: bool = False) -> Workload:
+    more = {"labels": {names.TENANT: tenant}, "annotations": {names.NOTICE_PERIOD: f"{NOTICE_S}s"} if notice else {}}
+    return Workload(name, (pods,), gpus, run_s=86_400, ignores_disruptions=True, priority=priority, **more)
+
+
+def history_of(seed: int) -> list[Change]:
+    """Draw more workloads than fit, whose names say nothing about their age, and what then happens to them."""
+    dice, present, changes = random.Random(seed), [], []
+    for name in dice.sample("abcdefghijklmnopqrstuvwxyz", 9):
+        kind = (
+            "create"
+            if len(present) < 3
+            else dice.choice(["create", "create", "drain", "drain", "recreate", "recreate", "end"])
+        )
+        tenant, gpus, priority = dice.choice(TENANTS), dice.choice([4, 8, 8, 8]), dice.choice([0, 0, 0, 10])
+        if kind == "create" and dice.random() < 0.35:
+            present.append(Service(name, 2, gpus, dice.choice([*STRATEGIES]), priority, {names.TENANT: tenant}))
+        elif kind == "create":
+            present.append(job(name, tenant, dice.randint(1, 2), gpus, priority, dice.random() < 0.4))
+        target = present[-1] if kind == "create" else dice.choice(present)
+        rival = job(name, tenant, 1, 1) if kind in ("drain", "recreate") else None
+        changes.append(Change(kind, target, (dice.randrange(2, 26, 2), dice.randrange(2, PAUSE_S, 2)), rival))
+        if kind == "end":
+            present.remove(target)
+    return changes
+
+
+class Run:
+    def __init__(self, site: sites.Site) -> None:
+        self.site, self.jobs, self.drained, self.started = site, {}, "", set()
+
+    def running(self, name: str = "") -> list[mock_clusters.Item]:
+        every = self.site.cluster.pods(name) if name else self.site.cluster.pods()
+        return [pod for pod in every if pod["spec"].get("nodeName") and "deletionTimestamp" not in pod["metadata"]]
+
+    def apply(self, change: Change) -> None:
+        site, name = self.site, change.of.name
+        if change.rival:
+            self.jobs[change.rival.name] = site.add_job(replace(change.rival, submit_s=site.now + 4))
+        match change.kind, change.of:
+            case "create", Service():
+                site.add_service(change.of)
+            case "create", _:
+                self.jobs[name] = site.add_job(change.of)
+            case "end", Service():
+                site.services[name].scale(0)
+            case "end", _:
+                self.jobs[name].delete()
+            case "recreate", Service():
+                site.services[name].restart()
+            case "recreate", _:
+                for pod in self.running(name):
+                    node_pools.evict(site.cluster, pod, "EvictionByEvictionAPI")
+            case "drain", _ if self.drained:
+                site.cluster.taint(self.drained, mock_clusters.CORDONED, False)
+                self.drained = ""
+            case "drain", _ if self.running(name):
+                self.drained = min(self.running(name), key=name_of)["spec"]["nodeName"]
+                site.drain(self.drained)
+
+    async def outcome(self, restart_s: tuple[int, ...]) -> dict[str, tuple[int, int]]:
+        """Let a change take effect. Return how many pods of each workload have ever started, and how many run now."""
+        for passed_s in range(0, PAUSE_S, sites.STEP_S):
+            if passed_s in restart_s:
+                await self.site.cluster.restart()
+            await self.site.wait(sites.STEP_S)
+            now = {(pod["metadata"]["labels"]["gang"], pod["metadata"]["uid"]) for pod in self.running()}
+            self.started |= now
+        for each in self.jobs.values():
+            each.jobs[0].reset_back_off()
+        started, running = (Counter(name for name, _ in pods) for pods in (self.started, now))
+        return {name: (started[name], running[name]) for name in sorted(started)}
+
+
+async def play(history: list[Change], restarts: bool, site: sites.Site) -> list[dict[str, tuple[int, int]]]:
+    for tenant in TENANTS:
+        spec = {"quotas": [{"nominal": QUOTA}], "namespaces": ["default"]}
+        site.cluster.create("tenants.muster.dev", {"metadata": {"name": tenant}, "spec": spec})
+    await site.wait(sites.STEP_S)
+    run, outcomes = Run(site), []
+    for change in history:
+        run.apply(change)
+        outcomes.append(await run.outcome(change.restart_s if restarts else ()))
+        site.cluster.home.scheduler.loop.machine.check_invariants()
+    return outcomes
+
+
+def outcomes_of(history: list[Change], restarts: bool) -> list[dict[str, tuple[int, int]]]:
+    return sites.run(functools.partial(play, history, restarts), NODES, preempt="execute")
+
+
+@pytest.mark.parametrize("seed", [pytest.param(seed, marks=[pytest.mark.proof] * (seed in IN_CI)) for seed in SEEDS])
+def test_a_restart_changes_nothing_in_a_random_history(seed):
+    history = history_of(seed)
+    assert outcomes_of(history, True) == outcomes_of(history, False)
+
+
+OLDER, NEWER, SMALL = job("a", "vision", 2), job("b", "vision", 2, notice=True), job("small", "vision", 1, 1)
+WITH_NOTICE = [
+    Change("create", OLDER),
+    Change("create", NEWER),
+    Change("create", job("c", "speech", 2), (20, 50, 80, 110)),
+]
+FULL = [Change("create", OLDER), Change("create", job("b", "speech", 3))]
+CURES = {
+    "notice": (adoptions, "_restore_notice", WITH_NOTICE),
+    "job": (takeovers, "of_workloads", [*FULL, Change("recreate", OLDER, (20,), SMALL)]),
+}
+"""Some histories, each with the function without which a new leader decides differently."""
+
+
+@pytest.mark.regression
+def test_a_notice_ends_in_the_eviction_of_the_same_gang_under_later_leaders():
+    assert outcomes_of(WITH_NOTICE, True)[-1] == {"a": (2, 2), "b": (2, 0), "c": (2, 2)}
+
+
+@pytest.mark.parametrize("cure", CURES)
+def test_the_comparison_notices_a_missing_cure(cure, monkeypatch):
+    module, name, history = CURES[cure]
+    steady = outcomes_of(history, False)
+    assert outcomes_of(history, True) == steady
+    monkeypatch.setattr(module, name, lambda *_: iter(()))
+    assert outcomes_of(history, True) != steady
