@@ -8,7 +8,7 @@ from scheduler.gang import queue_config
 from scheduler.placement import scoring_policies
 from scheduler.service import config, queue_settings
 
-INSTALLED = replace(queue_settings.of(config.Config()), shrink=False, awaits_pods=False, reservation_s=0.0, offers=())
+INSTALLED = replace(queue_settings.of(config.Config()), awaits_pods=False, reservation_s=0.0, offers=())
 """The queue of a scheduler without settings, less what needs real pods or only produces Events."""
 
 PEER_MODE: queue_config.Mode = "skip"

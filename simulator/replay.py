@@ -23,7 +23,7 @@ from scheduler.placement import bandwidths, engine, learned_mixes, placements, s
 from scheduler.placement.pricing import targets
 from scheduler.placement.score import fragmentation
 from scheduler.snapshot import demands, fleet_caches, snapshots, topologies
-from simulator import clock, faults, outcomes, pieces
+from simulator import clock, faults, outcomes, pieces, shrunk_jobs
 from simulator.collectives import runtimes
 from simulator.collectives.speeds import EQUAL, Speeds
 from simulator.trace.jobs import JobShape, Trace
@@ -189,6 +189,7 @@ class Replay:
     _remaining_s: dict[int, float] = field(default_factory=dict)
     _started_s: dict[int, float] = field(default_factory=dict)
     _saved_s: dict[int, float] = field(default_factory=dict, kw_only=True)
+    _elastic: dict[int, shrunk_jobs.Run] = field(default_factory=dict, kw_only=True)
     _queued_s: dict[int, float] = field(default_factory=dict)
     _stretch: dict[int, float] = field(default_factory=dict)
     _refusals: dict[int, reasons.Rejection] = field(default_factory=dict)
@@ -402,6 +403,8 @@ class Replay:
         row = item.job
         if self.jobs.starts[row] != item.start or self.jobs.state[row] != outcomes.State.RUNNING:
             return
+        if row in self._elastic and self._clock.now < self._elastic[row].end_s:
+            return
         name = str(self.trace.names[row])
         placement, started = self.machine.held[name].placement, self._started_s.pop(row)
         self._meter.use(placement, started, self._clock.now)
@@ -439,6 +442,7 @@ class Replay:
         """Drop what is only needed while a job is alive."""
         for memory in (self._remaining_s, self._queued_s, self._stretch, self._restarted_by, self._saved_s):
             memory.pop(row, None)
+        self._elastic.pop(row, None)
         self._row.pop(str(self.trace.names[row]), None)
 
     def _happen(self, item: faults.Incident) -> None:
@@ -484,6 +488,17 @@ class Replay:
             self._sample(self._clock.now)
 
     def _decide(self, event: events.Event) -> None:
+        """Let the machine decide on an event, and then on the pods that shrunk jobs can get back."""
+        self._apply(event)
+        if self._elastic:
+            shrunk = (run for run in self._elastic.values() if run.is_shrunk)
+            for run in sorted(shrunk, key=lambda each: -each.full.gang.priority):
+                pods = 0
+                while pods < len(run.placement.grants) and (growth := run.growth(self.machine)):
+                    pods = len(run.placement.grants)
+                    self._apply(growth)
+
+    def _apply(self, event: events.Event) -> None:
         """Let the machine decide, and carry its effects out."""
         now = self._clock.now
         self.handled += 1
@@ -548,6 +563,8 @@ class Replay:
                 self._forget(row)
             case effects.Evict():
                 self._stop(row, effect, now)
+            case effects.Refill():
+                self._resize(row, effect.placement, now)
             case effects.Notice():
                 self._clock.add(now + self.broken.save_s, clock.Rank.FINISH, Save(row, int(self.jobs.starts[row]), now))
             case effects.Expire():
@@ -568,13 +585,37 @@ class Replay:
         jobs.bandwidth_mb_s[row] = placement.bandwidth_mb_s
         jobs.placed[row] = len(placement.grants)
         self._refusals.pop(row, None)
-        self._started_s[row] = now
-        stretch = self._stretch[row] = self._slowdown(row, placement)
+        if self.queue.preempt and self.queue.shrink and placement.gang.min_member:
+            before = self._elastic.get(row)
+            self._elastic[row] = shrunk_jobs.Run(before.full if before and before.is_shrunk else placement, placement)
+        self._schedule_end(row, placement, now)
+
+    def _schedule_end(self, row: int, placement: placements.Placement, now: float) -> None:
+        self._started_s[row], run = now, self._elastic.get(row)
+        stretch = self._stretch[row] = self._slowdown(row, placement) * (run.slowdown if run else 1.0)
         end = now + self._again_s(row) + self._remaining_s[row] * stretch
-        self._clock.add(end, clock.Rank.FINISH, Finish(row, int(jobs.starts[row])))
+        if run:
+            run.end_s = end
+        self._clock.add(end, clock.Rank.FINISH, Finish(row, int(self.jobs.starts[row])))
+
+    def _resize(self, row: int, placement: placements.Placement, now: float) -> None:
+        """Let an elastic job go on with other pods. It keeps its work so far, as at a checkpoint."""
+        run, started, again_s = self._elastic[row], self._started_s[row], self._again_s(row)
+        restarted_s = min(now - started, again_s)
+        self._meter.use(run.placement, started, now)
+        self._serve(run.placement.nodes)
+        self._lose(row, run.placement, started, started + restarted_s)
+        self.jobs.run_s[row] += now - started
+        self.jobs.lost_s[row] += restarted_s
+        self._remaining_s[row] = max(0.0, self._remaining_s[row] - (now - started - restarted_s) / self._stretch[row])
+        self._saved_s.pop(row, None)
+        run.placement, run.restart_s = placement, again_s - restarted_s
+        self._schedule_end(row, placement, now)
 
     def _again_s(self, row: int) -> float:
         """Return the time that the current run of a job spends on restarting."""
+        if (run := self._elastic.get(row)) and run.restart_s is not None:
+            return run.restart_s
         return self.broken.restart_s if self.jobs.starts[row] > 1 else 0.0
 
     def _slowdown(self, row: int, placement: placements.Placement) -> float:
@@ -728,6 +769,9 @@ def described(effect: effects.Effect, now: float, fleet: topologies.Topology) ->
             entry["says"] = notice_messages.WITHDRAWN
         case effects.Evict(_, _, why, _):
             entry["reason"] = why.value
+        case effects.Refill(_, placement, shrunk=shrunk):
+            entry["says"] = f"continues with {len(placement.grants)} pods"
+            entry |= {"reason": shrunk.value} if shrunk else {}
         case _:
             pass
     return entry

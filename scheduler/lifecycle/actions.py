@@ -128,7 +128,7 @@ class EvictGang:
 
 @dataclass(slots=True)
 class EvictPods:
-    """Delete the given evicted pods of a gang. `surplus` means that they were chosen for being above the gang's minimum."""
+    """Delete the given evicted pods of a gang. `surplus` means that another gang gets their capacity."""
 
     gang: TrackedGang
     pods: Sequence[Pod]

@@ -48,7 +48,7 @@ def without_level(group: group_objects.PodGroup, pod: Pod) -> str:
 
 
 def shrunk(gang: TrackedGang, spare: Sequence[Pod], reason: effects.Eviction) -> str:
-    """Format the message that an elastic gang's pods above its minimum are preempted."""
+    """Format the message that some pods of a gang are preempted."""
     some = reasons.first([pod.name for pod in spare], NAMED)
     return f"some pods are deleted ({some}): {gang_messages.shrunk(reason, len(gang.ranked))}"
 

@@ -164,7 +164,7 @@ class Reason(enum.Enum):
     """
 
     GANG_SHRUNK = ("GangShrunk", "Warning", "Preempting")
-    """Muster deleted some pods of the gang: those above its minimum size, for another gang, or those of a subgroup that
+    """Muster deleted some pods of the gang: those whose capacity another gang needs, or those of a subgroup that
     is below its minimum. The other pods keep running.
 
     Object: workload and pods

@@ -18,7 +18,7 @@ class Preemption:
     Attributes
     ----------
     victims : tuple of Running
-        Whole gangs, all of lower priority; none can be spared. Empty when the gang fits as it is.
+        Gangs or parts of them, all of lower priority; none can be spared. Empty when the gang fits as it is.
     placement : Placement
         Valid after all grants of the victims have been released.
     cost : int

@@ -9,8 +9,8 @@ from hypothesis import given, strategies
 
 from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.gang.preemption import partial_victims
-from scheduler.model import gangs
-from tests.support.small_core import core, gang
+from scheduler.model import divisions, gangs
+from tests.support.small_core import NAMES, core, gang, nodes_of
 
 PREEMPTED, RECLAIMED = effects.Eviction.PREEMPTED, effects.Eviction.RECLAIMED
 
@@ -93,6 +93,65 @@ def test_pods_leave_for_those_that_a_gang_lacks() -> None:
     machine = running(gang("high", 2, priority=9), gang("low", 4, min_member=1))
     grown = events.GangChanged(gang("high", 3, priority=9), (0, 1, -1))
     assert after(machine, grown) == ({"low": 3, "high": 3}, [PREEMPTED])
+
+
+def on_node_of(machine: decision_machine.Machine, rank: int, **fields: Any) -> events.GangSubmitted:
+    node = nodes_of(machine.held["low"].placement, machine)[rank]
+    return events.GangSubmitted(gangs.closed_to(high(1, **fields).gang, set(NAMES) - {node}))
+
+
+def test_any_pod_leaves_alone_but_a_leader() -> None:
+    low = gang("low", 6, min_member=2, division=divisions.Division(leaders=1))
+    for rank, reasons in ((1, [PREEMPTED]), (0, [])):
+        machine = running(low)
+        assert after(machine, on_node_of(machine, rank))[1] == reasons
+
+
+def test_a_partly_covered_gang_loses_any_pod_as_long_as_it_keeps_its_quota() -> None:
+    quotas = queue_config.Quota("a", 20, 4), queue_config.Quota("b", 4)
+    machine = running(gang("low", 6, min_member=1, tenant="a"), quotas=quotas)
+    assert after(machine, on_node_of(machine, 1, tenant="b")) == ({"low": 5, "high": 1}, [RECLAIMED])
+
+
+def test_a_preemptor_with_a_spread_rule_takes_single_pods_too() -> None:
+    machine = running(gang("low", 6, min_member=1))
+    spread = high(2, balances=(gangs.Balance("rack", "high", most=1),))
+    assert after(machine, spread) == ({"low": 4, "high": 2}, [PREEMPTED])
+    assert len({node[:2] for node in nodes_of(machine.held["high"].placement, machine)}) == 2
+
+
+def test_one_large_pod_leaves_before_several_small_ones_with_as_much_work() -> None:
+    machine = running(gang("elastic", 10, 2, min_member=1), gang("large", 1))
+    assert after(machine, high(1))[0] == {"elastic": 10, "high": 1}
+
+
+def test_a_new_gang_leaves_before_a_pod_that_has_worked_for_hours() -> None:
+    machine = running(gang("elastic", 4, min_member=1))
+    machine.handle(events.GangSubmitted(gang("new", 2)), 36_000)
+    machine.handle(high(1), 36_010)
+    assert "new" not in machine.held and len(machine.held["elastic"].placement.grants) == 4
+
+
+def test_a_pod_that_its_gang_would_wait_for_costs_as_much_as_the_gang() -> None:
+    machine = running(gang("guess", 4, division=divisions.Division(is_guess=True)), gang("other", 2))
+    machine.handle(events.GangLacksRetries("guess"), 1)
+    assert after(machine, high(1))[0] == {"guess": 4, "high": 1}
+
+
+def test_a_budget_that_allows_one_disruption_lets_one_pod_leave() -> None:
+    machine = running(gang("elastic", 4, min_member=1), gang("other", 2))
+    machine.handle(events.BudgetsChanged("elastic", 1, (("budget", 4),)), 1)
+    machine.handle(events.BudgetAllows("budget", 1), 1)
+    assert after(machine.copy(), high(1))[0] == {"elastic": 3, "other": 2, "high": 1}
+    assert after(machine, high(2))[0] == {"elastic": 4, "high": 2}
+
+
+def test_one_pod_leaves_when_the_notice_is_over() -> None:
+    machine = running(gang("low", 6, notice_s=60.0, division=divisions.Division(min_pods=1)))
+    assert after(machine, on_node_of(machine, 2))[0] == {"low": 6}
+    decided = machine.handle(events.Tick(), 70)
+    assert [each.keeps for each in decided if isinstance(each, effects.Refill)] == [(0, 1, 3, 4, 5)]
+    assert "high" in machine.held and not machine.notices.given
 
 
 @given(

@@ -6,11 +6,13 @@ from typing import NamedTuple
 
 import pytest
 
+from scheduler.explain import explain_whatif
 from scheduler.model import names
 from scheduler.record import replays
 from tests.scenarios.differential import job_controllers, sites
 from tests.scenarios.preemption import pod_owners
 from tests.scenarios.preemption.pod_owners import job, jobset, pod_gang, ray_cluster, urgent
+from tests.support import mock_clusters, small_core
 from tests.support.operator_manifests import worker_group
 
 IGNORING = {"rules": [{"action": "Ignore", "onPodConditions": [job_controllers.DISRUPTED]}]}
@@ -165,3 +167,43 @@ def test_a_pod_gang_that_loses_a_whole_role_serves_again_on_the_other_node():
         assert sorted(key[:-1] for key in low.nodes()) == ["decode", "frontend", "prefill"]
 
     sites.run(play, "aa", preempt="execute")
+
+
+@pytest.mark.slow
+def test_the_offer_names_one_pod():
+    async def play(site):
+        await CASES["shards"].create(site)
+        await site.wait(10)
+        urgent(site, 1)
+        await site.wait(60)
+        assert any("1 of the 8 pods of" in each["message"] for each in site.cluster.of("events"))
+
+    sites.run(play, "a", preempt="offer")
+
+
+@pytest.mark.slow
+def test_a_what_if_names_the_gpus_of_one_pod():
+    async def play(site):
+        await CASES["shards"].create(site)
+        await site.wait(10)
+        machine, wanted = site.cluster.home.scheduler.loop.machine, small_core.gang("high", 1, 1, priority=9)
+        answer = explain_whatif.clearing(explain_whatif._evicted(machine, wanted), wanted, None, evicts=True)
+        assert [each.gpus for each in answer.gangs] == [1]
+
+    sites.run(play, "a", preempt="execute")
+
+
+@pytest.mark.slow
+def test_a_shrunk_job_survives_a_drain_and_finishes():
+    async def play(site):
+        shards = await site.train("shards", 3, 8, run_s=60)
+        high = urgent(site, 8, "a0")
+        await site.wait(40)
+        site.drain("a1")
+        await site.wait(40)
+        high.end()
+        site.cluster.taint("a1", mock_clusters.CORDONED, False)
+        await site.wait(120)
+        assert (shards.end, len(shards.jobs[0].failures)) == ("Completed", 2)
+
+    sites.run(play, "aaa", preempt="execute")
