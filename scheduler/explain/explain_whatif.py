@@ -168,10 +168,17 @@ class Trial:
             if machine.config.shrink:
                 clearing = partial_victims.lessened(search, whole, clearing, weaker, self.holders)
             if isinstance(clearing, preemption.Preemption) and clearing.victims:
-                return clearing
+                return self._with_lost_work(clearing)
             if opening := eviction_search.open_nodes(search, asked, weaker, self.holders):
-                return opening
+                return self._with_lost_work(opening)
         return None
+
+    def _with_lost_work(self, plan: preemption.Preemption) -> preemption.Preemption:
+        """Return a preemption whose cost is only its victims' work, without what the search adds to compare them."""
+        holders = self.holders
+        return replace(
+            plan, cost=sum(holders.share_of(each, holders.work_gpu_s(each.gang.name)) for each in plan.victims)
+        )
 
     def answer(self) -> answer_types.WhatIf:
         """Build the what-if response from the search results, resolving device names. Raises `FleetChanged`."""
@@ -264,7 +271,7 @@ def _victim(
         else:
             keeps.append(rank)
     part = replace(whole, grants=tuple(lost), keeps=tuple(keeps))
-    return replace(part, cost=holders.share_of(part, whole.price))
+    return replace(part, cost=holders.share_of(part, holders.work_gpu_s(name)))
 
 
 def _lost_gpus(victim: victim_search.Running) -> int:

@@ -10,6 +10,9 @@ from scheduler.gang.tenants import accounts, quotas, tenant_trees
 from scheduler.model import divisions, gangs
 from scheduler.placement.evictions import spare_pods, victim_search
 
+RESTART_GPU_S = 600
+"""What each evicted pod costs besides its work, for its retry and its restart. Of similar losses, fewer pods win."""
+
 BUDGET_GPU_S = 1 << 32
 """The cost of violating a disruption budget, in GPU-seconds. It exceeds any real cost, so budgets take precedence."""
 
@@ -176,7 +179,20 @@ class EvictionContext:
         return trial
 
     def cost_gpu_s(self, name: str) -> int:
-        """Return the cost by which victims and moves are compared: the GPU-seconds since the gang's start.
+        """Return the cost by which victims and moves are compared: the gang's work, and the restarts of its pods."""
+        return self.work_gpu_s(name) + self.restarts_gpu_s(name, len(self.held[name].placement.grants))
+
+    def cost_of(self, victim: victim_search.Running) -> int:
+        """Return `cost_gpu_s` for a victim that may keep some pods."""
+        name = victim.gang.name
+        return self.share_of(victim, self.work_gpu_s(name)) + self.restarts_gpu_s(name, len(victim.grants))
+
+    def restarts_gpu_s(self, name: str, pods: int) -> int:
+        """Return the cost of restarting some of a gang's pods. There is none before its start, or once it has notice."""
+        return 0 if name in self.notices or not self.has_started(self.held[name]) else RESTART_GPU_S * pods
+
+    def work_gpu_s(self, name: str) -> int:
+        """Return the GPU-seconds since the gang's start.
 
         Checkpoints do not count, or reporting them would make a gang the first victim.
         Once it has notice it is the cheapest, so that the choice does not wander from gang to gang.

@@ -26,10 +26,7 @@ SETTLED_S = 1.0
 """The delay before preemption is retried when a victim's devices have changed in the same event."""
 
 ROUNDS = 3
-"""The maximum number of searches among pods. One is repeated if it takes more from a gang than that can afford."""
-
-RESTART_GPU_S = 600
-"""What each evicted pod costs besides its work, for its retry and its restart. Of similar losses, fewer pods win."""
+"""How often a search among pods is tried in each way, if it takes more from a gang than that can afford."""
 
 TIES = 1024
 """The factor of lost work in a candidate's cost. What is added breaks ties: fewer pods, higher ranks, no whole gang."""
@@ -85,7 +82,7 @@ class _Revision:
         self._importance = {each.gang.name: holders.importance(each.gang.name, self.gang) for each in self.weaker}
         self._highest = max(self._importance[each.gang.name] for each in self.first or self.weaker)
         self._quota = holders.lacking(self.weaker)
-        options = [each for each in (self._among_pods(), self._trimmed()) if each]
+        options = [each for each in (*self._among_pods(), self._trimmed()) if each]
         for victims in sorted(options, key=self._loss):
             if self.first and (victims == list(self.first) or self._loss(victims) > self._loss(self.first)):
                 return
@@ -100,18 +97,10 @@ class _Revision:
         holders, lost = self.holders, Counter[bool]()
         for each in victims:
             name = each.gang.name
-            lost[self._importance[name] == self._highest] += self._cost_gpu_s(each)
+            lost[self._importance[name] == self._highest] += holders.cost_of(each)
         pods = {each.gang.name: len(each.grants) for each in victims if each.keeps}
         excess = holders.shared.excess((each.gang.name for each in victims), pods)
         return excess, lost[True], lost[False], sum(len(each.grants) for each in victims), len(victims) - len(pods)
-
-    def _cost_gpu_s(self, victim: Running) -> int:
-        name = victim.gang.name
-        return self.holders.share_of(victim, self.holders.cost_gpu_s(name)) + self._restarts_gpu_s(name, victim)
-
-    def _restarts_gpu_s(self, name: str, victim: Running) -> int:
-        """A gang that has notice stays the cheapest, so that the choice does not wander."""
-        return 0 if name in self.holders.notices else RESTART_GPU_S * len(victim.grants)
 
     def _trimmed(self) -> list[Running]:
         """Return the first victims, each without the pods that need not go. The most important keep theirs first."""
@@ -132,14 +121,30 @@ class _Revision:
     def _cheapest_first(self, victim: Running) -> tuple[float, float, str]:
         return self._importance[victim.gang.name], victim.price / victim.weight, victim.gang.name
 
-    def _among_pods(self) -> list[Running]:
-        """Choose among the units of divisible gangs and all other candidates. Return [] if that finds nothing."""
+    def _among_pods(self) -> Iterator[list[Running]]:
+        """Yield choices among the units of divisible gangs and all other candidates. One that failed is empty.
+
+        The search knows no minimums. If it takes too much of a gang, that gang either offers less, or only its whole.
+        """
         able = [each for each in self.weaker if self._importance[each.gang.name] <= self._highest]
         able = eviction_search.in_the_way(self.search.snapshot.topology, self.gang, able)
         divided = self._divided([each for each in able if each.gang.preemptible])
         whole = [each for each in able if each.gang.name not in divided and not each.broken]
-        offered = {name: _affordable_by_node(each) for name, each in divided.items()}
         for _ in range(ROUNDS if divided else 0):
+            victims, lost = self._choose(whole, divided, {name: list(each.units) for name, each in divided.items()})
+            overdrawn = [name for name, units in lost.items() if not divided[name].can_lose(units)]
+            if not overdrawn:
+                yield victims + [divided[name].losing(units) for name, units in lost.items()]
+                return
+            yield self._within_minimums(whole, divided)
+            whole += [each.whole for each in map(divided.pop, overdrawn) if each.may_end]
+            if not divided:
+                return
+
+    def _within_minimums(self, whole: Sequence[Running], divided: Mapping[str, Divisible]) -> list[Running]:
+        """Choose victims so that none of the `divided` gangs loses more than it can afford."""
+        offered = {name: _affordable_by_node(each) for name, each in divided.items()}
+        for _ in range(ROUNDS):
             victims, lost = self._choose(whole, divided, offered)
             overdrawn = [name for name, units in lost.items() if not divided[name].can_lose(units)]
             if not overdrawn:
@@ -171,13 +176,15 @@ class _Revision:
             factor = eviction_search.IMPORTANT if self._importance[name] == self._highest else 1
             return ((lost_gpu_s >> shift) * TIES + tie) * factor
 
-        pool = [replace(each, cost=cost(name, self._cost_gpu_s(each), TIES - 1)) for name, each in undivided.items()]
+        pool = [replace(each, cost=cost(name, holders.cost_of(each), TIES - 1)) for name, each in undivided.items()]
         units: dict[str, tuple[str, Unit]] = {}
         for name, each in divided.items():
-            for unit, part in _as_candidates(each, offered[name], holders.cost_gpu_s(name)):
+            for unit, part in _as_candidates(each, offered[name], holders.work_gpu_s(name)):
                 tie = TIES - 2 - spare_pods.share(TIES // 4, unit.ranks.start, len(each.whole.grants))
                 units[part.gang.name] = name, unit
-                pool.append(replace(part, cost=cost(name, part.cost + self._restarts_gpu_s(name, part), tie)))
+                pool.append(
+                    replace(part, cost=cost(name, part.cost + holders.restarts_gpu_s(name, len(part.grants)), tie))
+                )
         plan = preemption.preempt(search.snapshot, gang, search.score, pool, search.tiers, self.trials)
         plan = preemption.with_quota(search, gang, pool, plan, self._quota)
         if not (isinstance(plan, Plan) and plan.victims):

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from scheduler.gang import effects, events
+from scheduler.gang.preemption.eviction_contexts import RESTART_GPU_S
 from tests.gang.tenants.teams import quota, tenant
 from tests.support.small_core import NAMES, core, gang, nodes_of
 
@@ -105,7 +106,7 @@ class Model:
         assert not any(self.fits(new, set(victims) - {each}) for each in victims), "a victim could have stayed"
 
         def work(some):
-            return sum(each.size * (new.start - each.start) for each in some)
+            return sum(each.size * (new.start - each.start) + each.pods * RESTART_GPU_S for each in some)
 
         def work_from(some, victim):
             return work(each for each in some if allowed[each] == allowed[victim] and each.priority >= victim.priority)

@@ -4,6 +4,7 @@ import numpy as np
 from hypothesis import given, settings, strategies
 
 from scheduler.gang import effects, events
+from scheduler.gang.preemption.eviction_contexts import RESTART_GPU_S
 from tests.support import small_core
 from tests.support.small_core import core, gang
 
@@ -70,6 +71,7 @@ def test_victims_lose_hardly_more_than_the_best_set_of_gangs(data: strategies.Da
         held[holding.gang.name] = np.bincount(nodes, minlength=len(RACKS))
         lost[holding.gang.name] = len(nodes) * int(now + 1 - max(holding.since, holding.saved_at))
         cost[holding.gang.name] = len(nodes) * int(now + 1 - holding.since)
+        cost[holding.gang.name] += RESTART_GPU_S * holding.gang.size * (now > holding.since)
     pods, gpus = data.draw(strategies.sampled_from(((1, 4), (2, 4), (3, 4), (2, 2), (5, 2), (6, 3))))
     together = data.draw(strategies.booleans())
     best = least(held, cost, pods, gpus, together)

@@ -8,7 +8,7 @@ from typing import Any
 from hypothesis import given, strategies
 
 from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.gang.preemption import partial_victims
+from scheduler.gang.preemption import eviction_contexts
 from scheduler.model import divisions, gangs
 from tests.support.small_core import NAMES, core, gang, nodes_of
 
@@ -166,6 +166,7 @@ def test_a_gang_starts_wherever_it_would_by_whole_evictions_and_no_more_work_is_
         gang(f"g{number}", size, gpus, min_member=min(least, size), priority=priority)
         for number, (size, least, gpus, priority) in enumerate(shapes)
     ]
+    several.sort(key=lambda each: -each.priority)  # so that none preempts another
     outcomes = []
     for shrink in (False, True):
         machine = running(*several, shrink=shrink)
@@ -176,7 +177,7 @@ def test_a_gang_starts_wherever_it_would_by_whole_evictions_and_no_more_work_is_
             if isinstance(effect, effects.Evict | effects.Refill):
                 gone = had[effect.gang.name] - len(getattr(effect, "keeps", ()))
                 lost[effect.gang.priority] += gone * (
-                    11 * effect.gang.roles[0].request.gpus + partial_victims.RESTART_GPU_S
+                    11 * effect.gang.roles[0].request.gpus + eviction_contexts.RESTART_GPU_S
                 )
         outcomes.append(("high" in machine.held, max(lost.items(), default=(0, 0))))
     (started, whole), (starts, less) = outcomes

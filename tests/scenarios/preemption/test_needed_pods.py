@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.explain import explain_whatif
 from scheduler.model import names
-from scheduler.record import replays
+from scheduler.record import journals, ledger, logs, replays
 from tests.scenarios.differential import job_controllers, sites
 from tests.scenarios.preemption import pod_owners
 from tests.scenarios.preemption.pod_owners import job, jobset, pod_gang, ray_cluster, urgent
@@ -98,7 +98,9 @@ def test_a_victim_loses_these_pods_and_gets_them_back(tmp_path, name, restarts):
         site.assert_settled()
 
     sites.run(play, "a" * case.nodes, preempt="execute", audit_folder=str(tmp_path))
-    assert replays.replay(tmp_path).difference is None
+    for term in journals.terms(tmp_path):
+        assert replays.replay(tmp_path, term).difference is None
+        assert not list(ledger.check(logs.open_log(tmp_path, term)))
 
 
 @pytest.mark.slow
@@ -187,7 +189,9 @@ def test_a_what_if_names_the_gpus_of_one_pod():
         await CASES["shards"].create(site)
         await site.wait(10)
         machine, wanted = site.cluster.home.scheduler.loop.machine, small_core.gang("high", 1, 1, priority=9)
-        answer = explain_whatif.clearing(explain_whatif._evicted(machine, wanted), wanted, None, evicts=True)
+        answer = explain_whatif.clearing(
+            explain_whatif._evicted(machine, wanted), wanted, site.cluster.home.scheduler, evicts=True
+        )
         assert [each.gpus for each in answer.gangs] == [1]
 
     sites.run(play, "a", preempt="execute")
