@@ -11,6 +11,7 @@ from hypothesis import given, settings, strategies
 from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.gang.capacity import foreign_pods
 from scheduler.gang.diagnosis import diagnoses
+from scheduler.gang.preemption.eviction_contexts import RESTART_GPU_S
 from scheduler.messages import refusal_messages
 from scheduler.model import causes, gangs, node_constraints, requests
 from scheduler.snapshot import snapshots
@@ -224,19 +225,19 @@ def test_more_important_gangs_leave_before_a_budget_is_broken_by_several(size: i
 Loss = tuple[int, int, int]
 
 
-def least_loss(running: list[gangs.Gang], lacks: int, now: int) -> Loss:
+def least_loss(running: list[gangs.Gang], lacks: int, ran_s: dict[str, int]) -> Loss:
     """Return the least that can be lost, of all sets of gangs that give back so many GPUs."""
     able = [other for other in running if other.priority < 5]
     sets = itertools.chain.from_iterable(itertools.combinations(able, size) for size in range(1, len(able) + 1))
-    return min(loss(each, now) for each in sets if sum(other.gpus for other in each) >= lacks)
+    return min(loss(each, ran_s) for each in sets if sum(other.gpus for other in each) >= lacks)
 
 
-def loss(leaving: Sequence[gangs.Gang], now: int) -> Loss:
-    """Return the highest priority of some gangs, what those of it lose, and the others; `b2` started at 2."""
-    work = {other: other.gpus * (now - int(other.name[1:]) + 1) for other in leaving}
+def loss(leaving: Sequence[gangs.Gang], ran_s: dict[str, int]) -> Loss:
+    """Return the highest priority of some gangs, what those of it lose with the restarts of all, and what the others lose."""
+    work = {other: other.gpus * (ran_s[other.name] + 1) for other in leaving}
     top = max(other.priority for other in leaving)
     own = sum(work[other] for other in leaving if other.priority == top)
-    return top, own, sum(work.values()) - own
+    return top, own + RESTART_GPU_S * sum(other.size for other in leaving), sum(work.values()) - own
 
 
 @settings(max_examples=80, deadline=None)
@@ -257,6 +258,7 @@ def test_a_quota_that_is_used_up_is_taken_from_less_important_gangs_of_the_tenan
     for number, (size, priority) in enumerate(sizes, 1):
         machine.handle(events.GangSubmitted(gang(f"b{number}", size, 1, priority=priority, tenant="ours")), number)
     before = [holding.gang for holding in machine.held if holding.gang.tenant == "ours"]
+    ran_s = {holding.gang.name: int(10 - holding.since) for holding in machine.held}
     answer = machine.handle(events.GangSubmitted(gang("high", wants, 1, priority=5, tenant="ours")), 10)
     gone = evicted(list(itertools.takewhile(lambda effect: not isinstance(effect, effects.Start), answer)))
     lacks = sum(other.gpus for other in before) + wants - nominal
@@ -266,7 +268,7 @@ def test_a_quota_that_is_used_up_is_taken_from_less_important_gangs_of_the_tenan
         assert not gone and "high" not in machine.held
     else:
         assert "high" in machine.held
-        assert loss([other for other in before if other.name in gone], 10) == least_loss(before, lacks, 10)
+        assert loss([other for other in before if other.name in gone], ran_s) == least_loss(before, lacks, ran_s)
     machine.check_invariants()
 
 

@@ -69,6 +69,8 @@ decisions that differ from there on.
 """
 
 CHANGED_SINCE_FOURTH = CHANGED_FOR_ALL | {
+    # Each restarted pod costs something, so a gang with fewer pods moves.
+    "events-moves8": (36, "Start g16 on n10[2,3]", 13),
     # The limit for backfill on n20, which is reserved for g51, no longer moves later, so g101 does not start there.
     "events-calendar": (106, "nothing", 3),
     # g46 starves later, so no quota is reserved for it, and g95 starts in its turn before g79.
@@ -80,7 +82,10 @@ CHANGED_SINCE_FOURTH = CHANGED_FOR_ALL | {
 }
 """The same for the logs of 0.3.0."""
 
-CHANGED_SINCE_FIFTH: dict[str, tuple[int, str, int]] = {}
+CHANGED_SINCE_FIFTH: dict[str, tuple[int, str, int]] = {
+    # Each restarted pod costs something, so a gang with fewer pods moves.
+    "events-moves8": (47, "Start g11 on n01[2] n01[3]", 14),
+}
 """The same for the logs of 0.4.0."""
 
 

@@ -86,7 +86,8 @@ def _least_important(
                 price = victim.price + (eviction_contexts.BUDGET_GPU_S if name in protected else 0)
                 if loses_own and victim.gang.tenant != gang.tenant:  # A borrower's cost never outweighs the owner's.
                     price = 1 + price // eviction_contexts.BUDGET_GPU_S * eviction_contexts.BUDGET_GPU_S
-                able.append(replace(victim, cost=price * (IMPORTANT if priority[name] == steps[low] else 1)))
+                first = decisive(price, holders.restarts_gpu_s(name, len(victim.grants)), steps[low], priority[name])
+                able.append(replace(victim, cost=first * IMPORTANT + price - first))
         plan = preemption.preempt(search.snapshot, gang, search.score, able, search.tiers, trials)
         plan = preemption.with_quota(search, gang, able, plan, quota)
         if isinstance(plan, reasons.Rejection) or not plan.victims:
@@ -96,6 +97,17 @@ def _least_important(
         return replace(plan, victims=victims, cost=sum(victim.price for victim in victims))
 
     return _within_budgets(choose, holders.shared)
+
+
+def decisive(cost: int, restarts: int, highest: float, importance: float) -> int:
+    """Return the part of a victim's `cost` that is compared first, if the most important victim has `highest`.
+
+    Of a lower priority only the `restarts` count, as kube-scheduler counts the pods of all priorities. Nothing counts
+    of gangs that go first for another reason, such as a time limit or a loan.
+    """
+    if importance == highest:
+        return cost
+    return restarts if highest - importance < holdings.BELOW_ALL / 2 else 0
 
 
 def _within_budgets(

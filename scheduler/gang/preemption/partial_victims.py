@@ -5,7 +5,7 @@ with each pod or segment of a divisible gang as a candidate of its own.
 """
 
 import itertools
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -21,6 +21,9 @@ from scheduler.placement.evictions.victim_search import Running
 
 MOST_SHRUNK = 32
 """The maximum number of gangs besides the first victims that are divided, lowest priority and cost per GPU first."""
+
+MOST_UNITS = 512
+"""No further gang is divided once there are this many units, since each is a candidate of its own."""
 
 SETTLED_S = 1.0
 """The delay before preemption is retried when a victim's devices have changed in the same event."""
@@ -93,14 +96,23 @@ class _Revision:
                 yield Plan(tuple(victims), answer, sum(each.price for each in victims))
 
     def _loss(self, victims: Sequence[Running]) -> tuple[int, ...]:
-        """Return the sort key of a set of victims: disruption budgets, then the work lost at each priority."""
-        holders, lost = self.holders, Counter[bool]()
-        for each in victims:
-            name = each.gang.name
-            lost[self._importance[name] == self._highest] += holders.cost_of(each)
+        """Return the sort key of a set of victims: disruption budgets, costs, pods, and whole gangs."""
+        holders = self.holders
+        costs = [(each, holders.cost_of(each)) for each in victims]
+        first = sum(self._decisive(each.gang.name, each, cost) for each, cost in costs)
         pods = {each.gang.name: len(each.grants) for each in victims if each.keeps}
         excess = holders.shared.excess((each.gang.name for each in victims), pods)
-        return excess, lost[True], lost[False], sum(len(each.grants) for each in victims), len(victims) - len(pods)
+        return (
+            excess,
+            first,
+            sum(cost for _, cost in costs),
+            sum(len(each.grants) for each in victims),
+            len(victims) - len(pods),
+        )
+
+    def _decisive(self, name: str, part: Running, cost: int) -> int:
+        restarts = self.holders.restarts_gpu_s(name, len(part.grants))
+        return eviction_search.decisive(cost, restarts, self._highest, self._importance[name])
 
     def _trimmed(self) -> list[Running]:
         """Return the first victims, each without the pods that need not go. The most important keep theirs first."""
@@ -158,7 +170,8 @@ class _Revision:
         chosen, divided = {each.gang.name for each in self.first}, dict[str, Divisible]()
         for victim in sorted(able, key=self._cheapest_first):
             name = victim.gang.name
-            each = self.holders.divisible(victim) if name in chosen or len(divided) < MOST_SHRUNK else None
+            is_few = len(divided) < MOST_SHRUNK and sum(len(other.units) for other in divided.values()) < MOST_UNITS
+            each = self.holders.divisible(victim) if name in chosen or is_few else None
             if each is not None and not each.stalls:
                 spare = min(each.spare, self.holders.shared.allowance(name))
                 divided[name] = replace(each, spare=spare, may_end=False) if victim.broken else each
@@ -172,19 +185,17 @@ class _Revision:
         undivided = {each.gang.name: each for each in whole}
         shift = max(0, max(map(holders.cost_gpu_s, (*undivided, *divided))).bit_length() - COST_BITS)
 
-        def cost(name: str, lost_gpu_s: int, tie: int) -> int:
-            factor = eviction_search.IMPORTANT if self._importance[name] == self._highest else 1
-            return ((lost_gpu_s >> shift) * TIES + tie) * factor
+        def priced(name: str, part: Running, cost: int, tie: int) -> Running:
+            first = (self._decisive(name, part, cost) >> shift) * TIES + tie * (self._importance[name] == self._highest)
+            return replace(part, cost=first * eviction_search.IMPORTANT + (cost >> shift) * TIES + tie)
 
-        pool = [replace(each, cost=cost(name, holders.cost_of(each), TIES - 1)) for name, each in undivided.items()]
+        pool = [priced(name, each, holders.cost_of(each), TIES - 1) for name, each in undivided.items()]
         units: dict[str, tuple[str, Unit]] = {}
         for name, each in divided.items():
             for unit, part in _as_candidates(each, offered[name], holders.work_gpu_s(name)):
                 tie = TIES - 2 - spare_pods.share(TIES // 4, unit.ranks.start, len(each.whole.grants))
                 units[part.gang.name] = name, unit
-                pool.append(
-                    replace(part, cost=cost(name, part.cost + holders.restarts_gpu_s(name, len(part.grants)), tie))
-                )
+                pool.append(priced(name, part, part.cost + holders.restarts_gpu_s(name, len(part.grants)), tie))
         plan = preemption.preempt(search.snapshot, gang, search.score, pool, search.tiers, self.trials)
         plan = preemption.with_quota(search, gang, pool, plan, self._quota)
         if not (isinstance(plan, Plan) and plan.victims):

@@ -5,6 +5,7 @@ from collections import Counter
 from dataclasses import replace
 from typing import Any
 
+import pytest
 from hypothesis import given, strategies
 
 from scheduler.gang import decision_machine, effects, events, queue_config
@@ -125,6 +126,13 @@ def test_one_large_pod_leaves_before_several_small_ones_with_as_much_work() -> N
     assert after(machine, high(1))[0] == {"elastic": 10, "high": 1}
 
 
+@pytest.mark.parametrize("least", [0, 1], ids=["whole gangs", "beside an elastic gang"])
+def test_the_pods_of_lower_priorities_count_too(least: int) -> None:
+    small = [gang(f"small{number}", 1, 1, priority=number // 3) for number in range(4)]
+    machine = running(gang("wide", 4, priority=1, min_member=least), gang("large", 1, priority=1), *small)
+    assert {"high", *(each.name for each in small)} <= after(machine, high(1))[0].keys()
+
+
 def test_a_new_gang_leaves_before_a_pod_that_has_worked_for_hours() -> None:
     machine = running(gang("elastic", 4, min_member=1))
     machine.handle(events.GangSubmitted(gang("new", 2)), 36_000)
@@ -173,12 +181,13 @@ def test_a_gang_starts_wherever_it_would_by_whole_evictions_and_no_more_work_is_
         had = {each.gang.name: len(each.placement.grants) for each in machine.held}
         answer, lost = machine.handle(high(pods, required=required), 10), Counter[int]()
         machine.check_invariants()
+        restarts = 0
         for effect in itertools.takewhile(lambda each: not isinstance(each, effects.Start), answer):
             if isinstance(effect, effects.Evict | effects.Refill):
                 gone = had[effect.gang.name] - len(getattr(effect, "keeps", ()))
-                lost[effect.gang.priority] += gone * (
-                    11 * effect.gang.roles[0].request.gpus + eviction_contexts.RESTART_GPU_S
-                )
-        outcomes.append(("high" in machine.held, max(lost.items(), default=(0, 0))))
+                lost[effect.gang.priority] += gone * 11 * effect.gang.roles[0].request.gpus
+                restarts += gone * eviction_contexts.RESTART_GPU_S
+        priority, work = max(lost.items(), default=(0, 0))
+        outcomes.append(("high" in machine.held, (priority, work + restarts)))
     (started, whole), (starts, less) = outcomes
     assert starts == started and less <= whole
