@@ -169,7 +169,7 @@ def test_a_drained_replica_keeps_its_position_under_a_new_leader(strategy):
         await site.wait(10)
         assert chat.ready() and not later.worked_s
 
-    sites.run(play, "a")
+    sites.run(play, "a", queue="skip")
 
 
 @any_leader
