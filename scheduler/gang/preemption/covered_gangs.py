@@ -20,10 +20,23 @@ class CoveredGangs:
     ledger: quotas.Ledger
     hidden: Mapping[str, gang_memory.Hidden]
     _by_tenant: dict[str, quota_cover.Assignment] = field(default_factory=dict)
+    _in_shortage: dict[str, Mapping[str, int]] = field(default_factory=dict)
 
     def pods(self, gang: gangs.Gang) -> int:
         """Return how many pods of a running gang its tenant's quota covers."""
         return self._of(gang.tenant).pods.get(gang.name, 0)
+
+    def pods_in_shortage(self, gang: gangs.Gang) -> int:
+        """Return `pods` for a cluster that cannot honour all quotas.
+
+        A small service or protected pod then costs a large gang no cover either. The owner lacks the GPUs that are
+        missing, and would take the whole gang for a loan of less than a pod.
+        """
+        if gang.tenant not in self._in_shortage:
+            demands, nominal = self._of(gang.tenant).demands, self._nominal(gang.tenant)
+            differs = not all(each.can_borrow for each in demands)
+            self._in_shortage[gang.tenant] = quota_cover.assign(demands, nominal, any_gives_way=True) if differs else {}
+        return max(self.pods(gang), self._in_shortage[gang.tenant].get(gang.name, 0))
 
     def is_provisional(self, tenant: str) -> bool:
         """Return whether a gang of the tenant is covered only until the pods of a planned gang have started."""
@@ -47,7 +60,7 @@ class CoveredGangs:
         for each in self.held.of_tenant(gang.tenant):
             if quota_cover.rank(each.gang) > own and not (each.user_protected or each.gang.guaranteed):
                 trial.charge(each.counted(), -1)
-        return trial.has_cover_for(gang.tenant, model, quotas.gpu_milli(gang))
+        return trial.has_cover_for(gang, model, quotas.gpu_milli(gang))
 
     def _nominal(self, tenant: str) -> dict[str, int]:
         node = self.ledger.tree[tenant]
@@ -83,23 +96,24 @@ class CoveredGangs:
     ) -> Iterator[Demand]:
         """Yield a demand for each size at which a gang can run. `model` is for a gang that has no GPUs yet."""
         rank, can_borrow = quota_cover.rank(gang), quota_cover.can_borrow_instead(gang) and not protected
+        pod_milli = quotas.largest_pod_milli(gang)
         for step, (pods, milli) in enumerate(_sizes(gang)):
             is_protected = protected and (not step or pods <= (gang.protected_pods or pods))
             tier = quota_cover.PROTECTED if is_protected else quota_cover.ORDINARY
             amounts = {ANY: milli, **(self.ledger.by_model(gang.name, milli) or {model: milli})}
             tier = quota_cover.FIXED if gang.guaranteed else tier
-            yield Demand(tier, rank, step > 0, start, gang.name, pods, amounts, can_borrow)
+            yield Demand(tier, rank, step > 0, start, gang.name, pods, amounts, can_borrow, pod_milli)
 
 
 def _start(holding: holdings.Holding) -> tuple[float, int]:
     return round(holding.started_at, 3), holding.number  # Rounding errors must not reorder gangs that started together.
 
 
-def _sizes(gang: gangs.Gang) -> Iterator[tuple[int, int]]:
-    """Yield the pods and the milli-GPUs of each size at which a gang can run, smallest first."""
-    if gang.minimum == gang.size or any(role.followers for role in gang.roles):
-        yield gang.size, quotas.gpu_milli(gang)
-        return
-    for counts in refusals.parts(gang):
-        if sum(counts) >= gang.minimum:
-            yield sum(counts), sum(map(quotas.pods_milli, counts, (role.request for role in gang.roles)))
+def _sizes(gang: gangs.Gang) -> list[tuple[int, int]]:
+    """Return the pods and the milli-GPUs of each size at which a gang works, beginning with the least for a start."""
+    least = min(gang.minimum, gang.working_minimum)
+    if least == gang.size or any(role.followers for role in gang.roles):
+        return [(gang.size, quotas.gpu_milli(gang))]
+    requests = [role.request for role in gang.roles]
+    sizes = ((sum(counts), sum(map(quotas.pods_milli, counts, requests))) for counts in refusals.parts(gang))
+    return sorted((each for each in sizes if each[0] >= least), key=lambda each: each[0] < gang.minimum)

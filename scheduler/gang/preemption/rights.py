@@ -132,7 +132,7 @@ class Rights:
     def _as_borrower(self, victim: holdings.Holding) -> Right | None:
         """Return the right over what another tenant's gang borrows. Its user's protection only gave it cover first."""
         gang, other, ledger = self.gang, victim.gang, self.context.ledger
-        covered = 0 if self._lacks_quota_for_model(other) else self.cover.pods(other)
+        covered = 0 if self._lacks_quota_for_model(other) else self._covered_pods(other)
         if covered >= len(victim.placement.grants):
             return None
         if covered and not self._can_shrink_to(victim, covered):
@@ -142,6 +142,10 @@ class Rights:
         if self._share is not None and self._share.may_take(*self.least_loss(victim)):
             return Right(Ground.FAIR_SHARE, covered)
         return None
+
+    def _covered_pods(self, other: gangs.Gang) -> int:
+        usual, most = self.cover.pods(other), self.cover.pods_in_shortage(other)
+        return most if most > usual and self._is_oversubscribed else usual
 
     def _can_shrink_to(self, victim: holdings.Holding, pods: int) -> bool:
         context = self.context
@@ -216,12 +220,28 @@ class Rights:
     @cached_property
     def is_covered(self) -> bool:
         """Whether the gang has a claim, and its tenant's quota will cover it."""
-        return bool(self.claims) and self.gang.name in self.covered_after
+        return bool(self.claims) and self.covered_after.get(self.gang.name, 0) >= self._asked.size
 
     @cached_property
     def is_short_service(self) -> bool:
-        """Whether the gang is a covered replica of a service, in a cluster that cannot honour all quotas."""
-        return self.gang.serves and self.is_covered and self.context.is_oversubscribed(self.claims)
+        """Whether the gang is a covered replica of a service, in a cluster that cannot honour all quotas.
+
+        It must also fit in the quota beside the gangs of its tenant that it may not preempt. Otherwise that tenant
+        would borrow at the cost of another one's covered job.
+        """
+        gang = self.gang
+        if not (gang.serves and self.is_covered and self._is_oversubscribed):
+            return False
+        staying = self.context.ledger.idle()
+        staying.on_models = self.context.ledger.on_models
+        for each in self.context.held.of_tenant(gang.tenant):
+            if each.gang.victim_priority >= gang.priority and not each.ending and each.gang.name != gang.name:
+                staying.charge(each.counted(), +1)
+        return staying.is_within_unused(gang)
+
+    @cached_property
+    def _is_oversubscribed(self) -> bool:
+        return self.context.is_oversubscribed(self.claims)
 
     @cached_property
     def _asked(self) -> gangs.Gang:

@@ -4,7 +4,7 @@ Gangs get the quota in the order of their `Rank`, and then of their starts. One 
 cover from small jobs, which borrow instead. Only facts of the cluster's objects count, so every leader finds the same.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeVar
 
@@ -36,8 +36,8 @@ def can_borrow_instead(gang: gangs.Gang) -> bool:
 class Demand(NamedTuple):
     """What some of a gang's pods need of the quota. Demands sort in the order in which they are covered.
 
-    A gang has one for its minimum, and one that `is_optional` for each larger size. `start` has the time, and the
-    submission number for gangs that have started together.
+    A gang has one for its minimum, and one that `is_optional` for each other size at which it works. `start` has the
+    time, and the submission number for gangs that have started together. `pod_milli` is for its largest pod.
     """
 
     tier: int
@@ -48,6 +48,7 @@ class Demand(NamedTuple):
     pods: int
     amounts: Amounts
     can_borrow: bool
+    pod_milli: int
 
 
 class Assignment(NamedTuple):
@@ -72,25 +73,37 @@ def may_cover(need: int, unused: int) -> bool:
     return need - most_displaced(need) <= unused
 
 
-def displaced(jobs: Iterable[tuple[T, int]], lacking: int, need: int) -> tuple[T, ...]:
-    """Return jobs that free the `lacking` part of a gang's `need`, or none if they would exceed `most_displaced`.
+def displaced(jobs: Sequence[tuple[T, int, bool]], lacking: int, need: int, pod_milli: int) -> tuple[T, ...]:
+    """Return small jobs that free the `lacking` part of a gang's `need`, or none. No job of the result can be spared.
 
-    `jobs` has their milli-GPUs, the last in the order of the cover first. None of the result can be spared.
+    `jobs` has each with its milli-GPUs and whether it outranks the gang, the last in the order of the cover first.
+    One that does would preempt the gang if it found nothing to borrow. So it gives way only if the jobs need less than
+    one of the gang's pods, and can borrow what such pods leave over.
 
-    >>> displaced([("new", 1), ("large", 30), ("old", 4)], lacking=3, need=48)
+    >>> displaced([("new", 1, False), ("large", 30, False), ("old", 4, True)], lacking=3, need=48, pod_milli=8)
     ('old',)
     """
-    most, by_sum = most_displaced(need), dict[int, tuple[T, ...]]({0: ()})
-    for job, milli in jobs if lacking <= most else ():
+    most = most_displaced(need)
+    equals = _adding_up(((job, milli) for job, milli, outranks in jobs if not outranks), lacking, most)
+    return equals or _adding_up(((job, milli) for job, milli, _ in jobs), lacking, min(most, pod_milli - 1))
+
+
+def _adding_up(jobs: Iterable[tuple[T, int]], least: int, most: int) -> tuple[T, ...]:
+    """Return the smallest set whose sum is between two bounds, from the shortest prefix of `jobs` that has one."""
+    by_sum: dict[int, tuple[T, ...]] = {0: ()}
+    for job, milli in jobs if least <= most else ():
         by_sum = {total + milli: (*some, job) for total, some in by_sum.items() if total + milli <= most} | by_sum
-        if enough := [total for total in by_sum if total >= lacking]:
+        if enough := [total for total in by_sum if total >= least]:
             return by_sum[min(enough)]
     return ()
 
 
-def assign(demands: Iterable[Demand], nominal: Amounts) -> dict[str, int]:
-    """Return the number of covered pods of each gang that has any. `nominal` has the GPU models that a quota limits."""
-    cover = _Cover(dict(nominal))
+def assign(demands: Iterable[Demand], nominal: Amounts, *, any_gives_way: bool = False) -> dict[str, int]:
+    """Return the number of covered pods of each gang that has any. `nominal` has the GPU models that a quota limits.
+
+    With `any_gives_way`, services and protected gangs are displaced like jobs of a higher priority.
+    """
+    cover = _Cover(dict(nominal), any_gives_way)
     for demand in sorted(demands):
         cover.offer(demand)
     return {name: demand.pods for name, demand in cover.covered.items()}
@@ -99,33 +112,38 @@ def assign(demands: Iterable[Demand], nominal: Amounts) -> dict[str, int]:
 @dataclass(slots=True)
 class _Cover:
     left: dict[str, int]
+    any_gives_way: bool
     covered: dict[str, Demand] = field(default_factory=dict)
 
     def offer(self, demand: Demand) -> None:
         """Cover a demand if the rule allows it, in place of a smaller one of the same gang."""
         had = self.covered.get(demand.name)
-        if demand.is_optional and had is None:
+        if had is not None and had.pods >= demand.pods:
             return
         lacking = {
             model: more - left
             for model, left in self.left.items()
             if (more := demand.amounts.get(model, 0) - (had.amounts.get(model, 0) if had else 0)) > max(0, left)
         }
-        small: tuple[Demand, ...] = ()
-        if lacking:
-            if not (demand.is_optional or demand.tier == YIELDING):
-                small = displaced(self._jobs_on(lacking), max(lacking.values()), demand.amounts[ANY])
-            if not small:
-                return
+        small = self._displaced_by(demand, lacking) if lacking else ()
+        if lacking and not small:
+            return
         for each in (had,) if had else small:
             self._charge(self.covered.pop(each.name), -1)
         self._charge(demand, +1)
         self.covered[demand.name] = demand
 
-    def _jobs_on(self, models: Amounts) -> Iterator[tuple[Demand, int]]:
-        for each in reversed(self.covered.values()):
-            if each.can_borrow and all(each.amounts.get(model) == each.amounts[ANY] for model in models):
-                yield each, each.amounts[ANY]
+    def _displaced_by(self, demand: Demand, lacking: Amounts) -> tuple[Demand, ...]:
+        need, milli = demand.amounts[ANY], max(lacking.values())
+        if demand.is_optional or demand.tier == YIELDING or milli > most_displaced(need):
+            return ()
+        jobs = [
+            (each, each.amounts[ANY], each.rank < demand.rank or not each.can_borrow)
+            for each in reversed(self.covered.values())
+            if (each.can_borrow or self.any_gives_way)
+            and all(each.amounts.get(model) == each.amounts[ANY] for model in lacking)
+        ]
+        return displaced(jobs, milli, need, demand.pod_milli)
 
     def _charge(self, demand: Demand, sign: int) -> None:
         for model in self.left:

@@ -6,6 +6,7 @@ hold all roles that accept it. No mix of models that the engine chooses can then
 """
 
 import bisect
+from collections import Counter
 from collections.abc import Mapping, MutableMapping, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -35,6 +36,10 @@ def least_milli(gang: gangs.Gang) -> int:
             pods_milli(count, role.request) for role, count in zip(gang.roles, refusals.smallest(gang), strict=True)
         )
     return gpu_milli(minimum(gang) if gang.roles[0].followers else gang)
+
+
+def largest_pod_milli(gang: gangs.Gang) -> int:
+    return max(pods_milli(1, role.request) for role in gang.roles)
 
 
 def role_milli(role: gangs.Role) -> int:
@@ -71,8 +76,8 @@ class Ledger:
         The part of `used` that guaranteed gangs hold.
     on_models : dict of gang name to Held
         Each running gang's usage by GPU model. Maintained only with Tenant objects.
-    job_sizes : dict of (tenant, GPU model) to dict of int to int
-        How many gangs of each size in milli-GPUs `quota_cover.can_borrow_instead`. The values are never mutated.
+    job_sizes : dict of (tenant, GPU model) to dict of (int, int) to int
+        How many gangs of each priority and milli-GPUs `quota_cover.can_borrow_instead`. The values are never mutated.
     """
 
     quotas: dict[str, queue_config.Quota]
@@ -81,7 +86,9 @@ class Ledger:
     use: accounts.Accounts = field(default=NO_USE, kw_only=True)
     shares: fair_shares.Shares = field(default_factory=fair_shares.Shares, kw_only=True)
     on_models: dict[str, cluster_models.Held] = field(default_factory=dict, kw_only=True)
-    job_sizes: MutableMapping[tuple[str, str], Mapping[int, int]] = field(default_factory=dict, kw_only=True)
+    job_sizes: MutableMapping[tuple[str, str], Mapping[tuple[int, int], int]] = field(
+        default_factory=dict, kw_only=True
+    )
 
     def __post_init__(self) -> None:
         if self.use is NO_USE and self.quotas:
@@ -183,8 +190,8 @@ class Ledger:
         if self.quotas and quota_cover.can_borrow_instead(gang):
             for model in (ANY, held[0][0]) if self.tree.by_model and len(held) == 1 else (ANY,):
                 sizes = dict(self.job_sizes.get((gang.tenant, model), {}))
-                if count := sizes.pop(need, 0) + sign:
-                    sizes[need] = count
+                if count := sizes.pop((gang.priority, need), 0) + sign:
+                    sizes[gang.priority, need] = count
                 self.job_sizes[gang.tenant, model] = sizes
 
     # Which gangs may start, and on which GPU models.
@@ -244,7 +251,7 @@ class Ledger:
         found = set[str]()
         for needs in self._by_role(gang):
             able = [model for model, need in needs.items() if not self._excess_on(gang, model, need).milli]
-            mine = [model for model in able if own and self.has_cover_for(gang.tenant, model, needs[model])]
+            mine = [model for model in able if own and self.has_cover_for(gang, model, needs[model])]
             found.update(mine or able or [self._nearest(gang, needs).model])
         return found
 
@@ -363,9 +370,9 @@ class Ledger:
             return False
         return all(any(self.use.is_within(name, *each) for each in needs.items()) for needs in by_role)
 
-    def has_cover_for(self, tenant: str, model: str, need: int) -> bool:
+    def has_cover_for(self, gang: gangs.Gang, model: str, need: int) -> bool:
         """Return whether a new gang fits in its tenant's unused nominal quota, at least if small jobs borrow instead."""
-        use, node = self.use, self.tree[tenant]
+        use, tenant, node = self.use, gang.tenant, self.tree[gang.tenant]
         if use.is_own(tenant, model, need):
             return True
         limited = [each for each in (ANY, model) if each in node.stated] or [ANY]
@@ -375,8 +382,8 @@ class Ledger:
         if any(use.of(tenant, each) + need > node.limit(each).ceiling for each in (ANY, model)):
             return False
         sizes = self.job_sizes.get((tenant, limited[-1]), {})
-        jobs = ((None, milli) for milli, count in sizes.items() for _ in range(count))
-        return bool(quota_cover.displaced(jobs, need - unused, need))
+        jobs = [(None, milli, priority > gang.priority) for priority, milli in Counter(sizes).elements()]
+        return bool(quota_cover.displaced(jobs, need - unused, need, largest_pod_milli(gang)))
 
     def guarantor(self, gang: gangs.Gang) -> str:
         """Return the gang's tenant if it is `entitled`, else the lowest ancestor whose unused quota holds it, or `ROOT`."""
@@ -398,15 +405,15 @@ class Ledger:
         return self.guarantor(owner) in own and self.guarantor(other) not in theirs
 
     def entitled(self, gang: gangs.Gang) -> bool:
-        """Return whether its tenant's quota has cover for a waiting gang's minimum size, whatever the gang's priority."""
+        """Return whether its tenant's quota has cover for a waiting gang's minimum size, without any preemption."""
         if gang.tenant not in self.quotas:
             return False
         by_role = self._by_role(minimum(gang)) if self.use.tree.by_model else []
         if not by_role or ANY in self.tree[gang.tenant].stated:
             need = least_milli(gang)
-            if not (self.may_be_entitled(gang.tenant, need) and self.has_cover_for(gang.tenant, ANY, need)):
+            if not (self.may_be_entitled(gang.tenant, need) and self.has_cover_for(gang, ANY, need)):
                 return False
-        return all(any(self.has_cover_for(gang.tenant, *each) for each in needs.items()) for needs in by_role)
+        return all(any(self.has_cover_for(gang, *each) for each in needs.items()) for needs in by_role)
 
     def is_within_unused(self, gang: gangs.Gang) -> bool:
         """Return whether a gang can start without its tenant borrowing anything."""

@@ -45,22 +45,23 @@ def size(jobs):
     return sum(each.size for each in jobs)
 
 
-def giving_way(jobs, new, nominal):
+def giving_way(jobs, new, nominal, services_too=False):
     """Return the small jobs that borrow so that `new` fits beside the other `jobs`, or None. Later ones are preferred."""
-    small = [each for each in reversed(jobs) if not each.serves and 3 * each.size <= new.size]
+    small = [each for each in reversed(jobs) if (services_too or not each.serves) and 3 * each.size <= new.size]
     able = [some for some in subsets(small) if size(jobs) + new.size - nominal <= size(some) <= new.size / 3]
+    equals = [some for some in able if not any(each.serves or each.priority > new.priority for each in some)]
 
     def order(some):
         turns = sorted(map(small.index, some), reverse=True)
         return turns[:1], size(some), turns
 
-    return min(able, key=order, default=None)
+    return min(equals or [some for some in able if size(some) < new.gpus], key=order, default=None)
 
 
-def covered(jobs, nominal):
+def covered(jobs, nominal, services_too=False):
     found = []
     for job in sorted(jobs, key=lambda each: (each.rank, each.start)):
-        if (small := giving_way(found, job, nominal)) is not None:
+        if (small := giving_way(found, job, nominal, services_too)) is not None:
             found = [each for each in found if each not in small] + [job]
     return found
 
@@ -87,15 +88,26 @@ class Model:
         claims = giving_way([each for each in own if each.rank <= new.rank], new, nominal) is not None
         is_covered = claims and new in covered([*own, new], nominal)
         is_short = sum(self.nominal.values()) > sum(used[node] if node in self.cordoned else GPUS for node in NAMES)
+        is_within = size(each for each in [*own, new] if each.priority >= new.priority) <= nominal
         found = {}
         for other in self.running.values():
             is_lower = other.priority < new.priority
             if other.tenant == new.tenant:
                 found[other] = is_lower and "priority"
-            elif other not in covered(self.of(other.tenant), self.nominal[other.tenant]):
+            elif not any(
+                other in covered(self.of(other.tenant), self.nominal[other.tenant], each) for each in (False, is_short)
+            ):
                 found[other] = (is_covered or (claims and is_lower)) and "reclaim"
             else:
-                found[other] = is_short and is_covered and new.serves and is_lower and not other.serves and "shortage"
+                found[other] = (
+                    is_short
+                    and is_covered
+                    and is_within
+                    and new.serves
+                    and is_lower
+                    and not other.serves
+                    and "shortage"
+                )
         return {other: rule for other, rule in found.items() if rule}
 
     def check(self, new, victims, started):

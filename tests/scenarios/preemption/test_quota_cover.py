@@ -281,3 +281,39 @@ def test_an_optional_surge_evicts_no_larger_gang(gpus, lost):
         assert len(chat.updated()) == 4 and teams.running("borrower") == [1]
 
     run(play, 3, a=24, b=0)
+
+
+@pytest.mark.parametrize("kind", ["service", long("protected")])
+def test_one_gpu_that_cannot_borrow_costs_no_large_job_when_a_node_is_missing(kind):
+    async def play(teams):
+        await teams.job("long", "a", 3)
+        if kind == "service":
+            await teams.service("small", "a", 1, 1)
+        else:
+            await teams.job("small", "a", 1, 1, LOW, annotations={names.PREEMPTIBLE: "false"})
+        teams.leave_idle(1)
+        await teams.job("owner", "b", 3)
+        assert not await teams.lost()
+
+    run(play, 6, a=24, b=24)
+
+
+def test_a_job_of_independent_pods_loses_only_what_it_borrows():
+    async def play(teams):
+        await teams.site.train("shards", 3, 8, labels={names.TENANT: "a"})
+        await teams.job("large", "b", 2)
+        await teams.job("small", "b", 1)
+        await teams.site.wait(SETTLE_S)
+        assert teams.running("shards", "large", "small") == [2, 0, 1]
+
+    run(play, 3, a=16, b=24)
+
+
+def test_a_large_job_of_low_priority_takes_no_cover_from_whole_nodes_of_its_team():
+    async def play(teams):
+        await teams.job("urgent", "a", 1, priority=HIGH)
+        await teams.job("filler", "a", 3, priority=LOW)
+        await teams.job("owner", "b", 1)
+        assert await teams.lost() == {"filler"}
+
+    run(play, 4, a=24, b=8)
