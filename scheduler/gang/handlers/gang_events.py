@@ -52,7 +52,7 @@ def _keep_loan(state: machine_state.MachineState) -> None:
 
 
 def confirm(state: machine_state.MachineState, name: str) -> bool:
-    """Make a gang's start final, and return whether that may turn another gang into a borrower.
+    """Make a gang's start final, and return whether that lets owners reclaim further pods of its tenant.
 
     Until then, a start that fails continues the gang's reservation.
     """
@@ -63,10 +63,12 @@ def confirm(state: machine_state.MachineState, name: str) -> bool:
         state.config.preempt and holding.expires < math.inf and ledger.quotas and ledger.borrows(holding.gang.tenant)
     )
     cover = covered_gangs.CoveredGangs(state.held, ledger, state.records.hidden)
-    takes_cover = bool(matters) and cover.is_provisional(holding.gang.tenant)
+    exposes = bool(matters) and (
+        cover.is_provisional(holding.gang.tenant) or 0 < cover.pods(holding.gang) < len(holding.placement.grants)
+    )
     state.held.confirm(name)
     state.drains.end(holding.number, holding.gang.tenant)
-    return takes_cover
+    return exposes
 
 
 def learn(state: machine_state.MachineState, name: str, now: float) -> None:

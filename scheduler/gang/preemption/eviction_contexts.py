@@ -95,10 +95,6 @@ class EvictionContext:
         """Return `Holding.importance` as `gang` sees it: `is_own_work` comes after all borrowers."""
         return self.held[name].importance + holdings.BELOW_ALL * self.is_own_work(name, gang)
 
-    def has_started(self, holding: holdings.Holding) -> bool:
-        """Return whether a gang's pods run, and are not only planned."""
-        return holding.expires == math.inf and holding.ran_s(self.now) > 0
-
     def _gives_back(self, gang: gangs.Gang) -> int:
         """Return how much quota the eviction of `gang` would free for the preemptor."""
         if self.held_back is None:
@@ -119,7 +115,7 @@ class EvictionContext:
         A candidate with only some of its gang's grants may lose other pods instead, but never all.
         """
         holding = self.held[victim.gang.name]
-        if not holding.can_shrink or (victim.least_pods and not self.has_started(holding)):
+        if not holding.can_shrink:
             return None
         gang, grants = holding.counted(), holding.placement.grants
         whole = (
@@ -189,7 +185,9 @@ class EvictionContext:
 
     def restarts_gpu_s(self, name: str, pods: int) -> int:
         """Return the cost of restarting some of a gang's pods. There is none before its start, or once it has notice."""
-        return 0 if name in self.notices or not self.has_started(self.held[name]) else RESTART_GPU_S * pods
+        holding = self.held[name]
+        has_started = holding.expires == math.inf and holding.ran_s(self.now) > 0
+        return RESTART_GPU_S * pods if has_started and name not in self.notices else 0
 
     def work_gpu_s(self, name: str) -> int:
         """Return the GPU-seconds since the gang's start.

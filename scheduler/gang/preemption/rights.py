@@ -5,6 +5,7 @@ whether preemption is enabled.
 """
 
 import enum
+import math
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -133,7 +134,8 @@ class Rights:
         """Return the right over what another tenant's gang borrows. Its user's protection only gave it cover first."""
         gang, other, ledger = self.gang, victim.gang, self.context.ledger
         covered = 0 if self._lacks_quota_for_model(other) else self._covered_pods(other)
-        if covered >= len(victim.placement.grants):
+        # A plan can shrink only once its pods have started.
+        if covered >= len(victim.placement.grants) or (covered and victim.expires < math.inf):
             return None
         if covered and not self._can_shrink_to(victim, covered):
             covered = 0  # It cannot return its loan in any other way.
