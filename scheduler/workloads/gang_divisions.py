@@ -20,7 +20,8 @@ def of(outline: outlines.GangOutline, gang: gangs.Gang, gang_roles: Sequence[rol
     if gang.minimum == gang.size and not by_role:
         return divisions.Division(segments=segments, is_guess=True) if is_guess else divisions.DEFAULT
     minimums = tuple(_minimums(gang_roles)) if by_role or any(role.spare for role in gang_roles) else ()
-    leaders = _count_leaders(gang, gang_roles, bool(minimums)) or int(operators.of(outline.identity).first_pod_leads)
+    first_leads = outline.first_pod_leads or operators.of(outline.identity).first_pod_leads
+    leaders = _count_leaders(gang, gang_roles, bool(minimums)) or int(first_leads)
     min_pods = max(1, sum(each.pods for each in minimums if not each.optional)) if by_role else 0
     return divisions.Division(min_pods, minimums, leaders, segments, is_guess)
 

@@ -32,6 +32,11 @@ def finds_peers(template: JsonObject) -> bool:
     return bool((template.get("spec") or {}).get("subdomain")) or any(map(_PEERS.search, _settings(template)))
 
 
+def meets_at_first_pod(template: JsonObject) -> bool:
+    """Return whether a distributed launcher is used. By convention, the pod of rank 0 hosts its rendezvous."""
+    return bool(elastic_minimum(template)) or any(map(_PEERS.search, _settings(template)))
+
+
 def _settings(template: JsonObject) -> Iterator[str]:
     yield from lines(template)
     for container in (template.get("spec") or {}).get("containers") or ():

@@ -288,6 +288,8 @@ class GangOutline:
         The pods that are created later and run together with these. The gang starts only where they fit too.
     leader : Identity or None
         The first of the stages that run together with this one, which may be this one. See `concurrent_stages`.
+    first_pod_leads : bool
+        Whether the pods meet at the first of them, as those of torchrun do.
     """
 
     identity: observed_gangs.Identity
@@ -310,6 +312,7 @@ class GangOutline:
     later: "tuple[GangOutline, ...]" = ()
     leader: observed_gangs.Identity | None = None
     cohesion: Cohesion = Cohesion.DECLARED
+    first_pod_leads: bool = False
 
     @property
     def full(self) -> int:

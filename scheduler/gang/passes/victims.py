@@ -11,7 +11,7 @@ from scheduler.gang import effects, machine_state
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.handlers import gang_starts, notice_periods, withdrawn_starts
 from scheduler.gang.parts import queues
-from scheduler.gang.preemption import candidates, eviction_contexts, eviction_search, partial_victims
+from scheduler.gang.preemption import candidates, eviction_contexts, eviction_search, partial_victims, rights
 from scheduler.gang.queries import exclusions, placing
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
@@ -302,7 +302,8 @@ class Preemptor:
         left = {each.gang.name: each.keeps for each in plan.victims}
         rivals = eviction_search.in_the_way(state.snapshot.topology, self.gang, weaker)
         why = {name: eviction_search.spared(name, left, rivals, self.holders) for name in left}
-        if reason is effects.Eviction.FAIR_SHARE:
+        displaces = reason is effects.Eviction.RECLAIMED and rights.Rights(self.gang, self.holders).displaces_higher
+        if reason is effects.Eviction.FAIR_SHARE or displaces:
             state.records.set_claimed_share(self.gang.name)
         for name, keeps in left.items():
             holding = state.held[name]

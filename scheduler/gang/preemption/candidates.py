@@ -1,5 +1,6 @@
 """Groups the gangs that a preemptor may evict into sets, and checks the chosen victims together."""
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -153,6 +154,11 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders:
         return True
     ledger = holders.ledger_without(each for each in victims if not holders.is_others_work(each, gang))
     others = sorted(map(holders.parted, lent), key=lambda other: ledger.need(other[0]) * (other[1] is None))
+    if any(held[other.name].expires == math.inf for other, _ in others):  # A plan makes no running gang a borrower.
+        taken = {each.gang.name for each in victims}
+        for plan in (each for each in held.unconfirmed() if each.gang.name not in taken):
+            if plan.gang.tenant != gang.tenant:
+                ledger.charge(plan.counted(), -1)
     if all(held[each.gang.name].past_soft_or_idle_limit for each in lent):
         return _are_borrowed(ledger, others, None, (ANY,))
     if all(own.may_reclaim(other) for other, _ in others):

@@ -194,6 +194,8 @@ class Rights:
     @cached_property
     def claims(self) -> list[str]:
         """The GPU models whose nominal quota the gang may reclaim, with `ANY` for a quota that names none."""
+        if self.gang.name in self.context.claimed_share and self.displaces_higher:
+            return []
         stated = self.context.ledger.tree[self.gang.tenant].stated
         return sorted({model if model in stated else ANY for model in self._claimed_models})
 
@@ -218,6 +220,20 @@ class Rights:
         """The covered pods of the tenant's gangs once the gang has its pods, if none of them is preempted."""
         models = self._claimed_models
         return self.cover.with_gang(self._asked, models[0] if len(models) == 1 else ANY)
+
+    @cached_property
+    def displaces_higher(self) -> bool:
+        """Whether a waiting gang's claim rests on a small job of a higher priority borrowing instead.
+
+        It may use such a claim only once. That job can be reclaimed and then preempt it, which would go on for ever.
+        """
+        gang, held = self.gang, self.context.held
+        higher = (each.gang.name for each in held.of_tenant(gang.tenant) if each.gang.priority > gang.priority)
+        return (
+            gang.name not in held
+            and bool(self._claimed_models)
+            and any(name not in self.covered_after for name in higher)
+        )
 
     @cached_property
     def is_covered(self) -> bool:

@@ -193,6 +193,7 @@ class Job(interfaces.WorkloadOperator):
                 required=outlines.topology(scheduling, where),
                 min_member=min(least, len(left.slots)),
                 cohesion=outlines.Cohesion.DECLARED if least else cohesion([{**item, "spec": spec}], survives, *notes),
+                first_pod_leads=launch_commands.meets_at_first_pod(spec.get("template") or {}),
                 suspended=bool(spec.get("suspend")),
             ),
         )

@@ -22,6 +22,7 @@ from scheduler.workloads import (
     identities,
     independent_pods,
     interfaces,
+    launch_commands,
     observed_gangs,
     outlines,
     ranks,
@@ -113,7 +114,18 @@ class JobSet(interfaces.WorkloadOperator):
             stages.setdefault(job.stage, []).append(job)
         total = sum(job.part.full for stage in stages.values() for job in stage)
         base = outlines.GangOutline(
-            identity, owner, where, (), item, suspended=suspended, in_all_stages=total, cohesion=_cohesion(item)
+            identity,
+            owner,
+            where,
+            (),
+            item,
+            suspended=suspended,
+            in_all_stages=total,
+            cohesion=_cohesion(item),
+            first_pod_leads=any(
+                launch_commands.meets_at_first_pod(_job_spec(job).get("template") or {})
+                for job in item["spec"].get("replicatedJobs") or ()
+            ),
         )
         gang_stages: list[outlines.GangOutline] = []
         for count, stage in enumerate(stages.values()):

@@ -17,6 +17,7 @@ class PyTorchJob(kubeflow.TrainingJob):
     kind, prefix, replica_specs = "PyTorchJob", "pytorchjob", "pytorchReplicaSpecs"
     watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1", failure=kubeflow.FAILURE),)
     restart_policy = "OnFailure"
+    first_pod_leads = True
     spec_types = kubeflow.spec_types(kind, replica_specs, "elasticPolicy nprocPerNode")
 
     def least_workers(self, spec: JsonObject, where: str, workers: int, others: int) -> int:

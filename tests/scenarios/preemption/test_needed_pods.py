@@ -45,6 +45,9 @@ CASES = {
     "declared whole": Case(partial(job, pods=2, gpus=4, annotations={names.MIN_MEMBER: "2"}, backoffLimit=1), "w0 w1"),
     "min-member": Case(partial(job, pods=6, gpus=8, annotations={names.MIN_MEMBER: "1"}), "w1", 6, beside="w1"),
     "elastic torchrun": Case(partial(job, pods=4, gpus=2, command="torchrun --nnodes=2:4"), "w3"),
+    "torchrun's rendezvous": Case(
+        partial(job, pods=2, gpus=8, command="torchrun --nnodes=1:2"), "w0 w1", 2, beside="w0"
+    ),
     "below torchrun's range": Case(
         partial(job, pods=4, gpus=2, command="torchrun --nnodes=2:4"), "w0 w1 w2 w3", gpus=6
     ),
