@@ -20,36 +20,32 @@ class CoveredGangs:
     ledger: quotas.Ledger
     hidden: Mapping[str, gang_memory.Hidden]
     _by_tenant: dict[str, quota_cover.Assignment] = field(default_factory=dict)
-    _in_shortage: dict[str, Mapping[str, int]] = field(default_factory=dict)
+    _nearly: dict[str, Mapping[str, int]] = field(default_factory=dict)
 
     def pods(self, gang: gangs.Gang) -> int:
         """Return how many pods of a running gang its tenant's quota covers."""
         return self._of(gang.tenant).pods.get(gang.name, 0)
 
-    def pods_in_shortage(self, gang: gangs.Gang) -> int:
-        """Return `pods` for a cluster that cannot honour all quotas.
-
-        A small service or protected pod then costs a large gang no cover either. The owner lacks the GPUs that are
-        missing, and would take the whole gang for a loan of less than a pod.
-        """
-        if gang.tenant not in self._in_shortage:
+    def nearly_covered_pods(self, gang: gangs.Gang) -> int:
+        """Return `pods` as if small services and protected gangs could borrow instead of a large gang too."""
+        if gang.tenant not in self._nearly:
             demands, nominal = self._of(gang.tenant).demands, self._nominal(gang.tenant)
             differs = not all(each.can_borrow for each in demands)
-            self._in_shortage[gang.tenant] = quota_cover.assign(demands, nominal, any_gives_way=True) if differs else {}
-        return max(self.pods(gang), self._in_shortage[gang.tenant].get(gang.name, 0))
+            self._nearly[gang.tenant] = quota_cover.assign(demands, nominal, any_gives_way=True) if differs else {}
+        return max(self.pods(gang), self._nearly[gang.tenant].get(gang.name, 0))
 
     def is_provisional(self, tenant: str) -> bool:
         """Return whether a gang of the tenant is covered only until the pods of a planned gang have started."""
         return self._of(tenant).is_provisional
 
-    def with_gang(self, gang: gangs.Gang, model: str) -> Mapping[str, int]:
+    def with_gang(self, gang: gangs.Gang, model: str, *, any_gives_way: bool = False) -> Mapping[str, int]:
         """Return the covered pods of a tenant's gangs, once `gang` runs with all its pods on a GPU model."""
         is_running = gang.name in self.held
         start = _start(self.held[gang.name]) if is_running else (math.inf, 0)
         # Protection gives a waiting gang no cover, or users could reclaim with it beyond their quota.
         own = self._demands(gang, start, is_running and self.held[gang.name].user_protected, model=model)
         others = (each for each in self._of(gang.tenant).demands if each.name != gang.name)
-        return quota_cover.assign([*others, *own], self._nominal(gang.tenant))
+        return quota_cover.assign([*others, *own], self._nominal(gang.tenant), any_gives_way=any_gives_way)
 
     def has_turn(self, gang: gangs.Gang, model: str) -> bool:
         """Return whether a waiting gang fits in the quota beside all gangs of its tenant that it does not outrank.

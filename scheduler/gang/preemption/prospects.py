@@ -49,7 +49,11 @@ class Prospects:
         ledger = self.ledger
         if self._has_weaker(gang.tenant, gang.priority):
             return True
-        if ledger.entitled(gang) or self._outranks(gang.tenant, quota_cover.rank(gang)):
+        if (
+            ledger.entitled(gang)
+            or ledger.lacks_less_than_a_pod(gang)
+            or self._outranks(gang.tenant, quota_cover.rank(gang))
+        ):
             over_jobs = gang.serves and min(self.lowest.values(), default=math.inf) < gang.priority
             return bool(self.shares) or ledger.tree.by_model or over_jobs
         return self._may_claim(gang, later=False)

@@ -146,7 +146,8 @@ class Rights:
         return None
 
     def _covered_pods(self, other: gangs.Gang) -> int:
-        usual, most = self.cover.pods(other), self.cover.pods_in_shortage(other)
+        """In a shortage, an owner lacks GPUs that are missing. It takes no large gang for a loan of less than a pod."""
+        usual, most = self.cover.pods(other), self.cover.nearly_covered_pods(other)
         return most if most > usual and self._is_oversubscribed else usual
 
     def _can_shrink_to(self, victim: holdings.Holding, pods: int) -> bool:
@@ -156,9 +157,14 @@ class Rights:
     def may_reclaim(self, borrower: gangs.Gang) -> bool:
         """Return whether the gang has a claim against a borrower.
 
-        A small job that will leave the cover to a large one also needs a higher priority, or two would take turns.
+        One that will borrow itself needs a higher priority, or must be nearly covered while the other is not. Otherwise
+        two such gangs would take turns.
         """
-        return self.is_covered or (bool(self.claims) and borrower.victim_priority < self.gang.priority)
+        if self.is_covered or not self.claims:
+            return self.is_covered
+        if self._is_nearly_covered:
+            return self.cover.nearly_covered_pods(borrower) == self.cover.pods(borrower)
+        return borrower.victim_priority < self.gang.priority
 
     def _lacks_quota_for_model(self, other: gangs.Gang) -> bool:
         """Return whether the preemptor's quota names a model that a gang holds only under a quota for all models."""
@@ -207,7 +213,7 @@ class Rights:
         models = (sorted(ledger.models(gang, own=True)) if ledger.tree.by_model else []) or [ANY]
         if gang.name in held:
             return models if self.cover.with_gang(gang, ANY).get(gang.name) == gang.size else []
-        if ledger.entitled(gang):
+        if ledger.entitled(gang) or self._is_nearly_covered:
             return models
         outranks = (
             gang.tenant in held.tenants()
@@ -220,6 +226,14 @@ class Rights:
         """The covered pods of the tenant's gangs once the gang has its pods, if none of them is preempted."""
         models = self._claimed_models
         return self.cover.with_gang(self._asked, models[0] if len(models) == 1 else ANY)
+
+    @cached_property
+    def _is_nearly_covered(self) -> bool:
+        """Whether a waiting gang would be covered if small services and protected gangs could borrow instead."""
+        gang, ledger = self._asked, self.context.ledger
+        if gang.name in self.context.held or ledger.tree.by_model or not ledger.lacks_less_than_a_pod(gang):
+            return False
+        return self.cover.with_gang(gang, ANY, any_gives_way=True).get(gang.name) == gang.size
 
     @cached_property
     def displaces_higher(self) -> bool:

@@ -425,6 +425,12 @@ class Ledger:
         """Return whether a gang is `entitled` only if small jobs borrow. They get nothing that another owner waits for."""
         return self.entitled(gang) and not self.is_within_unused(gang)
 
+    def lacks_less_than_a_pod(self, gang: gangs.Gang) -> bool:
+        """Return whether a waiting gang exceeds the unused quota for all models only by what small gangs could hold."""
+        need = least_milli(gang)
+        lacking = self.use.of(gang.tenant) + need - self.tree[gang.tenant].limit().nominal
+        return 0 < lacking <= quota_cover.most_displaced(need) and lacking < largest_pod_milli(gang)
+
     def may_be_entitled(self, tenant: str, milli: int) -> bool:
         """Return False if no gang that needs at least `milli` is `entitled`."""
         use = self.use

@@ -86,7 +86,10 @@ class Model:
         """Return the gangs that `new` may preempt, each with the rule that allows it."""
         own, nominal, used = self.of(new.tenant), self.nominal[new.tenant], self.used()
         claims = giving_way([each for each in own if each.rank <= new.rank], new, nominal) is not None
-        is_covered = claims and new in covered([*own, new], nominal)
+        is_near = 0 < size([*own, new]) - nominal < min(new.gpus, new.size // 3 + 1) and new in covered(
+            [*own, new], nominal, True
+        )
+        is_covered = (claims or is_near) and new in covered([*own, new], nominal)
         is_short = sum(self.nominal.values()) > sum(used[node] if node in self.cordoned else GPUS for node in NAMES)
         is_within = size(each for each in [*own, new] if each.priority >= new.priority) <= nominal
         found = {}
@@ -97,7 +100,8 @@ class Model:
             elif not any(
                 other in covered(self.of(other.tenant), self.nominal[other.tenant], each) for each in (False, is_short)
             ):
-                found[other] = (is_covered or (claims and is_lower)) and "reclaim"
+                is_far = other not in covered(self.of(other.tenant), self.nominal[other.tenant], True)
+                found[other] = (is_covered or (is_far if is_near else claims and is_lower)) and "reclaim"
             else:
                 found[other] = (
                     is_short

@@ -317,3 +317,15 @@ def test_a_large_job_of_low_priority_takes_no_cover_from_whole_nodes_of_its_team
         assert await teams.lost() == {"filler"}
 
     run(play, 4, a=24, b=8)
+
+
+def test_a_service_of_one_gpu_does_not_keep_its_team_from_reclaiming():
+    async def play(teams):
+        await teams.job("covered", "a", 2)
+        await teams.job("borrower", "a", 2)
+        await teams.service("board", "b", 1, 1)
+        await teams.job("owner", "b", 2)
+        assert await teams.lost() == {"borrower"}
+        assert teams.running("owner") == [2]
+
+    run(play, 5, a=16, b=16)
