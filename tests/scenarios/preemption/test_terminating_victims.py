@@ -200,3 +200,43 @@ def test_a_rollout_reads_of_max_unavailable_only_while_no_old_pod_ends(
         assert ("maxUnavailable" in said, "terminating" in said) == (not ends, ends), said
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_preemptor_does_not_exchange_its_devices_for_others_of_the_same_victim(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(mock_clusters, "END_S", 25.0)
+
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        for name, gpus, priority in (("old-a", 8, 50), ("low-a", 1, 10), ("a", 1, 100)):
+            make_owned_pod(cluster, name, 1, gpus, {"priority": priority})
+            await asyncio.sleep(5)
+        held = cluster.home.scheduler.loop.machine.held
+        planned = {each.gang.name: each.placement for each in held}
+        assert len(planned) == 2
+        await asyncio.sleep(15)
+        assert {each.gang.name: each.placement for each in held} == planned
+        await asyncio.sleep(10)
+        assert running_pods(cluster) == {"a", "low-a"}
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+
+
+def test_a_preemptor_keeps_its_devices_if_the_free_ones_would_go_to_another_gang(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(mock_clusters, "END_S", 60.0)
+
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        make_owned_pod(cluster, "old-a", 1, 8, {"terminationGracePeriodSeconds": 90})
+        make_owned_pod(cluster, "keep-a", 1, 8, {"priority": 200})
+        await asyncio.sleep(5)
+        for prefix, spec in (("", {"priority": 100}), ("top-", {"priority": 150, "preemptionPolicy": "Never"})):
+            for name in "ab":
+                make_owned_pod(cluster, prefix + name, 2, 8, spec)
+            await asyncio.sleep(5)
+        cluster.delete("pods", "keep-a", 0)
+        await asyncio.sleep(60)
+        assert running_pods(cluster) == {"a", "b"}
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")

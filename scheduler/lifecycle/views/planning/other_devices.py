@@ -2,12 +2,12 @@
 
 from collections.abc import Collection, Iterator, Mapping
 
-from scheduler.gang import decision_machine
+from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.preemption import candidates
 from scheduler.gang.queries import placing, refilling, replicas
 from scheduler.lifecycle import tracked_gangs
 from scheduler.placement import placements
-from scheduler.snapshot import bulk, snapshots
+from scheduler.snapshot import snapshots
 from scheduler.workloads import plans
 
 Names = tuple[str, ...]
@@ -32,8 +32,8 @@ def find(
 ) -> Names | None:
     """Check whether a gang's unwritten pods fit on other devices, and return the gangs that must yield reservations.
 
-    The result is empty if no gang must yield, and None if the pods don't fit. While `gang.stays_near`, the new
-    placement must be as compact as the planned one, and while `gang.stays_spread` as redundant.
+    The result is empty if no gang must yield, and None if the pods would not get any. While `gang.stays_near`, the
+    new placement must be as compact as the planned one, and while `gang.stays_spread` as redundant.
 
     Parameters
     ----------
@@ -49,16 +49,19 @@ def find(
     if gang.plan is None or gang.key not in machine.held:
         return None
     holding = machine.held[gang.key]
-    planned, available = holding.placement, machine.capacity.open_to(holding.gang).copy()
+    planned = holding.placement
     written = {pod.uid for pod in stands.pods} if stands is not None else set()
     kept = {rank: grant for rank, grant in enumerate(planned.grants) if gang.ranked[rank] in written}
+    own: list[snapshots.Grant] = []
     if stands is None:  # the gang may reuse its grants on nodes that are not occupied
         pairs = zip(gang.plan.pods, planned.grants, strict=True)
-        bulk.release_all(available, [grant for pod, grant in pairs if pod.node not in occupied])
+        own = [grant for pod, grant in pairs if pod.node not in occupied]
     levels = machine.scoring.topology.tree.levels
     widest = levels.index(planned.level) if gang.stays_near else 0
 
-    def fits(available: snapshots.Snapshot) -> bool:
+    def fits(yielding: Names) -> bool:
+        yielded = (grant for name in yielding for grant in machine.held[name].placement.grants)
+        available = machine.capacity.open_to(holding.gang, [*own, *yielded]).copy()
         answer = refilling.fill(machine, available, placing.restricted_request(machine, holding.gang), kept)
         if not isinstance(answer, placements.Placement) or levels.index(answer.level) < widest:
             return False
@@ -66,18 +69,27 @@ def find(
             return False
         return not gang.stays_spread or replicas.redundancy(machine, answer) >= replicas.redundancy(machine, planned)
 
-    if fits(available):
-        return ()
     if stands is not None:
-        return None
+        return () if fits(()) else None
+    if fits(()) and _would_start(machine, gang.key, ()):
+        return ()
     new = {task for task, before in (unbegun or {}).items() if before is None}
     unused = {other.key for other in others if (other.plan is None or other.task in new) and not other.reserver}
     for yielding in _reservations(machine, gang, unused):
-        trial = available.copy()
-        bulk.release_all(trial, [grant for name in yielding for grant in machine.held[name].placement.grants])
-        if fits(trial):
+        if fits(yielding) and _would_start(machine, gang.key, yielding):
             return yielding
     return None
+
+
+def _would_start(machine: decision_machine.MachineView, name: str, yielding: Names) -> bool:
+    """Return whether a gang that gave up its devices would get others at once, with no victims but `yielding`.
+
+    A fit is not enough: the gang is queued again, where quota, reservations and higher priorities can hold it back.
+    """
+    trial = machine.copy()
+    follows = trial.handle(events.Reconsidered(name, yielding), machine.now)
+    losses = (each for each in follows if isinstance(each, effects.Evict | effects.Refill))
+    return name in trial.held and all(each.gang.name in yielding for each in losses if each.by and each.by.gang == name)
 
 
 def _reservations(
