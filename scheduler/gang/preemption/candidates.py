@@ -12,7 +12,7 @@ from scheduler.gang.preemption import borrowers, rights
 from scheduler.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.gang.preemption.rights import Ground
 from scheduler.gang.tenant_specs import ANY
-from scheduler.gang.tenants import quotas, tenant_trees
+from scheduler.gang.tenants import quota_cover, quotas, tenant_trees
 from scheduler.model import gangs
 from scheduler.placement.evictions import victim_search
 from scheduler.placement.feasibility import refusals
@@ -82,8 +82,11 @@ class _Candidates:
             return lower
         if own.is_covered if gang.name in holders.held else holders.ledger.guarantor(gang) != tenant_trees.ROOT:
             return []
-        if own.claims and not own.is_covered:  # It is a small job, and leaves the cover to a large one.
-            return [each for each in lower if each.gang.name not in own.covered_after]
+        if own.claims and not own.is_covered:  # A small job spares the large ones to which it leaves the cover.
+            need = quotas.least_milli(gang)
+            large = (each.gang for each in lower if need <= quota_cover.most_displaced(quotas.gpu_milli(each.gang)))
+            spared = {each.name for each in large}.intersection(own.covered_after)
+            return [each for each in lower if each.gang.name not in spared]
         return lower
 
     def reclaim_sets(self) -> Iterator[Candidates]:
