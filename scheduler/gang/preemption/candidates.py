@@ -44,6 +44,8 @@ def victim_sets(
         yield effects.Eviction.PREEMPTED, (first := first + placeholders)
     lower = able.of(Ground.PRIORITY)
     if early := lower and able.before_borrowers(lower):
+        if outside := able.outside_department():
+            yield effects.Eviction.RECLAIMED, first + outside
         yield effects.Eviction.PREEMPTED, first + early
     leaving = early or [each for each in lower if holders.held[each.gang.name].ending]
     for some in able.reclaim_sets():
@@ -80,14 +82,25 @@ class _Candidates:
         gang, holders, own = self._gang, self._holders, self._rights
         if holders.held_back is not None and holders.scope.node == gang.tenant:
             return lower
-        if own.is_covered if gang.name in holders.held else holders.ledger.guarantor(gang) != tenant_trees.ROOT:
+        if own.is_covered if gang.name in holders.held else holders.ledger.entitled(gang):
+            return []
+        if not own.claims and holders.ledger.guarantor(gang) != tenant_trees.ROOT:
             return []
         if own.claims and not own.is_covered:  # A small job spares the large ones to which it leaves the cover.
             need = quotas.least_milli(gang)
             large = (each.gang for each in lower if need <= quota_cover.most_displaced(quotas.gpu_milli(each.gang)))
             spared = {each.name for each in large}.intersection(own.covered_after)
-            return [each for each in lower if each.gang.name not in spared]
+            dearest = max((each.price for each in lower if each.gang.name not in spared), default=0)
+            return [each for each in lower if each.price <= dearest]
         return lower
+
+    def outside_department(self) -> Candidates:
+        """Return the borrowers outside the department in whose unused quota the gang fits, if there is one."""
+        ledger = self._holders.ledger
+        department = ledger.guarantor(self._gang)
+        able = () if department == tenant_trees.ROOT else self._by_ground[Ground.RECLAIM]
+        outside = (each for each in able if department not in ledger.tree[each.gang.tenant].path)
+        return self._named(each.gang.name for each in outside if not each.user_protected)
 
     def reclaim_sets(self) -> Iterator[Candidates]:
         """Yield the borrowers, adding one priority at a time, and last those that users protect."""

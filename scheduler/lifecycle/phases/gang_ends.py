@@ -115,7 +115,8 @@ def _wait_after_eviction(ctx: Context, gang: TrackedGang, evicted_at: float, sin
         return False
     if missing_pods.is_unwanted(ctx, gang.workload.identity) or _leaders_wait(ctx, gang):
         return False
-    yield Postpone(gang, until if under_way else min(until, since + _recreation_s(ctx, gang)))
+    # It may get devices during a long back-off, and its status must then say why they are idle.
+    yield Postpone(gang, until if under_way else min(until, since + _recreation_s(ctx, gang), now + patience.REMAKE_S))
     if gang.placement is not None and all(pod.finished for pod in left):
         yield from report_reserved(ctx, gang, Cause("PodsNotRecreated"), now)
     return True

@@ -247,3 +247,12 @@ def test_bookings_that_contradict_the_quotas_are_reported(tenants, problems):
     teams.handle(events.CalendarChanged(tuple(AdvanceReservation(n, 50, 90, "a", domains=(n,)) for n in ("l0", "l1"))))
     found = booked_quotas.problems(teams.machine, teams.machine.calendar.entries["l1"])
     assert [each.reason for each in found] == problems
+
+
+@pytest.mark.parametrize(("parent", "victim"), [("lab", "a-1"), ("", "b-2")])
+def test_a_priority_takes_its_teams_own_gang_before_a_borrower_of_the_same_department(parent, victim):
+    below = tenant("a", quota(4), parent="lab"), tenant("b", parent=parent)
+    teams = Teams.of(tenant("lab", quota(16)), *below, nodes=(2, 0), preempt=True, fair_share_after_s=3600.0)
+    for team, priority in (("a", 0), ("b", 0), ("a", 1)):
+        teams.submit(team, priority=priority)
+    assert evicted(teams) == [victim]

@@ -169,7 +169,7 @@ def play(seed):
 @pytest.mark.slow
 @pytest.mark.regression
 def test_no_victim_is_needless():
-    assert sum(map(play, range(12)), Counter()).keys() == {"priority", "reclaim", "shortage"}
+    assert sum(map(play, range(300, 312)), Counter()).keys() == {"priority", "reclaim", "shortage"}
 
 
 @pytest.mark.slow

@@ -162,10 +162,8 @@ def test_an_older_gang_gives_back_what_a_protected_one_has_borrowed(live: Live) 
     live(play, 2, HALVES)
 
 
-@pytest.mark.parametrize(("nominal", "starts"), [(8, True), (12, False)])
-def test_quota_is_taken_back_where_the_owner_has_capacity_but_no_more_than_was_borrowed(
-    live: Live, nominal: int, starts: bool
-) -> None:
+@pytest.mark.parametrize(("nominal", "starts"), [(4, True), (8, False), (12, False)])
+def test_quota_is_taken_back_only_on_a_node_without_a_covered_gang(live: Live, nominal: int, starts: bool) -> None:
     """The two newest gangs of the borrower are on two machines."""
 
     async def play(cluster: mock_clusters.MockCluster) -> None:
