@@ -48,6 +48,21 @@ class Eviction(Enum):
     Remedy: Raise the `nominal` quota of the gang's tenant if its gangs must not depend on borrowing.
     """
 
+    SHORTAGE = (
+        "QuotasExceedCapacity",
+        EvictionRule(
+            "the quotas exceed the usable GPUs, so it yields to another tenant's service",
+            chosen=True,
+            preempts=True,
+            for_capacity=True,
+        ),
+    )
+    """The tenants' quotas add up to more than the usable GPUs, and a service within its quota did not fit. It may then
+    preempt any tenant's jobs of a lower priority, even those that a quota covers.
+
+    Remedy: Repair or uncordon nodes, lower the `nominal` quotas, or raise the job's priority to that of the service.
+    """
+
     FAIR_SHARE = (
         "FairSharing",
         EvictionRule(

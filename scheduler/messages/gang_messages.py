@@ -494,8 +494,8 @@ def is_one_pod(gang: tracked_gangs.TrackedGang) -> bool:
 
 
 def shrunk(reason: effects.Eviction, pods: int) -> str:
-    """Format why an elastic gang was shrunk, and that it continues with `pods` pods."""
-    return f"{reason.rule.why}; the gang continues with {reasons.counted(pods, 'pod')}, and grows again when it can"
+    """Format why a gang was shrunk to `pods` pods."""
+    return f"{reason.rule.why}; the gang is left with {reasons.counted(pods, 'pod')}"
 
 
 def for_whom(by: effects.Claimant | None) -> str:

@@ -28,7 +28,7 @@ WHOLE = f"{names.EVICTED_BY}the gang of this pod is evicted"
 """The condition message for the eviction of a whole gang. A new leader that finds it evicts the rest of the gang."""
 
 
-SPARE = "another gang needs the devices of this pod; its own gang continues with fewer pods"
+SPARE = "another gang needs the devices of this pod; its own gang is left with fewer pods"
 """The condition message for a pod above its gang's minimum. Like any message but `WHOLE`, it evicts only that pod."""
 
 

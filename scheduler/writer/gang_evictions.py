@@ -108,9 +108,10 @@ class GangEvictions:
         spare: Sequence[pods.Pod],
         reason: effects.Eviction,
         by: effects.Claimant | None = None,
+        lacks_retries: bool = False,
     ) -> None:
         """Preempt the `spare` pods of a gang, while its other pods keep running."""
-        text = event_messages.shrunk(gang, spare, reason) + gang_messages.for_whom(by)
+        text = event_messages.shrunk(gang, spare, reason, lacks_retries) + gang_messages.for_whom(by)
         self.reports.record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
         self.tasks.later(f"shrink {gang.key}", self.evictor.evict(spare, reason.value, evictors.SPARE))
 

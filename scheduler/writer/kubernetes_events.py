@@ -150,7 +150,7 @@ class Reason(enum.Enum):
     """
 
     NOTICE_WITHDRAWN = ("EvictionNoticeWithdrawn", "Normal", "Preempting")
-    """The eviction of which the gang had notice was cancelled, or took only some pods of an elastic gang.
+    """The eviction of which the gang had notice was cancelled.
 
     Object: workload and pods
     Remedy: None is needed.
@@ -165,10 +165,12 @@ class Reason(enum.Enum):
 
     GANG_SHRUNK = ("GangShrunk", "Warning", "Preempting")
     """Muster deleted some pods of the gang: those whose capacity another gang needs, or those of a subgroup that
-    is below its minimum. The other pods keep running.
+    is below its minimum. Muster leaves the other pods running. The message says if they are too few to work, or if
+    the job lacks the retries.
 
     Object: workload and pods
-    Remedy: None is needed. The gang grows again when capacity is free.
+    Remedy: Usually none: the gang grows again when capacity is free. If a Job lacks retries, give it a
+        `podFailurePolicy` that ignores `DisruptionTarget`.
     """
 
     PODS_REPLACED = ("PodsReplaced", "Warning", "Following")

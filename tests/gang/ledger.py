@@ -102,6 +102,8 @@ class Ledger:
                 if keeps:
                     assert not ranks
                     self.pods[name] = [self.pods[name][rank] for rank in keeps]
+                    if effect.shrunk:
+                        self.notices.discard(name)
                 else:
                     assert self.allows(gang.tenant, milli(gang, len(found.grants)) - milli(gang, len(self.pods[name])))
                     self.refill(fleet, gang, found, ranks)
@@ -251,7 +253,7 @@ class Ledger:
             case effects.Eviction.DEVICE_FAILED:
                 held = {(pod.node, gpu) for pod in self.pods[gang.name] for gpu in _touched(pod)}
                 assert held & self.failed
-            case effects.Eviction.PREEMPTED:
+            case effects.Eviction.PREEMPTED | effects.Eviction.SHORTAGE:
                 assert gang.preemptible
                 assert self.known[by.gang].priority > gang.priority
             case effects.Eviction.RECLAIMED | effects.Eviction.FAIR_SHARE:

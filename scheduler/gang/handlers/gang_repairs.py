@@ -249,7 +249,7 @@ def _preempt_one(state: machine_state.MachineState, event: events.GangChanged, k
                 state.preempt(
                     holding,
                     _may_keep(state, victim, event.gang, kept, now),
-                    reason,
+                    reason.between(holding.gang, event.gang),
                     now,
                     by=effects.Claimant.of(event.gang),
                 )

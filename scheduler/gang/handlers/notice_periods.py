@@ -238,7 +238,7 @@ def _update(state: machine_state.MachineState, holding: holdings.Holding, is_vic
         notices.pass_at = min(notices.pass_at, given.until if given.until > now else math.inf)
     elif given and not notice and notices.restored.get(name, now) > now:
         notice, notices.check_at = given, min(notices.check_at, notices.restored[name])
-    before = notices.announced.get(name)
+    before = None if state.outbox.has_shrunk(name) else notices.announced.get(name)  # A shrink fulfils its notice.
     if notice is None:
         notices.forget(name)
         if before:

@@ -38,6 +38,10 @@ class Outbox:
         """Return the running gangs that this event has given other pods. Which pod has which rank is only known after it."""
         return {each.gang.name for each in self.emitted if isinstance(each, effects.Refill) and not each.keeps}
 
+    def has_shrunk(self, name: str) -> bool:
+        """Return whether this event has preempted some pods of a gang."""
+        return any(isinstance(each, effects.Refill) and each.shrunk and each.gang.name == name for each in self.emitted)
+
     def add_queued(self, name: str) -> None:
         self.queued.append(name)
 

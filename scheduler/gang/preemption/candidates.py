@@ -18,7 +18,9 @@ from scheduler.placement.evictions import victim_search
 from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import node_masks, snapshots
 
-Eviction = Literal[effects.Eviction.PREEMPTED, effects.Eviction.RECLAIMED, effects.Eviction.FAIR_SHARE]
+Eviction = Literal[
+    effects.Eviction.PREEMPTED, effects.Eviction.RECLAIMED, effects.Eviction.FAIR_SHARE, effects.Eviction.SHORTAGE
+]
 
 
 Candidates = list[victim_search.Running]
@@ -59,7 +61,7 @@ def victim_sets(
         yield effects.Eviction.PREEMPTED, first + lower
     if covered := able.in_shortage():
         every = {each.gang.name: each for each in first + lower + reclaimed + covered}
-        yield effects.Eviction.PREEMPTED, list(every.values())
+        yield effects.Eviction.SHORTAGE, list(every.values())
 
 
 class _Candidates:

@@ -68,7 +68,8 @@ class Interpreter:
             case actions.EvictGang(gang, effect):
                 self._evict_gang(gang, effect)
             case actions.EvictPods(gang, some, reason, surplus=True):
-                executor.evictions.shrink(gang, some, reason, action.by)
+                lacks_retries = retry_limits.against_replacement(self.ctx, some) is not None
+                executor.evictions.shrink(gang, some, reason, action.by, lacks_retries)
             case actions.EvictPods(gang, some, reason, detail):
                 executor.evictions.evict_pods(gang, some, reason, detail, action.by)
             case actions.EvictUntracked(some, reason):

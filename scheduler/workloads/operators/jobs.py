@@ -183,6 +183,7 @@ class Job(interfaces.WorkloadOperator):
         least = least or elastic_minimum({**item, "spec": spec}, *notes)
         # Without a retry, the loss of one pod ends the work of all.
         survives = bool(spec.get("backoffLimit")) or spec.get(PER_INDEX) is not None
+        together = outlines.Cohesion.DECLARED if least else cohesion([{**item, "spec": spec}], survives, *notes)
         return (
             outlines.GangOutline(
                 identity,
@@ -191,8 +192,8 @@ class Job(interfaces.WorkloadOperator):
                 (part,),
                 item,
                 required=outlines.topology(scheduling, where),
-                min_member=min(least, len(left.slots)),
-                cohesion=outlines.Cohesion.DECLARED if least else cohesion([{**item, "spec": spec}], survives, *notes),
+                min_member=min(least, len(left.slots)) or minimum_of_rest(together, (part,)),
+                cohesion=together,
                 first_pod_leads=launch_commands.meets_at_first_pod(spec.get("template") or {}),
                 suspended=bool(spec.get("suspend")),
             ),
@@ -292,6 +293,12 @@ def cohesion(several: Sequence[JsonObject], survives: bool, *others: Mapping[str
     ):
         return outlines.Cohesion.GUESSED
     return outlines.Cohesion.INDEPENDENT
+
+
+def minimum_of_rest(together: outlines.Cohesion, parts: Sequence[outlines.RoleOutline]) -> int:
+    """Return 1 if some independent pods have finished for good, which shows that the rest need not start together, or 0."""
+    left, full = sum(len(part.slots) for part in parts), sum(part.full for part in parts)
+    return int(together is outlines.Cohesion.INDEPENDENT and 0 < left < full)
 
 
 def _ignores_evictions(spec: JsonObject) -> bool:

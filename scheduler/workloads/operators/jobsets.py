@@ -131,6 +131,10 @@ class JobSet(interfaces.WorkloadOperator):
         for count, stage in enumerate(stages.values()):
             mine = identities.staged(identity, stage[0].part.role) if count else identity
             whole = replace(base, identity=mine, parts=_with_minimums(item, where, stage))
+            claiming = [part for part in whole.parts if part.claims]
+            # The end of one Job does not show whether the pods within another need each other.
+            if all(part.slice_size == 1 for part in claiming) and not any(job.exclusive for job in stage):
+                whole = replace(whole, min_member=jobs.minimum_of_rest(whole.cohesion, claiming))
             gang_stages += _led(identity, whole, stage) if any(job.exclusive for job in stage) else [whole]
         if len(stages) < 2:
             return tuple(gang_stages)

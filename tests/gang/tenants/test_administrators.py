@@ -22,7 +22,14 @@ NODES = one_of([(6, 0, 0), (3, 2, 1), (2, 2, 2), (0, 4, 1)]).map(lambda nodes: d
 MODES = one_of(["skip", "quick"])
 PROTECTIONS = one_of(["", "annotation", "cooldown", "budget"])
 USERS = strategies.tuples(one_of([*LEAVES, "stranger"]), one_of([0, 5, 10**9]), PROTECTIONS)
-FOR_GANGS = {Eviction.PREEMPTED, Eviction.RECLAIMED, Eviction.FAIR_SHARE, Eviction.SOFT_LIMIT, Eviction.MOVED}
+FOR_GANGS = {
+    Eviction.PREEMPTED,
+    Eviction.RECLAIMED,
+    Eviction.FAIR_SHARE,
+    Eviction.SHORTAGE,
+    Eviction.SOFT_LIMIT,
+    Eviction.MOVED,
+}
 
 
 class Witness:

@@ -214,3 +214,56 @@ def test_a_shrunk_job_survives_a_drain_and_finishes():
         assert (shards.end, len(shards.jobs[0].failures)) == ("Completed", 2)
 
     sites.run(play, "aaa", preempt="execute")
+
+
+@pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("name", ["shards with retries for all", pytest.param("RestartJob", marks=pytest.mark.slow)])
+def test_the_next_shard_starts_when_the_last_survivor_succeeds(name, restarts):
+    async def play(site):
+        low = await CASES[name].create(site)
+        await site.wait(10)
+        urgent(site, 6)
+        await site.wait(20)
+        assert list(low.nodes()) == ["w0"]
+        if restarts:
+            await site.cluster.home.stop()
+        site.cluster.patch("pods", "w0-0", {"status": {"phase": "Succeeded"}}, "status")
+        if restarts:
+            await site.cluster.restart()
+        await site.wait(20)
+        assert list(low.nodes()) == ["w0", "w1"]
+
+    sites.run(play, "a", preempt="execute")
+
+
+def test_a_shrink_ends_its_notice_without_a_withdrawal():
+    async def play(site):
+        def count_noticed():
+            return sum(names.EVICTION_TIME in pod["metadata"].get("annotations", {}) for pod in site.cluster.pods())
+
+        low = await job(site, 2, 4, {names.NOTICE_PERIOD: "20s"})
+        await site.wait(10)
+        urgent(site, 1)
+        await site.wait(10)
+        assert count_noticed() == 2
+        await site.wait(30)
+        assert low.lost == ["w1"] and not count_noticed()
+        assert site.events("GangShrunk") and not site.events("EvictionNoticeWithdrawn")
+
+    sites.run(play, "a", preempt="execute")
+
+
+@pytest.mark.parametrize(
+    ("command", "gpus", "outlook"),
+    [("work", 2, "grows again"), ("torchrun --nnodes=4", 2, "probably cannot work"), ("work", 4, "expected to fail")],
+)
+def test_the_event_says_what_becomes_of_the_other_pods(command, gpus, outlook):
+    async def play(site):
+        await job(site, 4, 2, command=command, backoffLimit=1)
+        await site.wait(10)
+        urgent(site, gpus)
+        await site.wait(6)
+        [text] = {each["message"] for each in site.cluster.of("events") if each["reason"] == "GangShrunk"}
+        assert outlook in text
+
+    sites.run(play, "a", preempt="execute")

@@ -223,6 +223,8 @@ def test_only_a_service_of_higher_priority_preempts_a_covered_job_when_a_node_is
         teams.site.drain(teams.cluster.pods("ours")[0]["spec"]["nodeName"])
         assert len(await teams.lost() - {"ours"}) == pods - 1
         assert teams.running("ours") == [pods]
+        said = (each["message"] for each in teams.cluster.of("events") if each["reason"] == "GangEvicted")
+        assert any("the quotas exceed the usable GPUs" in text for text in said) == (pods == 2)
 
     run(play, 4, a=16, b=16)
 
