@@ -52,15 +52,22 @@ CHANGED_FOR_ALL = {
     "events-bandwidth4": (76, "nothing", 11),
     # The start of the head g12 is no longer predicted on nodes that are booked then, and g82 does not delay it.
     "events-backfill": (94, "Start g82 on n30[0,1]", 7),
+    # Each restarted pod costs something, so a gang with fewer pods moves.
+    "events-moves8": (36, "Start g16 on n10[2,3]", 13),
+    # g7 loses only the pods that g31 needs.
+    "events-preemption3": (32, "Start g31 on n10[3] n10[0] n10[1]", 13),
 }
+BESIDE_EVICTED = 17, "Start g16 on n00[0] n00[0]; Start g4 on n00[2,3]"
+"""g16 stays off n10, where the evicted g4 would preempt it on its return."""
+
+AS_OWNER = 40, "Start g2 on n21[0]; Start g11 on n00[2,3] n11[2,3]"
+"""g11 is covered if the small g29 borrows, so it goes before the borrower g3 and the optional pods of g2."""
+
 CHANGED = CHANGED_FOR_ALL | {
     # The optional pod of g50 no longer borrows the node for which g20 waits within its quota.
     "events-fifo5": (51, "Start g50 on n10[2]; Start g20 on n01[0,1,2,3]", 3),
-    # g35 is within its quota, so it preempts the borrower g21 instead of shrinking g0 of its own tenant.
-    # Event 44 would differ even without that: optional pods of g4 may not take n11, which is reserved for g7's follower.
-    "events-quotas7": (36, "Evict g21 (QuotaReclaimed); Start g35 on n20[4]; Start g34 on n20[5]", 19),
-    # g11 is within its quota, so it goes before the borrower g3, which has a higher priority.
-    "events-calendar": (40, "Start g11 on n00[2,3] n21[0,1]", 12),
+    "events-quotas7": (*BESIDE_EVICTED, 26),
+    "events-calendar": (*AS_OWNER, 28),
     # g24 no longer preempts for its fair share at once. At event 39, a higher priority no longer protects g13.
     "events-tenants": (25, "nothing", 15),
 }
@@ -68,23 +75,27 @@ CHANGED = CHANGED_FOR_ALL | {
 decisions that differ from there on.
 """
 
+CHANGED_SINCE_SECOND = CHANGED | {"events-quotas7": (*BESIDE_EVICTED, 27)}
+
 CHANGED_SINCE_FOURTH = CHANGED_FOR_ALL | {
-    # Each restarted pod costs something, so a gang with fewer pods moves.
-    "events-moves8": (36, "Start g16 on n10[2,3]", 13),
-    # The limit for backfill on n20, which is reserved for g51, no longer moves later, so g101 does not start there.
-    "events-calendar": (106, "nothing", 3),
+    "events-calendar": (*AS_OWNER, 34),
     # g46 starves later, so no quota is reserved for it, and g95 starts in its turn before g79.
-    "events-notices": (98, "Start g95 on n11[0,1] n11[2,3]", 7),
+    "events-notices": (98, "Start g95 on n11[0,1] n11[2,3]", 8),
     # g24 no longer preempts for its fair share at once, and starts one event later without a victim.
-    "events-tenants": (25, "nothing", 2),
-    # Lower priorities stop overtaking g23 after four times its run time, so g94 may not use its quota.
-    "events-quotas7": (95, "nothing", 3),
+    "events-tenants": (25, "nothing", 9),
+    "events-quotas7": (*BESIDE_EVICTED, 29),
 }
 """The same for the logs of 0.3.0."""
 
 CHANGED_SINCE_FIFTH: dict[str, tuple[int, str, int]] = {
     # Each restarted pod costs something, so a gang with fewer pods moves.
     "events-moves8": (47, "Start g11 on n01[2] n01[3]", 14),
+    # The same cost lists the same victims in another order.
+    "events-limits": (86, "Start g80 on n00[2,3]", 1),
+    # The small g76 borrows instead of g11, which is no victim any more.
+    "events-calendar": (81, "nothing", 6),
+    # g87 is covered, so the borrower g72 goes although it has a higher priority.
+    "events-notices": (104, "Evict g72 (QuotaReclaimed); Start g103 on n30[0,1,2,3]", 2),
 }
 """The same for the logs of 0.4.0."""
 
@@ -94,7 +105,9 @@ def check_decisions(folder: Path, term: str) -> None:
     is_excluded = mig_modes.is_excluded_for if folder == FIFTH else lambda _: False
     with mock.patch.object(mig_modes, "is_excluded_for", is_excluded):
         replayed = replays.replay(folder, term)
-    changed = {FOURTH: CHANGED_SINCE_FOURTH, FIFTH: CHANGED_SINCE_FIFTH}.get(folder, CHANGED)
+    changed = {SECOND: CHANGED_SINCE_SECOND, FOURTH: CHANGED_SINCE_FOURTH, FIFTH: CHANGED_SINCE_FIFTH}.get(
+        folder, CHANGED
+    )
     number, decided, count = changed.get(term, (0, "", 0))
     assert replayed.starts > 0 and len(replayed.differences) == count, replayed.difference
     assert all(first.number == number and first.decided.endswith(decided) for first in replayed.differences[:1])

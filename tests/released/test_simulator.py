@@ -1,6 +1,7 @@
 """Traces and results of the released simulator, read and made again."""
 
 import dataclasses
+import itertools
 import json
 from pathlib import Path
 from typing import Any
@@ -34,6 +35,12 @@ def test_traces_in_our_own_columns_hold_the_same_jobs(release: Path) -> None:
 def test_a_trace_in_parquet_holds_the_same_jobs_as_in_text(release: Path) -> None:
     text, binary = (traces.read(release / f"simulator/jobs.{suffix}") for suffix in ("csv", "parquet"))
     assert text.names.tolist() == binary.names.tolist() and text.shapes == binary.shapes
+
+
+def by_victim(lines):
+    """Sort the victims of each preemption by name. They are evicted at once, and listed by their cost."""
+    runs = itertools.groupby(lines, lambda line: (line["t"], line.get("reason") == "PreemptedByPriority"))
+    return [line for (_, evicts), run in runs for line in sorted(run, key=lambda each: each["gang"] if evicts else "")]
 
 
 def decisions(folder: Path) -> list[dict[str, Any]]:
@@ -86,4 +93,4 @@ def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeyp
     if not is_corrected:
         del written["provenance"], written["blocked"]  # the code's checksum; sentences
         assert list(stored.differences(result, written)) == []
-        assert list(stored.differences(decisions(out), decisions(before))) == []
+        assert list(stored.differences(by_victim(decisions(out)), by_victim(decisions(before)))) == []
