@@ -19,7 +19,7 @@ def request(ctx: Context, gang: TrackedGang) -> Step[None]:
     """Reserve devices for the gang's missing pods, or have them wait ahead of the queued gangs of their priority."""
     holding, ranked = ctx.holding(gang), gang.ranked
     event = None
-    if holding is not None and _expects_pods(ctx, gang, holding):
+    if holding is not None and _expects_pods(ctx, gang, holding) and not _is_tied_to_workers(ctx, holding):
         event = _without_devices(gang, holding) if gang.workload.missing else None
         event = event or _on_unusable_devices(ctx, gang, holding)
     if holding is None or event is None:
@@ -61,6 +61,18 @@ def _expects_pods(ctx: Context, gang: TrackedGang, holding: holdings.Holding) ->
     # The workers of a group go wherever their recreated leader does.
     follows = bool(holding.gang.parents) and not gang.runs_in(gang.workload)
     return holding.gang.movable and not (ends or follows)
+
+
+def _is_tied_to_workers(ctx: Context, holding: holdings.Holding) -> bool:
+    """Return whether a leader can leave its domain only by evicting running workers, which waits until it exists."""
+    if not any(role.followers and role.followers.level for role in holding.gang.roles):
+        return False
+    workers = (
+        each
+        for each in ctx.registry.gangs.values()
+        if each.workload.gang and each.workload.gang.follows(holding.gang.name)
+    )
+    return any(pod.node and not (pod.deleting or pod.gone) for each in workers for pod in each.pods)
 
 
 def _without_devices(gang: TrackedGang, holding: holdings.Holding) -> events.PodsAwaited | None:

@@ -107,7 +107,10 @@ def test_cpu_is_named_where_gpus_are_free(lived, asked, words):
         for node in (N0, N1, N2):
             container = {"name": "main", "image": "test", "resources": {"requests": {"cpu": "160"}}}
             spec = {"nodeName": node, "containers": [container]}
-            cluster.create("pods", {"metadata": {"name": node, "labels": {"gang": "other"}}, "spec": spec})
+            # The message would name other pods instead, since their users can move them.
+            owner = {"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "agent", "uid": "agent", "controller": True}
+            metadata = {"name": node, "labels": {"gang": "other"}, "ownerReferences": [owner]}
+            cluster.create("pods", {"metadata": metadata, "spec": spec})
         assert words in await waits(cluster, **asked)
 
     lived(play)
