@@ -69,7 +69,7 @@ def test_no_gang_starts_that_a_waiting_gang_preempts_at_once(seed):
 
 def test_a_preemptor_that_is_placed_again_spares_the_victims_of_a_withdrawn_start(monkeypatch):
     def evicted():
-        return [{each.gang.name for each in decided if isinstance(each, effects.Evict)} for *_, decided in history(37)]
+        return [{each.gang.name for each in decided if isinstance(each, effects.Evict)} for *_, decided in history(50)]
 
     monkeypatch.setattr(victims.Preemptor, "_is_contested", lambda *_: True)
     sparing = evicted()

@@ -107,8 +107,9 @@ def test_cpu_is_named_where_gpus_are_free(lived, asked, words):
         for node in (N0, N1, N2):
             container = {"name": "main", "image": "test", "resources": {"requests": {"cpu": "160"}}}
             spec = {"nodeName": node, "containers": [container]}
-            # The message would name other pods instead, since their users can move them.
-            owner = {"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "agent", "uid": "agent", "controller": True}
+            # These are static pods. The message would name other pods instead, since their users can move them.
+            uid = cluster.store.get("nodes", "", node)["metadata"]["uid"]
+            owner = {"apiVersion": "v1", "kind": "Node", "name": node, "uid": uid, "controller": True}
             metadata = {"name": node, "labels": {"gang": "other"}, "ownerReferences": [owner]}
             cluster.create("pods", {"metadata": metadata, "spec": spec})
         assert words in await waits(cluster, **asked)
