@@ -252,7 +252,7 @@ class MachineState:
         models = cluster_models.of(self.scoring.topology) if config.tenants else None
         tree = tenant_trees.resolve(config.quotas, config.tenants, models)
         shares = replace(before.shares, recent_s=config.fair_share_after_s)
-        self.ledger = quotas.Ledger(tree.quotas(), use=accounts.Accounts(tree), shares=shares)
+        self.ledger = quotas.Ledger(tree.quotas(), use=accounts.Accounts(tree), shares=shares, reclaims=config.preempt)
         self.reservations.reset(Purpose.NOMINAL)  # They refer to the former tree.
         # Reuse the recorded GPU models, because node indexes are stale during a topology change.
         for holding in self.held:

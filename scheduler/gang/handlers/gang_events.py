@@ -59,9 +59,8 @@ def confirm(state: machine_state.MachineState, name: str) -> bool:
     if name not in state.held:
         return False
     holding, ledger = state.held[name], state.ledger
-    matters = (
-        state.config.preempt and holding.expires < math.inf and ledger.quotas and ledger.borrows(holding.gang.tenant)
-    )
+    owners_wait = state.config.preempt and state.reservations.of(Purpose.NOMINAL)
+    matters = owners_wait and holding.expires < math.inf and ledger.borrows(holding.gang.tenant)
     cover = covered_gangs.CoveredGangs(state.held, ledger, state.records.hidden)
     exposes = bool(matters) and (
         cover.is_provisional(holding.gang.tenant) or 0 < cover.pods(holding.gang) < len(holding.placement.grants)

@@ -69,6 +69,7 @@ class Holding:
     idle_deadline: float = math.inf
     past_idle_limit: bool = False
     activity_fresh_until: float = math.inf
+    _counted: gangs.Gang | None = field(default=None, init=False, repr=False)
 
     @property
     def started_at(self) -> float:
@@ -145,8 +146,11 @@ class Holding:
 
     def counted(self) -> gangs.Gang:
         """Return the gang reduced to its allocated pods, which is the part that counts against quota."""
-        pods = len(self.placement.grants)
-        return self.gang if pods == self.gang.size else gangs.first(self.gang, pods)
+        if (counted := self._counted) is None:
+            pods = len(self.placement.grants)
+            counted = self.gang if pods == self.gang.size else gangs.first(self.gang, pods)
+            object.__setattr__(self, "_counted", counted)
+        return counted
 
     @property
     def expected_end(self) -> float:

@@ -15,7 +15,7 @@ Whatever its priority, a borrower gets nothing that a gang needs which waits wit
 
 import itertools
 import math
-from collections.abc import Collection, Iterator, Set
+from collections.abc import Collection, Iterable, Iterator, Set
 from dataclasses import dataclass, field, replace
 
 from scheduler.gang import effects, machine_state, queue_config, state_views
@@ -105,12 +105,26 @@ class SchedulingPass:
         started = [state.held[name] for name in state.outbox.started if state.config.preempt and name in state.held]
         if not started:
             return False
-        waiting = (
-            entry.gang for shape in state.queue.shapes.values() if (entry := shape.head()) and entry.gang.preempts
+        every = (
+            rights.Rights(gang, state.eviction_context(self.now, gang), state.config.shrink)
+            for gang in self._possible_preemptors()
         )
-        hopeful = filter(self._current_prospects().may_have_victims, waiting) if state.ledger.tree.fair else waiting
-        every = (rights.Rights(gang, state.eviction_context(self.now, gang), state.config.shrink) for gang in hopeful)
         return any(own.over(each) for own in every for each in started)
+
+    def _possible_preemptors(self) -> Iterator[gangs.Gang]:
+        """Yield the first of each group of identical waiting gangs, unless it certainly has no victims."""
+        queue, found = self.state.queue, self._current_prospects() if self.state.ledger.tree.fair else None
+        shapes: Iterable[queues.Shape] = queue.shapes.values()
+        if found is not None:
+            lines = (line for by_tenant in queue.lines.values() for line in by_tenant.values())
+            able = (
+                each
+                for each in lines
+                if found.may_any_have_victims(each.tenant, each.priority, each.least_milli, each.serves)
+            )
+            shapes = (shape for line in able for shape in line.shapes)
+        heads = (entry.gang for shape in shapes if (entry := shape.head()) and entry.gang.preempts)
+        return filter(found.may_have_victims, heads) if found else heads
 
     def _is_open_again(self) -> bool:
         """Refresh the reservations after a round, and return whether the queue needs another round.

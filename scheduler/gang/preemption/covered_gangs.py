@@ -96,7 +96,9 @@ class CoveredGangs:
         for step, (pods, milli) in enumerate(_sizes(gang)):
             is_protected = protected and (not step or pods <= (gang.protected_pods or pods))
             tier = quota_cover.PROTECTED if is_protected else quota_cover.ORDINARY
-            amounts = {ANY: milli, **(self.ledger.by_model(gang.name, milli) or {model: milli})}
+            amounts = {ANY: milli}
+            if self.ledger.tree.by_model:
+                amounts |= self.ledger.by_model(gang.name, milli) or {model: milli}
             tier = quota_cover.FIXED if gang.guaranteed else tier
             yield Demand(tier, rank, step > 0, start, gang.name, pods, amounts, can_borrow, pod_milli)
 

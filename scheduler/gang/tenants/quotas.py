@@ -78,6 +78,8 @@ class Ledger:
         Each running gang's usage by GPU model. Maintained only with Tenant objects.
     job_sizes : dict of (tenant, GPU model) to dict of (int, int) to int
         How many gangs of each priority and milli-GPUs `quota_cover.can_borrow_instead`. The values are never mutated.
+    reclaims : bool
+        Whether preemption is enabled. Without it no job borrows for a waiting gang, since nobody could end that loan.
     """
 
     quotas: dict[str, queue_config.Quota]
@@ -89,6 +91,7 @@ class Ledger:
     job_sizes: MutableMapping[tuple[str, str], Mapping[tuple[int, int], int]] = field(
         default_factory=dict, kw_only=True
     )
+    reclaims: bool = field(default=False, kw_only=True)
 
     def __post_init__(self) -> None:
         if self.use is NO_USE and self.quotas:
@@ -113,6 +116,7 @@ class Ledger:
             shares=shares,
             on_models=on_models,
             job_sizes=dict(self.job_sizes),
+            reclaims=self.reclaims,
         )
 
     def trial(self) -> "Ledger":
@@ -127,11 +131,12 @@ class Ledger:
             shares=self.shares,
             on_models=self.on_models,
             job_sizes=sizes,
+            reclaims=self.reclaims,
         )
 
     def idle(self) -> "Ledger":
         """Return a ledger with the same quotas and zero usage."""
-        return Ledger(self.quotas, use=accounts.Accounts(self.tree))
+        return Ledger(self.quotas, use=accounts.Accounts(self.tree), reclaims=self.reclaims)
 
     # The quota cost of gangs.
 
@@ -187,7 +192,7 @@ class Ledger:
             self.guaranteed[gang.tenant] = self.guaranteed.get(gang.tenant, 0) + sign * need
         for model, milli in _divided(need, held) if held else ():
             self.use.add(gang.tenant, model, sign * milli)
-        if self.quotas and quota_cover.can_borrow_instead(gang):
+        if self.reclaims and self.quotas and quota_cover.can_borrow_instead(gang):
             for model in (ANY, held[0][0]) if self.tree.by_model and len(held) == 1 else (ANY,):
                 sizes = dict(self.job_sizes.get((gang.tenant, model), {}))
                 if count := sizes.pop((gang.priority, need), 0) + sign:

@@ -97,8 +97,7 @@ async def test_bare_pods_that_are_bound_late_are_not_reported_to_be_unbound(home
     await home.until(status(home, "gang-train", "", whole=True))
 
 
-async def test_a_driver_without_devices_leaves_with_its_gang(home: live.Cluster) -> None:
-    """It would wait for workers that are gone, or fail for want of them."""
+async def test_a_driver_that_nothing_would_recreate_outlives_its_workers(home: live.Cluster) -> None:
     await home.start(preempt="execute")
     await home.create(driver("lead", "train", 5, role="driver"))
     await bind(home, "lead", (await nodes(home))[0])
@@ -108,7 +107,7 @@ async def test_a_driver_without_devices_leaves_with_its_gang(home: live.Cluster)
     high["spec"]["priority"] = 1000
     await home.create(high)
     await home.bound("high")
-    await home.only("high")
+    await home.only("high", "lead")
 
 
 @pytest.mark.parametrize("recreated", [False, True])
