@@ -114,6 +114,16 @@ class _Revision:
         restarts = self.holders.restarts_gpu_s(name, len(part.grants))
         return eviction_search.decisive(cost, restarts, self._highest, self._importance[name])
 
+    def _least_decisive(self, victim: Running) -> int:
+        """Return a lower bound of `_decisive` for any loss of a candidate. Most cost more than all first victims."""
+        holders, name = self.holders, victim.gang.name
+        if not holders.held[name].can_shrink:
+            return self._decisive(name, victim, holders.cost_of(victim))
+        grants = holders.held[name].placement.grants
+        pod = Running(victim.gang, (min(grants, key=lambda grant: grant.gpu_milli),))
+        work = holders.work_gpu_s(name) * pod.weight // Running(victim.gang, grants).weight
+        return self._decisive(name, pod, work + holders.restarts_gpu_s(name, 1))
+
     def _trimmed(self) -> list[Running]:
         """Return the first victims, each without the pods that need not go. The most important keep theirs first."""
         victims, search = {each.gang.name: each for each in self.first}, self.search
@@ -139,6 +149,9 @@ class _Revision:
         The search knows no minimums. If it takes too much of a gang, that gang either offers less, or only its whole.
         """
         able = [each for each in self.weaker if self._importance[each.gang.name] <= self._highest]
+        excess, most, *_ = self._loss(self.first)
+        if self.first and not excess:
+            able = [each for each in able if self._least_decisive(each) <= most]
         able = eviction_search.in_the_way(self.search.snapshot.topology, self.gang, able)
         divided = self._divided([each for each in able if each.gang.preemptible])
         whole = [each for each in able if each.gang.name not in divided and not each.broken]
