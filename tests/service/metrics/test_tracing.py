@@ -246,7 +246,7 @@ async def test_without_an_endpoint_nothing_is_traced(home: live.Cluster) -> None
     await home.create(*(live.pod(f"w-{i}", "g", 2) for i in range(2)))
     await home.bound("w-0", "w-1")
     placement = await home.placement("gang-g")
-    assert placement is not None and "annotations" not in placement["metadata"]
+    assert placement is not None and names.TRACEPARENT not in placement["metadata"].get("annotations", {})
 
 
 @pytest.mark.parametrize(
