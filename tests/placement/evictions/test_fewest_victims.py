@@ -13,6 +13,9 @@ from scheduler.snapshot import snapshots
 from tests.placement import fleets
 
 NOW = 1000
+RESTART_GPU_S = 600
+"""What each evicted pod costs besides its work, by the manual."""
+
 STARTS = {"1g.10gb": (1, range(7)), "2g.20gb": (2, (0, 2, 4)), "3g.40gb": (4, (0, 4))}
 """Memory slices of a partition of an A100, and where they may begin."""
 
@@ -90,7 +93,7 @@ class Case:
         return (max(pods) if self.level else sum(pods)) >= self.role.count
 
     def loss(self, gone: Collection[str]) -> int:
-        return sum(self.lost[name] for name in gone)
+        return sum(self.lost[name] + RESTART_GPU_S * len(self.held[name]) for name in gone)
 
     def least(self, most: int) -> int | None:
         """Return what the best set of at most so many gangs loses."""
