@@ -10,6 +10,7 @@ REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 PLANNED = (
     names.PLANNED_RANK,
     names.PLANNED_SIZE,
+    names.PLANNED_START,
     names.PLANNED_DEVICES,
     names.PLANNED_NODE,
     names.PLANNED_GROUP,
