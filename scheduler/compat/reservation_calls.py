@@ -92,7 +92,7 @@ def _named(name: str) -> gangs.Gang:
 
 
 def _read_drain(state: State) -> Drain | None:
-    each = state.reservations.starving
+    each = next(iter(state.reservations.starving), None)
     return Drain(each.owner.name, each.key, each.nodes, each.needed_at) if each else None
 
 
@@ -110,14 +110,13 @@ kept_quotas = _view(Purpose.QUOTA, _kept, _of_kept)
 
 def is_kept_out(self: State, gang: gangs.Gang, key: queues.Key, lasts_s: int | None) -> bool:
     """Return whether a gang may not use the nodes that are reserved for a starving one."""
-    each = self.reservations.starving
-    return each is not None and each.excludes(gang, queue_order.standing(self, gang, key), lasts_s, self.now)
+    place = queue_order.standing(self, gang, key)
+    return any(each.excludes(gang, place, lasts_s, self.now) for each in self.reservations.starving)
 
 
 def keeps_out(self: State, key: queues.Key, lasts_s: int | None) -> bool:
     """Return whether a gang with this queue key and run time is excluded from the nodes reserved for a starving gang."""
-    each = self.reservations.starving
-    return each is not None and each.excludes(_named(""), key, lasts_s, self.now)
+    return any(each.excludes(_named(""), key, lasts_s, self.now) for each in self.reservations.starving)
 
 
 def keeping_for_followers(self: State, gang: gangs.Gang, key: queues.Key) -> list[ShortGang]:
@@ -128,7 +127,7 @@ def keeping_for_followers(self: State, gang: gangs.Gang, key: queues.Key) -> lis
 def nodes_kept_from(self: State, entry: queues.Waiting) -> frozenset[str]:
     """Return the nodes that a waiting gang may not use because they are reserved for a starving one."""
     reserved = exclusions.against(self, entry.gang, entry.key).of(Purpose.STARVING)
-    return reserved[0].nodes if reserved else frozenset()
+    return frozenset(node for each in reserved for node in each.nodes)
 
 
 def quota_kept_from(self: State, entry: queues.Waiting) -> Kept | None:
@@ -174,4 +173,9 @@ def first_due(state: State, now: float) -> queues.Waiting | None:
 def stands(state: State, first: queues.Waiting | None, now: float) -> bool:
     """Return whether the waiting gang `first` has a node reservation that is still valid and useful."""
     own = state.reservations.of(Purpose.STARVING).get(first.gang.name) if first else None
-    return own is not None and now < own.review_at and not reserved_nodes.in_vain(state)
+    return own is not None and now < own.review_at and not reserved_nodes.is_in_vain(state, own)
+
+
+def in_vain(state: State) -> bool:
+    """Return whether some starving gang's reserved nodes can no longer let it start."""
+    return any(reserved_nodes.is_in_vain(state, each) for each in state.reservations.starving)

@@ -41,7 +41,7 @@ def allowed(machine: decision_machine.MachineView, certain: "Copies", most: int)
     if not machine.ledger.quotas:
         return number
     number = machine.ledger.allowed(certain.asked, number)
-    differ = machine.reservations.starving is not None and number > 1
+    differ = machine.reservations.starving and number > 1
     return None if differ and not machine.ledger.entitled(joined(certain.asked, number)) else number
 
 
@@ -60,8 +60,7 @@ def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> "Copies | N
         return None  # Submitting the gang could trigger a reservation.
     deadline, lasts_s = machine.deadline(gang, machine.now)
     key = -gang.priority, deadline, sys.maxsize
-    starving = machine.reservations.starving
-    ahead = starving is not None and queue_order.standing(machine, gang, key) < starving.key
+    ahead = any(queue_order.standing(machine, gang, key) < each.key for each in machine.reservations.starving)
     if ahead or (config.rules.by_deadline and deadline <= machine.now):
         return None
     asked, refused = placing.restricted_request(machine, gang, key, lasts_s), machine.queue.alike(gang, lasts_s)

@@ -68,7 +68,7 @@ def _lacks_its_nodes(ctx: Context, key: str) -> bool:
     machine, entry = ctx.machine, ctx.machine.queue.waiting.get(key)
     if entry is None or machine.config.rules.is_strict or not reserved_quotas.is_past_deadline(machine, entry):
         return False
-    return machine.reservations.starving is None and reserved_nodes.lacks_capacity(machine, entry)
+    return not machine.reservations.starving and reserved_nodes.lacks_capacity(machine, entry)
 
 
 def is_withdrawable(ctx: Context, gang: TrackedGang) -> bool:

@@ -52,7 +52,7 @@ def reserved(wait: waits.Wait) -> Iterator[Cause]:
         return
     starving, entry = machine.reservations.starving, machine.queue.waiting.get(refusal.gang)
     if entry is None:
-        found = [starving] if starving and refusal.reason is reasons.Reason.CLOSED else []
+        found = list(starving) if refusal.reason is reasons.Reason.CLOSED else []
     else:
         against = exclusions.against(machine, entry.gang, entry.key).reservations
         found = [each for each in against if preemptible_gangs.selects_any(machine, entry.gang, each.nodes)]

@@ -95,9 +95,9 @@ def test_small_gangs_run_on_the_nodes_of_a_large_one_while_they_end_in_time():
     machine.handle(events.GangFinished("s0"), 1000)
     machine.handle(events.GangFinished("s1"), 2000)
     assert (
-        machine.reservations.starving is not None
-        and machine.reservations.starving.owner.name == "large"
-        and machine.reservations.starving.needed_at == 6000
+        machine.reservations.starving
+        and machine.reservations.starving[0].owner.name == "large"
+        and machine.reservations.starving[0].needed_at == 6000
     )
     assert submit(machine, 2001, gang("long", 1, expected_s=5000.0), gang("short", 1, expected_s=3000.0)) == []
     assert submit(machine, 2001, gang("shorter", 1, expected_s=2000.0)) == ["shorter"]
@@ -199,7 +199,7 @@ def test_nodes_that_are_reserved_against_lower_priorities_close_to_equals_at_the
     submit(machine, 1, gang("low", 6, expected_s=900 * HOUR))
     assert machine.ages_at(1) == 4 * HOUR
     machine.handle(events.QueueAged(), 4 * HOUR)
-    assert machine.reservations.starving.owner.name == "large"
+    assert machine.reservations.starving[0].owner.name == "large"
     equal = gang("equal", 3, priority=1, expected_s=900 * HOUR)
     assert submit(machine.copy(), 5 * HOUR, equal) == ["equal"]
     assert submit(machine, 169 * HOUR, equal) == []
@@ -254,7 +254,7 @@ def test_nodes_are_kept_for_nobody_who_cannot_start_there(mode: str, lost: event
     machine = core(mode=mode, patience_s=10.0)
     submit(machine, 0, gang("runs", 1, expected_s=9 * HOUR), gang("large", 6, expected_s=HOUR))
     assert submit(machine, 20, gang("late", 1, expected_s=90 * HOUR)) == []
-    assert machine.reservations.starving is not None and len(machine.reservations.starving.nodes) == 6
+    assert machine.reservations.starving and len(machine.reservations.starving[0].nodes) == 6
     began = starts(machine.handle(lost, 30)) + submit(machine, 40, gang("later", 1, expected_s=90 * HOUR))
     began += starts(machine.handle(events.GangFinished("runs"), 50)) + submit(machine, 60, gang("last", 1))
     assert began == ["late", "later", "last"]

@@ -136,9 +136,9 @@ def test_a_gang_that_waits_for_a_reservation_lets_no_other_one_starve(mode):
     days.submit(gang("rack", 3, expected_s=9000, within="b0/r1"))
     days.until(100)
     days.send(events.QueueAged())
-    assert days.machine.reservations.starving.owner.name == "all"
+    assert days.machine.reservations.starving[0].owner.name == "all"
     days.book(SERVICE)
-    assert days.machine.reservations.starving.owner.name == "rack"
+    assert days.machine.reservations.starving[0].owner.name == "rack"
 
 
 def test_the_runs_of_a_template_stand_for_a_declaration():

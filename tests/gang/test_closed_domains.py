@@ -106,14 +106,14 @@ def test_one_rack_drains_for_a_gang_that_waits_too_long_and_opens_when_it_starts
     for name in "bcdef":
         began = starts(machine.handle(events.GangFinished(name), 20))
         if "large" in began:
-            assert machine.reservations.starving is None or machine.reservations.starving.owner.name != "large"
+            assert not machine.reservations.starving or machine.reservations.starving[0].owner.name != "large"
             return
-        assert machine.reservations.starving is not None and machine.reservations.starving.owner.name == "large"
+        assert machine.reservations.starving and machine.reservations.starving[0].owner.name == "large"
         assert (
-            len({node[:2] for node in machine.reservations.starving.nodes}) == 1
-            and len(machine.reservations.starving.nodes) == 3
+            len({node[:2] for node in machine.reservations.starving[0].nodes}) == 1
+            and len(machine.reservations.starving[0].nodes) == 3
         )
-        assert machine.reservations.starving.nodes.isdisjoint(began.values())
+        assert machine.reservations.starving[0].nodes.isdisjoint(began.values())
     assert "large" in starts(machine.handle(events.GangFinished("s0"), 21))
 
 

@@ -138,7 +138,7 @@ def test_nodes_are_kept_for_the_followers_of_a_leader_that_has_waited_too_long(m
         machine.handle(events.GangSubmitted(gang(rack, 1, 1, within=f"b0/{rack}")), 0)
     machine.handle(events.GangSubmitted(led("first", 1)), 1)
     machine.handle(events.GangSubmitted(gang("later", 4)), 10)
-    assert machine.reservations.starving is not None and len(machine.reservations.starving.nodes) == 3
+    assert machine.reservations.starving and len(machine.reservations.starving[0].nodes) == 3
     assert "later" not in machine.held
 
 

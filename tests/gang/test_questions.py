@@ -93,5 +93,5 @@ def test_microseconds_decide_nothing() -> None:
         ):
             brief = replace(small_core.gang(name, pods), expected_s=1.0)
             machine.handle(events.GangSubmitted(brief), now)
-        assert machine.reservations.starving and machine.reservations.starving.owner.name == "is-due"
+        assert machine.reservations.starving and machine.reservations.starving[0].owner.name == "is-due"
         assert "is-short" in machine.held, f"{later_s} s later"

@@ -141,8 +141,8 @@ def test_nodes_are_kept_where_the_roles_are_apart(queue: dict[str, Any]) -> None
         machine.handle(events.GangSubmitted(of(name, {"all": (1, 4)})), 0)
     machine.handle(events.GangSubmitted(of("apart", {"a": (1, 2), "b": (1, 2)}, ("rack", "a", "b"))), 1)
     machine.handle(events.GangSubmitted(of("later", {"all": (1, 4)})), 400_000)
-    assert machine.reservations.starving is not None and machine.reservations.starving.owner.name == "apart"
-    assert sorted(node[:2] for node in machine.reservations.starving.nodes) == ["r0", "r1"]
+    assert machine.reservations.starving and machine.reservations.starving[0].owner.name == "apart"
+    assert sorted(node[:2] for node in machine.reservations.starving[0].nodes) == ["r0", "r1"]
 
 
 @pytest.mark.parametrize("question", [separate_roles.permanent_rejection, separate_roles.place_later])

@@ -217,7 +217,7 @@ def test_nothing_is_reserved_behind_a_service_and_the_next_gang_gets_other_nodes
     days.until(400)
     if mode != "easy":
         assert days.reserved_for() == "next"
-        assert days.machine.reservations.starving.nodes.isdisjoint(days.running["chat"].nodes)
+        assert days.machine.reservations.starving[0].nodes.isdisjoint(days.running["chat"].nodes)
 
 
 def test_no_quota_is_reserved_behind_a_service():

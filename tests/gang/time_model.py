@@ -102,7 +102,7 @@ class AgingDays(Days):
         return next((run.start for run in self.runs if run.gang.name == name), math.inf)
 
     def reserved_for(self):
-        return self.machine.reservations.starving and self.machine.reservations.starving.owner.name
+        return " ".join(sorted(each.owner.name for each in self.machine.reservations.starving)) or None
 
     def blockers(self, name):
         return endless_gangs.EndlessGangs(self.machine).blockers_of_reservation(self.machine.queue.waiting[name])

@@ -10,6 +10,7 @@ from typing import TypeVar
 from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.capacity import foreign_pods
 from scheduler.gang.diagnosis import growth, probes, relaxations, shortfalls, written_rules
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.passes import scheduling_pass
 from scheduler.model import causes
 from scheduler.model.causes import Cause, Source
@@ -45,8 +46,8 @@ def _with_own_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
     The scheduling pass does so itself only in the ``quick`` queue mode.
     """
-    own, others_first = probe.machine.reservations.starving, Cause("HigherPriorityFirst")
-    if own is None or own.owner.name != refusal.gang or not own.nodes or others_first in refusal.causes:
+    own, others_first = probe.machine.reservations.of(Purpose.STARVING).get(refusal.gang), Cause("HigherPriorityFirst")
+    if own is None or not own.nodes or others_first in refusal.causes:
         return refusal
     reserved = own.cause
     refusal = refusal if reserved in refusal.causes else refusal.followed_by(reserved)

@@ -244,10 +244,9 @@ class Reservations:
         return self._by_purpose[purpose]
 
     @property
-    def starving(self) -> Reservation | None:
-        """The node reservation of the starving gang, or None. There is at most one at a time."""
-        by_owner = self._by_purpose[Purpose.STARVING]
-        return next(iter(by_owner.values())) if by_owner else None
+    def starving(self) -> tuple[Reservation, ...]:
+        """The node reservations of starving gangs. No two have a node in common."""
+        return tuple(self._by_purpose[Purpose.STARVING].values())
 
     def add(self, reservation: Reservation) -> None:
         """Add a reservation, in place of the one that its owner has for the same purpose."""
@@ -317,10 +316,8 @@ class Reservations:
             return True
         if not before.of(Purpose.FOLLOWERS).keys() <= self.of(Purpose.FOLLOWERS).keys():
             return True
-        if before.starving:
-            still_reserved = self.starving.nodes if self.starving else frozenset[str]()
-            if before.starving.nodes - still_reserved:
-                return True
+        if any(old.nodes.difference(*(each.nodes for each in self.starving)) for old in before.starving):
+            return True
         return not before.of(Purpose.QUOTA).keys() <= self.of(Purpose.QUOTA).keys()
 
     # The reservations that exclude a gang.
@@ -331,17 +328,21 @@ class Reservations:
         key: queues.Key,
         lasts_s: int | None,
         now: float,
-        beside_starving: queues.Key | None = None,
+        beside_starving: Callable[[Reservation], queues.Key] | None = None,
     ) -> list[Reservation]:
         """Return the reservations of nodes that exclude a waiting gang, each with the nodes that the gang may not use.
 
         A node that owners of equal priority have reserved for the same purpose is open to the gangs of both.
-        `beside_starving` is the gang's position towards the starving gang, if quotas give it another one.
+        `beside_starving` returns the gang's position towards a starving gang's reservation, which quotas can change.
         """
+
+        def excludes(each: Reservation) -> bool:
+            place = beside_starving(each) if beside_starving and each.purpose is Purpose.STARVING else key
+            return each.excludes(gang, place, lasts_s, now)
+
         found: list[Reservation] = []
         for by_owner in (each for purpose, each in self._by_purpose.items() if each and POLICIES[purpose].by_position):
-            place = beside_starving if beside_starving and by_owner is self.of(Purpose.STARVING) else key
-            others = [each for each in by_owner.values() if each.nodes and each.excludes(gang, place, lasts_s, now)]
+            others = [each for each in by_owner.values() if each.nodes and excludes(each)]
             own = {node for each in by_owner.values() if each.is_for(gang) for node in each.nodes} if others else None
             found += (
                 replace(each, nodes=each.nodes - own) if own and each.key[0] == key[0] else each for each in others

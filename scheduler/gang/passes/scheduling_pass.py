@@ -26,7 +26,7 @@ from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose
 from scheduler.gang.passes import better_placements, queue_walks, timetables, victims
 from scheduler.gang.preemption import eviction_search, move_search, partial_victims, prospects, rights
 from scheduler.gang.queries import backfill, exclusions, lending, placing, queue_order
-from scheduler.gang.reservations import absent_gangs, endless_gangs, nominal_quotas, reserved_nodes, reserved_quotas
+from scheduler.gang.reservations import absent_gangs, nominal_quotas, reserved_nodes, reserved_quotas
 from scheduler.model import causes, gangs, reasons
 from scheduler.placement import engine, placements
 from scheduler.snapshot import bulk
@@ -134,7 +134,7 @@ class SchedulingPass:
         """
         state, before = self.state, self.state.reservations.of(Purpose.QUOTA)
         reserved_quotas.update(state)
-        quota, starving = state.reservations.of(Purpose.QUOTA), state.reservations.starving
+        quota = state.reservations.of(Purpose.QUOTA)
         refused = any(name in state.queue.waiting and name not in quota for name in before)
         served = self.left_quota_to.difference(quota)
         self.left_quota_to -= served
@@ -144,13 +144,9 @@ class SchedulingPass:
             self.owners_changed = True
         self._reserve_for_owners()
         lends_more, self._lends_more = self._lends_more, False
-        if starving is not None and (
-            starving.owner.name not in state.queue.waiting
-            or reserved_nodes.is_taken_for_good(state, endless_gangs.EndlessGangs(state))
-        ):
-            reserved_nodes.release(state)
+        if reserved_nodes.release_ended(state):
             return True
-        return lends_more or bool(served) or (refused and starving is None)
+        return lends_more or bool(served) or (refused and not state.reservations.starving)
 
     def _reserve(self) -> None:
         """Update the quota and node reservations for starving gangs.
@@ -161,7 +157,7 @@ class SchedulingPass:
         state, before = self.state, self.state.reservations.starving
         reserved_quotas.update(state)
         reserved_nodes.update(state, self.now)
-        if state.reservations.starving is not before:
+        if state.reservations.starving != before:
             reserved_quotas.update(state)
 
     def _reserve_for_owners(self) -> None:

@@ -64,7 +64,8 @@ def _ahead_of(
     """Return the reservations of nodes that exclude a waiting gang because of its queue position."""
     entry = state.queue.waiting.get(gang.name)
     lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
-    found = state.reservations.nodes_against(gang, key, lasts_s, at, queue_order.beside_starving(state, gang, key))
+    place = functools.partial(queue_order.beside_starving, state, gang, key)
+    found = state.reservations.nodes_against(gang, key, lasts_s, at, place)
     if state.reservations.of(Purpose.ABSENT) and state.ledger.quotas and state.ledger.entitled(gang):
         found = [each for each in found if each.purpose is not Purpose.ABSENT or each.owner.tenant == gang.tenant]
     return [each for each in found if each.purpose is not Purpose.STARVING] if completes_leaders(state, gang) else found

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from scheduler.gang import state_views
 from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import Reservation
 from scheduler.gang.queries import lending
 from scheduler.model import gangs
 
@@ -127,19 +128,21 @@ def _sharer(state: state_views.StateView, entry: queues.Waiting) -> str:
     return entry.gang.tenant if state.ledger.tree.fair else ""
 
 
-def beside_starving(state: state_views.StateView, gang: gangs.Gang, key: queues.Key) -> queues.Key:
-    """Return a gang's effective queue key for comparison with the starving gang's reservation.
+def beside_starving(
+    state: state_views.StateView, gang: gangs.Gang, key: queues.Key, starving: Reservation
+) -> queues.Key:
+    """Return a gang's effective queue key for comparison with a starving gang's reservation.
 
     If both borrow, fair share decides which is ahead. Otherwise the tenant with the oldest gangs would reserve
     every node that becomes free. An owner is ahead of a gang that would borrow from it, whatever their priorities.
     A tenant does not borrow from itself, or its small gangs would overtake its large one for ever.
     """
-    own, starving = standing(state, gang, key), state.reservations.starving
-    if starving is None or not state.ledger.quotas:
-        return own
+    if not state.ledger.quotas:
+        return key
     first = None if state.config.rules.head_blocks else state.queue.waiting.get(starving.owner.name)
     if first is not None and gang.tenant == first.gang.tenant and key > first.key:
         return key[0], math.inf, key[2]
+    own = standing(state, gang, key)
     if state.ledger.lends_to(gang, starving.owner):
         return min(own, starving.key)
     if own == key:

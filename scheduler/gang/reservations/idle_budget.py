@@ -110,10 +110,11 @@ def debt_gpu_s(state: state_views.StateView, now: float) -> float:
 
 def idle_gpus(state: state_views.StateView) -> dict[drain_debts.Key, int]:
     """Return the free GPUs of each reservation that adds debt now."""
-    reserved, free, found = state.reservations.starving, state.snapshot, {}
-    if reserved is not None and state.drains.has_begun(number := reserved.key[-1]):
-        rows = [free.topology.row[node] for node in reserved.nodes if node in free.topology.row]
-        found[number, ""] = int((np.bitwise_count(free.free_mask[rows]) * free.up[rows]).sum())
+    free, found = state.snapshot, {}
+    for reserved in state.reservations.starving:
+        if state.drains.has_begun(number := reserved.key[-1]):
+            rows = [free.topology.row[node] for node in reserved.nodes if node in free.topology.row]
+            found[number, ""] = int((np.bitwise_count(free.free_mask[rows]) * free.up[rows]).sum())
     for entry in filter(None, map(state.queue.waiting.get, state.reservations.of(Purpose.QUOTA))):
         if state.drains.has_begun(*(key := (entry.number, entry.gang.tenant))):
             found[key] = min(free.free_gpus, _spare_milli(state, entry) // quotas.WHOLE)

@@ -14,7 +14,7 @@ waits. Gangs of equal priority may still use those, and they add no debt.
 
 import heapq
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from scheduler.gang import machine_state, state_views
 from scheduler.gang.constraints import followed_gangs
@@ -41,11 +41,11 @@ def update(state: machine_state.MachineState, now: float) -> None:
     for entry in _starving(state, now, endless):
         nodes, start = _choose(state, _whole(state, entry), endless.staying(entry.gang), now)
         if nodes:
-            release(state)
+            _release(state, state.reservations.starving)
             _reserve(state, entry, nodes, start, endless)
             return
         entry.shape.reserve_after = now + REST_S
-    release(state)
+    _release(state, state.reservations.starving)
 
 
 def _is_outranked(
@@ -62,11 +62,11 @@ def _is_outranked(
 def after_loss(state: machine_state.MachineState) -> None:
     """Release the reserved nodes if they have lost so many devices that they no longer suffice."""
     state.queue.forget_prospects()
-    reserved = state.reservations.starving
-    if reserved is not None and (entry := state.queue.waiting.get(reserved.owner.name)):
-        there = gangs.closed_to(_whole(state, entry), state.scoring.topology.row.keys() - reserved.nodes)
-        if not _choose(state, there, endless_gangs.EndlessGangs(state).staying(entry.gang), state.now)[0]:
-            release(state)
+    for reserved in state.reservations.starving:
+        if entry := state.queue.waiting.get(reserved.owner.name):
+            there = gangs.closed_to(_whole(state, entry), state.scoring.topology.row.keys() - reserved.nodes)
+            if not _choose(state, there, endless_gangs.EndlessGangs(state).staying(entry.gang), state.now)[0]:
+                _release(state, [reserved])
 
 
 def _reserve(
@@ -96,10 +96,21 @@ def _reserve(
         entry.shape.blocked = False  # The rejection may have been that of an identical gang, with fewer rights.
 
 
-def release(state: machine_state.MachineState) -> None:
-    """Cancel the starving gang's node reservation, if there is one, and let blocked gangs retry."""
-    if state.reservations.starving is not None:
-        state.reservations.reset(Purpose.STARVING)
+def release_ended(state: machine_state.MachineState) -> bool:
+    """Cancel the reservations whose gangs no longer wait or whose nodes are taken for good; return whether there were any."""
+    endless = endless_gangs.EndlessGangs(state)
+    ended = [
+        each
+        for each in state.reservations.starving
+        if each.owner.name not in state.queue.waiting or _is_taken_for_good(state, each, endless)
+    ]
+    _release(state, ended)
+    return bool(ended)
+
+
+def _release(state: machine_state.MachineState, ended: Iterable[Reservation]) -> None:
+    for each in ended:
+        state.reservations.remove(Purpose.STARVING, each.owner.name)
         state.queue.unblock(state.snapshot.free_gpus)  # Gangs may have been rejected only because of it.
 
 
@@ -109,11 +120,16 @@ def is_current(state: state_views.StateView, now: float) -> bool:
 
 
 def _is_current(state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs) -> bool:
-    reserved = state.reservations.starving
+    reserved = next(iter(state.reservations.starving), None)
     if reserved is None:
         return next(_starving(state, now, endless), None) is None
     entry = state.queue.waiting.get(reserved.owner.name)
-    if entry is None or now >= reserved.review_at or in_vain(state) or is_taken_for_good(state, endless):
+    if (
+        entry is None
+        or now >= reserved.review_at
+        or is_in_vain(state, reserved)
+        or _is_taken_for_good(state, reserved, endless)
+    ):
         return False
     if not state.config.rules.by_deadline:
         return True
@@ -122,11 +138,10 @@ def _is_current(state: state_views.StateView, now: float, endless: endless_gangs
     return reserved.key == key and next(_starving(state, now, endless), None) is entry
 
 
-def is_taken_for_good(state: state_views.StateView, endless: endless_gangs.EndlessGangs) -> bool:
+def _is_taken_for_good(
+    state: state_views.StateView, reserved: Reservation, endless: endless_gangs.EndlessGangs
+) -> bool:
     """Return whether something without an end has come onto the reserved nodes since they were chosen."""
-    reserved = state.reservations.starving
-    if reserved is None:
-        return False
     staying = _staying_on(state, reserved.nodes, endless.staying(reserved.owner))
     return not (staying <= reserved.beside and reserved.nodes.isdisjoint(_never_lent(state, reserved.owner)))
 
@@ -205,7 +220,7 @@ def _waits_for_calendar(state: state_views.StateView, gang: gangs.Gang) -> bool:
     Such a gang gets no nodes reserved, so that others do not starve behind it.
     """
     nodes = exclusions.against(state, gang).nodes
-    own = state.reservations.starving
+    own = state.reservations.of(Purpose.STARVING).get(gang.name)
     if not nodes or (own is not None and own.owner is gang and own.nodes and own.nodes.isdisjoint(nodes)):
         return False
     idle = node_capacity.empty_fleet(state.scoring.topology)
@@ -219,14 +234,14 @@ def lacks_capacity(state: state_views.StateView, entry: queues.Waiting) -> bool:
     return (is_reserved or entry.shape.refusal is not None) and exclusions.quota_allows(state, entry)
 
 
-def in_vain(state: state_views.StateView) -> bool:
-    """Return whether the starving gang's reserved nodes can no longer let it start.
+def is_in_vain(state: state_views.StateView, reserved: Reservation) -> bool:
+    """Return whether a starving gang's reserved nodes can no longer let it start.
 
     Either one of them is down or in an advance reservation, or no job runs on them and it still does not fit, because
     of a failed device or pods outside Muster's gangs.
     """
-    reserved, fleet = state.reservations.starving, state.scoring.topology
-    if reserved is None or not reserved.nodes:
+    fleet = state.scoring.topology
+    if not reserved.nodes:
         return False
     rows = [fleet.row.get(name, -1) for name in reserved.nodes]
     if any(row < 0 or not state.snapshot.up[row] for row in rows):

@@ -158,8 +158,8 @@ def _fleet(core: decision_machine.MachineView) -> int:
 
 def _state(core: decision_machine.MachineView) -> int:
     """Hash the inputs of a preemption search: free capacity, reservations, the head of the queue and possible victims."""
-    starving = core.reservations.starving
-    kept = starving and (starving.owner.name, starving.nodes), frozenset(core.reservations.of(Purpose.QUOTA))
+    starving = frozenset((each.owner.name, each.nodes) for each in core.reservations.starving)
+    kept = starving, frozenset(core.reservations.of(Purpose.QUOTA))
     timed = core.next_deadline() if core.calendar.entries else 0.0, len(core.held.past_soft_or_idle_limit)
     return hash(
         (

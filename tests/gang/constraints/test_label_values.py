@@ -104,7 +104,7 @@ def test_only_nodes_are_kept_on_which_the_rule_can_hold(mode: str, pods: int) ->
     waits = only(machine.handle(events.GangSubmitted(gang("g", pods, 1, label_rules=(APART,))), 1), effects.Wait)
     assert "more values of pool" in refusal_messages.summary(waits.rejection)
     machine.handle(events.GangSubmitted(gang("later", 1, 1)), 10)
-    kept = machine.reservations.starving.nodes if machine.reservations.starving else ()
+    kept = machine.reservations.starving[0].nodes if machine.reservations.starving else ()
     assert sorted(POOL[node] for node in kept) == (["a", "b", "c"] if pods == 3 else [])
 
 
