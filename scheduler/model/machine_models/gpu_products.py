@@ -2,6 +2,7 @@
 
 import functools
 import re
+from collections.abc import Iterable
 
 from scheduler.model import devices
 from scheduler.model.machine_models import catalog, gpu_models
@@ -88,6 +89,21 @@ def called(name: str) -> tuple[str, ...]:
     words = set(_plain(name).split())
     meant = {each for each in gpu_models.MODELS if words and words <= set(_plain(each).split())}
     return tuple(sorted({model_name(name), *meant}))
+
+
+def best_match(gpu: str, names: Iterable[str]) -> str:
+    """Return the most specific of `names` that means the GPU model `gpu`, or "" if none does.
+
+    Examples
+    --------
+    >>> best_match("H100-PCIE-80GB", ["h100", "NVIDIA-H100-PCIe"]), best_match("GB200-186GB", ["B200"])
+    ('NVIDIA-H100-PCIe', '')
+    """
+    product = gpu.rpartition(":")[2]  # The models of a device plugin have a prefix.
+    own, known = set(_plain(product).split()), model(product)
+    words = {name: set(_plain(name).split()) for name in sorted(names)}
+    meant = [name for name, its in words.items() if (its and its <= own) or (known and model(name) is known)]
+    return max(meant, key=lambda name: (words[name] == own, len(words[name])), default="")
 
 
 @functools.cache
