@@ -51,6 +51,8 @@ READ = (
     names.NOTICE_PERIOD,
     names.ALIKE,
     names.SEPARATE_GPUS,
+    names.COMMUNICATES,
+    names.MIXED_MODELS,
     names.SCORING_POLICY,
 )
 """The annotations that Muster reads. Any other under its prefix is written by Muster or is a typo."""
@@ -136,6 +138,8 @@ class GangAnnotations:
     time_limit_s: float = 0.0
     soft_limit_s: float = 0.0
     notice_s: float = 0.0
+    communicates: bool | None = None
+    mixes_models: bool = False
 
 
 class Contradiction(ValueError):
@@ -202,6 +206,8 @@ def _parse(reader: "_Reader") -> GangAnnotations:
         decision_id=reader.name(names.DECISION, _ID, DECISION_LENGTH, "an id of letters, digits, -, _, . and :"),
         alike=reader.attributes(),
         separate_gpus=bool(reader.truth(names.SEPARATE_GPUS)),
+        communicates=reader.truth(names.COMMUNICATES),
+        mixes_models=bool(reader.truth(names.MIXED_MODELS)),
         policy=reader.name(names.SCORING_POLICY, _SUBDOMAIN, LABEL_LENGTH, "the name of a ScoringPolicy"),
         time_limit_s=reader.duration_s(names.TIME_LIMIT),
         soft_limit_s=reader.duration_s(names.SOFT_TIME_LIMIT),

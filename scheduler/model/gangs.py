@@ -378,6 +378,10 @@ class Gang:
         A replacement pod inherits the volumes of its rank, which may tie it to the old pod's domain.
     separate_gpus : bool
         Its pods with fractional GPUs prefer not to share a GPU with each other.
+    communicates : bool
+        Whether its pods exchange data, so that distance slows it down and the slowest GPU sets its pace.
+    mixes_models : bool
+        Whether a role accepts several GPU models rather than wait for one.
     protected_pods : int
         If it is not `preemptible`, only this many first pods, and at least its minimum, are protected. 0 means all.
     preempts : bool
@@ -473,6 +477,8 @@ class Gang:
     admitted_by: QueueAdmission | None = field(default=None, compare=False)
     division: divisions.Division = field(default=divisions.DEFAULT, compare=False)
     resumable: bool = False
+    communicates: bool = True
+    mixes_models: bool = False
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

@@ -218,6 +218,25 @@ Set by: user
 Values: `"true"` or `"false"` (the default)
 """
 
+COMMUNICATES = "muster.dev/communicates"
+"""With `"false"`, declares that the pods exchange little data with each other. Crossing a topology level then costs the
+gang nothing, and it waits neither for a faster placement nor for one GPU model.
+
+Kind: annotation
+Object: workload, pod template or Pod
+Set by: user
+Values: `"true"` or `"false"`. The default is `"true"`, except for a Job whose pods work independently.
+"""
+
+MIXED_MODELS = "muster.dev/mixed-gpu-models"
+"""Lets the pods of one role start on different GPU models, instead of waiting until one model has capacity for all.
+
+Kind: annotation
+Object: workload, pod template or Pod
+Set by: user
+Values: `"true"` or `"false"` (the default)
+"""
+
 SCORING_POLICY = "muster.dev/scoring-policy"
 """Selects the ScoringPolicy that chooses among the placements that fit. It takes precedence over the policies of the
 tenant and the cluster.

@@ -224,6 +224,36 @@ class GangScoring(_Frozen):
         return self
 
 
+class RunTime(_Frozen):
+    """How a placement changes a job's run time. What a policy omits comes from the cluster's policy."""
+
+    crossing_percent: dict[str, Annotated[float, pydantic.Field(strict=True, ge=0, le=10_000)]] = pydantic.Field(
+        {},
+        alias="crossingPercent",
+        description="By topology level or its node label: how many percent longer a gang runs if it spans several "
+        "domains of that level. The default is 30 for nvlink-domain, and 0 for other levels.",
+    )
+    gpu_speeds: dict[str, Annotated[float, pydantic.Field(strict=True, ge=0.001, le=1e9)]] = pydantic.Field(
+        {},
+        alias="gpuSpeeds",
+        description="By GPU model: how fast jobs run on it, in any one unit. The defaults come from data sheets.",
+    )
+
+    @property
+    def crossings(self) -> tuple[tuple[str, int], ...]:
+        """The stated levels with their costs in thousandths."""
+        return tuple(sorted((level, round(10 * percent)) for level, percent in self.crossing_percent.items()))
+
+    @property
+    def speeds(self) -> tuple[tuple[str, float], ...]:
+        return tuple(sorted(self.gpu_speeds.items()))
+
+    def over(self, other: "RunTime") -> "RunTime":
+        """Fill the gaps from `other`. Speeds are not merged, because their units may differ."""
+        crossing = other.crossing_percent | self.crossing_percent
+        return RunTime(crossingPercent=crossing, gpuSpeeds=self.gpu_speeds or other.gpu_speeds)
+
+
 class Metadata(_Frozen):
     """Name of the policy, as reports and decisions show it."""
 
@@ -247,11 +277,14 @@ class Spec(_Frozen):
     pods: PodScoring = PodScoring()
     gangs: GangScoring = GangScoring()
     expected: Expected = ()
+    run_time: Annotated[RunTime, pydantic.Field(alias="runTime")] = RunTime()
 
     @pydantic.model_serializer(mode="wrap")
     def _as_before(self, dump: pydantic.SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omit an empty `expectedPods`, because earlier releases reject the field and policy digests would change."""
-        return {name: part for name, part in dump(self).items() if self.expected or not name.startswith("expected")}
+        """Omit the optional parts if empty, because earlier releases reject them and policy digests would change."""
+        omitted = () if self.expected else ("expected", "expectedPods")
+        unstated = ("run_time", "runTime") if self.run_time == RunTime() else ()
+        return {name: part for name, part in dump(self).items() if name not in (*omitted, *unstated)}
 
 
 class ScoringPolicy(_Frozen):
@@ -289,6 +322,11 @@ def plain(chosen: ScoringPolicy) -> dict[str, Any]:
 def expecting(chosen: ScoringPolicy, pods: Expected) -> ScoringPolicy:
     """Return a copy of the policy with `pods` as its expected pods."""
     return chosen.model_copy(update={"spec": chosen.spec.model_copy(update={"expected": pods})})
+
+
+def stating(chosen: ScoringPolicy, run_time: RunTime) -> ScoringPolicy:
+    """Return a copy of the policy with `run_time` as its costs of crossing and its GPU speeds."""
+    return chosen.model_copy(update={"spec": chosen.spec.model_copy(update={"run_time": run_time})})
 
 
 def pod_weights(chosen: ScoringPolicy) -> dict[str, int]:

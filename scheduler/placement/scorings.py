@@ -102,6 +102,7 @@ class Scoring:
             return self
         if name not in self._others:
             own = scoring_policies.ScoringPolicy.model_validate(named[name])
+            own = scoring_policies.stating(own, own.spec.run_time.over(self.policy.spec.run_time))
             expected = own.spec.expected or self.policy.spec.expected
             self._others[name] = self._under(scoring_policies.expecting(own, expected))
         return self._others[name]

@@ -43,6 +43,7 @@ class Spec(pydantic.BaseModel):
     pods: scoring_policies.PodScoring = scoring_policies.PodScoring()
     gangs: scoring_policies.GangScoring = scoring_policies.GangScoring()
     expected: scoring_policies.Expected = ()
+    run_time: scoring_policies.RunTime = scoring_policies.RunTime()
 
 
 class _Document(pydantic.BaseModel):
@@ -75,7 +76,7 @@ def checked(source: document.Document) -> Scoped:
         own = source.value["spec"]
         parts = {part: presets.filled(preset, part, own.get(part, {})) for part in ("pods", "gangs")}
         written = replace(source, value=source.value | {"spec": own | parts}).check(_Document)
-    spec = scoring_policies.Spec(pods=written.spec.pods, gangs=written.spec.gangs, expected=written.spec.expected)
+    spec = scoring_policies.Spec(**{name: getattr(written.spec, name) for name in scoring_policies.Spec.model_fields})
     scope = written.spec.applies_to
     return Scoped(scoring_policies.ScoringPolicy(metadata=written.metadata, spec=spec), scope.cluster, scope.tenants)
 

@@ -62,6 +62,12 @@ class CompiledTree:
         """Return the index of a level by name, or None."""
         return self.levels.index(name) if name in self.levels else None
 
+    def common_level(self, first: NDArray[np.int64], last: NDArray[np.int64]) -> NDArray[np.int64]:
+        """Return the level of the tightest domain that holds both nodes of every pair."""
+        above = self.ancestor[:, first]
+        same = (above == self.ancestor[:, last]) & (above >= 0)
+        return np.asarray((same * np.arange(len(self.levels))[:, None]).max(axis=0))
+
     def sums(self, per_node: NDArray[np.int64]) -> NDArray[np.int64]:
         """Sum a value of every node over every domain.
 

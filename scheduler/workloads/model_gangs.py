@@ -105,6 +105,7 @@ def _described(
     guaranteed = protected and _is_guaranteed(outline.item, [*members, *unplanned], objects)
     allowed = all(each.preemptible is not False for each in everyone) and _may_leave(unplanned)
     by_pod = protected and allowed and not guaranteed
+    stated = (each.communicates for each in everyone if each.communicates is not None)
     return replace(
         shape,
         parents=_parents(outline),
@@ -132,6 +133,8 @@ def _described(
         resident=_is_resident(members),
         alike=next(filter(None, (each.alike for each in everyone)), ()),
         separate_gpus=any(each.separate_gpus for each in everyone),
+        communicates=next(stated, outline.cohesion is not outlines.Cohesion.INDEPENDENT),
+        mixes_models=any(each.mixes_models for each in everyone),
         policy=next(filter(None, (each.policy for each in everyone)), ""),
     )
 

@@ -36,6 +36,7 @@ LATER = frozenset(
         *("balances", "passing", "Admission.preferred", "device_tolerations", "followers", "roles_apart", "template"),
         *("recorded_on", "alike", "replica", "pod_priority", "top_priority", "inner", "together", "label_rules"),
         *("mixes", "serves", "resident", "gpu_parts", "guaranteed", "waits_in_place", "protected_pods", "timed"),
+        *("communicates", "mixes_models"),
         *("restart_is_futile", "stateful", "separate_gpus", "parents", "recorded_gpus", "policy"),
         *("time_limit_s", "soft_limit_s", "keeps_order", "notice_s", "binds_directly", "division", "admitted_by"),
         *("sharing", "no_mig_mode", "companions", "Replica.service", "Replica.revision", "Replica.image_nodes"),
