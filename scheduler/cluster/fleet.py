@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from scheduler.claims import device_catalog
-from scheduler.cluster import node_domains, ownership_rules, plugin_nodes
+from scheduler.cluster import live_fabric, node_domains, ownership_rules, plugin_nodes
 from scheduler.cluster.machines import decoders, gpu_sources, node_facts, own_taints, tainted_devices, unplanned_slices
 from scheduler.model import claims, levels, node_constraints
 from scheduler.model.resource_slices import nvidia_reader, vendors
@@ -215,6 +215,7 @@ class Fleet:
     _stale: bool = True
     _places: node_domains.NodeDomains = field(default_factory=node_domains.NodeDomains)
     _scoring: scorings.Scoring | None = None
+    _fabric: live_fabric.LiveFabric | None = None
     _topology: topologies.Topology | None = None
     _closed: dict[str, str] = field(default_factory=dict)
     _faulty: dict[str, str] = field(default_factory=dict, init=False)
@@ -635,7 +636,7 @@ class Fleet:
         return nodes.closed(node, nodes.opened(node, self._facts.tolerations)) or self._faulty.get(node.name, "")
 
     def _compiled(self) -> topologies.Topology:
-        """Rebuild the topology tree from all nodes that have a valid position in it."""
+        """Update the fabric to all nodes that have a valid position in it, and compile it."""
         machines = {name: self._decoder.machines[name].topology for name in sorted(self._decoder.machines)}
         orders = [order.labels for _, order in sorted(self._orders.items())]
         before = self._places
@@ -643,8 +644,11 @@ class Fleet:
         self._unexamined.update(before.rejected)
         self.generation += 1
         self._forget_catalog()
-        tree = trees.from_paths(self._places.paths, list(self._places.named.values()))
-        return topologies.recompile(self._topology, tree, machines, self.generation)
+        named = tuple(self._places.named.values())
+        if self._fabric is None or self._fabric.levels[1:-1] != named:
+            self._fabric = live_fabric.LiveFabric(named)
+        self._fabric.follow(machines, self._places.paths)
+        return topologies.recompile(self._topology, self._fabric.tree, machines, self.generation)
 
     def _tainted(self) -> list[tuple[str, str, resource_slices.DeviceTaint]]:
         """Return all tainted devices as (node, device, taint), sorted by node.

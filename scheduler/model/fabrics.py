@@ -1,19 +1,44 @@
 """The tree of domains over the nodes: zone, spine, block, rack, NVLink domain, node.
 
-This is the authoring form. It is a networkx arborescence that people and tests can query; placement reads the arrays
-that ``scheduler.snapshot.trees`` compiles from it. The live scheduler builds those arrays from the nodes' paths instead.
+It is a networkx arborescence, in the live scheduler as in the simulator. Placement reads the arrays that
+``scheduler.snapshot.trees`` compiles from it. The edge above a domain describes leaving that domain:
+
+``oversubscription``
+    By how much the uplink divides the bandwidth of the NICs below it, in thousandths.
+``crossing``
+    How much longer a gang runs that is partly inside the domain and partly outside, in thousandths.
+
+Both follow from the tree and its machines, so a decision log need not store them.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from scheduler.common import lazy_imports
+from scheduler.model import levels as level_labels
 from scheduler.model.nodes import NodeTopology
 
-with lazy_imports.deferred():  # The live scheduler builds no graphs.
+with lazy_imports.deferred():  # Commands that only name a level build no graph.
     import networkx as nx
+
+ROOT = "cluster"
+"""The name and level of the root in a tree built by `from_paths`."""
 
 NODE_LEVEL = "node"
 """Name of the finest level; its domains are the nodes themselves."""
+
+NVLINK_CROSSING = 300
+"""The ``crossing`` of the tightest domain that holds a multi-node NVLink domain. That of all others is 0.
+
+It assumes that a job communicates for 30 % of its time. The published all-reduce across racks takes at least twice as
+long as inside one.
+"""
+
+DEFAULT_STEPS = (1000, 1000, 2000, 4000)
+"""The ``oversubscription`` above a domain, by its height: how often the tree forks on the way down to a node.
+
+It assumes that the uplinks of nodes and racks are non-blocking, the next are 2:1, and all higher ones 4:1. Published
+training fabrics range from 1:1 to 7:1 above the aggregation layer. A level that divides nothing adds no height.
+"""
 
 
 class FabricError(ValueError):
@@ -27,7 +52,7 @@ class Fabric:
     ----------
     graph : networkx.DiGraph
         Edges from a domain to its children. Every vertex has an attribute ``level``; leaves have ``topology``, a
-        ``NodeTopology`` whose name is the vertex.
+        ``NodeTopology`` whose name is the vertex. The attributes of the edges are set here.
     levels : sequence of str
         Coarsest first, ending in ``"node"``. A branch may leave levels out, but never reverses their order.
 
@@ -41,6 +66,10 @@ class Fabric:
         self.graph = graph
         self.levels = tuple(levels)
         validate(self)
+        self._heights: dict[str, int] = {}
+        self._clique_nodes: dict[str, set[str]] = {}
+        self._clique_domains: dict[str, str] = {}
+        self._weigh(graph, self.nodes())
 
     @property
     def root(self) -> str:
@@ -76,9 +105,19 @@ class Fabric:
         """Return the domain of a level above (or at) `domain`, None if its branch leaves the level out."""
         return next((step for step in self.path(domain) if self.level(step) == level), None)
 
+    def preorder(self) -> list[str]:
+        """Return all domains and nodes depth-first, in the order of `children`."""
+        below = dict(self.graph.adjacency())
+        order, pending = [], [self.root]
+        while pending:
+            order.append(vertex := pending.pop())
+            if below[vertex]:
+                pending += reversed(self.children(vertex))
+        return order
+
     def domains(self, level: str) -> list[str]:
         """Return the domains of a level, depth-first."""
-        return [v for v in nx.dfs_preorder_nodes(self.graph, self.root) if self.level(v) == level]
+        return [v for v in self.preorder() if self.level(v) == level]
 
     def nvlink_domains(self) -> dict[str, tuple[str, ...]]:
         """Return the multi-node NVLink fabrics: ``clusterUUID.cliqueId`` to the nodes whose GPUs are in it."""
@@ -89,10 +128,54 @@ class Fabric:
         return {fabric_id: tuple(names) for fabric_id, names in members.items()}
 
     def nodes(self) -> Iterator[NodeTopology]:
-        """Yield the cluster's nodes depth-first, with children in insertion order. Ranks are assigned in this order."""
-        for vertex in nx.dfs_preorder_nodes(self.graph, self.root):
+        """Yield the cluster's nodes depth-first. Ranks are assigned in this order."""
+        for vertex in self.preorder():
             if self.level(vertex) == NODE_LEVEL:
                 yield self.graph.nodes[vertex]["topology"]
+
+    def _finest_first(self, domains: Iterable[str]) -> list[str]:
+        """Return those of `domains` that have an edge above them, each before its parent."""
+        below_root = (domain for domain in domains if self.graph.pred.get(domain))
+        return sorted(below_root, key=lambda domain: -self.levels.index(self.level(domain)))
+
+    def _weigh(self, domains: Iterable[str], joined: Iterable[NodeTopology], left: Iterable[NodeTopology] = ()) -> None:
+        """Set the attributes of the edges after nodes joined and left. `domains` has their paths."""
+        before = set(self._clique_domains.values())
+        self._locate_cliques(joined, left)
+        costly = set(self._clique_domains.values())
+        touched = (before ^ costly).union(domains)
+        for domain in touched:
+            self._heights.pop(domain, None)
+        for domain in self._finest_first(touched):
+            below = [self._heights[child] for child in self.graph.successors(domain) if child in self._heights]
+            height = max(below, default=0) + (len(below) > 1)
+            if below or self.level(domain) == NODE_LEVEL:  # A domain without nodes makes no fork.
+                self._heights[domain] = height
+            (edge,) = self.graph.pred[domain].values()
+            edge["oversubscription"] = DEFAULT_STEPS[min(height, len(DEFAULT_STEPS) - 1)]
+            edge["crossing"] = NVLINK_CROSSING if domain in costly else 0
+
+    def _locate_cliques(self, joined: Iterable[NodeTopology], left: Iterable[NodeTopology]) -> None:
+        """Find the tightest domain around each multi-node NVLink domain that has gained or lost a node."""
+        changed = set()
+        for machines, change in ((left, set.discard), (joined, set.add)):
+            for machine in machines:
+                if name := clique(machine):
+                    change(self._clique_nodes.setdefault(name, set()), machine.name)
+                    changed.add(name)
+        for name in changed:
+            self._clique_domains.pop(name, None)
+            if len(members := self._clique_nodes[name]) > 1:
+                parents = {parent for node in members for parent in self.graph.predecessors(node)}
+                steps = zip(*map(self.path, parents), strict=False)
+                self._clique_domains[name] = [step[0] for step in steps if len(set(step)) == 1][-1]
+            elif not members:
+                del self._clique_nodes[name]
+
+
+def clique(machine: NodeTopology) -> str:
+    """Return the NVLink domain that a node's GPUs report or its label names, or ""."""
+    return level_labels.domain(machine, dict(machine.labels), level_labels.CLIQUE)
 
 
 def from_paths(nodes: Mapping[str, NodeTopology], paths: Mapping[str, Sequence[str]], levels: Sequence[str]) -> Fabric:
@@ -119,28 +202,34 @@ def from_paths(nodes: Mapping[str, NodeTopology], paths: Mapping[str, Sequence[s
     if unknown:
         raise FabricError(f"node {unknown[0]}: has a path but is no node of the fleet")
     graph: nx.DiGraph[str] = nx.DiGraph()
-    graph.add_node("cluster", level="cluster")
+    graph.add_node(ROOT, level=ROOT)
     for name, topology in nodes.items():
-        path = paths.get(name, ())
-        if len(path) not in (0, len(levels)):
-            raise FabricError(f"node {name}: path has {len(path)} domains, levels are {', '.join(levels)}")
-        parent = "cluster"
-        for level, domain in zip(levels, path, strict=False):
-            if not domain:
-                continue
-            child = domain if parent == "cluster" else f"{parent}/{domain}"
-            if child in graph and graph.nodes[child]["level"] != level:
-                taken = graph.nodes[child]["level"]
-                raise FabricError(f"node {name}: domain {child} of level {level} already is one of level {taken}")
-            if child not in graph:
-                graph.add_node(child, level=level)
-                graph.add_edge(parent, child)
-            parent = child
-        if name in graph:
-            raise FabricError(f"node {name}: the name is already taken by another node or domain")
-        graph.add_node(name, level=NODE_LEVEL, topology=topology)
-        graph.add_edge(parent, name)
-    return Fabric(graph, ("cluster", *levels, NODE_LEVEL))
+        attach(graph, name, topology, paths.get(name, ()), levels)
+    return Fabric(graph, (ROOT, *levels, NODE_LEVEL))
+
+
+def attach(
+    graph: "nx.DiGraph[str]", name: str, machine: NodeTopology, path: Sequence[str], levels: Sequence[str]
+) -> list[str]:
+    """Add one node of `from_paths` with the domains that are missing, and return the vertices from the root to it."""
+    if len(path) not in (0, len(levels)):
+        raise FabricError(f"node {name}: path has {len(path)} domains, levels are {', '.join(levels)}")
+    steps = [ROOT]
+    for level, domain in zip(levels, path, strict=False):
+        if not domain:
+            continue
+        child = domain if steps[-1] == ROOT else f"{steps[-1]}/{domain}"
+        if child not in graph:
+            graph.add_node(child, level=level)
+            graph.add_edge(steps[-1], child)
+        elif (taken := graph.nodes[child]["level"]) != level:
+            raise FabricError(f"node {name}: domain {child} of level {level} already is one of level {taken}")
+        steps.append(child)
+    if name in graph:
+        raise FabricError(f"node {name}: the name is already taken by another node or domain")
+    graph.add_node(name, level=NODE_LEVEL, topology=machine)
+    graph.add_edge(steps[-1], name)
+    return [*steps, name]
 
 
 def validate(fabric: Fabric) -> None:

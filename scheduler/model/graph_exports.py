@@ -6,7 +6,7 @@ from typing import Any
 from scheduler.common import lazy_imports
 from scheduler.model import fabrics, node_graphs, nodes
 
-with lazy_imports.deferred():  # The live scheduler builds no graphs.
+with lazy_imports.deferred():
     import networkx as nx
 
 SHAPES = {"gpu": "box", "nic": "cds", "accelerator": "box", "nvswitch": "hexagon", "numa": "house", "node": "box"}

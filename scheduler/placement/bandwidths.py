@@ -28,18 +28,10 @@ Ints = NDArray[np.int64]
 NO_LIMIT = np.iinfo(np.int64).max // 4
 """Unlimited bandwidth. The value is small enough that adding two does not overflow."""
 
-DEFAULT_STEPS = (1000, 1000, 2000, 4000)
-"""The default oversubscription of a level in thousandths, by its height above the nodes.
-
-It assumes that racks and the level above are non-blocking, the next level is 2:1, and all higher ones are 4:1.
-Published training fabrics range from 1:1 to 7:1 above the aggregation layer, so real clusters should configure their
-own.
-"""
-
 
 @dataclass(frozen=True, slots=True)
 class Tiers:
-    """Oversubscription of the network by level.
+    """Oversubscription of the network by level, where it differs from that of the fabric's edges.
 
     Attributes
     ----------
@@ -57,10 +49,18 @@ class Tiers:
     def factors(self, fabric_tree: trees.CompiledTree) -> Ints:
         """Return each level's oversubscription in thousandths, coarsest first. The node level has 1000."""
         named = dict(self.oversubscription)
-        last = len(fabric_tree.levels) - 1
-        steps = [DEFAULT_STEPS[min(last - i, len(DEFAULT_STEPS)) - 1] for i in range(last)] + [1000]
-        names = zip(fabric_tree.levels, steps, strict=True)
+        names = zip(fabric_tree.levels, _oversubscription(fabric_tree), strict=True)
         return np.array([named.get(name, step) for name, step in names], dtype=np.int64)
+
+
+@lru_cache(maxsize=8)
+def _oversubscription(tree: trees.CompiledTree) -> list[int]:
+    """Return for each level the largest oversubscription among the edges at which its domains fork."""
+    nodes = tree.last_node - tree.first_node
+    forks = np.flatnonzero(nodes[1:] < nodes[tree.parent[1:]]) + 1
+    factors = np.full(len(tree.levels), 1000, dtype=np.int64)
+    np.maximum.at(factors, tree.level[tree.parent[forks]], tree.oversubscription[forks])
+    return list(factors.tolist())
 
 
 DEFAULT = Tiers()

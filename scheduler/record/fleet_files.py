@@ -16,7 +16,7 @@ from scheduler.model import fabrics
 from scheduler.model.nodes import NodeTopology
 from scheduler.snapshot import topologies, trees
 
-with lazy_imports.deferred():  # The live scheduler never builds a graph.
+with lazy_imports.deferred():  # Reading a log's lines needs no graph.
     import networkx as nx
 
 

@@ -1,24 +1,15 @@
 """Compiles the tree of topology domains into arrays, once per topology generation."""
 
 import itertools
-import operator
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.common import lazy_imports
 from scheduler.model import fabrics
 
-with lazy_imports.deferred():  # The live scheduler never builds a graph.
-    import networkx as nx
-
 Ints = NDArray[np.int32]
-
-ROOT = "cluster"
-"""The name and level of the root in a tree built by `from_paths`."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -42,6 +33,8 @@ class CompiledTree:
         Vertex of each node.
     ancestor : ndarray of int32, shape (L, N)
         Domain of each level above each node (itself at the node level), -1 if its branch leaves the level out.
+    crossing, oversubscription : ndarray of int64, shape (V,)
+        The attributes of the edge above each vertex, in thousandths (see `fabrics`); 0 and 1000 for the root.
     """
 
     levels: tuple[str, ...]
@@ -53,6 +46,12 @@ class CompiledTree:
     last_node: Ints
     vertex: Ints
     ancestor: Ints
+    crossing: NDArray[np.int64] = field(default_factory=lambda: np.zeros(1, dtype=np.int64))
+    oversubscription: NDArray[np.int64] = field(default_factory=lambda: np.full(1, 1000, dtype=np.int64))
+
+    def __post_init__(self) -> None:
+        for name in ("crossing", "oversubscription"):  # A default is one value for all edges.
+            object.__setattr__(self, name, np.full(len(self.names), getattr(self, name)))
 
     def domains_at(self, level: int) -> Ints:
         """Return the indices of all domains of one topology level, such as all racks, in depth-first order."""
@@ -97,65 +96,16 @@ def vertices(tree: CompiledTree) -> dict[str, int]:
 def compile_tree(source: fabrics.Fabric) -> CompiledTree:
     """Flatten the graph of a cluster's topology domains and nodes into arrays, in depth-first order.
 
-    Children keep their insertion order, so node numbers follow the cluster's rank order.
+    Node numbers follow the cluster's rank order.
     """
-    order = [str(v) for v in nx.dfs_preorder_nodes(source.graph, source.root)]
-    row = {name: i for i, name in enumerate(order)}
-    level_row = {name: i for i, name in enumerate(source.levels)}
-    parent = [-1] * len(order)
-    for above, below in source.graph.edges:
-        parent[row[below]] = row[above]
-    return _from_preorder(source.levels, order, [level_row[source.level(name)] for name in order], parent)
-
-
-def from_paths(paths: Mapping[str, tuple[str, ...]], levels: Sequence[str]) -> CompiledTree:
-    """Build the topology tree's arrays directly from each node's path of domains. The paths must be consistent.
-
-    Going through the graph of `fabrics.from_paths` gives the same tree, but takes 30 times as long, which is too slow
-    for every node change.
-
-    Raises
-    ------
-    FabricError
-        A path has the wrong length.
-    """
-    children: dict[str, list[str]] = {ROOT: []}
-    level_of = {ROOT: 0}
-    nodes_at: dict[tuple[str, ...], list[str]] = {}
-    for name, path in paths.items():
-        if path not in nodes_at:
-            if len(path) not in (0, len(levels)):
-                raise fabrics.FabricError(f"node {name}: path has {len(path)} domains, levels are {', '.join(levels)}")
-            above = ROOT
-            for level, domain in filter(operator.itemgetter(1), enumerate(path, 1)):
-                child = domain if above == ROOT else f"{above}/{domain}"
-                if child not in children:
-                    children[child], level_of[child] = [], level
-                    children[above].append(child)
-                above = child
-            nodes_at[path] = children[above]
-        nodes_at[path].append(name)
-    order, parent = [ROOT], [-1]
-
-    def visit(vertex: int) -> None:
-        own = children[order[vertex]]
-        if children.keys().isdisjoint(own):
-            order.extend(own)
-            parent.extend([vertex] * len(own))
-            return
-        for child in own:
-            order.append(child)
-            parent.append(vertex)
-            if child in children:
-                visit(len(order) - 1)
-
-    visit(0)
-    every = (ROOT, *levels, fabrics.NODE_LEVEL)
-    return _from_preorder(every, order, list(map(level_of.get, order, itertools.repeat(len(every) - 1))), parent)
-
-
-def _from_preorder(levels: tuple[str, ...], order: list[str], level_of: list[int], above: list[int]) -> CompiledTree:
-    level, parent = np.array(level_of, dtype=np.int32), np.array(above, dtype=np.int32)
+    levels, order = source.levels, source.preorder()
+    row = dict(zip(order, itertools.count()))
+    level_of = dict(iter(source.graph.nodes(data="level")))
+    level = np.array([levels.index(level_of[name]) for name in order], dtype=np.int32)
+    parents, edges = [-1] * len(order), [{"crossing": 0, "oversubscription": 1000}] * len(order)
+    for above, below, edge in source.graph.edges(data=True):
+        parents[row[below]], edges[row[below]] = row[above], edge
+    parent = np.array(parents, dtype=np.int32)
     size = np.ones(len(order), dtype=np.int32)
     for finest in range(len(levels) - 1, 0, -1):
         own = np.flatnonzero((level == finest) & (parent >= 0))
@@ -172,6 +122,8 @@ def _from_preorder(levels: tuple[str, ...], order: list[str], level_of: list[int
         last_node=np.searchsorted(vertex, end).astype(np.int32),
         vertex=vertex,
         ancestor=_ancestors(len(levels), level, parent, vertex),
+        crossing=np.array([edge["crossing"] for edge in edges], dtype=np.int64),
+        oversubscription=np.array([edge["oversubscription"] for edge in edges], dtype=np.int64),
     )
 
 

@@ -6,7 +6,7 @@ from dataclasses import fields, replace
 import numpy as np
 from hypothesis import given, settings, strategies
 
-from scheduler.cluster import fleet, node_domains
+from scheduler.cluster import fleet, live_fabric, node_domains
 from scheduler.model import claims, devices, fabrics, levels
 from scheduler.model.machine_models import catalog
 from scheduler.model.nodes import NodeTopology
@@ -14,7 +14,7 @@ from scheduler.model.resource_slices import node_slices
 from scheduler.objects import nodes, resource_slices, taint_rules
 from scheduler.placement.feasibility import domain_capacity
 from scheduler.record import fleet_files
-from scheduler.snapshot import topologies, trees, wiring
+from scheduler.snapshot import topologies, wiring
 from tests.support import fleets
 
 BLOCK, RACK = "muster.dev/block", "muster.dev/rack"
@@ -156,6 +156,7 @@ MACHINES = strategies.builds(
 @given(strategies.lists(strategies.one_of(MACHINES, MACHINES, WORDS), min_size=3, max_size=14))
 def test_only_the_nodes_that_may_contradict_each_other_need_a_check(changes):
     machines, before, nothing = {}, node_domains.NodeDomains(), node_domains.Paths()
+    live = live_fabric.LiveFabric(())
     for change in changes:
         if isinstance(change, str):
             machines.pop(change, None)
@@ -166,7 +167,10 @@ def test_only_the_nodes_that_may_contradict_each_other_need_a_check(changes):
         assert after == thorough
         named = list(after.named.values())
         graph = fabrics.from_paths({name: machines[name] for name in after.paths}, after.paths, named)
-        quick = topologies.recompile(None, trees.from_paths(after.paths, named), machines, 0)
+        live = live if live.levels == graph.levels else live_fabric.LiveFabric(named)
+        live.follow(machines, after.paths)
+        assert list(live.nodes()) == list(graph.nodes())
+        quick = topologies.recompile(None, live.tree, machines, 0)
         assert arrays(quick) == arrays(topologies.compile_topology(graph))
         tree = quick.tree
         paths = [[tree.names[0]]]
