@@ -29,8 +29,8 @@ NODE_LEVEL = "node"
 NVLINK_CROSSING = 300
 """The ``crossing`` of the tightest domain that holds a multi-node NVLink domain. That of all others is 0.
 
-It assumes that a job communicates for 30 % of its time. The published all-reduce across racks takes at least twice as
-long as inside one.
+It assumes that a job communicates for 30 % of its time. The published all-reduce across twenty racks takes more than
+twice as long as inside one. Across two full racks it takes only 13 % longer (coreweave/nccl-tests).
 """
 
 DEFAULT_STEPS = (1000, 1000, 2000, 4000)

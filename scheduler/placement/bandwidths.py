@@ -2,7 +2,7 @@
 
 A ring collective over nodes runs at the speed of the slower of two parts: the worst ring inside a node, and the NICs
 beside the GPUs that a node contributes, divided by the oversubscription of the highest tier that the gang crosses.
-Nodes of one multi-node NVLink fabric (GB200 NVL72) count as one large node whose NICs add up.
+Nodes of one multi-node NVLink fabric (GB200 NVL72) count as one large node whose NICs add up, to a limit.
 
 On machines with `Links.UNKNOWN` the figures only rank placements by distance. They are compared with those of other such
 machines alone, and no `Placement` carries them.
@@ -13,8 +13,9 @@ nccl-tests, PERFORMANCE.md (bus bandwidth is the bandwidth of the slowest link o
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
+from typing import TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -24,6 +25,7 @@ from scheduler.placement import device_choice, scoring_policies
 from scheduler.snapshot import fabrics, fleet_caches, shapes, snapshots, subsets, topologies, trees
 
 Ints = NDArray[np.int64]
+Number = TypeVar("Number", int, Ints)
 
 NO_LIMIT = np.iinfo(np.int64).max // 4
 """Unlimited bandwidth. The value is small enough that adding two does not overflow."""
@@ -73,6 +75,12 @@ HALF_PACE_MB_S = 50_000
 
 HOST_NETWORK_MB_S = 3_125
 """Bandwidth to other nodes of machines that list no NICs, as in published traces: 25 Gb/s Ethernet. Assumption."""
+
+EXCHANGE_PERCENT = 40
+"""The rate at which multi-node NVLink fabrics exchange data at most, in percent of their NVLink bandwidth.
+
+It is fitted to the all-reduces of 4 GiB in coreweave/nccl-tests: 743 GB/s on two NVL72 racks, and 346 GB/s on twenty.
+"""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -133,13 +141,14 @@ def rates(fleet: topologies.Topology, rule: scoring_policies.DeviceRule) -> Rate
     )
 
 
-def predict(
+def predict(  # noqa: PLR0913
     snapshot_fleet: topologies.Topology,
     rule: scoring_policies.DeviceRule,
     tiers: Tiers,
     nodes: Ints,
     masks: Ints,
     starts: Ints,
+    joined: bool = False,
 ) -> Ints:
     """Predict the bus bandwidth of several gangs at once.
 
@@ -151,6 +160,8 @@ def predict(
         GPUs of the gang on each node; 0 if it uses only the CPU there.
     starts : ndarray of int64, shape (Q,)
         Where each gang begins; every gang has at least one node.
+    joined : bool
+        Count all multi-node NVLink fabrics as one, for a caller that prices leaving them by itself.
 
     Returns
     -------
@@ -163,7 +174,7 @@ def predict(
     two or more; (2) on one node that is the answer; (3) else nodes of one NVLink fabric form a group, every other
     node a group of its own; with one group the answer is the lesser of (1) and the least `Rates.link`; (4) with more
     groups it is the lesser of (1) and ``1000 * least NIC sum of a group // factor``, the factor being that of the
-    level of the tightest domain that holds all nodes.
+    level of the tightest domain that holds all nodes; (5) if a group has several nodes, it is at most `across_fabrics`.
     """
     table = rates(snapshot_fleet, rule)
     gpus = np.bitwise_count(masks.astype(np.uint32)).astype(np.int64)
@@ -174,6 +185,8 @@ def predict(
     total = np.add.reduceat(gpus, starts)
     outside = np.full(len(starts), NO_LIMIT, dtype=np.int64)
     if (count > 1).any():
+        if joined:
+            table = replace(table, fabric=fabrics.joined_numbers(snapshot_fleet))
         outside = _between(snapshot_fleet, table, tiers, nodes, np.where(used, nic, -1), starts)
     answer = np.where(count > 1, np.minimum(inside, outside), inside)
     return np.where(total > 1, answer, 0)
@@ -199,16 +212,19 @@ def _between(fleet: topologies.Topology, table: Rates, tiers: Tiers, nodes: Ints
     np.minimum.at(link, gang, table.link[fleet.shape[nodes]])
     first = np.searchsorted(gang, np.arange(len(starts)))
     last = np.searchsorted(gang, np.arange(len(starts)), side="right") - 1
-    factor = tiers.factors(fleet.tree)[_common_level(fleet.tree, nodes[np.minimum(first, len(nodes) - 1)], nodes[last])]
-    return np.where(parts == 1, link, 1000 * np.minimum(slowest, NO_LIMIT // 1000) // factor)
+    factor = tiers.factors(fleet.tree)[fleet.tree.common_level(nodes[np.minimum(first, len(nodes) - 1)], nodes[last])]
+    network = 1000 * np.minimum(slowest, NO_LIMIT // 1000) // factor
+    staged = (parts > 1) & (parts <= last - first)
+    network[staged] = np.minimum(network[staged], across_fabrics(link[staged], parts[staged]))
+    return np.where(parts == 1, link, network)
 
 
-def _common_level(fabric_tree: trees.CompiledTree, first: Ints, last: Ints) -> Ints:
-    """Return the level of the tightest domain that holds both nodes of every pair."""
-    above = fabric_tree.ancestor
-    same = (above[:, first] == above[:, last]) & (above[:, first] >= 0)
-    levels = np.arange(len(fabric_tree.levels))[:, None]
-    return np.asarray(np.where(same, levels, 0).max(axis=0))
+def across_fabrics(link_mb_s: Number, count: Number) -> Number:
+    """Return the most bus bandwidth that a collective over `count` multi-node NVLink fabrics reaches, for two or more.
+
+    Each fabric reduces its own data first, and then sends only the other fabrics' part, ``(count - 1) / count``.
+    """
+    return link_mb_s * EXCHANGE_PERCENT * count // (100 * (count - 1))
 
 
 def _look_up(fleet: topologies.Topology, table: Rates, nodes: Ints, masks: Ints) -> tuple[Ints, Ints]:

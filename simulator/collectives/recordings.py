@@ -7,6 +7,7 @@ fleet, and two fleets can be compared.
 from __future__ import annotations
 
 import functools
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -91,9 +92,11 @@ def of(shape: jobs.JobShape, default: str = DEFAULT) -> Recording:
     if len(filled) == 1:
         return Recording(ring, 1)
     if machine.machine.gpus[0].fabric_id:
-        if len(filled) <= catalog.TRAYS_PER_RACK:
-            return Recording(min(ring, int(machine.bandwidth_table.max())), 1)
-        return Recording(min(ring, catalog.TRAYS_PER_RACK * bandwidths.outward(machine, masks[0])), len(filled))
+        link, racks = int(machine.bandwidth_table.max()), math.ceil(len(filled) / catalog.TRAYS_PER_RACK)
+        if racks == 1:
+            return Recording(min(ring, link), 1)
+        nics = catalog.TRAYS_PER_RACK * bandwidths.outward(machine, masks[0])
+        return Recording(min(ring, nics, bandwidths.across_fabrics(link, racks)), len(filled))
     return Recording(min(ring, *(bandwidths.outward(machine, mask) for mask in masks)), len(filled))
 
 

@@ -14,13 +14,18 @@ NDR400 = 400 * 125
 """MB/s of one 400 Gb/s NIC; the slot of a Hopper GPU carries 48,000."""
 
 
-def predict(fleet: topologies.Topology, masks: Mapping[str, int], tiers: bandwidths.Tiers = bandwidths.DEFAULT) -> int:
+def predict(
+    fleet: topologies.Topology,
+    masks: Mapping[str, int],
+    tiers: bandwidths.Tiers = bandwidths.DEFAULT,
+    joined: bool = False,
+) -> int:
     """Predict one gang from GPU masks by node."""
     rows = sorted(fleet.row[name] for name in masks)
     used = [masks[fleet.nodes[row].name] for row in rows]
     start = np.zeros(1, dtype=np.int64)
     nodes, gpus = np.array(rows, dtype=np.int64), np.array(used, dtype=np.int64)
-    return int(bandwidths.predict(fleet, "best-subset", tiers, nodes, gpus, start)[0])
+    return int(bandwidths.predict(fleet, "best-subset", tiers, nodes, gpus, start, joined)[0])
 
 
 @pytest.fixture(scope="module")
@@ -62,8 +67,22 @@ def test_a_rack_of_one_nvlink_fabric_is_one_large_node() -> None:
     assert predict(fleet, {"a-tray-00": 0b1, "a-tray-05": 0b1}) == pair
     across = inside | {"b-tray-00": 0b1111}
     assert predict(fleet, across) == min(pair, fleet.shapes[0].nic_bandwidth(0b1111))
-    balanced = {f"{rack}-tray-{i:02d}": 0b1111 for rack in "ab" for i in range(4)}
-    assert predict(fleet, balanced) == min(pair, 4 * fleet.shapes[0].nic_bandwidth(0b1111))
+    balanced = {f"{rack}-tray-{i:02d}": 0b1111 for rack in "ab" for i in range(3)}
+    assert predict(fleet, balanced) == 3 * fleet.shapes[0].nic_bandwidth(0b1111)
+    assert predict(fleet, across, joined=True) == pair
+
+
+@pytest.mark.parametrize(("racks", "published_mb_s"), [(1, 839_000), (2, 743_000), (20, 346_000)])
+def test_racks_of_trays_are_near_their_published_all_reduce(racks: int, published_mb_s: int) -> None:
+    built = {m.name: m for rack in range(racks) for m in catalog.nvl72(f"r{rack}", f"uuid-{rack}")}
+    fleet = fleets.fleet({name: ("b", name.split("-")[0]) for name in built}, built)
+    assert published_mb_s <= predict(fleet, dict.fromkeys(built, 0b1111)) <= 1.2 * published_mb_s
+
+
+def test_fabrics_of_one_node_each_are_never_joined() -> None:
+    built = {m.name: m for rack in "ab" for m in catalog.nvl72(rack, f"uuid-{rack}")[:1]}
+    fleet = fleets.fleet(dict.fromkeys(built, ("b", "r")), built)
+    assert predict(fleet, dict.fromkeys(built, 0b1), joined=True) == 48_000
 
 
 def test_machines_that_list_no_nics_reach_others_over_the_host_network() -> None:
