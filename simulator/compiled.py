@@ -74,8 +74,6 @@ def refusal(
         return "it knows no time limits"
     if queue.mode not in ("fifo", "skip") and scored.policy.spec.pods.rule == "random":
         return f"it draws no random nodes in the queue {queue.mode}"
-    if queue.mode == "quick" and any(shape.gang.template for shape in trace.shapes):
-        return "it learns run times by tenant and size only, not by template"
     if (queue.mode != "quick" and queue.patience_s) or (queue.mode == "skip" and queue.least_bandwidth):
         return "it keeps nodes for gangs, and lets them wait for better places, in the queue quick only"
     if broken.any:
@@ -239,7 +237,7 @@ class Compiled:
         return (
             rules,
             waiting,
-            new_run_times(self.trace.expected_s.astype(np.float64), *_likes(self.trace)),
+            new_run_times(self.trace.expected_s.astype(np.float64), *_likes(self.trace), self.trace.job_templates()),
             states.new_plans(self.nodes, len(self.trace)),
             drains.new_drains(usable, self.nodes.order, len(waiting.waiting), queue.reservation_idle_percent),
         )

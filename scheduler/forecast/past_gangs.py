@@ -114,15 +114,16 @@ class PastGangs:
 
         A batch is a set of identical gangs that were submitted together.
         """
-        own = [seconds for seconds in self._ran_s.get(self.batch(gang.name), ()) if seconds > ran_s]
-        if own:
+        of_batch = self._ran_s.get(self.batch(gang.name), ())
+        own = [seconds for seconds in of_batch if seconds > ran_s]
+        if own and run_times.prevails(of_batch, gang):
             return own
-        # A declared run time is a better guide than other templates.
-        others = () if gang.expected_s else run_times.other_kinds(gang)
-        for kind in (*run_times.own_kinds(gang), *others):
+        for kind in run_times.kinds(gang):
             known = self._kinds.get(kind, ())
             if len(known) >= ENOUGH:
-                runs = (_median(self._ran_s[batch]) for batch in known if batch in self._ran_s)
+                runs = [_median(self._ran_s[batch]) for batch in known if batch in self._ran_s]
+                if not run_times.prevails(runs, gang):
+                    break
                 return sorted(seconds for seconds in runs if seconds > ran_s) or [2 * ran_s]
         return []
 

@@ -249,7 +249,7 @@ Values: the name of a ScoringPolicy
 
 EXPECTED_S = "muster.dev/expected-seconds"
 """How long you expect the gang to run. Muster uses it to order the queue, to backfill and to estimate start times. It
-is not a limit. Once Muster knows earlier runs of the same template, it uses their run times instead.
+is not a limit. If earlier runs of the same template took longer, Muster uses their run times instead.
 
 Kind: annotation
 Object: workload, pod template or Pod

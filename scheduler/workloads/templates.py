@@ -31,10 +31,15 @@ def of(identity: observed_gangs.Identity) -> str:
     >>> of(observed_gangs.Identity("ml", "pod-web-7d4b9c6f5d-x2k4p", "Pod", "web-7d4b9c6f5d-x2k4p"))
     'Pod/web'
     """
-    first, *others = _SEPARATORS.split(identity.owner)
+    return of_name(identity.kind, identity.owner)
+
+
+def of_name(kind: str, owner: str) -> str:
+    """Return the template of an object of some kind that is called `owner`."""
+    first, *others = _SEPARATORS.split(owner)
     kept = (_COUNTED.sub("", part) for part in others if not _MADE_UP.fullmatch(part))
     name = "-".join((_COUNTED.sub("", first) or first, *filter(None, kept)))
-    return f"{identity.kind}/{name}" if name else ""
+    return f"{kind}/{name}" if name else ""
 
 
 def one_of_each(members: Sequence[pods.Pod]) -> Sequence[pods.Pod]:

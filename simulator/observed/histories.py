@@ -112,14 +112,13 @@ def _jobs(file: str, data: bytes, state: records.State) -> Iterator[Job]:
     times = ("submit_s", "eligible_s", "start_s", "end_s")
     submit, queued, start, end = (table.integers(field, 0, LATEST_S, 0).tolist() for field in times)
     estimated, serves = (table.integers(field, 0, 1, 0).tolist() for field in ("estimated", "serves"))
-    names, templates = table.text("name").to_list(), table.text("template", "").to_list()
+    names = table.text("name").to_list()
     declared = table.numbers("expected_s", 0, muster_columns.MAX_DURATION_S, 0).tolist()  # never the true run time
     for row, name in enumerate(table.text("state")):
         end_s = end[row] or state.observed[-1][1]
         gang = trace.gang(index[names[row]])
         gang = replace(
             gang,
-            template=templates[row],
             serves=bool(serves[row]),
             expected_s=declared[row],
             keeps_order=gang.name.partition("/")[0] in state.kueue_namespaces,

@@ -124,7 +124,7 @@ def trace_of(history: histories.History, arrived: Sequence[arrivals.Arrival], fl
     ]
     shapes: dict[tuple[gangs.Gang, bool, bool], int] = {}
     tenants: dict[str, int] = {}
-    bare = (replace(gang, name="shape", tenant="", priority=0, expected_s=0.0) for gang, _, _ in rows)
+    bare = (replace(gang, name="shape", tenant="", priority=0, expected_s=0.0, template="") for gang, _, _ in rows)
     shape = [shapes.setdefault((gang, gang.serves, gang.keeps_order), len(shapes)) for gang in bare]
     tenant = [tenants.setdefault(gang.tenant, len(tenants)) for gang, _, _ in rows]
     return jobs.build(
@@ -134,6 +134,7 @@ def trace_of(history: histories.History, arrived: Sequence[arrivals.Arrival], fl
         submit_s=[submit_s for _, submit_s, _ in rows],
         duration_s=[duration_s for _, _, duration_s in rows],
         expected_s=[gang.expected_s for gang, _, _ in rows],
+        templates=[gang.template for gang, _, _ in rows],
         priority=[gang.priority for gang, _, _ in rows],
         shape=shape,
         tenant=tenant,

@@ -207,6 +207,15 @@ def _span_s(trace: jobs.Trace) -> float:
     return float(trace.submit_s[-1] - trace.submit_s[0]) if len(trace) else 0.0
 
 
+def _copied_templates(templates: jobs.Texts, rows: np.ndarray, mark: str) -> jobs.Texts:
+    """Give each further copy of a job another template, or the queue would learn its exact run time from the first."""
+    order = np.argsort(rows, kind="stable")
+    earlier = np.empty(len(rows), dtype=np.int64)
+    earlier[order] = np.arange(len(rows)) - np.searchsorted(rows[order], rows[order])
+    own: jobs.Texts = templates[rows]
+    return np.where((earlier > 0) & (own != ""), own + mark + earlier.astype(jobs.TEXT), own)
+
+
 def _taken(trace: jobs.Trace, rows: np.ndarray, submit: jobs.Floats, copy: np.ndarray, words: str) -> jobs.Trace:
     """Return a trace of some of the jobs, each as often as it is named; `copy` parts those of one name."""
     mark = "~"
@@ -222,6 +231,7 @@ def _taken(trace: jobs.Trace, rows: np.ndarray, submit: jobs.Floats, copy: np.nd
         submit_s=submit,
         duration_s=trace.duration_s[rows],
         expected_s=trace.expected_s[rows],
+        templates=None if trace.templates is None else _copied_templates(trace.templates, rows, mark),
         shape=trace.shape[rows],
         tenant=trace.tenant[rows],
         tenants=trace.tenants,

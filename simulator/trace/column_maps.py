@@ -33,6 +33,7 @@ FIELDS = {
     "priority": "priority prio job_type",
     "expected": "expected_s timelimit timelimitraw time_limit requested_time walltime_limit",
     "gpu_model": "gpu_model gpu_type gpu_spec accelerator",
+    "job_name": "job_name jobname name",
 }
 """What a field is called in the tables of clusters, the surest names first."""
 

@@ -130,6 +130,8 @@ class Trace:
         Whether the file said when dependencies and holds ended.
     waited_s : ndarray of float64, shape (J,), optional
         The wait so far of a job that never started, whose `duration_s` is an estimate. NaN for the others.
+    templates : array of StringDType, shape (J,), optional
+        The `Gang.template` of each job. As a part of the shapes, it would multiply them.
     """
 
     name: str
@@ -148,19 +150,28 @@ class Trace:
     recorded_wait_s: Floats | None = None
     has_eligible_times: bool = False
     waited_s: Floats | None = None
+    templates: Texts | None = None
 
     def __len__(self) -> int:
         return len(self.submit_s)
 
     def gang(self, job: int) -> gangs.Gang:
         """Return the gang of one job."""
+        shared = self.shapes[int(self.shape[job])].gang
         return replace(
-            self.shapes[int(self.shape[job])].gang,
+            shared,
             name=str(self.names[job]),
             tenant=self.tenants[int(self.tenant[job])],
             priority=int(self.priority[job]),
             expected_s=float(self.expected_s[job]),
+            template=shared.template if self.templates is None else str(self.templates[job]),
         )
+
+    def job_templates(self) -> Texts:
+        """Return the template of each job, "" for none."""
+        if self.templates is not None:
+            return self.templates
+        return np.array([shape.gang.template for shape in self.shapes], dtype=TEXT)[self.shape]
 
     def backlog(self) -> NDArray[np.bool_]:
         """Return which jobs never started on the real cluster."""
@@ -203,6 +214,7 @@ class Trace:
             priority=_frozen(priority),
             recorded_wait_s=None if self.recorded_wait_s is None else _frozen(self.recorded_wait_s[rows]),
             waited_s=None if self.waited_s is None else _frozen(self.waited_s[rows]),
+            templates=None if self.templates is None else _frozen(self.templates[rows]),
         )
 
     def on_any_gpus(self) -> "Trace":
@@ -246,6 +258,7 @@ class Columns(TypedDict, total=False):
     eligible_s: ArrayLike | None
     start_s: ArrayLike | None
     waited_s: ArrayLike | None
+    templates: ArrayLike | None
     tenant: ArrayLike | None
     priority: ArrayLike | None
     tenants: Sequence[str]
@@ -284,6 +297,8 @@ def build(name: str, shapes: Sequence[JobShape], **given: Unpack[Columns]) -> Tr
         "tenant": _zeros(submit) if tenant is None else np.asarray(tenant, dtype=np.int32),
         "priority": _zeros(submit) if priority is None else np.asarray(priority, dtype=np.int32),
     }
+    if given.get("templates") is not None and ((templates := np.asarray(given["templates"], dtype=TEXT)) != "").any():
+        columns["templates"] = templates
     _check(name, columns, len(shapes), len(tenants))
     order = np.argsort(submit, kind="stable")
     columns = {field: _frozen(column[order]) for field, column in columns.items()}
@@ -352,6 +367,7 @@ def concat(name: str, traces: Sequence[Trace]) -> Trace:
         tenant=np.concatenate([np.array([seat[x] for x in t.tenants], dtype=np.int32)[t.tenant] for t in traces]),
         tenants=tenants,
         priority=np.concatenate([t.priority for t in traces]),
+        templates=np.concatenate([t.job_templates() for t in traces]),
         sha256=_derived("merge", *traces),
         notes=list(dict.fromkeys(note for t in traces for note in t.notes)),
     )
@@ -450,7 +466,7 @@ def _digest(columns: dict[str, NDArray[Any]], shapes: Iterable[str], tenants: It
     digest = hashlib.sha256()
     for field, column in columns.items():
         digest.update(field.encode())
-        digest.update("\n".join(column.tolist()).encode() if field == "names" else column.tobytes())
+        digest.update("\n".join(column.tolist()).encode() if column.dtype == TEXT else column.tobytes())
     digest.update("\n".join((*shapes, *tenants)).encode())
     return digest.hexdigest()
 

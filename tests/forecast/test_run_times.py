@@ -3,10 +3,13 @@
 from dataclasses import replace
 
 import msgspec
+import pytest
 from hypothesis import given, strategies
 
+from scheduler.forecast import past_gangs
 from scheduler.gang import events
 from scheduler.gang.parts import run_times
+from scheduler.gang.queries import gang_times
 from scheduler.model import gangs
 from tests.support.small_core import core, gang
 
@@ -41,6 +44,31 @@ def test_the_nearest_likes_speak():
     assert known.expected_s(training(template="Job/new", size=9)) == 800, "nobody of its tenant was as large"
     assert known.expected_s(training(tenant="new", template="", size=32)) == 300, "nobody at all was"
     assert run_times.RunTimes().expected_s(training()) is None
+
+
+@pytest.mark.parametrize(("tests", "pods", "apart_s"), [(3, 1, 30), (3, 6, 30), (6, 1, 7200)])
+def test_smoke_tests_do_not_overrule_a_declaration(tests: int, pods: int, apart_s: int):
+    machine, past, days_s = core(mode="quick"), past_gangs.PastGangs(0.0), 3 * 86_400.0
+
+    def handle(event: events.Event, now: float) -> None:
+        past.decided(event, machine.handle(event, now), now)
+
+    for number in range(tests):
+        handle(events.GangSubmitted(gang(f"test-{number}", pods, template="Job/train")), number * apart_s)
+        handle(events.GangFinished(f"test-{number}"), number * apart_s + 20)
+    now, real = tests * apart_s, gang("first", 6, template="Job/train", expected_s=days_s)
+    for each in (real, gang("hour", 6, expected_s=3600.0), replace(real, name="second")):
+        handle(events.GangSubmitted(each), now)
+    assert [entry.gang.name for entry in machine.queue.in_order()] == ["hour", "second"]
+    assert gang_times.expected_ends(machine) == [now + days_s]
+    assert machine.deadline(real, now)[1] >= gang_times.known_run_s(machine, real) == days_s
+    assert past.runs(real, 0.0) == [] and machine.runs.drawn_s(real, 0.0, 0.5) == days_s
+
+
+def test_understating_does_not_fit_a_gang_before_a_reservation():
+    machine = core()
+    machine.runs = learned(7000, 7200, 9000)
+    assert gang_times.known_run_s(machine, training(expected_s=60.0)) == 9000
 
 
 def test_who_has_outlived_the_others_runs_on():
@@ -107,10 +135,10 @@ def test_servers_and_other_work_say_nothing_of_each_other():
     assert (known.expected_s(server), known.expected_s(training(template="Job/new"))) == (86_400, 2)
 
 
-def test_a_few_runs_tell_nothing_unless_they_bear_out_a_declaration() -> None:
+def test_a_few_runs_tell_nothing_without_a_declaration() -> None:
     assert not learned(20).can_estimate(training()) and not learned(20, 30).can_estimate(training())
     assert learned(20, 30, 25).can_estimate(training())
     assert learned().can_estimate(training(expected_s=3600.0)) and learned(3000).can_estimate(
         training(expected_s=3600.0)
     )
-    assert not learned(20).can_estimate(training(expected_s=3600.0))
+    assert learned(20).can_estimate(training(expected_s=3600.0))

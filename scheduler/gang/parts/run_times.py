@@ -1,13 +1,13 @@
 """Estimates a gang's run time as the median of the latest runs of similar gangs.
 
 The first available source is used: the tenant's gangs of the same template and size, that template at any size, the
-declared run time, the tenant's gangs of similar size, and the gangs of all tenants. History comes before the
-declaration, because understating it would pay off indefinitely in a queue that favours short gangs.
+declared run time, the tenant's gangs of similar size, and the gangs of all tenants. History replaces a
+declaration only where `prevails` says so.
 """
 
 import statistics
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 
@@ -84,10 +84,10 @@ class RunTimes:
         Runs no longer than `ran_s`, the time already run, are ignored. If none is longer, the estimate is twice
         `ran_s`.
         """
-        for runs in self._alike(gang):
-            longer = [seconds for seconds in runs if seconds > ran_s]
-            return float(statistics.median_high(longer)) if longer else 2 * ran_s
-        return None
+        if not (runs := self._sample(gang)):
+            return None
+        longer = [seconds for seconds in runs if seconds > ran_s]
+        return float(statistics.median_high(longer)) if longer else 2 * ran_s
 
     def own_s(self, gang: gangs.Gang) -> float:
         """Return the run time that a gang's template or declaration predicts, 0 if neither does."""
@@ -97,37 +97,28 @@ class RunTimes:
 
     def drawn_s(self, gang: gangs.Gang, ran_s: float, share: float) -> float | None:
         """Return the `share` quantile (0 < share < 1) of the total run time of a gang that has run for `ran_s`, or None."""
-        for runs in self._alike(gang):
-            return quantile(sorted(seconds for seconds in runs if seconds > ran_s) or [2 * ran_s], ran_s, share)
-        return None
+        if not (runs := self._sample(gang)):
+            return None
+        return quantile(sorted(seconds for seconds in runs if seconds > ran_s) or [2 * ran_s], ran_s, share)
 
     def can_estimate(self, gang: gangs.Gang) -> bool:
-        """Return whether a gang's run time estimate is reliable, from its template, its declaration or its tenant's history.
-
-        Even one run of the template overrides the other sources, so fewer than `TELLING_OWN` runs are reliable only if
-        they agree with the declaration within a factor of two.
-        """
-        own = [self._runs[kind] for kind in own_kinds(gang) if kind in self._runs]
-        if own:
-            return len(own[-1]) >= TELLING_OWN or all(
-                gang.expected_s / 2 < ran <= 2 * gang.expected_s for ran in own[0]
-            )
+        """Return whether a gang's estimate is reliable: it declares a run time, or its template or tenant has enough runs."""
         if gang.expected_s:
             return True
+        if own := [self._runs[kind] for kind in own_kinds(gang) if kind in self._runs]:
+            return len(own[-1]) >= TELLING_OWN
         return any(
             kind.tenant == gang.tenant and len(self._runs.get(kind, ())) >= TELLING for kind in other_kinds(gang)
         )
 
     def nearest(self, gang: gangs.Gang) -> list[float] | None:
         """Return the run times of the most similar category of gangs, shortest first, or None without any data."""
-        return next(map(sorted, self._alike(gang)), None)
+        return sorted(self._sample(gang)) or None
 
-    def _alike(self, gang: gangs.Gang) -> Iterator[Iterable[float]]:
-        """Yield each available sample of run times for a gang, the most specific first. Its declaration counts as one."""
-        yield from (self._runs[kind] for kind in own_kinds(gang) if kind in self._runs)
-        if gang.expected_s:
-            yield (gang.expected_s,)
-        yield from (self._runs[kind] for kind in other_kinds(gang) if kind in self._runs)
+    def _sample(self, gang: gangs.Gang) -> Collection[float]:
+        """Return the run times on which every estimate for a gang rests. Its declaration counts as one run."""
+        runs = next(filter(None, map(self._runs.get, kinds(gang))), ())
+        return runs if prevails(runs, gang) else (gang.expected_s,)
 
     def _latest(self, kind: Kind) -> deque[int]:
         """Return a category's run buffer, creating it if necessary, and mark the category as most recently used."""
@@ -137,6 +128,15 @@ class RunTimes:
                 self._runs.popitem(last=False)
         self._runs.move_to_end(kind)
         return self._runs[kind]
+
+
+def prevails(runs: Collection[float], gang: gangs.Gang) -> bool:
+    """Return whether earlier runs replace a gang's declaration: it has none, or their median is longer.
+
+    History lengthens a declaration, because understating would pay off forever in a queue that favours short gangs. It
+    never shortens one, because smoke tests and crashes have the same name as the real run.
+    """
+    return not gang.expected_s or 2 * sum(seconds > gang.expected_s for seconds in runs) >= len(runs) > 0
 
 
 def quantile(runs: Sequence[float], ran_s: float, share: float) -> float:
@@ -155,6 +155,11 @@ def quantile(runs: Sequence[float], ran_s: float, share: float) -> float:
     if before >= len(runs):
         return round(runs[-1] / (len(runs) + 1 - place), 6)
     return float(runs[before - 1] * (runs[before] / runs[before - 1]) ** (place - before))
+
+
+def kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
+    """Return the histories that may predict a gang, the best first. A declaration is a better guide than other templates."""
+    return own_kinds(gang) if gang.expected_s else own_kinds(gang) + other_kinds(gang)
 
 
 def own_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:

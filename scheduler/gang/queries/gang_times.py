@@ -34,8 +34,8 @@ def notice_s(state: state_views.StateView, gang: gangs.Gang) -> float:
 
 
 def known_run_s(state: state_views.StateView, gang: gangs.Gang) -> float:
-    """Return the gang's declared run time, else the longest recent run of similar gangs, or infinity if unreliable."""
-    if gang.expected_s or gang.serves or not state.runs.can_estimate(gang):
+    """Return the longest of the run times on which a gang's estimate rests, or infinity if that is unreliable."""
+    if gang.serves or not state.runs.can_estimate(gang):
         return gang.expected_s or math.inf
     return max([1.0, *(state.runs.nearest(gang) or [math.inf])])
 

@@ -55,12 +55,12 @@ def _note(s, happens, job):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _enqueue(s, job):  # type: ignore[no-untyped-def]
-    lasts_s = run_times.expected_s(s.known, job, 0.0)
+    own_s = s.known.queued_s[job] = run_times.own_s(s.known, job)
+    lasts_s = own_s or s.known.fallback_s[s.known.row[job]] or run_times.expected_s(s.known, job, 0.0)
     if lasts_s == run_times.UNKNOWN:
         lasts_s = s.known.unknown_s
     queues.add(s.queue, job, s.jobs.kind[job], states.deadline(s.rules, s.jobs, s.known, job), lasts_s)
-    own_s = s.known.declared[job] or s.known.unknown_s
-    s.queue.priority_due[job] = s.jobs.submit[job] + s.rules.priority_stretch * own_s
+    s.queue.priority_due[job] = s.jobs.submit[job] + s.rules.priority_stretch * (own_s or s.known.unknown_s)
     if s.plans.kept[JOB] != NOBODY and not states.is_behind_reservation(s, job):
         # Jobs of this shape may have been refused only because they were behind the job with the reservation.
         s.queue.blocked[s.queue.shape[job]] = False
@@ -111,7 +111,8 @@ def _waits_for_better(s, job, speed):  # type: ignore[no-untyped-def]
     if lasts_s == run_times.UNKNOWN:
         return False
     longer_s = s.rules.communication * lasts_s * (s.rules.best[s.jobs.kind[job]] / max(1, speed) - 1)
-    until = min(states.deadline(s.rules, s.jobs, s.known, job), s.jobs.submit[job] + longer_s)
+    deadline = states.deadline_for(s.rules, s.jobs, job, run_times.own_s(s.known, job))
+    until = min(deadline, s.jobs.submit[job] + longer_s)
     if until <= s.run.time[NOW]:
         return False
     ended = np.int64(0)

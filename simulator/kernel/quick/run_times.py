@@ -1,12 +1,12 @@
-"""How long jobs are expected to run, compiled: twin of ``gang.run_times`` for gangs without templates."""
+"""How long jobs are expected to run, compiled: twin of ``gang.run_times``."""
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang.parts import deadlines, run_times
+from scheduler.gang.parts import deadlines, run_limits, run_times
 from scheduler.gang.queries import gang_times
 from scheduler.model import gangs
 from simulator.kernel import jit
@@ -17,13 +17,19 @@ Floats = NDArray[np.float64]
 UNKNOWN = -1.0
 """Sentinel for a run time that cannot be estimated."""
 
+OWN, NO_KIND = 2, -1
+"""The number of columns of `RunTimes.likes` that are those of a template, and their value without one."""
+
 
 class RunTimes(NamedTuple):
     """What every job has `declared`, and the row of `likes` that lists its kinds, nearest first.
 
     `runs` has the latest runs of each kind as a ring, `learned` how many it has had. A job without a declared run time
-    or history is assumed to run for `unknown_s`. At most `most` kinds have runs; `latest` numbers the last use of each.
-    A job that has run for `endless_s`, and for what it declared, has no end.
+    or history is assumed to run for `unknown_s`. At most `most` kinds have runs, and `stored` lists them; `latest`
+    numbers the last use of each. A job that has run for `endless_s`, and for what it declared, has no end.
+
+    `queued_s` is each job's `own_s` at its arrival. By row, `fallback_s` replaces the runs of other templates in
+    backfill, unless it is 0.
     """
 
     declared: Floats
@@ -35,23 +41,51 @@ class RunTimes(NamedTuple):
     most: int = run_times.KINDS
     latest: Ints = np.zeros(0, dtype=np.int64)
     endless_s: float = gang_times.ENDLESS_S
+    stored: Ints = np.zeros(0, dtype=np.int64)
+    queued_s: Floats = np.zeros(0)
+    fallback_s: Floats = np.zeros(0)
 
 
-def new_run_times(declared: Floats, examples: Sequence[gangs.Gang], row: Ints) -> RunTimes:
-    """Number the kinds of jobs, each of which is like the example in its `row`; none of them has ended."""
+def new_run_times(
+    declared: Floats, examples: Sequence[gangs.Gang], row: Ints, templates: NDArray[Any] | None = None
+) -> RunTimes:
+    """Number the kinds of jobs, each of which is like the example in its `row` but for its template; none has ended."""
     kinds: dict[run_times.Kind, int] = {}
-    likes = [[kinds.setdefault(kind, len(kinds)) for kind in run_times.other_kinds(gang)] for gang in examples]
+    others = [[kinds.setdefault(kind, len(kinds)) for kind in run_times.other_kinds(gang)] for gang in examples]
+    likes = np.array([[NO_KIND] * OWN + each for each in others or [[]]], dtype=np.int64)
+    fallback_s = np.zeros(len(likes))
+    if templates is not None and (named := templates != "").any():
+        likes = likes[row]
+        likes[named, :OWN] = len(kinds) + _own_kinds(examples, row[named], templates[named])
+        fallback_s = np.strings.startswith(templates, run_limits.OF_POD) * float(deadlines.NO_END_S)
+        row = np.arange(len(row))
+    count = int(likes.max()) + 1
     return RunTimes(
         declared=declared,
         row=row,
-        likes=np.array(likes or [[]], dtype=np.int64),
-        runs=np.zeros((len(kinds), run_times.LATEST)),
-        learned=np.zeros(len(kinds), dtype=np.int64),
+        likes=likes,
+        runs=np.zeros((count, run_times.LATEST)),
+        learned=np.zeros(count, dtype=np.int64),
         unknown_s=deadlines.UNKNOWN_S,
         most=run_times.KINDS,
-        latest=np.zeros(len(kinds) + 1, dtype=np.int64),  # the last entry counts all uses
+        latest=np.zeros(count + 1, dtype=np.int64),  # the last entry counts all uses
         endless_s=gang_times.ENDLESS_S,
+        stored=np.full(run_times.KINDS, NO_KIND, dtype=np.int64),
+        queued_s=np.zeros(len(declared)),
+        fallback_s=fallback_s,
     )
+
+
+def _own_kinds(examples: Sequence[gangs.Gang], row: Ints, templates: NDArray[Any]) -> Ints:
+    """Number the ``run_times.own_kinds`` of jobs. A gang for each template would take longer than the replay."""
+    tenant = _numbered(np.array([gang.tenant for gang in examples]))[row]
+    size = _numbered(np.array([gang.gpus for gang in examples]))[row]
+    any_size = _numbered(_numbered(templates) * len(examples) + tenant)
+    return np.column_stack([any_size.max() + 1 + _numbered(any_size * len(examples) + size), any_size])
+
+
+def _numbered(values: NDArray[Any]) -> Ints:
+    return np.unique(values, return_inverse=True)[1]
 
 
 @jit.inner
@@ -59,37 +93,53 @@ def learn(known, job, ran_s):  # type: ignore[no-untyped-def]
     """Record the run time of a finished job."""
     for i in range(known.likes.shape[1]):
         kind = known.likes[known.row[job], i]
+        if kind == NO_KIND:
+            continue
         known.runs[kind, known.learned[kind] % known.runs.shape[1]] = np.rint(ran_s)
         known.learned[kind] += 1
         known.latest[-1] += 1
         known.latest[kind] = known.latest[-1]
         if known.learned[kind] == 1:
-            _limit_kinds(known, kind)
+            _store(known, kind)
 
 
 @jit.inner
-def _limit_kinds(known, newest):  # type: ignore[no-untyped-def]
-    """Forget the least recently run kind if there are too many."""
-    count, oldest = 0, newest
-    for kind in range(len(known.learned)):
-        if known.learned[kind]:
-            count += 1
-            if known.latest[kind] < known.latest[oldest]:
-                oldest = kind
-    if count > known.most:
-        known.learned[oldest] = 0
+def _store(known, kind):  # type: ignore[no-untyped-def]
+    """List a new kind, in place of the least recently run one if there are too many."""
+    oldest, used = 0, known.latest[-1]
+    for slot in range(known.most):
+        if known.stored[slot] == NO_KIND:
+            known.stored[slot] = kind
+            return
+        if known.latest[known.stored[slot]] < used:
+            oldest, used = slot, known.latest[known.stored[slot]]
+    known.learned[known.stored[oldest]] = 0
+    known.stored[oldest] = kind
 
 
 @jit.inner
 def expected_s(known, job, ran_s):  # type: ignore[no-untyped-def]
     """Return for how long a job that has run for some time is expected to run in all, or `UNKNOWN`."""
-    if known.declared[job]:
-        return known.declared[job] if known.declared[job] > ran_s else 2 * ran_s
-    for i in range(known.likes.shape[1]):
+    declared = known.declared[job]
+    for i in range(OWN if declared else known.likes.shape[1]):
         kind = known.likes[known.row[job], i]
-        if known.learned[kind]:
+        if kind != NO_KIND and known.learned[kind]:
+            if declared and 2 * _count_longer(known, kind, declared) < min(known.runs.shape[1], known.learned[kind]):
+                break
             return _median_of_longer(known, kind, ran_s)
-    return UNKNOWN
+    if not declared:
+        return UNKNOWN
+    return declared if declared > ran_s else 2 * ran_s
+
+
+@jit.inner
+def own_s(known, job):  # type: ignore[no-untyped-def]
+    """Return the run time that a job's template or declaration predicts, 0 if neither does."""
+    for i in range(OWN):
+        kind = known.likes[known.row[job], i]
+        if kind != NO_KIND and known.learned[kind]:
+            return expected_s(known, job, 0.0) or 1.0
+    return known.declared[job]
 
 
 @jit.inner
@@ -109,12 +159,18 @@ def endless_at(known, jobs, job):  # type: ignore[no-untyped-def]
 
 
 @jit.inner
+def _count_longer(known, kind, seconds):  # type: ignore[no-untyped-def]
+    longer = 0
+    for i in range(min(known.runs.shape[1], known.learned[kind])):
+        longer += known.runs[kind, i] > seconds
+    return longer
+
+
+@jit.inner
 def _median_of_longer(known, kind, ran_s):  # type: ignore[no-untyped-def]
     """Return the upper median of a kind's run times above `ran_s`, or twice `ran_s` if there are none."""
     count = min(known.runs.shape[1], known.learned[kind])
-    longer = 0
-    for i in range(count):
-        longer += known.runs[kind, i] > ran_s
+    longer = _count_longer(known, kind, ran_s)
     if longer == 0:
         return 2 * ran_s
     median = np.inf

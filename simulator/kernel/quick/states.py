@@ -119,9 +119,15 @@ def new_plans(nodes: arrays.Nodes, jobs: int) -> Plans:
 @jit.hot
 def deadline(settings, jobs, known, job):  # type: ignore[no-untyped-def]
     """Return a job's starvation deadline."""
-    if not known.declared[job]:
+    return deadline_for(settings, jobs, job, known.queued_s[job])
+
+
+@jit.hot
+def deadline_for(settings, jobs, job, own_s):  # type: ignore[no-untyped-def]
+    """Return the starvation deadline that a job would have with some ``run_times.own_s``."""
+    if not own_s:
         return jobs.submit[job] + settings.undeclared_s[jobs.kind[job]]
-    return jobs.submit[job] + min(settings.longest_s, settings.stretch * known.declared[job])
+    return jobs.submit[job] + min(settings.longest_s, settings.stretch * own_s)
 
 
 @jit.hot

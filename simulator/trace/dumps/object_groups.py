@@ -9,7 +9,7 @@ from typing import Any
 import networkx as nx
 
 from scheduler.objects import pods
-from scheduler.workloads import identities, outlines, watched_kinds
+from scheduler.workloads import identities, outlines, templates, watched_kinds
 from simulator.trace.dumps.times import Item
 
 Key = tuple[str, str, str]
@@ -61,6 +61,12 @@ class Group:
     def name(self) -> str:
         top = self.top
         return next(_gangs(top), key(top))[2] if top["kind"] == "Pod" else key(top)[2]
+
+    @property
+    def template(self) -> str:
+        """Return the workload's `Gang.template`. An owner that the dump lacks counts as a Job."""
+        owner = next(_gangs(self.top), None)
+        return templates.of_name("Job", owner[2]) if owner else templates.of_name(*key(self.top)[1:])
 
 
 def key(item: Item) -> Key:

@@ -43,6 +43,7 @@ class Workload:
     eligible_s: float = 0.0
     expected_s: float = 0.0
     waited_s: float | None = None
+    template: str = ""
 
 
 class Reader:
@@ -214,7 +215,18 @@ def _described(group: object_groups.Group) -> Workload:
     resumed = [times.condition(each, "Requeued", reason="Reactivated") for each in group.of_kind("Workload")]
     resumed.append(0.0 if _is_queued(group) else times.condition(top, "Suspended", state="False"))
     declared = _declared([top, *group.pods[:1]])
-    return Workload(group.name, str(tenant), (), times.created(top), 0.0, 0.0, priority, max(resumed), declared)
+    return Workload(
+        group.name,
+        str(tenant),
+        (),
+        times.created(top),
+        0.0,
+        0.0,
+        priority,
+        max(resumed),
+        declared,
+        template=group.template,
+    )
 
 
 def _is_sweep(group: object_groups.Group) -> bool:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 
 from scheduler.model.machine_models import catalog, gpu_products
-from simulator.trace import backlogs, caveats, jobs, pods
+from simulator.trace import backlogs, caveats, job_names, jobs, pods
 
 MAX_GPUS = 65_536
 MAX_SUBMIT_S = 4e9
@@ -55,6 +55,8 @@ class JobList:
         When a job that never ran was cancelled; infinite if it is still pending, NaN if neither.
     without_gpus : str
         The remedy if no job has GPUs.
+    job_names : list of str
+        What their submitters called the jobs, whereas `names` may be ids; "" where the file does not say.
     """
 
     names: list[str]
@@ -72,6 +74,7 @@ class JobList:
     notes: list[str] = field(default_factory=list)
     waited_until_s: jobs.Floats | None = None
     without_gpus: str = ""
+    job_names: list[str] = field(default_factory=list)
 
 
 def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str) -> jobs.Trace:
@@ -123,6 +126,7 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
         eligible_s=None if listed.eligible_s is None else listed.eligible_s[rows] - began_s,
         start_s=None if listed.start_s is None else listed.start_s[rows] - began_s,
         waited_s=waited[rows],
+        templates=job_names.templates_of([listed.job_names[row] for row in rows]) if listed.job_names else None,
         shape=[distinct[kind] for kind in kinds],
         tenant=[tenant_indexes[tenant] for tenant in tenants],
         tenants=list(tenant_indexes),

@@ -96,6 +96,7 @@ def _trace(name: str, ran: list[Workload], sha256: str, size: pods.PodSize, note
         submit_s=[each.submit_s - first for each in ran],
         duration_s=[each.end_s - each.start_s for each in ran],
         expected_s=[each.expected_s for each in ran],
+        templates=[each.template for each in ran],
         eligible_s=[each.eligible_s - first if each.eligible_s else np.nan for each in ran],
         start_s=[each.start_s - first if each.start_s else np.nan for each in ran],
         waited_s=[np.nan if each.waited_s is None else each.waited_s for each in ran],

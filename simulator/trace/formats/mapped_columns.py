@@ -75,6 +75,7 @@ def read(source: tables.Table, name: str, columns: Mapping[str, str], size: pods
     requested_models = models if asked else []
     listed = job_lists.JobList(
         names=_names(source, columns),
+        job_names=_job_names(source, columns),
         submit_s=begin,
         duration_s=np.where(_states(source).is_in(WAITING), np.nan, duration),
         gpus=gpus,
@@ -178,6 +179,13 @@ def _names(source: tables.Table, columns: Mapping[str, str]) -> list[str]:
     if "name" not in columns:
         return [f"job-{row:06d}" for row in range(len(source))]
     return tables.whole_numbers(source.text(columns["name"])).to_list()
+
+
+def _job_names(source: tables.Table, columns: Mapping[str, str]) -> list[str]:
+    """Return `JobList.job_names`. Ids such as ``job-17`` would give all jobs one template."""
+    if "job_name" in columns:
+        return source.text(columns["job_name"], "").to_list()
+    return _names(source, columns) if "name" in columns and not ID.search(tables.plain(columns["name"])) else []
 
 
 def _gpus(source: tables.Table, columns: Mapping[str, str]) -> tuple[np.ndarray, np.ndarray]:

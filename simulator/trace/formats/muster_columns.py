@@ -16,7 +16,7 @@ import pydantic
 from scheduler.model import gangs, node_constraints, requests
 from scheduler.model.machine_models import gpu_products
 from simulator import whole_files
-from simulator.trace import backlogs, jobs, pods, repeats, spreadsheets, tables
+from simulator.trace import backlogs, job_names, jobs, pods, repeats, spreadsheets, tables
 
 REQUIRED = ("name", "submit_s", "duration_s", "gpus")
 JOB_COLUMNS = (
@@ -30,6 +30,7 @@ JOB_COLUMNS = (
     "start_s",
     "waited_s",
     "origin_s",
+    "template",
 )
 
 POD_COLUMNS = {
@@ -45,6 +46,7 @@ POD_COLUMNS = {
 GANG_COLUMNS = {
     "min_member": (0, 0, 100_000),
     "preemptible": (1, 0, 1),
+    "resumable": (0, 0, 1),
     "notice_s": (0, 0, 315_360_000),
     "communication_milli": (0, 0, 1000),
     "message_bytes": (0, 0, 1 << 50),
@@ -101,6 +103,7 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
         submit_s=submit,
         duration_s=duration,
         waited_s=waited,
+        templates=_templates(source),
         expected_s=_expected(source),
         eligible_s=_moments(source, "eligible_s", began_s),
         start_s=_moments(source, "start_s", began_s),
@@ -171,6 +174,8 @@ def frame(trace: jobs.Trace) -> pl.DataFrame:
             "expected_s": trace.expected_s,
             "tenant": tenants.gather(trace.tenant),
             "priority": trace.priority,
+            # Without this column, a reader would derive templates from names that may be made up.
+            "template": pl.Series(trace.job_templates().tolist(), dtype=pl.String).replace("", None),
         }
     )
     if trace.recorded_wait_s is not None:
@@ -201,6 +206,12 @@ def _expected(source: tables.Table) -> jobs.Floats | None:
     return np.maximum(source.numbers("expected_s", -1, MAX_DURATION_S, default=0), 0)
 
 
+def _templates(source: tables.Table) -> list[str]:
+    if source.has("template"):
+        return source.text("template", "").to_list()
+    return job_names.templates_of(source.text("name").to_list())
+
+
 def _moments(source: tables.Table, field: str, began_s: float) -> jobs.Floats | None:
     return source.instants(field, MAX_SUBMIT_S, float("nan")) - began_s if source.has(field) else None
 
@@ -216,6 +227,7 @@ def _row(shape: jobs.JobShape) -> dict[str, Any]:
         "pods": first.count if plain else 1,
         "min_member": own.min_member,
         "preemptible": int(own.preemptible),
+        "resumable": int(own.resumable),
         "notice_s": round(own.notice_s),
         "communication_milli": shape.communication_milli,
         "message_bytes": shape.message_bytes,
@@ -262,6 +274,7 @@ def _shape(source: tables.Table, row: int, numbers: dict[str, int], texts: dict[
             constraint=gangs.TopologyConstraint(texts["required_level"], texts["preferred_level"]),
             min_member=numbers["min_member"],
             preemptible=bool(numbers["preemptible"]),
+            resumable=bool(numbers["resumable"]),
             notice_s=float(numbers["notice_s"]),
         )
         recorded = (texts["recorded_on"], texts["recorded_gpus"], _assumed(texts["assumed"]))

@@ -82,6 +82,7 @@ def read(file: str, data: bytes, name: str, size: pods.PodSize = pods.DEFAULT, t
     ran, keys = [record for record, _, _ in runs], (tenant,) if tenant else TENANTS
     listed = job_lists.JobList(
         names=[each.job for each in ran],
+        job_names=[each.values.get("jobname", "") for each in ran],
         submit_s=np.array([each.time("ctime") or each.time("qtime") or math.nan for each in ran], dtype=np.float64),
         duration_s=np.array([end - each.time("start") for each, _, end in runs], dtype=np.float64),
         gpus=np.array([_gpus(each, found) for each in ran], dtype=np.int64),

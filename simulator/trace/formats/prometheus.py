@@ -127,6 +127,7 @@ def read(file: str, result: dict[str, Any], name: str, sha256: str, size: pods.P
     tenants, names, begin, end, gpus = zip(*listed, strict=True)
     made = job_lists.JobList(
         names=list(names),
+        job_names=list(names),
         submit_s=np.array(begin, dtype=np.float64),
         duration_s=np.array(end) - np.array(begin),
         gpus=np.array(gpus),

@@ -175,6 +175,7 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
         start_s=start,
         waited_until_s=np.where(throttled, np.nan, _waited_until(source, fields, start)),
         without_gpus=UNTRACKED,
+        job_names=source.text(fields["jobname"], "").to_list() if "jobname" in fields else [],
     )
     return job_lists.trace(name, _whole(listed), size, source.sha256, source.file)
 
@@ -280,6 +281,7 @@ def _whole(listed: job_lists.JobList) -> job_lists.JobList:
         start_s=None if listed.start_s is None else listed.start_s[largest],
         waited_until_s=None if listed.waited_until_s is None else listed.waited_until_s[largest],
         without_gpus=listed.without_gpus,
+        job_names=[listed.job_names[row] for row in largest] if listed.job_names else [],
     )
 
 
@@ -289,7 +291,7 @@ def of_json(file: str, digest: str, listed: list[Any]) -> tables.Table:
         name: []
         for name in (
             *("JobID", "Account", "Submit", "Eligible", "Start", "ElapsedRaw", "TimelimitRaw", "Priority", "State"),
-            *("End", "AllocTRES", "ReqTRES"),
+            *("End", "AllocTRES", "ReqTRES", "JobName"),
         )
     }
     for number, job in enumerate(listed):
@@ -303,6 +305,7 @@ def of_json(file: str, digest: str, listed: list[Any]) -> tables.Table:
         rows["JobID"].append(
             f"{leader}+{offset}" if leader else _array_id(job.get("array")) or str(job.get("job_id", number))
         )
+        rows["JobName"].append(str(job.get("name") or "") or None)
         rows["TimelimitRaw"].append(str(_value(time.get("limit")) or "") or None)
         rows["Account"].append(str(job.get("account") or job.get("user") or "default"))
         rows["Submit"].append(str(_value(time.get("submission", 0))))

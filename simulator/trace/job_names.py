@@ -1,0 +1,17 @@
+"""The templates that the live scheduler would derive from the names of a trace's jobs."""
+
+import polars as pl
+
+from scheduler.workloads import templates
+
+
+def templates_of(names: list[str]) -> list[str]:
+    """Return the template of a Job with each name, spelled as Kubernetes requires. A name without letters is only an id.
+
+    >>> templates_of(["train-1", "Train_12_eval", "4711_3", ""])
+    ['Job/train', 'Job/train-eval', '', '']
+    """
+    spelled = pl.Series(names, dtype=pl.String).str.to_lowercase().str.replace_all(r"[\W_]+", "-").str.strip_chars("-")
+    distinct = spelled.filter(spelled.str.contains(r"\pL")).unique().to_list()
+    known = {name: templates.of_name("Job", name) for name in distinct}
+    return [known.get(name, "") for name in spelled.to_list()]
