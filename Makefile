@@ -129,6 +129,7 @@ ai-evidence: $(STAMP) ## self-test evidence for CNCF's AI conformance; CHECKLIST
 bench: $(BENCHMARKS) ## all benchmarks, which takes hours; bench-NAME writes build/bench/NAME.json
 bench-openb: ## the published packing experiment and our policy beside it
 bench-gangs: ## waits of gangs on public traces under three policies
+bench-placement: ## completion time and work per GPU-hour, beside models of Kueue and MostAllocated
 bench-lending: ## utilisation and waits of three tenants that lend to each other
 bench-serving: ## redundancy of services and free nodes, beside kube-scheduler's scoring
 bench-health: ## interruptions on recorded faults, with and without node health

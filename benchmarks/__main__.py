@@ -16,11 +16,11 @@ from benchmarks.busy import event_times, preemption, statuses
 from benchmarks.cluster import churn, full_clusters, live, node_changes, starts, stock
 from benchmarks.gateway import hooks
 from benchmarks.node import driver
-from benchmarks.queues import lending, mixed_fleets, steady_waits
+from benchmarks.queues import lending, mixed_fleets, placement, steady_waits
 from benchmarks.rivals import contest, contestants, results, rows
 from benchmarks.serving import replays
 from scheduler.common import heap
-from simulator import whole_files
+from simulator import whole_files, workers
 from simulator.packing_study import studies
 from simulator.report import sheet, tables
 from tests.testbed import versions
@@ -53,6 +53,29 @@ def run_openb(quick: bool, traces: Path | None, check: bool) -> None:
 def run_gangs(traces: Path | None, check: bool) -> None:
     """Take waits and bandwidth of gangs on public traces."""
     finish("gangs", list(progress(figure.take("gangs", gangs.measurements(traces)))), check)
+
+
+@bench.command("placement")
+@click.option("--traces", type=click.Path(path_type=Path), help="Folder with the public traces.")
+@click.option(
+    "--seed", "seeds", type=click.IntRange(1), multiple=True, default=placement.SEEDS, help="May be repeated."
+)
+@click.option(
+    "--only",
+    type=click.Choice(sorted({setting.cluster for setting in placement.TABLE})),
+    help="Take one cluster, and write placement-CLUSTER.json.",
+)
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_placement(traces: Path | None, seeds: tuple[int, ...], only: str | None, check: bool) -> None:
+    """Measure completion time and work per GPU-hour beside models of Kueue and kube-scheduler."""
+    made = placement.Bench(traces, seeds, workers.default())
+    settings = [setting for setting in placement.TABLE if only in (None, setting.cluster)]
+    try:
+        print_sheet(made.table(settings))
+    except figure.Missing as error:
+        raise click.ClickException(str(error)) from error
+    figures = list(figure.take("placement", made.measurements(settings)))
+    finish(f"placement-{only}" if only else "placement", figures, check, cells=made.as_json())
 
 
 @bench.command("lending")
@@ -285,7 +308,7 @@ def print_sheet(made: sheet.Sheet) -> None:
 def finish(name: str, figures: list[figure.Figure], check: bool, **more: object) -> None:
     """Print the table and write the JSON file."""
     words = {True: "ok", False: "MISSED", None: ""}
-    lines = [(f.figure, shown(f), str(f.bound), f.bound.unit, words[f.ok], f.note) for f in figures]
+    lines = [(f.figure, shown(f), limits(f.bound), f.bound.unit, words[f.ok], f.note) for f in figures]
     table = sheet.sheet(f"bench {name}", "<figure|value|bound|<unit|<|<note", lines, str(host.hardware()["cpu"]))
     print_sheet(table)
     result = {
@@ -300,6 +323,11 @@ def finish(name: str, figures: list[figure.Figure], check: bool, **more: object)
     click.echo(f"{path}: {len(figures)} figures, {bounded} of them with a bound, {missed} missed")
     if check and missed:
         sys.exit(1)
+
+
+def limits(bound: figure.Bound) -> str:
+    """Write a bound with its goal."""
+    return str(bound) if bound.goal is None else f"{bound} (goal {bound.goal:g})".strip()
 
 
 def shown(taken: figure.Figure) -> str:

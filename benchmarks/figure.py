@@ -20,6 +20,7 @@ class Bound:
     at_most: float | None = None
     at_least: float | None = None
     more_than: float | None = None
+    goal: float | None = None
 
     @property
     def value(self) -> float | None:
@@ -75,7 +76,9 @@ def bounds(section: str) -> dict[str, Bound]:
     """Read the bounds of one benchmark, in file order."""
     table = tomllib.loads(BOUNDS.read_text(encoding="utf-8"))[section]
     return {
-        name: Bound(entry["unit"], **{way: entry[way] for way in ("at_most", "at_least", "more_than") if way in entry})
+        name: Bound(
+            entry["unit"], **{way: entry[way] for way in ("at_most", "at_least", "more_than", "goal") if way in entry}
+        )
         for name, entry in table.items()
     }
 

@@ -21,8 +21,8 @@ from scheduler.placement.packing import gang_prices, model_prices
 from scheduler.placement.pricing import targets
 from scheduler.placement.score import fragmentation
 from scheduler.snapshot import demands, snapshots
-from simulator import faults, kernel, outcomes, pieces, replay
-from simulator.collectives import runtimes
+from simulator import faults, kernel, outcomes, peers, pieces, replay
+from simulator.collectives import crossings, runtimes
 from simulator.collectives.speeds import EQUAL, Speeds
 from simulator.trace import jobs
 
@@ -81,7 +81,7 @@ def refusal(
     if any(shape.gpus > 8 for shape in scored.topology.shapes):
         return "it knows no nodes with more than eight GPUs"
     empty = snapshots.empty(scored.topology)
-    for number, shape in enumerate(trace.shapes):
+    for number, shape in enumerate(peers.submitted(trace, scored).shapes):
         why = _gang_refusal(shape.gang, scored, empty)
         if why:
             example = trace.names[trace.shape == number][:1].tolist()
@@ -101,6 +101,8 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
     role = gang.roles[0]
     if gang.serves or gang.resident or gang.keeps_order or gang.time_limit_s:
         return "it knows no services, resident gangs, time limits and gangs that Kueue admitted"
+    if any(each.request.alternatives for each in gang.roles):
+        return "it knows no alternative requests, such as Kueue's flavors"
     if gang.minimum < gang.size or role.segment or role.spread:
         return "it knows no gangs with a minimum, segments or spread"
     if len(gang.roles) > 1 and not _is_uneven(gang, int(scored.topology.gpus.max())):
@@ -165,17 +167,19 @@ class Compiled:
         fleet = scored.topology
         self.trace, self.scored, self.tiers = trace, scored, tiers
         self.times, self.references = runtimes.on_fleet(times, fleet), replay.References(fleet, tiers)
-        recorded = isinstance(times, runtimes.RecordedRuntimes) and not speeds.by_machine
+        recorded = isinstance(times, runtimes.RecordedRuntimes) and speeds == EQUAL
         self.slowed = slowdowns.new_slowdowns(tree.NOTHING if recorded else trace.shape.astype(np.int64))
-        self._speeds = speeds
-        self._by_rank, rank = np.unique(speeds.of_nodes(fleet)[np.argsort(fleet.tie)], return_inverse=True)
-        if len(self._by_rank) > slowdowns.SPEEDS:
-            raise ValueError(f"the machine models have {len(self._by_rank)} speeds; give at most {slowdowns.SPEEDS}")
-        if len(self._by_rank) > 1:
+        self._pace = replay.Pace(self.references, self.times, speeds, ())
+        distinct, rank = np.unique(speeds.of_nodes(fleet)[np.argsort(fleet.tie)], return_inverse=True)
+        if len(distinct) > slowdowns.SPEEDS:
+            raise ValueError(f"the machine models have {len(distinct)} speeds; give at most {slowdowns.SPEEDS}")
+        if len(distinct) > 1:
             self.slowed = self.slowed._replace(speed_rank=rank.astype(np.int64))
         self.strict = queue.mode == "fifo"
         self.refused = _refused(trace, scored, tiers)
-        self.classes, self.pods, self.ganged, kind, examples = _classes(trace, scored, self.refused)
+        self.classes, self.pods, self.ganged, kind, examples = _classes(
+            peers.submitted(trace, scored), scored, self.refused
+        )
         self._examples, self._measure = examples, scored.tables.whole
         self._updates: list[tuple[int, targets.TargetWorkload]] = []  # the next one last
         self._updated = 0
@@ -208,6 +212,18 @@ class Compiled:
         """Have a replay that has not begun report the fragmentation for some pods, as with ``Replay.measured``."""
         self._measure = fragmentation.compile_fragmentation(self.scored.topology, pods)
         self.rule = arrays.rule_of(self.scored, self._measure)
+        return self
+
+    def crossing(self, costs: crossings.Costs) -> Self:
+        """Give a replay that has not begun the true costs of crossing, as with ``Replay.crossing_costs``."""
+        if costs:
+            fleet, order = self.scored.topology, self.nodes.order
+            self._pace = dataclasses.replace(self._pace, crossing_costs=costs)
+            self.slowed = slowdowns.new_slowdowns(self.trace.shape.astype(np.int64))._replace(
+                speed_rank=self.slowed.speed_rank,
+                cost_rank=crossings.cost_ranks(fleet, costs)[:, order].ravel(),
+                link_rank=crossings.link_ranks(fleet)[order],
+            )
         return self
 
     def _update_mix(self) -> None:
@@ -265,20 +281,12 @@ class Compiled:
     def _learn_slowdown(self) -> None:
         """Tell compiled code how long the job runs of which it could not say."""
         job, place = int(self.run.heap_job[self.run.totals[HEAP]]), int(self.run.totals[PLACE])
-        links, rank = divmod(place, slowdowns.SPEEDS)
-        bandwidth_mb_s, networked = divmod(links, 2)
-        number = int(self.trace.shape[job])
+        number, slot = int(self.trace.shape[job]), int(self.jobs.slot[job])
         shape = self.trace.shapes[number]
-        reference = self.references.of(number, shape)
-        factor = self._speeds.stretch(shape, float(self._by_rank[rank])) * self.times.seconds(
-            1.0,
-            shape,
-            bandwidth_mb_s,
-            reference.bandwidth_mb_s,
-            sum(role.count * role.request.gpus for role in shape.gang.roles),
-            nodes=shape.gang.size if networked else 1,
-            reference_nodes=reference.nodes,
-        )
+        pods = [role.request.gpus for role in shape.gang.roles for _ in range(role.count)]
+        nodes = self.nodes.order[self.run.slot_row[slot : slot + len(pods)]].tolist()
+        gpus = dict(zip(nodes, pods, strict=True))
+        factor = self._pace.stretch(number, shape, gpus, int(self.jobs.bandwidth[job]), nodes)
         self.slowed = slowdowns.with_factor(self.slowed, job, place, factor)
 
     def _advance(self, steps: int) -> bool:

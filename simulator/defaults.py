@@ -1,6 +1,7 @@
 """What the commands replay unless a flag says otherwise: a default installation, and each peer with its own queue."""
 
-from collections.abc import Mapping
+import functools
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from scheduler import policies
@@ -19,6 +20,12 @@ def is_peer(policy: scoring_policies.ScoringPolicy) -> bool:
     """Return whether a policy is the built-in model of another scheduler. A user's own policy would run in Muster."""
     name = policy.metadata.name
     return name != policies.DEFAULT and name in policies.names() and policy == policies.load(name)
+
+
+def run_time(compared: Iterable[scoring_policies.ScoringPolicy]) -> scoring_policies.RunTime:
+    """Return how jobs really run under all policies of a comparison: each figure as the first one states it."""
+    stated = (policy.spec.run_time for policy in compared)
+    return functools.reduce(scoring_policies.RunTime.over, stated, scoring_policies.RunTime())
 
 
 def queue(

@@ -12,6 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from simulator import outcomes
+from simulator.collectives import crossings
 from simulator.trace import jobs
 
 Rows = NDArray[np.bool_]
@@ -67,6 +68,28 @@ def _stretch(outcome: outcomes.Outcome) -> Floats:
     jobs = outcome.jobs
     known = (jobs.state == outcomes.State.FINISHED) & (jobs.reference_s > 0)
     return np.where(known, useful_s(outcome) / np.where(known, jobs.reference_s, 1.0), 1.0)
+
+
+def split(outcome: outcomes.Outcome) -> Rows:
+    """Return the communicating gangs whose last placement spanned several domains of a level of which one can hold them."""
+    trace, level = outcome.trace, outcome.jobs.level
+    wide = _communicating(trace) & (level >= 0) & (level < len(outcome.topology.tree.levels) - 2)
+    least = np.zeros(len(trace.shapes), dtype=np.int64)
+    for number in np.unique(trace.shape[wide]):
+        least[number] = crossings.unsplit_level(outcome.topology, trace.shapes[number].gang)
+    return wide & (level < least[trace.shape])
+
+
+def split_share(outcome: outcomes.Outcome) -> float:
+    """Return the share of the communicating gangs' work that ran `split`, in recorded GPU time."""
+    work = outcome.trace.gpus() * outcome.jobs.reference_s * (_communicating(outcome.trace) & (outcome.jobs.starts > 0))
+    return float(work[split(outcome)].sum() / work.sum()) if work.any() else 0.0
+
+
+def _communicating(trace: jobs.Trace) -> Rows:
+    return np.array([each.gang.size > 1 and each.gang.communicates for each in trace.shapes], dtype=np.bool_)[
+        trace.shape
+    ]
 
 
 def gpu_types(trace: jobs.Trace) -> list[str]:

@@ -23,8 +23,8 @@ from scheduler.placement import bandwidths, engine, learned_mixes, placements, s
 from scheduler.placement.pricing import targets
 from scheduler.placement.score import fragmentation
 from scheduler.snapshot import demands, fleet_caches, snapshots, topologies
-from simulator import clock, faults, outcomes, pieces, shrunk_jobs
-from simulator.collectives import runtimes
+from simulator import clock, faults, outcomes, peers, pieces, shrunk_jobs
+from simulator.collectives import crossings, recordings, runtimes
 from simulator.collectives.speeds import EQUAL, Speeds
 from simulator.trace.jobs import JobShape, Trace
 
@@ -136,6 +136,8 @@ class Replay:
         When the queue is served though nothing has happened, as a live scheduler does by a timer.
     speeds : Speeds
         Of the machine models.
+    crossing_costs : tuple of (str, int)
+        By level, how many thousandths longer a gang really runs across its domains. No decision reads it.
     incidents : sequence of (float, Incident)
         What happens to nodes at known times, beside the faults that are drawn.
     withdrawn_s : mapping of job name to float
@@ -171,6 +173,7 @@ class Replay:
     answered: Answered | None = None
     aged_s: Sequence[float] = ()
     speeds: Speeds = field(default=EQUAL, kw_only=True)
+    crossing_costs: crossings.Costs = field(default=(), kw_only=True)
     incidents: Sequence[faults.Timed] = field(default=(), kw_only=True)
     withdrawn_s: Mapping[str, float] = field(default_factory=dict, kw_only=True)
     calendar: events.CalendarChanged | None = field(default=None, kw_only=True)
@@ -196,7 +199,8 @@ class Replay:
     _waited_for: dict[str, int] = field(default_factory=dict)
     _evictions: dict[str, int] = field(default_factory=dict)
     _breakage: faults.Breakage = field(init=False)
-    _reference: "References" = field(init=False)
+    _pace: "Pace" = field(init=False)
+    _submitted: Trace = field(init=False)
     _next_sample_s: float = 0.0
     _interval_s: float = 0.0
     _repairs: int = 0
@@ -219,7 +223,8 @@ class Replay:
         self.jobs = outcomes.new_jobs(len(self.trace))
         self.machine = decision_machine.Machine(self.scored, self.queue, self.tiers)
         self._breakage = faults.Breakage(fleet, self.broken, np.random.default_rng(self.seed))
-        self._reference = References(fleet, self.tiers)
+        self._pace = Pace(References(fleet, self.tiers), self.runtime, self.speeds, self.crossing_costs)
+        self._submitted = peers.submitted(self.trace, self.scored)
         self._meter = outcomes.GpuMeter(self.trace, fleet)
         recorded = faults.recorded(
             fleet, self.broken, float(self.trace.submit_s[0]) if len(self.trace) else 0.0, self.seed
@@ -372,7 +377,7 @@ class Replay:
             account = accounts.Account(self._clock.now, self._clock.now, hourly=False)
             self._usage = gpu_meters.Meter(self.machine, account)
         self._arrived += 1
-        gang = demands.with_mig_rule(self.scored.topology, self.trace.gang(row))
+        gang = demands.with_mig_rule(self.scored.topology, self._submitted.gang(row))
         self._row[gang.name] = row
         self._remaining_s[row] = float(self.trace.duration_s[row])
         self._queued_s[row] = self._clock.now
@@ -621,23 +626,13 @@ class Replay:
 
     def _slowdown(self, row: int, placement: placements.Placement) -> float:
         """Return run time here over run time at the reference."""
-        shape = self.trace.shapes[int(self.trace.shape[row])]
-        reference = self._reference.of(int(self.trace.shape[row]), shape)
-        self.jobs.reference_mb_s[row] = reference.bandwidth_mb_s
-        gpus = sum(grant.mask.bit_count() for grant in placement.grants)
-        nodes = self.scored.topology.nodes
-        speed = min(
-            (self.speeds.of(nodes[grant.node].machine) for grant in placement.grants if grant.mask), default=1.0
-        )
-        return self.speeds.stretch(shape, speed) * self.runtime.seconds(
-            1.0,
-            shape,
-            placement.bandwidth_mb_s,
-            reference.bandwidth_mb_s,
-            gpus,
-            nodes=joined(self.scored.topology, placement),
-            reference_nodes=reference.nodes,
-        )
+        number, gpus = int(self.trace.shape[row]), Counter[int]()
+        shape = self.trace.shapes[number]
+        self.jobs.reference_mb_s[row] = self._pace.references.of(number, shape).bandwidth_mb_s
+        for grant in placement.grants:
+            if grant.mask or grant.partitions:
+                gpus[grant.node] += grant.mask.bit_count()
+        return self._pace.stretch(number, shape, gpus, placement.bandwidth_mb_s, placement.nodes)
 
     def _stop(self, row: int, eviction: effects.Evict, now: float) -> None:
         """Note an eviction: what the checkpoints hold survives."""
@@ -714,6 +709,35 @@ class References:
         return self._known[number]
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class Pace:
+    """How a placement really changes a job's run time, here and in the compiled replay."""
+
+    references: References
+    runtime: runtimes.RuntimeModel
+    speeds: Speeds
+    crossing_costs: crossings.Costs
+
+    def stretch(self, number: int, shape: JobShape, gpus: Mapping[int, int], mb_s: int, nodes: Sequence[int]) -> float:
+        """Return the run time of shape `number` over the recorded one. Its nodes with devices have `gpus` GPUs each."""
+        fleet, reference = self.references.fleet, self.references.of(number, shape)
+        speed = min((self.speeds.of_node(fleet.nodes[node]) for node in gpus), default=self.speeds.usual)
+        whole = {node: count for node, count in gpus.items() if count}
+        links = crossings.uncrossed(fleet, self.crossing_costs, whole) if mb_s else None
+        links = links or recordings.Recording(mb_s, _joined(fleet, nodes))
+        collectives = self.runtime.seconds(
+            1.0,
+            shape,
+            links.bandwidth_mb_s,
+            reference.bandwidth_mb_s,
+            sum(whole.values()),
+            nodes=links.nodes,
+            reference_nodes=reference.nodes,
+        )
+        crossing = crossings.stretch(fleet, self.crossing_costs, shape.gang, whole)
+        return self.speeds.stretch(shape, speed) * collectives * crossing
+
+
 @fleet_caches.per_fleet(1)
 def _default_scoring(fleet: topologies.Topology) -> scorings.Scoring:
     default = scoring_policies.ScoringPolicy(metadata=scoring_policies.Metadata(name="reference"))
@@ -737,7 +761,10 @@ def _reference(fleet: topologies.Topology, tiers: bandwidths.Tiers, gang: gangs.
 
 def joined(fleet: topologies.Topology, placement: placements.Placement) -> int:
     """Return the nodes that a network joins: 1 where one NVLink fabric spans all GPUs."""
-    nodes = placement.nodes
+    return _joined(fleet, placement.nodes)
+
+
+def _joined(fleet: topologies.Topology, nodes: Sequence[int]) -> int:
     fabrics = {gpu.fabric_id for node in nodes for gpu in fleet.nodes[node].gpus}
     return 1 if len(fabrics) == 1 and "" not in fabrics else len(nodes)
 

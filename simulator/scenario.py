@@ -7,8 +7,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from types import FrameType
 
-import numpy as np
-
 from scheduler.common import lazy_imports
 from scheduler.gang import effects, events, queue_config
 from scheduler.gang.parts import holdings
@@ -17,8 +15,8 @@ from scheduler.model import fabrics
 from scheduler.placement import scoring_policies, scorings
 from scheduler.placement.pricing import targets
 from scheduler.snapshot import snapshots, topologies
-from simulator import faults, outcomes, pieces, replay
-from simulator.collectives import runtimes
+from simulator import faults, outcomes, peers, pieces, replay
+from simulator.collectives import crossings, runtimes
 from simulator.collectives.speeds import EQUAL, Speeds
 from simulator.trace import jobs
 
@@ -39,9 +37,11 @@ class Scenario:
         What the policy takes the future to be.
     seed : int
         Draws failures, and for every seed but 0 also the order of nodes that breaks ties. Two policies with one seed
-        see the same of both.
+        see the same of both, except that Kueue breaks ties by path.
     learns : bool
         Whether the pod mix is learned from the jobs so far, as in a live scheduler. It then replaces `expected`.
+    speeds, crossing_costs
+        How jobs really run, whatever `policy` states.
     """
 
     trace: jobs.Trace
@@ -56,11 +56,12 @@ class Scenario:
     speeds: Speeds = EQUAL
     calendar: events.CalendarChanged | None = None
     learns: bool = False
+    crossing_costs: crossings.Costs = ()
 
     def scored(self) -> scorings.Scoring:
         """Return the policy compiled for the fleet."""
-        tie = np.random.default_rng(self.seed).permutation(sum(1 for _ in self.fleet.nodes())) if self.seed else None
-        fleet = topologies.compile_topology(self.fleet, tie=None if tie is None else tie.tolist())
+        tie = peers.ties(self.policy, sum(1 for _ in self.fleet.nodes()), self.seed)
+        fleet = topologies.compile_topology(self.fleet, tie=tie)
         return scorings.compile_scoring(self.policy, fleet, self.expected, self.seed)
 
     def replay(self, log: replay.Log | None = None, decided: replay.Decided | None = None) -> replay.Replay:
@@ -77,6 +78,7 @@ class Scenario:
             validate=self.validate,
             decided=decided,
             speeds=self.speeds,
+            crossing_costs=self.crossing_costs,
             calendar=self.calendar,
             learns=self.learns,
             measured=target_of(self.trace),
@@ -186,7 +188,7 @@ def run_compiled(
         `compiled_refusal` has something to say.
     """
     running = compiled.Compiled(made.trace, made.scored(), made.queue, times=made.runtime, speeds=made.speeds)
-    running.learning(made.learns).measuring(target_of(made.trace))
+    running.learning(made.learns).measuring(target_of(made.trace)).crossing(made.crossing_costs)
     empty = snapshots.empty(running.scored.topology)
     busiest = Busiest(empty, free=int(empty.gpu_free.sum()))
 

@@ -16,12 +16,13 @@ import numpy as np
 from benchmarks import figure
 from benchmarks.queues import waits
 from scheduler import policies
+from scheduler.model import fabrics
 from scheduler.placement.pricing import targets
 from simulator import defaults, demo, outcomes, scenario, workers
 from simulator.collectives import runtimes
 from simulator.fleet import fleets
 from simulator.report import figures
-from simulator.trace import samples, synthetic
+from simulator.trace import jobs, samples, synthetic
 
 FOLDER = Path(__file__).with_name("fleets")
 FLEETS = (demo.FLEET, "generations", "trays", "campus")
@@ -41,16 +42,20 @@ class Draw(NamedTuple):
     seed: int
 
 
-def scenario_of(draw: Draw) -> scenario.Scenario:
-    """Return a draw with the settings that ``muster-sim`` has by default. No peer reads the pod mix."""
-    if draw.fleet == demo.FLEET:
+def drawn(name: str, seed: int) -> tuple[fabrics.Fabric, jobs.Trace]:
+    """Return a fleet, and jobs for it."""
+    if name == demo.FLEET:
         fleet, workload = fleets.preset(demo.FLEET), samples.demo(DEMO_JOBS)
     else:
-        fleet = fleets.read(str(FOLDER / f"{draw.fleet}.yaml"))
-        workload = synthetic.read(FOLDER / f"{draw.fleet}-jobs.yaml")
-    policy = policies.load(draw.policy)
+        fleet, workload = fleets.read(str(FOLDER / f"{name}.yaml")), synthetic.read(FOLDER / f"{name}-jobs.yaml")
+    return fleet, synthetic.generate(workload, np.random.default_rng(seed))
+
+
+def scenario_of(draw: Draw) -> scenario.Scenario:
+    """Return a draw with the settings that ``muster-sim`` has by default. No peer reads the pod mix."""
+    (fleet, trace), policy = drawn(draw.fleet, draw.seed), policies.load(draw.policy)
     return scenario.Scenario(
-        synthetic.generate(workload, np.random.default_rng(draw.seed)),
+        trace,
         fleet,
         policy,
         targets.TargetWorkload(()),
@@ -62,11 +67,15 @@ def scenario_of(draw: Draw) -> scenario.Scenario:
 
 
 def replayed(draw: Draw, stopped: Callable[[], bool]) -> Measures:
-    """Replay a draw, in compiled code where that is possible."""
-    made = scenario_of(draw)
+    """Replay a draw."""
+    return measures(outcome_of(scenario_of(draw), stopped))
+
+
+def outcome_of(made: scenario.Scenario, stopped: Callable[[], bool]) -> outcomes.Outcome:
+    """Replay a scenario, in compiled code where that is possible."""
     if scenario.compiled_refusal(made):
-        return measures(made.replay().run(stopped=stopped))
-    return measures(scenario.run_compiled(made, stopped=stopped).outcome)
+        return made.replay().run(stopped=stopped)
+    return scenario.run_compiled(made, stopped=stopped).outcome
 
 
 def measures(outcome: outcomes.Outcome) -> Measures:

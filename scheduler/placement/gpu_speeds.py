@@ -49,12 +49,12 @@ GENERATIONS = {"7.0": "V100", "7.5": "T4", "8.0": "A100", "8.6": "A40", "8.9": "
 def of_nodes(fleet: topologies.Topology, stated: Stated = ()) -> Ints:
     """Return the speed of each node's first GPU, in thousandths of the cluster's fastest model, or 0 if it is unknown."""
     models = [shape.machine.gpus[0].model if shape.gpus else None for shape in fleet.shapes]
-    speed = _of_models([model for model in models if model], dict(stated))
+    speed = of_models([model for model in models if model], dict(stated))
     each = np.array([speed[model.name] if model else 0.0 for model in models])[fleet.shape]
     return np.maximum(np.rint(each / (each.max(initial=0) or 1) * 1000), each > 0).astype(np.int64)
 
 
-def _of_models(models: list[devices.GpuModel], stated: dict[str, float]) -> dict[str, float]:
+def of_models(models: list[devices.GpuModel], stated: dict[str, float]) -> dict[str, float]:
     """Return the speeds of GPU models by name, in the unit of `stated`."""
     published = {model.name: _published(model.name, model.compute_capability) for model in models}
     if not stated:

@@ -84,7 +84,11 @@ def of(shape: jobs.JobShape, default: str = DEFAULT) -> Recording:
         return UNKNOWN
     machine = _shape(kind)
     pods = [role.request.gpus for role in shape.gang.roles for _ in range(role.count)]
-    filled = _packed(pods, machine.gpus)
+    return on(machine, packed(pods, machine.gpus))
+
+
+def on(machine: shapes.NodeShape, filled: Sequence[int]) -> Recording:
+    """Return what the collectives of a job have on idle machines of one domain, with `filled` GPUs on each."""
     if sum(filled) < 2:
         return UNKNOWN
     masks = [machine.best(gpus, (1 << machine.gpus) - 1) for gpus in sorted(set(filled))]
@@ -100,7 +104,7 @@ def of(shape: jobs.JobShape, default: str = DEFAULT) -> Recording:
     return Recording(min(ring, *(bandwidths.outward(machine, mask) for mask in masks)), len(filled))
 
 
-def _packed(pods: Sequence[int], gpus: int) -> list[int]:
+def packed(pods: Sequence[int], gpus: int) -> list[int]:
     """Return the GPUs that a job takes on each node of so many, the largest pods first."""
     parts = [min(gpus, pod - taken) for pod in pods for taken in range(0, pod, gpus)]
     filled: list[int] = []

@@ -159,7 +159,7 @@ class Collectives:
         gpus : int
             GPUs that take part in a collective.
         """
-        if not shape.communication_milli or bandwidth_mb_s in self.guessed_mb_s:
+        if not (shape.communication_milli and shape.gang.communicates) or bandwidth_mb_s in self.guessed_mb_s:
             return duration_s
         reference = recordings.Recording(reference_mb_s, joined.get("reference_nodes", 1))
         if self.recorded_on:

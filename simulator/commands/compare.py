@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import tempfile
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
@@ -16,7 +17,7 @@ from simulator.commands import console, inputs
 
 with lazy_imports.deferred():
     from scheduler.placement import scoring_policies
-    from simulator import compare, scenario, workers
+    from simulator import compare, defaults, scenario, workers
     from simulator.commands import replay
     from simulator.planning import demands
     from simulator.report import figures, provenance, results, sheet, story
@@ -63,11 +64,11 @@ def command(
     Prints paired differences with confidence intervals, and the first decision in which the policies differ.
 
     A seed draws the jobs of a Workload document, the failures, and (from seed 1 on) the weeks of a trace, or its days, and
-    the order of equal nodes; every policy sees the same. The interval is Student's t over the paired differences, 95 %.
+    the order of equal nodes. All policies get the same jobs. The interval is Student's t over the paired differences, 95 %.
     Changed jobs and the first divergent decision are those of seed 0.
 
     \b
-    muster-sim compare cluster04.csv --fleet 80x8 --policy muster --policy kueue-tas-best-fit --seeds 10 --out cmp/
+    muster-sim compare cluster04.csv --fleet 80x8 --policy muster --policy kueue --seeds 10 --out cmp/
     """
     if len(names) < 2:
         console.refuse("--policy: name at least two policies to compare")
@@ -75,6 +76,10 @@ def command(
     if read.read is not None and count > 1 and not as_json and not demands.block_s(read.read):
         click.echo("muster-sim: the trace is too short to be resampled: intervals cover only ties", err=True)
     chosen = inputs.policies_of(names)
+    run_time = defaults.run_time(chosen)
+    read = replace(read, run_time=run_time)
+    if (stated := run_time.model_dump(by_alias=True, exclude_defaults=True)) and not as_json:
+        console.note([f"under every policy, jobs run as the first one with a figure states: {json.dumps(stated)}"])
     modes = {each.metadata.name: read.queue_of(each).mode for each in chosen}
     if len(set(modes.values())) > 1 and not as_json:
         listed = ", ".join(f"{name}: {mode}" for name, mode in modes.items())

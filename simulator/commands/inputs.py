@@ -31,7 +31,7 @@ with lazy_imports.deferred():
     from scheduler.policies import reservation_documents
     from scheduler.snapshot import topologies
     from simulator import defaults, faults, scenario, settings
-    from simulator.collectives import runtimes
+    from simulator.collectives import runtimes, speeds
     from simulator.commands import console
     from simulator.fleet import fleets, machines
     from simulator.planning import demands
@@ -257,7 +257,10 @@ OPTIONS = [
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Inputs:
-    """Everything that was read, and its provenance. `queue` is that of the default policy; see `queue_of`."""
+    """Everything that was read, and its provenance. `queue` is that of the default policy; see `queue_of`.
+
+    `run_time` says how jobs really run. Without it, they run as the replayed policy states.
+    """
 
     given: Arguments
     fleet: fabrics.Fabric
@@ -269,6 +272,7 @@ class Inputs:
     wanted: jobs.Trace | None
     redrawn: bool = False
     calendar: events.CalendarChanged | None = None
+    run_time: scoring_policies.RunTime | None = None
 
     def trace(self, seed: int) -> jobs.Trace:
         """Return the trace: the one that was read, or the one that a workload draws from this seed.
@@ -287,7 +291,7 @@ class Inputs:
 
     def scenario(self, chosen: scoring_policies.ScoringPolicy, seed: int) -> scenario.Scenario:
         """Return the scenario of a policy and a seed."""
-        trace = self.trace(seed)
+        trace, run_time = self.trace(seed), self.run_time or chosen.spec.run_time
         expected = targets.TargetWorkload(())
         if self.given.target not in ("none", LEARNED):
             expected = scenario.target_of(trace if self.wanted is None else self.wanted)
@@ -301,6 +305,8 @@ class Inputs:
             self.runtime,
             seed,
             self.given.validate,
+            speeds=speeds.of_policy(run_time, self.fleet),
+            crossing_costs=run_time.crossings,
             calendar=self.calendar,
             learns=self.given.target == LEARNED,
         )

@@ -431,7 +431,8 @@ class _Planner:
         self.reading, self.spec, self.goal = reading, reading.spec, goal
         spec = reading.spec
         made = [reading.case("today", spec), *(reading.case(case.name, case) for case in spec.cases)]
-        terms = machine_terms.of_plan(spec, [case.fleet for case in made])
+        clusters, stated = [case.fleet for case in made], defaults.run_time(case.policy for case in made)
+        terms = machine_terms.of_plan(spec, clusters).with_run_time(stated, *clusters)
         self.made = [replace(case, terms=terms) for case in made]
         today = self.made[0]
         self.traces = {kind: reading.trace(today.fleet, [kind]) for kind in spec.kinds}

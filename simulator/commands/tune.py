@@ -100,6 +100,7 @@ def command(
     shared = ("quota", "queue", "policy", "preempt", "target", "reservation_idle_percent", "fair_share_after_s")
     spec = plan_documents.PlanSpec(trace=trace, fleet=fleet, **{name: given[name] for name in shared})
     case = plan.Reading(spec, given).case("today", spec)
+    case = replace(case, terms=case.terms.with_run_time(case.policy.spec.run_time, case.fleet))
     console.note(case.notes)
     live = config.Config(queue=given["queue"], patience_s=given["patience"])
     case = tunings.as_live(case, live.patience, given["least_bandwidth"])

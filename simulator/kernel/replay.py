@@ -222,7 +222,11 @@ def schedule_ends(run, jobs, nodes, fabric, slowed):  # type: ignore[no-untyped-
         factor = 1.0
         if slowed is not None:
             links = 2 * jobs.bandwidth[job] + _is_networked(run, jobs, nodes, fabric, job)
-            run.totals[PLACE] = links * slowdowns.SPEEDS + _slowest(run, jobs, slowed.speed_rank, job)
+            first = jobs.level[job] * len(slowed.link_rank)
+            dearest = _least(run, jobs, slowed.cost_rank[first : first + len(slowed.link_rank)], job)
+            place = links * (len(slowed.cost_rank) + 1) + dearest
+            place = place * (len(slowed.link_rank) + 1) + _least(run, jobs, slowed.link_rank, job)
+            run.totals[PLACE] = place * slowdowns.SPEEDS + _least(run, jobs, slowed.speed_rank, job)
             factor = slowdowns.factor_of(slowed, job, run.totals[PLACE])
         if factor == slowdowns.UNKNOWN:
             return False
@@ -243,13 +247,13 @@ def _is_networked(run, jobs, nodes, fabric, job):  # type: ignore[no-untyped-def
 
 
 @jit.hot
-def _slowest(run, jobs, speed_rank, job):  # type: ignore[no-untyped-def]
-    """Return the least rank by speed among the nodes of a job."""
-    if len(speed_rank) == 0:
+def _least(run, jobs, rank, job):  # type: ignore[no-untyped-def]
+    """Return the least rank among the nodes of a job, or 0 if the nodes have none."""
+    if len(rank) == 0:
         return 0
-    least = slowdowns.SPEEDS
+    least = LAST
     for slot in range(jobs.slot[job], jobs.slot[job] + jobs.nodes[job]):
-        least = min(least, speed_rank[run.slot_row[slot]])
+        least = min(least, rank[run.slot_row[slot]])
     return least
 
 

@@ -23,8 +23,9 @@ SPEEDS = 64
 class Slowdowns(NamedTuple):
     """The `shape` of every job, and for every shape the places that it has had, `known` of them.
 
-    A `place` is a number for a bandwidth, whether a network joins the nodes, and the least `speed_rank` of their rows. A table
-    without jobs leaves all run times as they were recorded.
+    A `place` is a number for a bandwidth, whether a network joins the nodes, and the least `cost_rank`, `link_rank` and
+    `speed_rank` of their rows. `cost_rank` has all rows for each level in turn. A table without jobs leaves all run
+    times as they were recorded.
     """
 
     shape: Ints
@@ -32,6 +33,8 @@ class Slowdowns(NamedTuple):
     place: Ints
     factor: NDArray[np.float64]
     speed_rank: Ints = tree.NOTHING
+    cost_rank: Ints = tree.NOTHING
+    link_rank: Ints = tree.NOTHING
 
 
 def new_slowdowns(shape: Ints) -> Slowdowns:

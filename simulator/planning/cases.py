@@ -9,8 +9,8 @@ from scheduler.gang import queue_config
 from scheduler.model import fabrics
 from scheduler.placement import scoring_policies, scorings
 from scheduler.placement.pricing import targets
-from simulator import compiled, faults, outcomes, pieces, replay, scenario
-from simulator.collectives import runtimes
+from simulator import compiled, defaults, faults, outcomes, pieces, replay, scenario
+from simulator.collectives import runtimes, speeds
 from simulator.planning import demands, goals, machine_terms
 from simulator.report import figures
 from simulator.trace import jobs
@@ -162,13 +162,16 @@ class Ready:
         return scenario.Scenario(
             case.demand(0),
             case.fleet,
-            case.policy,
+            case.policy
+            if defaults.is_peer(case.policy)
+            else speeds.in_policy(case.terms.speeds, case.policy, case.fleet),
             expected,
             case.queue,
             case.broken,
             case.runtime,
             speeds=case.terms.speeds,
             learns=case.learns,
+            crossing_costs=case.terms.crossing_costs,
         )
 
     def run(self, seed: int, stopped: Stopped = lambda: False) -> Result | None:
@@ -176,14 +179,23 @@ class Ready:
         case, trace = self.case, self.case.demand(seed)
         if self.fast:
             running = compiled.Compiled(trace, self.scored, case.queue, times=case.runtime, speeds=case.terms.speeds)
-            if pieces.drive(running.learning(case.learns), compiled.CHUNK, stopped=stopped):
+            running.learning(case.learns).crossing(case.terms.crossing_costs)
+            if pieces.drive(running, compiled.CHUNK, stopped=stopped):
                 return None
             own = running.jobs
             run_s = np.nan_to_num(own.end - own.start)
             return self._result(trace, own.start - trace.submit_s, run_s, own.start, own.end)
         times = runtimes.on_fleet(case.runtime, self.scored.topology)
         engine = replay.Replay(
-            trace, self.scored, case.queue, times, case.broken, seed, speeds=case.terms.speeds, learns=case.learns
+            trace,
+            self.scored,
+            case.queue,
+            times,
+            case.broken,
+            seed,
+            speeds=case.terms.speeds,
+            learns=case.learns,
+            crossing_costs=case.terms.crossing_costs,
         )
         made = engine.run(stopped=stopped)
         if made.partial:

@@ -6,7 +6,9 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.model import fabrics, nodes
 from scheduler.model.machine_models import catalog
-from simulator.collectives.speeds import EQUAL, Speeds
+from scheduler.placement import scoring_policies
+from simulator.collectives import crossings
+from simulator.collectives.speeds import EQUAL, Speeds, of_policy
 from simulator.planning import plan_documents, purchases
 
 
@@ -24,6 +26,8 @@ class Terms:
         Of a whole machine.
     energy_price : float
         Of a kWh.
+    crossing_costs : tuple of (str, int)
+        By level, how many thousandths longer a gang really runs across its domains.
     """
 
     speeds: Speeds = EQUAL
@@ -31,6 +35,12 @@ class Terms:
     usual_price: float = 0.0
     power_kw: Mapping[str, float] = field(default_factory=dict)
     energy_price: float = 0.0
+    crossing_costs: crossings.Costs = ()
+
+    def with_run_time(self, stated: scoring_policies.RunTime, *fleets: fabrics.Fabric) -> "Terms":
+        """Add what a policy states. Speeds of machine models take precedence; the first fleet is today's."""
+        speeds = self.speeds if self.speeds.by_machine else of_policy(stated, *fleets)
+        return replace(self, speeds=speeds, crossing_costs=stated.crossings)
 
     def power(self, machines: Iterable[nodes.NodeTopology]) -> float:
         """Return the kW of some machines, as far as they were given."""

@@ -88,7 +88,8 @@ def _taken_as_equal(others: Sequence[cases.Case], case: cases.Case) -> Iterator[
 
 def equal_terms(terms: machine_terms.Terms, models: Sequence[str], reference: str = "") -> Iterator[str]:
     """Say of which models speed or price were not given; the `reference` has the speed 1 by definition."""
-    given = {"speed": {*terms.speeds.by_machine, reference}, "price": set(terms.prices)}
+    stated = models if terms.speeds.by_gpu else terms.speeds.by_machine
+    given = {"speed": {*stated, reference}, "price": set(terms.prices)}
     lacking: dict[tuple[str, ...], list[str]] = {}
     for model in models:
         if facts := tuple(fact for fact, known in given.items() if model not in known):
@@ -249,12 +250,15 @@ def assumptions(made: Sequence[cases.Case], spec: plan_documents.PlanSpec) -> li
 def _run_times(case: cases.Case) -> str:
     speeds = case.terms.speeds
     links = "" if isinstance(case.runtime, runtimes.RecordedRuntimes) else ", except for the time of their collectives"
-    if not speeds.by_machine:
+    if crossed := ", ".join(f"{level} {cost / 10:g} %" for level, cost in case.terms.crossing_costs):
+        links += f", and longer across domains where one could hold them ({crossed})"
+    if not (speeds.by_machine or speeds.by_gpu):
         return f"Jobs run as long as recorded on any GPU model{links}."
-    given = ", ".join(f"{model} {speed:g}" for model, speed in speeds.by_machine.items())
+    by_gpu = {node.gpus[0].model.name: speeds.of_node(node) for node in case.fleet.nodes() if node.gpus}
+    given = ", ".join(f"{model} {speed:g}" for model, speed in (speeds.by_machine or by_gpu).items())
     return (
         f"Speeds of a GPU: {given}, others {speeds.usual:g}. Jobs run as long as recorded at speed {speeds.usual:g}, or at that"
-        f" of the GPUs which the trace names{links}. A job has the speed of its slowest node; placement does not know speeds."
+        f" of the GPUs which the trace names{links}. A job has the speed of its slowest node."
     )
 
 

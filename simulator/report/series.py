@@ -6,7 +6,7 @@ import numpy as np
 import polars as pl
 
 from scheduler.messages import refusal_messages
-from simulator import outcomes, scenario, whole_files
+from simulator import metrics, outcomes, scenario, whole_files
 from simulator.trace import spreadsheets
 
 STATES = {state.value: state.name.lower() for state in outcomes.State}
@@ -48,6 +48,7 @@ def jobs(run: scenario.Run) -> pl.DataFrame:
                 [refusal_messages.summary(r) if r else None for r in refusals], dtype=pl.String
             ),
             "run_time_estimated": trace.backlog(),
+            "split": metrics.split(outcome),
         }
     )
     return frame.with_columns(pl.col("start_s", "end_s").fill_nan(None))

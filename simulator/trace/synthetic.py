@@ -72,6 +72,7 @@ def job_shape(row: workloads.JobClass) -> jobs.JobShape:
     template = gangs.Gang(
         name=row.name,
         roles=roles,
+        communicates=row.communicates,
         constraint=gangs.TopologyConstraint(row.required, row.preferred),
         min_member=row.min_pods,
         preemptible=row.preemptible,

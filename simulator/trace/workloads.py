@@ -52,6 +52,8 @@ class JobClass(_Frozen):
         For each GPU, or for the pod of a share, a partition or no GPU at all.
     segment_pods, segment_level
         Consecutive pods that must share a domain.
+    communicates : bool
+        If false, neither links nor crossings slow the job down, and the scheduler knows that.
     """
 
     name: Label
@@ -71,6 +73,7 @@ class JobClass(_Frozen):
     segment_pods: Annotated[int, pydantic.Field(ge=0, le=65_536)] = 0
     segment_level: str = ""
     min_pods: Annotated[int, pydantic.Field(ge=0, le=65_536)] = 0
+    communicates: bool = True
     communication_milli: Milli = 250
     message_bytes: Annotated[int, pydantic.Field(ge=0, le=1 << 40)] = 64 << 20
 

@@ -19,7 +19,7 @@ def test_every_trial_keeps_its_bound_or_says_why_not(section: str, name: str) ->
     entry, bound = FILE[section][name], figure.bounds(section)[name]
     missed = [trial for trial in entry.get("trials", ()) if bound.holds(trial) is False]
     assert bool(missed) == bool(entry.get("missed")), f"{name}: trials beyond {bound}: {missed}"
-    if "goal" in entry:
+    if "goal" in entry and bound.value is not None:
         assert bound.at_most and entry["goal"] < bound.at_most, f"{name}: a goal that is reached is the bound"
 
 

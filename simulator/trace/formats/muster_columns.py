@@ -50,6 +50,7 @@ GANG_COLUMNS = {
     "notice_s": (0, 0, 315_360_000),
     "communication_milli": (0, 0, 1000),
     "message_bytes": (0, 0, 1 << 50),
+    "communicates": (1, 0, 1),
 }
 """Whole numbers of the gang: default, least, most."""
 
@@ -231,6 +232,7 @@ def _row(shape: jobs.JobShape) -> dict[str, Any]:
         "notice_s": round(own.notice_s),
         "communication_milli": shape.communication_milli,
         "message_bytes": shape.message_bytes,
+        "communicates": int(own.communicates),
         "shape": own.name,
         "role": first.name if plain else "",
         "gpu_models": "|".join(pod.gpu_models),
@@ -276,6 +278,7 @@ def _shape(source: tables.Table, row: int, numbers: dict[str, int], texts: dict[
             preemptible=bool(numbers["preemptible"]),
             resumable=bool(numbers["resumable"]),
             notice_s=float(numbers["notice_s"]),
+            communicates=bool(numbers["communicates"]),
         )
         recorded = (texts["recorded_on"], texts["recorded_gpus"], _assumed(texts["assumed"]))
         return jobs.JobShape(template, numbers["communication_milli"], numbers["message_bytes"], *recorded)

@@ -1,0 +1,63 @@
+"""What a fair model of Kueue needs beside its scoring policy: flavors, a preferred level, and ties by topology path."""
+
+from dataclasses import replace
+
+import numpy as np
+
+from scheduler.model import gangs
+from scheduler.placement import engine, gpu_speeds, scoring_policies, scorings
+from scheduler.snapshot import fleet_caches, topologies
+from simulator import defaults
+from simulator.trace import jobs
+
+KUEUE = "kueue"
+
+
+def is_kueue(policy: scoring_policies.ScoringPolicy) -> bool:
+    """Return whether a policy is the built-in one that this module completes."""
+    return policy.metadata.name == KUEUE and defaults.is_peer(policy)
+
+
+def ties(policy: scoring_policies.ScoringPolicy, nodes: int, seed: int) -> list[int] | None:
+    """Return each node's rank among equal ones: by path for Kueue, else drawn; None, which is by name, for seed 0."""
+    if is_kueue(policy):
+        return list(range(nodes))
+    return np.random.default_rng(seed).permutation(nodes).tolist() if seed else None
+
+
+def submitted(trace: jobs.Trace, scored: scorings.Scoring) -> jobs.Trace:
+    """Return the jobs as a policy's scheduler gets them. Run times and reports go by the jobs as they were."""
+    if not is_kueue(scored.policy):
+        return trace
+    return replace(trace, shapes=tuple(replace(each, gang=_for_kueue(each.gang, scored)) for each in trace.shapes))
+
+
+def _for_kueue(gang: gangs.Gang, scored: scorings.Scoring) -> gangs.Gang:
+    """Add flavors and a preferred level. A gang that no flavor can hold may mix, so that all policies do the same work."""
+    levels = scored.topology.tree.levels
+    if gang.size > 1 and gang.communicates and len(levels) > 2 and gang.constraint == gangs.TopologyConstraint():
+        gang = replace(gang, constraint=gangs.TopologyConstraint(preferred=levels[-2]))
+    flavored = replace(gang, roles=tuple(_with_flavors(role, scored) for role in gang.roles))
+    return gang if engine.permanent_rejection(flavored, scored) else flavored
+
+
+def _with_flavors(role: gangs.Role, scored: scorings.Scoring) -> gangs.Role:
+    """Let a role take the first GPU model that holds all its pods."""
+    pod, eligible = role.request, scored.demand(role.request).eligible
+    models = [model for model, nodes in _flavors(scored.topology).items() if eligible[nodes].any()]
+    if not pod.gpus or pod.alternatives or len(models) < 2:
+        return role
+    first, *others = (replace(pod, gpu_models=(model,)) for model in models)
+    if role.count > 1 and not role.constraint.required:  # Pods with a common constraint take the same alternative.
+        role = replace(role, constraint=replace(role.constraint, required=scored.topology.tree.levels[0]))
+    return replace(role, request=replace(first, alternatives=tuple(others)))
+
+
+@fleet_caches.per_fleet(1)
+def _flavors(fleet: topologies.Topology) -> dict[str, list[int]]:
+    """Return the nodes of each GPU model, the fastest model first."""
+    found: dict[str, list[int]] = {}
+    for node in np.argsort(-gpu_speeds.of_nodes(fleet), kind="stable").tolist():
+        for gpu in fleet.nodes[node].gpus[:1]:
+            found.setdefault(gpu.model.name, []).append(node)
+    return found
