@@ -56,6 +56,10 @@ MODES = ("fifo", "skip", "easy", "quick", "backfill")
 """The queue modes that have a compiled twin."""
 
 
+class NeedsEngineError(ValueError):
+    """A replay has come to a decision that only the engine can make, which `refusal` could not foresee."""
+
+
 def refusal(
     trace: jobs.Trace,
     scored: scorings.Scoring,
@@ -150,6 +154,8 @@ class Compiled:
     ------
     ValueError
         `refusal` has something to say.
+    NeedsEngineError
+        Raised later, by `advance` and `finish`.
     """
 
     def __init__(
@@ -296,7 +302,13 @@ class Compiled:
         state = states.State(self.run, self.jobs, self.classes, *fleet, *self.quick)
         if self._backfill is not None:
             return bool(backfill.advance(state, self._backfill, steps, self.slowed))
-        return bool(replays.advance(state, steps, self.slowed))
+        more = bool(replays.advance(state, steps, self.slowed))
+        self._refuse_several_pools(state.plans)
+        return more
+
+    def _refuse_several_pools(self, plans: "states.Plans") -> None:
+        if plans.kept[states.SEVERAL_POOLS]:
+            raise NeedsEngineError("jobs wait in several node pools, and it reserves nodes in only one at a time")
 
     @property
     def done(self) -> int:

@@ -185,7 +185,7 @@ def run_compiled(
     Raises
     ------
     ValueError
-        `compiled_refusal` has something to say.
+        `compiled_refusal` has something to say, or the replay ends with a `compiled.NeedsEngineError`.
     """
     running = compiled.Compiled(made.trace, made.scored(), made.queue, times=made.runtime, speeds=made.speeds)
     running.learning(made.learns).measuring(target_of(made.trace)).crossing(made.crossing_costs)

@@ -4,6 +4,7 @@ The rules were chosen on ``demo`` and ``generations``, with seeds from 101 on. A
 which raises the utilisation. The effective utilisation counts each job at its recorded run time instead.
 """
 
+import contextlib
 import functools
 import itertools
 from collections import Counter
@@ -18,7 +19,7 @@ from benchmarks.queues import waits
 from scheduler import policies
 from scheduler.model import fabrics
 from scheduler.placement.pricing import targets
-from simulator import defaults, demo, outcomes, scenario, workers
+from simulator import compiled, defaults, demo, outcomes, scenario, workers
 from simulator.collectives import runtimes
 from simulator.fleet import fleets
 from simulator.report import figures
@@ -73,9 +74,10 @@ def replayed(draw: Draw, stopped: Callable[[], bool]) -> Measures:
 
 def outcome_of(made: scenario.Scenario, stopped: Callable[[], bool]) -> outcomes.Outcome:
     """Replay a scenario, in compiled code where that is possible."""
-    if scenario.compiled_refusal(made):
-        return made.replay().run(stopped=stopped)
-    return scenario.run_compiled(made, stopped=stopped).outcome
+    if not scenario.compiled_refusal(made):
+        with contextlib.suppress(compiled.NeedsEngineError):
+            return scenario.run_compiled(made, stopped=stopped).outcome
+    return made.replay().run(stopped=stopped)
 
 
 def measures(outcome: outcomes.Outcome) -> Measures:

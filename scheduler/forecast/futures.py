@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 
 from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.parts import deadlines
+from scheduler.gang.queries import node_pools
 from scheduler.model import gangs
 
 Lasts = Callable[[gangs.Gang, float], float | None]
@@ -75,7 +76,9 @@ class Future:
             tick, arrives = self.machine.next_tick(), math.inf if coming is None else coming[0]
             ends = self._ends[0][0] if self._ends else math.inf
             # The debt counts from the moment at which a reservation begins.
-            ages = math.inf if self.machine.reservations.starving else self.machine.ages_at(self.now)
+            reserved = self.machine.reservations.starving
+            may_begin = not reserved or node_pools.shapes_outside(self.machine, reserved)
+            ages = self.machine.ages_at(self.now) if may_begin else math.inf
             if ages < min(tick, arrives, ends):
                 yield self._handle(events.QueueAged(), ages)
             elif tick < min(arrives, ends):

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from scheduler.common.apiserver import backoffs, timestamps
 from scheduler.gang import events
+from scheduler.gang.queries import node_pools
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
 from scheduler.lifecycle.actions import Decide, Do, IndexPlan, Postpone, Requeue, Step, Task, UnindexPlan, Write
 from scheduler.lifecycle.context import Context
@@ -68,7 +69,7 @@ def _lacks_its_nodes(ctx: Context, key: str) -> bool:
     machine, entry = ctx.machine, ctx.machine.queue.waiting.get(key)
     if entry is None or machine.config.rules.is_strict or not reserved_quotas.is_past_deadline(machine, entry):
         return False
-    return not machine.reservations.starving and reserved_nodes.lacks_capacity(machine, entry)
+    return not node_pools.reservations_in(machine, entry) and reserved_nodes.lacks_capacity(machine, entry)
 
 
 def is_withdrawable(ctx: Context, gang: TrackedGang) -> bool:

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Iterator
 
+from scheduler.gang.queries import node_pools
 from scheduler.gang.reservations import endless_gangs, idle_budget
 from scheduler.messages import calendar_messages, waits, wording
 from scheduler.model import reasons
@@ -32,7 +33,10 @@ def not_reserved(wait: waits.Wait) -> Iterator[Cause]:
         yield Cause.of("NoProspect", gangs=blockers)
     elif entry.deadline <= machine.now < (until := idle_budget.postponed_until(machine, entry)):
         # While another reservation lasts, its debt is not known yet.
-        debtor = "" if machine.ledger.allows(entry.gang) else entry.gang.tenant
-        if all(tenant != debtor for _, tenant in idle_budget.idle_gpus(machine)):
+        if machine.ledger.allows(entry.gang):
+            grows = any(machine.drains.has_begun(each.key[-1]) for each in node_pools.reservations_in(machine, entry))
+        else:
+            grows = any(tenant == entry.gang.tenant for _, tenant in idle_budget.idle_gpus(machine))
+        if not grows:
             minute = 60 * math.ceil((wait.epoch_s + until) / 60)
             yield Cause.of("ReservationDebt", until=minute, percent=machine.config.reservation_idle_percent)

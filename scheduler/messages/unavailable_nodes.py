@@ -5,7 +5,8 @@ from dataclasses import replace
 
 from scheduler.gang.diagnosis import preemptible_gangs, probes
 from scheduler.gang.parts import reserved_capacity
-from scheduler.gang.queries import exclusions, placing, wait_reasons
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.queries import exclusions, node_pools, placing, wait_reasons
 from scheduler.messages import waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
@@ -56,9 +57,13 @@ def reserved(wait: waits.Wait) -> Iterator[Cause]:
     else:
         against = exclusions.against(machine, entry.gang, entry.key).reservations
         found = [each for each in against if preemptible_gangs.selects_any(machine, entry.gang, each.nodes)]
+        # Another pool's nodes can only matter to pods without GPUs, and the rejection shows if they do.
+        in_pool = [each for each in node_pools.reservations_in(machine, entry) if each in found]
+        if in_pool or refusal.reason is not reasons.Reason.CLOSED:
+            found = [*in_pool, *(each for each in found if each.purpose is not Purpose.STARVING)]
     for purpose, policy in reserved_capacity.POLICIES.items():
         if policy.cause and (own := [each for each in found if each.purpose is purpose]):
-            yield policy.cause(own)
+            yield from map(policy.cause, [[each] for each in own] if purpose is Purpose.STARVING else [own])
 
 
 def booked(wait: waits.Wait) -> Iterator[Cause]:

@@ -18,7 +18,7 @@ with lazy_imports.deferred():
 
     from scheduler.messages import calendar_states
     from scheduler.model import reasons
-    from simulator import pieces, scenario, whole_files
+    from simulator import compiled, pieces, scenario, whole_files
     from simulator.commands import audit, slow_paths
     from simulator.report import provenance, results, sheet, story, units, usage
     from simulator.report.sheets import run_sheets
@@ -112,10 +112,11 @@ def command(given: inputs.Arguments, name: str, seed: int, out: Path | None, bac
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(results.exchanging(out)) if out else None
         with contextlib.ExitStack() as inner:
-            log = inner.enter_context(decisions(folder / "decisions.jsonl")) if folder and not fast else None
             stopped = inner.enter_context(scenario.interruptible())
-            step = inner.enter_context(progress(name))
-            run = scenario.run_compiled(made, step, stopped) if fast else scenario.run(made, log, step, stopped)
+            run = _run_compiled(made, name, backend, stopped) if fast else None
+            if run is None:
+                log = inner.enter_context(decisions(folder / "decisions.jsonl")) if folder else None
+                run = scenario.run(made, log, inner.enter_context(progress(name)), stopped)
         console.note([_booking(each) for each in run.reservations])
         if folder:
             write(folder, run, record)
@@ -139,11 +140,26 @@ def is_compiled(made: scenario.Scenario, backend: str) -> bool:
     if backend == "numpy" or (backend == "auto" and len(made.trace) <= AUTO_JOBS):
         return False
     why = "--validate needs the engine" if made.validate else scenario.compiled_refusal(made)
-    if why and backend == "compiled":
-        console.refuse(f"--backend compiled: {why}; use --backend numpy")
     if why:
-        console.note([f"compiled code can't replay this ({why}); without it a million jobs take some minutes"])
+        _fall_back(why, backend)
     return not why
+
+
+def _run_compiled(made: scenario.Scenario, name: str, backend: str, stopped: Callable[[], bool]) -> scenario.Run | None:
+    """Replay in compiled code; None if the scenario turns out to need the engine."""
+    try:
+        with progress(name) as step:
+            return scenario.run_compiled(made, step, stopped)
+    except compiled.NeedsEngineError as error:
+        _fall_back(str(error), backend)
+        return None
+
+
+def _fall_back(why: str, backend: str) -> None:
+    """Report why the engine takes over, or refuse if compiled code was requested."""
+    if backend == "compiled":
+        console.refuse(f"--backend compiled: {why}; use --backend numpy")
+    console.note([f"compiled code can't replay this ({why}); without it a million jobs take some minutes"])
 
 
 def write(folder: Path, run: scenario.Run, record: provenance.Provenance) -> None:

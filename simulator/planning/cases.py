@@ -1,5 +1,6 @@
 """What is compared: a fleet with its demand and its rules, replayed as often as demand is drawn."""
 
+import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -180,11 +181,12 @@ class Ready:
         if self.fast:
             running = compiled.Compiled(trace, self.scored, case.queue, times=case.runtime, speeds=case.terms.speeds)
             running.learning(case.learns).crossing(case.terms.crossing_costs)
-            if pieces.drive(running, compiled.CHUNK, stopped=stopped):
-                return None
-            own = running.jobs
-            run_s = np.nan_to_num(own.end - own.start)
-            return self._result(trace, own.start - trace.submit_s, run_s, own.start, own.end)
+            with contextlib.suppress(compiled.NeedsEngineError):
+                if pieces.drive(running, compiled.CHUNK, stopped=stopped):
+                    return None
+                own = running.jobs
+                run_s = np.nan_to_num(own.end - own.start)
+                return self._result(trace, own.start - trace.submit_s, run_s, own.start, own.end)
         times = runtimes.on_fleet(case.runtime, self.scored.topology)
         engine = replay.Replay(
             trace,

@@ -11,7 +11,7 @@ from benchmarks.queues import steady_arrivals, waits
 from scheduler import policies
 from scheduler.gang import queue_config
 from scheduler.gang.parts import run_times
-from scheduler.gang.queries import gang_times
+from scheduler.gang.queries import gang_times, node_pools
 from scheduler.model import devices, fabrics, requests
 from scheduler.model.gangs import Gang, Role, TopologyConstraint, single
 from scheduler.model.machine_models import catalog
@@ -186,7 +186,30 @@ def with_owners(trace: Trace, seed: int) -> Trace:
     return replace(trace, tenants=("", "a", "b"), tenant=tenant, priority=priority, expected_s=expected_s)
 
 
+@pytest.fixture
+def one_pool(monkeypatch) -> None:
+    """Let all jobs compete for one reservation, so that the other rules can be compared on overloaded mixed fleets."""
+    monkeypatch.setattr(node_pools, "usable", lambda *_: node_pools.ALL)
+    monkeypatch.setattr(compiled.Compiled, "_refuse_several_pools", lambda *_: None)
+
+
+def test_a_mixed_fleet_is_the_same_replay_unless_jobs_starve_in_several_pools() -> None:
+    refused = reserved = 0
+    for seed in range(24):
+        fleet, trace = (
+            (wired_fleet(seed), talking_trace(seed, 50)) if seed % 2 else (mixed_fleet(), plain_trace(seed, 40))
+        )
+        scored = scorings.compile_scoring(policies.load("muster"), fleet)
+        try:
+            log = same_replay(with_owners(trace, seed), scored, replace(defaults.INSTALLED, patience_s=40.0), 50)
+            reserved += "excluded for it" in "".join(log)
+        except compiled.NeedsEngineError:
+            refused += 1
+    assert refused and reserved
+
+
 @pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.usefixtures("one_pool")
 def test_priorities_without_run_times_and_many_tenants_are_the_same_replay(seed: int, monkeypatch) -> None:
     """Jobs take hours, so that they pass both of their deadlines."""
     monkeypatch.setattr(run_times, "KINDS", 12)
@@ -213,6 +236,7 @@ def test_templates_are_the_same_replay(seed: int, monkeypatch) -> None:
 
 
 @pytest.mark.parametrize("name", ["muster", "kueue-tas-best-fit"])
+@pytest.mark.usefixtures("one_pool")
 def test_the_queue_quick_is_the_same_replay(name: str) -> None:
     said = ""
     for seed in range(6):
@@ -225,6 +249,7 @@ def test_the_queue_quick_is_the_same_replay(name: str) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
+@pytest.mark.usefixtures("one_pool")
 def test_debts_and_jobs_without_an_end_are_the_same_replay(seed: int, monkeypatch) -> None:
     """A week lasts 120 s here, so that many jobs lose their end."""
     fleet, trace = (
@@ -243,6 +268,7 @@ def test_debts_and_jobs_without_an_end_are_the_same_replay(seed: int, monkeypatc
     ("name", "mode", "seed"),
     [("muster", "quick", 1), ("muster", "quick", 3), ("muster", "backfill", 2), ("fgd", "skip", 0)],
 )
+@pytest.mark.usefixtures("one_pool")
 def test_a_learned_mix_is_the_same_replay(name: str, mode: queue_config.Mode, seed: int) -> None:
     fleet, trace = (
         (wired_fleet(seed), talking_trace(seed, 128)) if seed % 3 else (mixed_fleet(), plain_trace(seed, 150))
@@ -281,6 +307,7 @@ def with_odd_sizes(trace: Trace, seed: int) -> Trace:
         ("kueue-tas-best-fit", "skip", 6),
     ],
 )
+@pytest.mark.usefixtures("one_pool")
 def test_odd_sizes_back_fill_and_speeds_are_the_same_replay(name: str, mode: queue_config.Mode, seed: int) -> None:
     fast = speeds.Speeds({"l40s-8": 0.4, "gb200-nvl72": 2.5})
     fleet = wired_fleet(seed, unknown=5) if seed % 3 else mixed_fleet()

@@ -72,7 +72,7 @@ class Drain:
 
 @dataclass(slots=True, eq=False)
 class DrainDebts:
-    """The reservations that have begun or are not paid for."""
+    """The reservations that have begun or are not paid for, in the order in which they began."""
 
     _drains: dict[Key, Drain] = field(default_factory=dict)
 
@@ -88,6 +88,10 @@ class DrainDebts:
     def has_begun(self, number: int, tenant: str = "") -> bool:
         drain = self._drains.get((number, tenant))
         return drain is not None and drain.backfill_until is not None
+
+    def turn(self, number: int) -> int:
+        """Return how many of the reservations began before that of a gang's nodes."""
+        return next((turn for turn, key in enumerate(self._drains) if key == (number, "")), len(self._drains))
 
     def quota_paid_at(self, tenant: str, percent: float) -> float:
         """Return from when a reservation of a tenant's quota may begin."""
@@ -109,6 +113,8 @@ class DrainDebts:
         before = self._drains.get(new.key, new).settled(0, percent, new.at)
         until = min(time for time in (before.backfill_until, new.backfill_until) if time is not None)
         nodes = tuple(sorted({*before.nodes, *new.nodes}))
+        if not self.has_begun(*new.key):
+            self._drains.pop(new.key, None)
         self._drains[new.key] = replace(new, nodes=nodes, backfill_until=until, debt_gpu_s=before.debt_gpu_s)
         return until
 

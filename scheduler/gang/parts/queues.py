@@ -179,6 +179,8 @@ class Shape:
         Whether a gang fits on the nodes that work and are not booked, and until when that answer is reused.
     declined : Placement or None
         The placement that was last free, if the gang chose to wait for faster links instead.
+    usable : int
+        The cached answer of `node_pools.usable`, or 0.
     """
 
     key: ShapeKey
@@ -197,6 +199,7 @@ class Shape:
     reserve_after: float = -math.inf
     fits_alone: tuple[bool, float] = (True, -math.inf)
     declined: placements.Placement | None = None
+    usable: int = 0
 
     @property
     def tenant(self) -> str:
@@ -372,7 +375,7 @@ class Queue:
     def forget(self) -> None:
         """Drop all cached rejections, so that every waiting gang is tried again."""
         for shape in self.shapes.values():
-            shape.blocked, shape.refusal, shape.declined = False, None, None
+            shape.blocked, shape.refusal, shape.declined, shape.usable = False, None, None, 0
             shape.last_answer = shape.last_question = -1, None
 
     def forget_prospects(self) -> None:
@@ -423,6 +426,9 @@ class Queue:
 
     def last(self) -> Waiting | None:
         return self._order[-1][2] if self._order else None
+
+    def last_first(self) -> Iterator[Waiting]:
+        return (entry for _, _, entry in reversed(self._order))
 
     def in_order(self) -> Iterator[Waiting]:
         """Yield the current entries in queue order. The queue may change during iteration, and new entries are skipped."""

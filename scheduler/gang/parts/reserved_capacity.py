@@ -25,7 +25,7 @@ AHEAD_OF_ALL: queues.Key = -(1 << 63), -math.inf, 0
 class Purpose(enum.StrEnum):
     """Why capacity is reserved. An owner has at most one reservation for each purpose."""
 
-    STARVING = enum.auto()  # nodes for the first gang that is past its starvation deadline
+    STARVING = enum.auto()  # nodes for a gang that is past its starvation deadline
     QUOTA = enum.auto()  # quota for gangs that are past their starvation deadline
     NOTICE = enum.auto()  # nodes for a gang whose victims have notice of eviction
     MISSING_PODS = enum.auto()  # nodes for the missing pods of a running gang

@@ -25,7 +25,7 @@ from scheduler.gang.parts import holdings, queues
 from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose
 from scheduler.gang.passes import better_placements, queue_walks, timetables, victims
 from scheduler.gang.preemption import eviction_search, move_search, partial_victims, prospects, rights
-from scheduler.gang.queries import backfill, exclusions, lending, placing, queue_order
+from scheduler.gang.queries import backfill, exclusions, lending, node_pools, placing, queue_order
 from scheduler.gang.reservations import absent_gangs, nominal_quotas, reserved_nodes, reserved_quotas
 from scheduler.model import causes, gangs, reasons
 from scheduler.placement import engine, placements
@@ -135,7 +135,7 @@ class SchedulingPass:
         state, before = self.state, self.state.reservations.of(Purpose.QUOTA)
         reserved_quotas.update(state)
         quota = state.reservations.of(Purpose.QUOTA)
-        refused = any(name in state.queue.waiting and name not in quota for name in before)
+        refused = [state.queue.waiting[name] for name in before if name in state.queue.waiting and name not in quota]
         served = self.left_quota_to.difference(quota)
         self.left_quota_to -= served
         # Owners and starving gangs affect each other's reservations, so each state is followed up only once.
@@ -146,7 +146,7 @@ class SchedulingPass:
         lends_more, self._lends_more = self._lends_more, False
         if reserved_nodes.release_ended(state):
             return True
-        return lends_more or bool(served) or (refused and not state.reservations.starving)
+        return lends_more or bool(served) or not all(node_pools.reservations_in(state, each) for each in refused)
 
     def _reserve(self) -> None:
         """Update the quota and node reservations for starving gangs.

@@ -1,4 +1,7 @@
-"""Reserves nodes for the first gang that is past its starvation deadline, lacks capacity and has a prospect.
+"""Reserves nodes for the gangs that are past their starvation deadline, lack capacity and have a prospect.
+
+Each gets a reservation unless it can use a node that is reserved for one ahead of it. So equal nodes have one
+reservation at a time, and node pools do not wait for each other.
 
 Mode ``quick`` reserves the nodes on which the gang can start soonest, and moves it to the front of its priority until it
 starts. Gangs may backfill if they finish before the earliest start that was ever predicted: a limit that followed the
@@ -9,18 +12,18 @@ When a predicted start passes, the nodes are chosen again, and kept for at least
 Otherwise the reservation could hop for ever to the nodes whose jobs are too young to have overrun.
 
 A gang that is only past its `priority_deadline`, or waits for a debt to be paid, gets nodes while a lower-priority gang
-waits. Gangs of equal priority may still use those, and they add no debt.
+waits for the same ones. Gangs of equal priority may still use those, and they add no debt.
 """
 
 import heapq
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 from scheduler.gang import machine_state, state_views
 from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.parts import queues
 from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose, Reservation
-from scheduler.gang.queries import exclusions, gang_times, placing, queue_order
+from scheduler.gang.queries import exclusions, gang_times, node_pools, placing, queue_order
 from scheduler.gang.reservations import endless_gangs, idle_budget, node_choice
 from scheduler.model import gangs
 from scheduler.placement import engine
@@ -31,21 +34,32 @@ REST_S = 60.0
 
 
 def update(state: machine_state.MachineState, now: float) -> None:
-    """Reserve nodes for the first starving gang, unless the existing reservation is still valid."""
+    """Reserve nodes for the starving gangs whose turn it is, keeping the reservations that are still valid."""
     endless = endless_gangs.EndlessGangs(state, remembers=True)
     for entry in state.queue.at_front():
         if endless.blockers(entry) or _is_outranked(state, entry, endless):
             idle_budget.give_up(state, entry)
-    if _is_current(state, now, endless):
-        return
-    for entry in _starving(state, now, endless):
-        nodes, start = _choose(state, _whole(state, entry), endless.staying(entry.gang), now)
+    ahead = _uninterruptible(state, now, endless)
+    while reserved := _reserve_next(state, now, endless, ahead):
+        ahead.append(reserved)
+    _release(state, [each for each in state.reservations.starving if each not in ahead])
+
+
+def _reserve_next(
+    state: machine_state.MachineState, now: float, endless: endless_gangs.EndlessGangs, ahead: Sequence[Reservation]
+) -> Reservation | None:
+    """Keep or make the reservation that follows those `ahead`, and return it; None if no gang is left to get one."""
+    for entry in _starving(state, now, endless, ahead):
+        if own := _valid(state, entry, now, endless, ahead):
+            return own
+        # Its pods without GPUs, and those that come later, may fit in other pools too.
+        gang = gangs.closed_to(_whole(state, entry), {node for each in ahead for node in each.nodes})
+        nodes, start = _choose(state, gang, endless.staying(entry.gang), now)
         if nodes:
-            _release(state, state.reservations.starving)
-            _reserve(state, entry, nodes, start, endless)
-            return
+            _release(state, [each for each in state.reservations.starving if each.is_for(entry.gang)])
+            return _reserve(state, entry, nodes, start, endless)
         entry.shape.reserve_after = now + REST_S
-    _release(state, state.reservations.starving)
+    return None
 
 
 def _is_outranked(
@@ -75,7 +89,7 @@ def _reserve(
     nodes: frozenset[str],
     start: float,
     endless: endless_gangs.EndlessGangs,
-) -> None:
+) -> Reservation:
     """Reserve nodes on which a gang is expected to start at the time `start`."""
     gang, now = entry.gang, state.now
     against_equals = idle_budget.excludes_equals(state, entry, now)
@@ -89,11 +103,11 @@ def _reserve(
     key = queue_order.standing(state, gang, entry.key) if against_equals else entry.behind_equals
     review_at = min(max(start, now + (now - limit)) if start >= now else math.inf, endless.next_at)
     beside = _staying_on(state, nodes, endless.staying(gang))
-    state.reservations.add(
-        Reservation(Purpose.STARVING, gang, key, nodes, needed_at=limit, review_at=review_at, beside=beside)
-    )
+    reserved = Reservation(Purpose.STARVING, gang, key, nodes, needed_at=limit, review_at=review_at, beside=beside)
+    state.reservations.add(reserved)
     if entry.shape.count > 1:
         entry.shape.blocked = False  # The rejection may have been that of an identical gang, with fewer rights.
+    return reserved
 
 
 def release_ended(state: machine_state.MachineState) -> bool:
@@ -115,27 +129,41 @@ def _release(state: machine_state.MachineState, ended: Iterable[Reservation]) ->
 
 
 def is_current(state: state_views.StateView, now: float) -> bool:
-    """Return whether the starving gang's node reservation, or the absence of one, is still correct."""
-    return _is_current(state, now, endless_gangs.EndlessGangs(state))
+    """Return whether the right starving gangs have node reservations, and all of those are still valid."""
+    endless = endless_gangs.EndlessGangs(state)
+    ahead = _uninterruptible(state, now, endless)
+    while entry := next(_starving(state, now, endless, ahead), None):
+        if (own := _valid(state, entry, now, endless, ahead)) is None:
+            return False
+        ahead.append(own)
+    return len(ahead) == len(state.reservations.starving)
 
 
-def _is_current(state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs) -> bool:
-    reserved = next(iter(state.reservations.starving), None)
-    if reserved is None:
-        return next(_starving(state, now, endless), None) is None
-    entry = state.queue.waiting.get(reserved.owner.name)
-    if (
-        entry is None
-        or now >= reserved.review_at
-        or is_in_vain(state, reserved)
-        or _is_taken_for_good(state, reserved, endless)
-    ):
-        return False
-    if not state.config.rules.by_deadline:
-        return True
+def _uninterruptible(
+    state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs
+) -> list[Reservation]:
+    """Return the reservations that stay whoever else starves. Outside mode ``quick``, all valid ones do."""
+    owners = () if state.config.rules.by_deadline else state.reservations.of(Purpose.STARVING)
+    entries = filter(None, map(state.queue.waiting.get, owners))
+    return [own for entry in entries if (own := _valid(state, entry, now, endless))]
+
+
+def _valid(
+    state: state_views.StateView,
+    entry: queues.Waiting,
+    now: float,
+    endless: endless_gangs.EndlessGangs,
+    ahead: Sequence[Reservation] = (),
+) -> Reservation | None:
+    """Return a gang's reservation, or None if it has none or its nodes have to be chosen again."""
+    own = state.reservations.of(Purpose.STARVING).get(entry.gang.name)
+    if own is None or now >= own.review_at or any(own.nodes & each.nodes for each in ahead):
+        return None
+    if is_in_vain(state, own) or _is_taken_for_good(state, own, endless):
+        return None
     against_equals = idle_budget.excludes_equals(state, entry, now)
     key = queue_order.standing(state, entry.gang, entry.key) if against_equals else entry.behind_equals
-    return reserved.key == key and next(_starving(state, now, endless), None) is entry
+    return own if own.key == key or not state.config.rules.by_deadline else None
 
 
 def _is_taken_for_good(
@@ -159,49 +187,97 @@ def _never_lent(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
 
 
 def _starving(
-    state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs
+    state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs, ahead: Sequence[Reservation]
 ) -> Iterator[queues.Waiting]:
-    """Yield the gangs for which nodes may be reserved, in scheduling order, and only the first of identical ones.
+    """Yield the gangs that may reserve nodes beside those `ahead`, in order, and only the first of identical ones.
 
     A reservation that has begun yields to higher priorities and to the owners of other tenants, but not to a change of
     fair shares.
     """
-    lowest, seen = state.queue.lowest_priority(), set[tuple[queues.Shape, int]]()
+    shapes = node_pools.shapes_outside(state, ahead)
+    if not shapes:
+        return
+    lowest, seen = dict[int, float](), set[tuple[queues.Shape, int]]()
+
+    def has_lower_rival(entry: queues.Waiting) -> bool:
+        if (nodes := node_pools.usable(state, entry.shape)) not in lowest:
+            lowest[nodes] = node_pools.lowest_priority(state, nodes)
+        return entry.gang.priority > lowest[nodes]
 
     def is_able(entry: queues.Waiting) -> bool:
         gang, same = entry.gang, (entry.shape, entry.key[0])
         if same in seen or endless_gangs.was_idle(state, gang):
             return False
         seen.add(same)
-        if now < entry.shape.reserve_after or not (
-            gang.priority > lowest or idle_budget.excludes_equals(state, entry, now)
-        ):
-            return False
-        return lacks_capacity(state, entry) and not (_waits_for_calendar(state, gang) or endless.blockers(entry))
+        applies = has_lower_rival(entry) or idle_budget.excludes_equals(state, entry, now)
+        return applies and _would_gain(state, entry, now, endless)
 
-    begun = list(filter(is_able, queue_order.in_turn(state, state.queue.at_front())))
-    both = begun, _in_turn(state, now)
-    for entry in heapq.merge(*both, key=lambda each: queue_order.standing(state, each.gang, (each.key[0], 0, 0))):
-        ahead = (each for each in begun if now >= each.shape.reserve_after)
+    def standing(entry: queues.Waiting) -> queues.Key:
+        return queue_order.standing(state, entry.gang, (entry.key[0], 0, 0))
+
+    front = (each for each in state.queue.at_front() if each.shape in shapes)
+    begun = list(filter(is_able, sorted(front, key=lambda each: (standing(each), state.drains.turn(each.number)))))
+    for entry in heapq.merge(begun, _in_turn(state, now, shapes), key=standing):
+        rivals = (each for each in begun if now >= each.shape.reserve_after and node_pools.compete(state, each, entry))
         own = next(
-            (each for each in ahead if (each.gang.tenant, each.key[0]) == (entry.gang.tenant, entry.key[0])), None
+            (each for each in rivals if (each.gang.tenant, each.key[0]) == (entry.gang.tenant, entry.key[0])), None
         )
-        if own is entry or (own is None and is_able(entry)):
+        if own is entry or (own is None and is_able(entry) and not _overtakes_again(state, entry, now, endless, ahead)):
             yield entry
 
 
-def _in_turn(state: state_views.StateView, now: float) -> Iterator[queues.Waiting]:
-    """Return the waiting gangs that may no longer be overtaken, in the order in which they get reservations.
+def _would_gain(
+    state: state_views.StateView, entry: queues.Waiting, now: float, endless: endless_gangs.EndlessGangs
+) -> bool:
+    """Return whether reserved nodes would let a waiting gang start."""
+    if now < entry.shape.reserve_after or not lacks_capacity(state, entry):
+        return False
+    return not (_waits_for_calendar(state, entry.gang) or endless.blockers(entry))
+
+
+def _overtakes_again(
+    state: state_views.StateView,
+    entry: queues.Waiting,
+    now: float,
+    endless: endless_gangs.EndlessGangs,
+    ahead: Sequence[Reservation],
+) -> bool:
+    """Return whether a new reservation would block an earlier gang that only waits for those of later gangs by now.
+
+    Two pools might otherwise never be without a reservation together, and a gang that needs both would never get one.
+    """
+    if not ahead or entry.gang.name in state.reservations.of(Purpose.STARVING):
+        return False
+
+    def position(each: queues.Waiting) -> queues.Key:
+        return queue_order.standing(state, each.gang, (each.key[0], each.deadline, each.number))
+
+    def was_overtaken(other: queues.Waiting) -> bool:
+        found = (each for each in node_pools.reservations_in(state, other) if each in ahead)
+        owners = [position(state.queue.waiting[each.owner.name]) for each in found]
+        return bool(owners) and position(other) < min(position(entry), *owners)
+
+    heads = filter(None, (endless_gangs.first_active(state, shape) for shape in state.queue.shapes.values()))
+    late = (each for each in heads if each.deadline <= now and node_pools.compete(state, each, entry))
+    return any(was_overtaken(each) and _would_gain(state, each, now, endless) for each in late)
+
+
+def _in_turn(state: state_views.StateView, now: float, shapes: Container[queues.Shape]) -> Iterator[queues.Waiting]:
+    """Return the gangs of some shapes that may no longer be overtaken, in the order in which they get reservations.
 
     Within a priority, the gangs that are protected only against lower priorities come last.
     """
     queue, lowest = state.queue, state.queue.lowest_priority()
+
+    def wanted(entries: Iterable[queues.Waiting]) -> Iterator[queues.Waiting]:
+        return (entry for entry in entries if entry.shape in shapes)
+
     if not state.config.rules.by_deadline:
         every = queue.in_order() if state.config.patience_s else ()
-        return queue_order.in_turn(state, (entry for entry in every if entry.deadline <= now))
+        return queue_order.in_turn(state, (entry for entry in wanted(every) if entry.deadline <= now))
     if not state.ledger.tree.fair:
         both = queue.past_deadline(now), queue.past_priority_deadline(now, lowest)
-        return queue_order.in_turn(state, heapq.merge(*both, key=lambda entry: entry.key[0]))
+        return queue_order.in_turn(state, wanted(heapq.merge(*both, key=lambda entry: entry.key[0])))
 
     def position(entry: queues.Waiting) -> tuple[float, ...]:
         return (1, *entry.priority_key, entry.turn) if entry.is_between_deadlines(now) else (0, *entry.key, entry.turn)
@@ -211,7 +287,7 @@ def _in_turn(state: state_views.StateView, now: float) -> Iterator[queues.Waitin
         if line.priority > lowest:
             yield from sorted((entry for _, _, entry in line.order if entry.is_between_deadlines(now)), key=position)
 
-    return queue_order.lines_in_turn(state, late, position)
+    return queue_order.lines_in_turn(state, lambda line: wanted(late(line)), position)
 
 
 def _waits_for_calendar(state: state_views.StateView, gang: gangs.Gang) -> bool:

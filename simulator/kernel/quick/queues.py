@@ -27,6 +27,9 @@ STARTED = -1e300
 UNKNOWN, PROSPECT, NO_PROSPECT = range(3)
 """The values of `Queue.outlook`."""
 
+SKIPPED = 3
+"""Added to the outlook of a class for as long as `first_due` is to skip it."""
+
 
 class Queue(NamedTuple):
     """By job: `urgency` and `due` are its place in the queue, `left` and `right` its children in the heap of its `shape`.
@@ -178,7 +181,7 @@ def first_due(queue, now, urgencies):  # type: ignore[no-untyped-def]
         lowest -= 1
     depth = 0
     for i in range(queue.listed[0]):
-        if queue.refused[queue.shapes[i]] and queue.outlook[queue.shapes[i] // POWERS] != NO_PROSPECT:
+        if queue.refused[queue.shapes[i]] and queue.outlook[queue.shapes[i] // POWERS] < NO_PROSPECT:
             queue.stack[depth] = queue.head[queue.shapes[i]]
             depth += 1
     while depth:

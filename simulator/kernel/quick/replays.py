@@ -76,6 +76,7 @@ def _serve(s):  # type: ignore[no-untyped-def]
     """Start all jobs that may start, and repeat the pass whenever the job with the reservation has started."""
     while True:
         reservations.update(s)
+        reservations.note_other_pools(s)
         while True:
             job = queues.first_open(s.queue, s.classes.whole, s.counts.free_in[0])
             if job == NOBODY:

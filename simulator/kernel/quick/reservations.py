@@ -54,6 +54,31 @@ def update(s):  # type: ignore[no-untyped-def]
 
 
 @jit.inner
+def note_other_pools(s):  # type: ignore[no-untyped-def]
+    """Set `SEVERAL_POOLS` if a second job could reserve nodes, or the first may have reserved against another pool."""
+    plans, queue, usable = s.plans, s.queue, s.drains.usable
+    if plans.kept[JOB] == NOBODY or len(usable) == 1:
+        return
+    own = s.drains.pool[s.jobs.kind[plans.kept[JOB]]]
+    for at in range(queue.listed[0]):
+        kind = queue.shapes[at] // queues.POWERS
+        pool, is_blocked, competes = s.drains.pool[kind], False, False
+        for i in range(plans.kept[ROWS]):
+            is_blocked |= usable[pool, plans.kept_rows[i]]
+        if is_blocked:
+            queue.outlook[kind] = queue.outlook[kind] % queues.SKIPPED + queues.SKIPPED
+        elif plans.kept[AGAINST_LOWER]:
+            for row in range(usable.shape[1]):
+                competes |= usable[pool, row] and usable[own, row]
+            if not competes:
+                plans.kept[states.SEVERAL_POOLS] = 1
+    if queues.first_due(queue, s.run.time[NOW], s.run.head.shape[1]) != NOBODY:
+        plans.kept[states.SEVERAL_POOLS] = 1
+    for at in range(queue.listed[0]):
+        queue.outlook[queue.shapes[at] // queues.POWERS] %= queues.SKIPPED
+
+
+@jit.inner
 def _review_endless(run, jobs, known, plans, queue):  # type: ignore[no-untyped-def]
     """Forget all prospects, and have nodes chosen again if a job on the reserved ones has lost its end."""
     plans.time[ENDLESS_AT] = _next_endless_at(run, jobs, known)

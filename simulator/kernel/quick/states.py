@@ -23,6 +23,9 @@ NOBODY = replay.NOBODY
 JOB, ROWS, AGAINST_LOWER = range(3)
 """Indexes into ``Plans.kept``: the job with the reservation, its number of nodes, and whether equals may use them."""
 
+SEVERAL_POOLS = 3
+"""A further index: whether the engine might have decided otherwise by now, because it reserves in each node pool."""
+
 UNTIL, SEARCH_AT, WAKES_AT = range(3)
 """Indexes into ``Plans.time``: the limit for backfill, the end of a wait for more bandwidth, and the next wake-up."""
 
@@ -106,7 +109,7 @@ def new_rules(config: queue_config.QueueConfig, examples: Sequence[Gang], best: 
 def new_plans(nodes: arrays.Nodes, jobs: int) -> Plans:
     """Allocate the plans of an empty fleet."""
     return Plans(
-        kept=np.array([NOBODY, 0, 0], dtype=np.int64),
+        kept=np.array([NOBODY, 0, 0, 0], dtype=np.int64),
         kept_rows=np.zeros(len(nodes.pods), dtype=np.int64),
         time=np.append(np.full(IDLE_GPU_S, np.inf), 0.0),
         empty=nodes.pods.copy(),
