@@ -478,3 +478,6 @@ class MachineState:
             raise snapshots.InvariantError(f"the ledger says {self.ledger.used}, the gangs hold {used}")
         if not self.queue.waiting.keys().isdisjoint(holding.gang.name for holding in self.held):
             raise snapshots.InvariantError("a gang waits and holds devices at the same time")
+        reserved = [node for each in self.reservations.starving for node in each.nodes]
+        if len(set(reserved)) < len(reserved):
+            raise snapshots.InvariantError("a node is reserved for two starving gangs")

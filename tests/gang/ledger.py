@@ -16,6 +16,7 @@ from scheduler.placement import placements
 from scheduler.snapshot import topologies
 
 IN_POOL_A = node_constraints.NodeConstraints((node_constraints.Requirement("pool", "In", ("a",)),))
+IN_POOL_B = node_constraints.NodeConstraints((node_constraints.Requirement("pool", "In", ("b",)),))
 TAINT = ("k", "v", "NoSchedule")
 TOLERANT = node_constraints.NodeConstraints(tolerations=(node_constraints.Toleration("k", "Equal", "v"),))
 """What pods of the tests say about their nodes, beside nothing."""
@@ -25,7 +26,8 @@ def takes(node: NodeTopology, pod: requests.PodRequest) -> bool:
     """Return whether a node takes a pod that says one of these. GPUs in MIG mode do not work together."""
     if pod.gpus > 1 and not pod.mig and any(gpu.mig_enabled for gpu in node.gpus):
         return False
-    return (pod.nodes != IN_POOL_A or ("pool", "a") in node.labels) and (pod.nodes == TOLERANT or not node.taints)
+    pool = {IN_POOL_A: "a", IN_POOL_B: "b"}.get(pod.nodes)
+    return (pool is None or ("pool", pool) in node.labels) and (pod.nodes == TOLERANT or not node.taints)
 
 
 class Pod(NamedTuple):

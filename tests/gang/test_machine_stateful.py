@@ -43,6 +43,8 @@ PODS = {
     "slices": requests.PodRequest(gpus=2, mig="3g.20gb"),
     "wired": requests.PodRequest(gpus=1, nics=1),
     "picky": requests.PodRequest(gpus=1, nodes=ledger.IN_POOL_A),
+    "node-a": requests.PodRequest(gpus=4, nodes=ledger.IN_POOL_A),
+    "slices-b": requests.PodRequest(gpus=8, mig="3g.20gb", nodes=ledger.IN_POOL_B),
     "tolerant": requests.PodRequest(gpus=2, nodes=ledger.TOLERANT),
 }
 SEGMENTS = (None, None, None, gangs.Segment(2, "rack"), gangs.Segment(2, "node"))
@@ -106,7 +108,7 @@ def wishes(draw: strategies.DrawFn) -> dict[str, Any]:
     """Draw a gang in words, short enough to read in a failing example. Most are plain, so that they compete."""
     kind = draw(among("job", "job", "job", "elastic", "service", "leader", "odd", "odd"))
     wish = {
-        "pods": {draw(among("whole", "pair", "node", "node")): draw(among(1, 1, 2, 3))},
+        "pods": {draw(among("whole", "pair", "node", "node", "node-a", "slices-b")): draw(among(1, 1, 2, 3))},
         "required": draw(among("", "", "", "rack")),
         "priority": draw(among(0, 0, 0, 1, 2, -1)),
         "tenant": draw(TENANT),
@@ -563,3 +565,15 @@ def test_a_gang_that_needs_the_whole_cluster_starts(purpose: str, quotas: Any, t
     state.wait(70)
     [reserved] = (each for each in progress_model.for_waiting_gangs(state.cluster) if each.purpose == purpose)
     progress_model.check_start(state.cluster, reserved, stream)
+
+
+def test_the_reservations_of_two_pools_keep_the_invariants() -> None:
+    state, stream = Fleet(), progress_model.Stream(1, 60.0)
+    crowd = [{"pods": {kind: 1}, "expected_s": 60.0} for kind in ("picky", "slice", "node-a", "slices-b")]
+    state.start([[4, 4]], {"mode": "quick", "patience_s": 5.0}, None, ("best-fit", "tas-best-fit"), crowd, stream)
+    state.submit([{"pods": {"whole": 1}}], after_s=70)
+    assert len(state.core.reservations.starving) == 2 and len(state.book.waiting()) == 3
+    state.idle_gpus_are_explained()
+    state.who_waits_has_to()
+    for reserved in state.core.reservations.starving:
+        progress_model.check_start(state.cluster, reserved, stream)

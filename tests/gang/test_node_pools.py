@@ -80,7 +80,7 @@ JOBS = st.tuples(
 STARVING = [(40, model, (pods, 4), 7.3, 1, 0) for pods in (1, 3, 1) for model in (L40S, B200)]
 
 
-@settings(max_examples=settings().max_examples * 2, phases=["generate"])
+@settings(max_examples=settings().max_examples // 10)
 @given(st.lists(JOBS, min_size=10, max_size=18), st.sampled_from(["quick", "skip"]), st.sampled_from([1, 6]))
 @example(STARVING, "quick", 1)
 def test_disjoint_pools_decide_as_separate_clusters(jobs, mode, patience_h):

@@ -44,3 +44,25 @@ async def test_a_new_leader_continues_a_reservation_and_waits_for_its_debt(tmp_p
         assert postponed in invariants.records(cluster)["job-next"][2] and not invariants.kept_nodes(cluster)
         await asyncio.sleep(debt_gpu_s(cluster) / 4 + 70)
         assert invariants.keeper(cluster) == "job-next"
+
+
+@pytest.mark.regression
+@clocks.virtual
+async def test_a_new_leader_continues_the_reservation_of_each_pool(tmp_path, monkeypatch):
+    mock_clusters.quiet_scheduler(monkeypatch)
+    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {"queue": "quick", "patience_s": 60.0}) as cluster:
+        pools = dict(zip("ab", (each["metadata"]["name"] for each in cluster.of("nodes")), strict=True))
+        for name, gpus in ("runs", 2), ("large", 8):
+            for pool, node in pools.items():
+                cluster.submit(Gang(f"{name}-{pool}", "job", 1, gpus, node=node))
+            await asyncio.sleep(150)
+        await cluster.restart()
+        for pool, node in pools.items():
+            cluster.submit(Gang(f"small-{pool}", "job", 1, 2, node=node))
+        await asyncio.sleep(30)
+        for pool, other in "ab", "ba":
+            message = invariants.records(cluster)[f"job-small-{pool}"][2]
+            assert f"large-{pool}" in message and f"large-{other}" not in message
+        cluster.end("runs-b")
+        await asyncio.sleep(15)
+        assert not invariants.gated(cluster.pods("large-b")[0]) and invariants.keeper(cluster) == "job-large-a"

@@ -3,10 +3,10 @@
 import csv
 
 import pytest
-from click.testing import CliRunner
 
-from simulator import cli, kernel
+from simulator import kernel
 from simulator.commands import replay, slow_paths
+from tests.simulator import command_line
 
 FLEET = """
 apiVersion: muster.dev/v1alpha1
@@ -32,7 +32,7 @@ def replayed(folder, priority, *flags):
     (folder / "jobs.csv").write_text(GANGS + "".join(small))
     (folder / "fleet.yaml").write_text(FLEET)
     words = "replay", folder / "jobs.csv", "--fleet", folder / "fleet.yaml", "--out", folder / "out", *flags
-    return CliRunner().invoke(cli.main, list(map(str, words)))
+    return command_line.call(*words)
 
 
 def waited_h(folder):
@@ -44,7 +44,7 @@ def waited_h(folder):
 @pytest.mark.regression
 @pytest.mark.parametrize(("priority", "hours"), [(1, 33), (0, 9)])
 def test_a_gang_does_not_wait_for_the_reservation_of_another_pool(tmp_path, priority, hours):
-    assert replayed(tmp_path, priority).exit_code == 0 and waited_h(tmp_path) == hours
+    assert replayed(tmp_path, priority)[0] == 0 and waited_h(tmp_path) == hours
 
 
 @pytest.mark.slow
@@ -53,6 +53,6 @@ def test_a_gang_does_not_wait_for_the_reservation_of_another_pool(tmp_path, prio
 def test_compiled_code_leaves_the_replay_to_the_engine(tmp_path, monkeypatch):
     monkeypatch.setattr(replay, "AUTO_JOBS", 0)
     monkeypatch.setattr(slow_paths, "compile_once", lambda _: None)  # One queue order is enough here.
-    refused = replayed(tmp_path, 1, "--backend", "compiled")
-    assert refused.exit_code == 2 and "several node pools" in refused.output and not (tmp_path / "out").exists()
-    assert "several node pools" in replayed(tmp_path, 1).output and waited_h(tmp_path) == 33
+    code, _, message = replayed(tmp_path, 1, "--backend", "compiled")
+    assert code == 2 and "several node pools" in message and not (tmp_path / "out").exists()
+    assert "several node pools" in replayed(tmp_path, 1)[2] and waited_h(tmp_path) == 33
