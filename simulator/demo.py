@@ -25,7 +25,7 @@ with lazy_imports.deferred():
     from simulator.trace import samples, synthetic
 
 FLEET = "demo"
-POLICIES = ("muster", "kueue-tas-best-fit", "dra-first-fit")
+POLICIES = ("muster", "kueue", "dra-first-fit")
 if TYPE_CHECKING:
     from simulator.trace.jobs import Trace
 

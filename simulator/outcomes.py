@@ -128,11 +128,14 @@ class GpuTime:
         Moments from which on so many GPUs were in service, the first before everything.
     lost_s : float
         Of `in_use_s`, what was undone or spent on restarting.
+    held_s : float
+        GPU-seconds of all runs that have stopped, also after the last arrival.
     """
 
     in_use_s: float
     in_service: tuple[tuple[float, int], ...]
     lost_s: float = 0.0
+    held_s: float = 0.0
 
     def in_service_s(self, first: float, last: float) -> float:
         """Return the GPU-seconds in service between two moments."""
@@ -167,6 +170,7 @@ class GpuMeter:
     in_use_s: float = 0.0
     lost_s: float = 0.0
     gpus: int = field(init=False)
+    _held_s: float = field(default=0.0, init=False)
     _of_node: list[int] = field(init=False)
     _changes: list[tuple[float, int]] = field(init=False)
 
@@ -187,6 +191,7 @@ class GpuMeter:
 
     def use(self, placement: placements.Placement, start_s: float, end_s: float) -> None:
         """Count a run that has stopped."""
+        self._held_s += held(placement) * (end_s - start_s)
         self.in_use_s += self._used_s(placement, start_s, end_s)
 
     def lose(self, placement: placements.Placement, start_s: float, end_s: float) -> None:
@@ -197,7 +202,7 @@ class GpuMeter:
     def read(self, running: list[tuple[placements.Placement, float]], now: float) -> GpuTime:
         """Return what has been counted, with the runs that go on since their start."""
         rest = sum(self._used_s(placement, start_s, now) for placement, start_s in running)
-        return GpuTime(self.in_use_s + rest, tuple(self._changes), self.lost_s)
+        return GpuTime(self.in_use_s + rest, tuple(self._changes), self.lost_s, self._held_s)
 
     def _used_s(self, placement: placements.Placement, start_s: float, end_s: float) -> float:
         first, last = arrivals(self.trace)

@@ -1,7 +1,7 @@
-"""Waits and utilisation on clusters with several kinds of machine: a default installation beside its peers.
+"""Completion times and GPU-hours on clusters with several kinds of machine: a default installation beside its peers.
 
 The rules were chosen on ``demo`` and ``generations``, with seeds from 101 on. A job on slow links holds its GPUs longer,
-which raises the utilisation. The effective utilisation counts each job at its recorded run time instead.
+which raises the utilisation, so that figure has no bound.
 """
 
 import contextlib
@@ -27,7 +27,7 @@ from simulator.trace import jobs, samples, synthetic
 
 FOLDER = Path(__file__).with_name("fleets")
 FLEETS = (demo.FLEET, "generations", "trays", "campus")
-PEERS = ("kueue-tas-best-fit", "kueue-tas-least-free", "dra-first-fit", "least-allocated")
+PEERS = ("kueue", "kueue-tas-best-fit", "kueue-tas-least-free", "dra-first-fit", "least-allocated")
 SEEDS = 16
 DEMO_JOBS = 800
 """More than ``muster-sim demo`` replays, whose jobs leave half of the fleet idle."""
@@ -84,14 +84,12 @@ def measures(outcome: outcomes.Outcome) -> Measures:
     """Return means in hours and percent, and the number and total wait of each class of jobs."""
     trace, ran = outcome.trace, outcome.jobs
     assert (ran.state == outcomes.State.FINISHED).all(), "a job that never ran would count as one that never waited"
-    held = trace.gpus() * np.maximum(0, np.minimum(ran.end_s, outcomes.arrivals(trace)[1]) - ran.start_s)
-    speed = np.divide(trace.duration_s, ran.run_s, out=np.ones(len(trace)), where=ran.run_s > 0)
     used, wait = 100 * figures.utilisation(outcome), ran.wait_s / waits.HOUR
     found = {
         "mean wait": wait.mean(),
         "mean completion time": (wait + ran.run_s / waits.HOUR).mean(),
         "utilisation": used,
-        "effective utilisation": used * np.average(speed, weights=held),
+        "GPU-hours": figures.gpu_hours(outcome),
     }
     for name, rows in waits.classes(trace):
         found |= {f"jobs: {name}": rows.sum(), f"wait: {name}": wait[rows].sum()}
@@ -130,7 +128,7 @@ def worst_class(fleet: str, seeds: int) -> tuple[float, str]:
 
 def measurements(seeds: int = SEEDS) -> Iterator[tuple[str, figure.Measurement]]:
     """Yield the figures of every fleet."""
-    names = ("mean wait", "mean completion time", "utilisation", "effective utilisation")
+    names = ("mean wait", "mean completion time", "GPU-hours", "utilisation")
     for fleet, name in itertools.product(FLEETS, names):
         yield f"{name} on a mixed fleet beside the best peer: {fleet}", functools.partial(beside, fleet, seeds, name)
     yield f"{waits.WORST_CLASS}: demonstration", functools.partial(worst_class, demo.FLEET, seeds)

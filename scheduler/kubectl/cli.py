@@ -582,8 +582,11 @@ def bypass(undo: bool, **values: Any) -> None:
 @click.option(
     "-n", "--namespace", default="", help="Namespace of the observer. Defaults to the namespace of --service."
 )
+@click.option(
+    "--policy", default="", metavar="FILE", help="ScoringPolicy of the replay. Its costs of crossing change run times."
+)
 @common
-def report(folder: Path | None, save: Path | None, **values: Any) -> None:
+def report(folder: Path | None, save: Path | None, policy: str, **values: Any) -> None:
     """Compare the recorded jobs with a replay under Muster.
 
     Needs the chart value mode=observe, and the Python extra `sim` for the replay. Changes nothing.
@@ -598,7 +601,7 @@ def report(folder: Path | None, save: Path | None, **values: Any) -> None:
         files = reports.load(folder) if folder else asyncio.run(reports.fetch(call.where, call.home))
         if save:
             reports.save(files, save)
-        answer = reports.compare(files, folder)
+        answer = reports.compare(files, folder, policy=policy)
     except bad_input.BadInput as problem:
         raise click.exceptions.Exit(_fail(problem, FAILED)) from problem
     call.write(answer, lambda paper: reports.table(paper, answer))

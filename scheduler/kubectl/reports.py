@@ -91,7 +91,7 @@ def save(files: Files, folder: Path) -> None:
     click.echo(f"kubectl-muster: saved the record in {folder}; it has the names of jobs, tenants and nodes", err=True)
 
 
-def compare(files: Files, folder: Path | None) -> scheduler_client.Answer:
+def compare(files: Files, folder: Path | None, *, policy: str = "") -> scheduler_client.Answer:
     """Replay a cluster's recorded job history in the simulator, and compare its actual scheduling with Muster's.
 
     Raises `BadInput` if the files are corrupt or the simulator's dependencies are missing.
@@ -105,7 +105,7 @@ def compare(files: Files, folder: Path | None) -> scheduler_client.Answer:
             raise
         remedy = "in a clone of Muster's repository, run: pipx install --force '.[kubectl,sim]'"
         raise bad_input.BadInput(f"the replay needs the package {package}", remedy=remedy) from error
-    answer: scheduler_client.Answer = simulator.report(files, str(folder or ""), _progress())
+    answer: scheduler_client.Answer = simulator.report(files, str(folder or ""), _progress(), policy=policy)
     return answer
 
 

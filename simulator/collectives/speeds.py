@@ -82,7 +82,6 @@ def in_policy(
         return policy
     machines = sorted((node for node in fleet.nodes() if node.gpus), key=speeds.of_node)
     by_gpu = {node.gpus[0].model.name: speeds.of_node(node) for node in machines}
-    given = scoring_policies.RunTime(
-        gpuSpeeds={name: max(1e-3, own / max(by_gpu.values())) for name, own in by_gpu.items()}
-    )
+    relative = {name: max(1e-3, own / max(by_gpu.values())) for name, own in by_gpu.items()}
+    given = scoring_policies.RunTime.model_validate({"gpuSpeeds": relative})
     return scoring_policies.stating(policy, policy.spec.run_time.over(given))

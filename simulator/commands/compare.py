@@ -16,7 +16,8 @@ from scheduler.common import lazy_imports
 from simulator.commands import console, inputs
 
 with lazy_imports.deferred():
-    from scheduler.placement import scoring_policies
+    from scheduler.placement import scoring_policies, slowdowns
+    from scheduler.snapshot import trees
     from simulator import compare, defaults, scenario, workers
     from simulator.commands import replay
     from simulator.planning import demands
@@ -80,6 +81,11 @@ def command(
     read = replace(read, run_time=run_time)
     if (stated := run_time.model_dump(by_alias=True, exclude_defaults=True)) and not as_json:
         console.note([f"under every policy, jobs run as the first one with a figure states: {json.dumps(stated)}"])
+    tree = trees.compile_tree(read.fleet)
+    unknown = [level for level in run_time.crossing_percent if not slowdowns.domains(tree, level).any()]
+    console.note(
+        f"crossingPercent: the fleet has no level {each}; it has {', '.join(tree.levels[1:])}" for each in unknown
+    )
     modes = {each.metadata.name: read.queue_of(each).mode for each in chosen}
     if len(set(modes.values())) > 1 and not as_json:
         listed = ", ".join(f"{name}: {mode}" for name, mode in modes.items())

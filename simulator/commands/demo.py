@@ -15,7 +15,7 @@ from simulator.commands import console
 with lazy_imports.deferred():
     from simulator import scenario, workers
     from simulator.commands import compare, replay
-    from simulator.report import results, story
+    from simulator.report import figures, results, story
     from simulator.report.sheets import comparison_sheets, fleet_sheets
 
 
@@ -77,7 +77,7 @@ def command(out: Path, seeds: int, jobs: int, workers: workers.Processes, as_jso
     else:
         for sentence in comparison_sheets.verdict(comparison):
             click.echo(f"\n{sentence}")
-        headlines = list(comparison_sheets.HEADLINES)
+        headlines = [*comparison_sheets.HEADLINES, "wait, mean (s)", figures.SPLIT, figures.UTILISATION]
         console.show([comparison_sheets.measures(comparison, headlines)] if comparison.seeds else [])
         click.echo(f"report: {out / 'report.html'}")
     replay.finish(comparison.partial, out if as_json or comparison.partial else None)

@@ -175,6 +175,7 @@ def _table(verdict: tunings.Verdict, measure: goals.Measure) -> sheet.Sheet:
             ("held-out weeks or days", verdict.held_out),
         )
     ]
+    rows.append(("held-out ones, in GPU-hours", *(f"{hours:,.0f}" for hours in verdict.gpu_hours)))
     return sheet.sheet(f"{measure}".capitalize(), "<jobs of the|today|best setting", rows)
 
 
@@ -187,6 +188,7 @@ def _as_json(verdict: tunings.Verdict, measure: goals.Measure) -> dict[str, Any]
         "measure": str(measure),
         "searched": dict(zip(("today", "best"), verdict.searched, strict=True)),
         "held_out": dict(zip(("today", "best"), verdict.held_out, strict=True)),
+        "gpu_hours": dict(zip(("today", "best"), verdict.gpu_hours, strict=True)),
         "difference": {"mean": gap.mean, "low": gap.low, "high": gap.high, "n": gap.n},
         "settings_tried": verdict.tries,
         "settings": settings(verdict.best, Path()),

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from scheduler.placement import scoring_policies
 from simulator.observed import arrivals, figures, histories, replays
 from simulator.observed.arrivals import Treatment
 from simulator.report import units
@@ -21,8 +22,7 @@ BEHIND_KUEUE = (
 )
 
 ALWAYS = (
-    "Run times are as recorded, on the same GPU model: a better placement makes no job faster. The replay knows only the "
-    "run times that jobs declare and those of jobs that have ended.",
+    "The replay knows only the run times that jobs declare and those of jobs that have ended.",
     "The replay has Muster's default settings and preempts nothing. It does not know quotas, pod affinity, volumes, the "
     "domains that Kueue assigns, or pods without GPUs. A quota that held a job while the GPUs were full too is not detected.",
 )
@@ -33,11 +33,13 @@ def of(
     by_treatment: Mapping[Treatment, Sequence[histories.Job]],
     arrived: Sequence[arrivals.Arrival],
     compared: figures.Comparison,
+    policy: scoring_policies.ScoringPolicy | None = None,
 ) -> Iterator[str]:
     """Yield the assumptions that apply."""
     if any(job.gang.keeps_order for job in history.jobs):
         yield BEHIND_KUEUE
     if arrived:
+        yield _run_times(policy)
         yield from ALWAYS
         yield from _waits(arrived)
         yield from _ends([each.job for each in arrived])
@@ -53,6 +55,16 @@ def of(
             "That time is part of Muster's mean wait."
         )
     yield from _record(history)
+
+
+def _run_times(policy: scoring_policies.ScoringPolicy | None) -> str:
+    recorded = "Run times are as recorded, on the same GPU model"
+    if not (policy and policy.spec.run_time.crossings):
+        return (
+            f"{recorded}: a better placement makes no job faster, unless --policy states what crossing a level costs."
+        )
+    costs = ", ".join(f"{level} {percent:g} %" for level, percent in policy.spec.run_time.crossing_percent.items())
+    return f"{recorded}, but for the crossings that a gang is spared or gets. The policy {policy.metadata.name} states {costs}."
 
 
 def _waits(arrived: Sequence[arrivals.Arrival]) -> Iterator[str]:

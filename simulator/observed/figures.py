@@ -26,6 +26,10 @@ class Figures:
         Of the gangs that start on both sides.
     utilisation : float
         GPU time of jobs that have started, as a share of the GPU time in service.
+    mean_completion_s, weighted_completion_s : float
+        The wait plus the time for the work that the job did during the record. The weights are the jobs' GPUs.
+    gpu_hours : float
+        For that work, with those that partly started jobs held.
     """
 
     mean_wait_s: float | None = None
@@ -35,6 +39,9 @@ class Figures:
     partly_started_gpu_hours: float | None = None
     across_racks: int | None = None
     utilisation: float | None = None
+    mean_completion_s: float | None = None
+    weighted_completion_s: float | None = None
+    gpu_hours: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +65,7 @@ def compare(
 ) -> Comparison:
     """Count both sides."""
     replayed, delays_s = result.starts, tuple(result.delayed_s.values())
-    recorded = {each.gang.name: _recorded_start(each.job) for each in arrived if each.job.start_s}
+    recorded = {each.gang.name: replays.recorded_start(each.job) for each in arrived if each.job.start_s}
     node_gpus = {node.name: len(node.gpus) for node in fleet.nodes()}
     largest = max(node_gpus.values())
     large = np.array([histories.gpus(each.job) > largest for each in arrived], dtype=np.bool_)
@@ -73,12 +80,20 @@ def compare(
     others = (job for job in history.jobs if job.gang.name not in names)
     others_s = sum(_used_s(job, history) for job in others)
     assumed_s = replays.assumed_run_s([each.job for each in arrived])
+    gpus = np.array([_size(each.job) for each in arrived])
+    worked_s = np.array([each.job.end_s - each.job.start_s if each.job.start_s else 0 for each in arrived])
 
-    def side(starts: Mapping[str, replays.Start], partly_started_s: float, delayed_s: float) -> Figures:
+    def side(starts: Mapping[str, replays.Start], partly_started_s: float, delays: Mapping[str, float]) -> Figures:
+        delayed_s = sum(delays.values())
+        delayed_gpu_s = sum(_size(job) * delays[job.gang.name] for job in history.jobs if job.gang.name in delays)
+        ran_s = worked_s * [starts[each.gang.name].stretch if each.gang.name in starts else 1.0 for each in arrived]
         waits = np.array([_wait_s(each, starts.get(each.gang.name), history) for each in arrived])
         started = ((each.job, starts[each.gang.name]) for each in arrived if each.gang.name in starts)
         used_s = others_s + sum(_gpu_seconds(job, start, history, assumed_s) for job, start in started)
         return Figures(
+            mean_completion_s=float((waits + ran_s).mean()) + delayed_s / len(waits),
+            weighted_completion_s=float((gpus @ (waits + ran_s) + delayed_gpu_s) / gpus.sum()) if gpus.any() else None,
+            gpu_hours=float(gpus @ ran_s + partly_started_s) / HOUR_S,
             mean_wait_s=float(waits.mean()) + delayed_s / len(waits),
             median_wait_s=float(np.median(waits)),
             p95_wait_s=float(np.percentile(waits, 95, method="inverted_cdf")),
@@ -90,7 +105,7 @@ def compare(
             utilisation=used_s / in_service_s if in_service_s else None,
         )
 
-    sides = side(recorded, _partly_started_s(arrived), 0.0), side(replayed, 0.0, sum(delays_s))
+    sides = side(recorded, _partly_started_s(arrived), {}), side(replayed, 0.0, result.delayed_s)
     return Comparison(*sides, int(large.sum()), len(in_both), level, in_service_s / HOUR_S, delays_s)
 
 
@@ -108,8 +123,10 @@ def rack_level(fleet: fabrics.Fabric) -> str:
     return max(reversed(fleet.levels[1:-1]), key=rank, default="")
 
 
-def _recorded_start(job: histories.Job) -> replays.Start:
-    return replays.Start(job.start_s, tuple(run.node for run in job.runs if run.start_s <= job.start_s <= run.end_s))
+def _size(job: histories.Job) -> float:
+    """Return a job's mean GPUs while it ran, as its pods may have ended one by one; else those that it requests."""
+    recorded_s = job.end_s - job.start_s if job.start_s else 0
+    return job.gpu_seconds(job.start_s, job.end_s) / recorded_s if recorded_s else histories.gpus(job)
 
 
 def _wait_s(arrival: arrivals.Arrival, start: replays.Start | None, history: histories.History) -> float:
@@ -133,8 +150,7 @@ def _used_s(job: histories.Job, history: histories.History) -> float:
 
 
 def _gpu_seconds(job: histories.Job, start: replays.Start, history: histories.History, assumed_s: float) -> float:
-    """Return what a job uses until the record ends, at its recorded mean: its pods may have ended one by one."""
-    recorded_s = job.end_s - job.start_s if job.start_s else 0
-    gpus = job.gpu_seconds(job.start_s, job.end_s) / recorded_s if recorded_s else histories.gpus(job)
-    running = start.time_s, start.time_s + replays.run_s(job, history, assumed_s)
-    return gpus * histories.overlap(running, (history.began_s, history.ended_s))
+    """Return what a job uses until the record ends."""
+    stretch = start.stretch if job.state == "ended" else 1.0
+    running = start.time_s, start.time_s + stretch * replays.run_s(job, history, assumed_s)
+    return _size(job) * histories.overlap(running, (history.began_s, history.ended_s))

@@ -119,6 +119,7 @@ def _jobs(file: str, data: bytes, state: records.State) -> Iterator[Job]:
         gang = trace.gang(index[names[row]])
         gang = replace(
             gang,
+            communicates=gang.size == 1 or gang.minimum > 1,
             serves=bool(serves[row]),
             expected_s=declared[row],
             keeps_order=gang.name.partition("/")[0] in state.kueue_namespaces,

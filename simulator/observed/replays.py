@@ -13,9 +13,10 @@ from scheduler import policies
 from scheduler.gang import effects, events
 from scheduler.model import fabrics, gangs, node_constraints, requests
 from scheduler.observer import records
-from scheduler.placement import scorings
+from scheduler.placement import scoring_policies, scorings
 from scheduler.snapshot import node_masks, topologies
 from simulator import defaults, faults, replay
+from simulator.collectives import crossings
 from simulator.observed import arrivals, histories
 from simulator.trace import jobs
 from simulator.trace.formats import muster_columns
@@ -35,11 +36,15 @@ Progress = Callable[[int, int], None]
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """When a job starts in the replay, its latency included, on which nodes, and for how long it waits again later."""
+    """When a job starts in the replay, its latency included, on which nodes, and for how long it waits again later.
+
+    `stretch` is its run time there over the recorded one.
+    """
 
     time_s: float
     nodes: tuple[str, ...]
     interrupted_s: float = 0.0
+    stretch: float = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,9 +55,14 @@ class Result:
     delayed_s: Mapping[str, float]
 
 
-def scoring_of(fleet: fabrics.Fabric) -> scorings.Scoring:
-    """Return the default policy for a fleet. As on a live cluster, it is not told which requests will come."""
-    return scorings.compile_scoring(policies.load(policies.DEFAULT), topologies.compile_topology(fleet))
+def scoring_of(fleet: fabrics.Fabric, policy: scoring_policies.ScoringPolicy | None = None) -> scorings.Scoring:
+    """Compile a policy, or the default one. As on a live cluster, it is not told which requests will come."""
+    return scorings.compile_scoring(policy or policies.load(policies.DEFAULT), topologies.compile_topology(fleet))
+
+
+def recorded_start(job: histories.Job) -> Start:
+    """Return when and where a job really started."""
+    return Start(job.start_s, tuple(run.node for run in job.runs if run.start_s <= job.start_s <= run.end_s))
 
 
 def assumed_run_s(compared: Sequence[histories.Job]) -> float:
@@ -69,7 +79,8 @@ def run(
 ) -> Result:
     """Replay a record."""
     origin_s, fleet = history.began_s - LEAD_S, scoring.topology
-    by_name, trace = {arrival.gang.name: arrival for arrival in arrived}, trace_of(history, arrived, fleet)
+    costs = scoring.policy.spec.run_time.crossings
+    by_name, trace = {arrival.gang.name: arrival for arrival in arrived}, trace_of(history, arrived, fleet, costs)
     submitted = zip(trace.names.tolist(), trace.submit_s.tolist(), strict=True)
     waits_since = {name: submit_s for name, submit_s in submitted if name not in by_name}
     waited_s, starts = defaultdict[str, float](float), dict[str, Start]()
@@ -82,7 +93,8 @@ def run(
             waited_s[name] += now - waits_since.pop(name, now)
             if arrival := by_name.get(name):
                 nodes = tuple(fleet.nodes[row].name for row in effect.placement.nodes)
-                starts.setdefault(name, Start(origin_s + now + arrival.latency_s, nodes))
+                stretch = _stretch(fleet, costs, arrival, nodes) / _stretch(fleet, costs, arrival)
+                starts.setdefault(name, Start(origin_s + now + arrival.latency_s, nodes, stretch=stretch))
 
     given_up = (arrival.job for arrival in arrived if not arrival.job.start_s)
     withdrawn_s = {job.gang.name: max(job.end_s, history.began_s) - origin_s for job in given_up}
@@ -93,6 +105,7 @@ def run(
         broken=NO_LOST_WORK,
         until_s=history.ended_s - origin_s,
         decided=note,
+        crossing_costs=costs,
         incidents=list(_absences(history, fleet)),
         withdrawn_s=withdrawn_s,
         learns=True,
@@ -108,6 +121,18 @@ def run(
     return Result({name: replace(start, interrupted_s=waited_s[name]) for name, start in starts.items()}, delayed_s)
 
 
+def _stretch(
+    fleet: topologies.Topology, costs: crossings.Costs, arrival: arrivals.Arrival, nodes: Sequence[str] = ()
+) -> float:
+    """Return a job's run time on some nodes, by default its recorded ones, over that on its tightest placement."""
+    rows = {fleet.row[node] for node in nodes or recorded_start(arrival.job).nodes}
+    return crossings.stretch(fleet, costs, _bare(arrival.gang), rows)
+
+
+def _bare(gang: gangs.Gang) -> gangs.Gang:
+    return replace(gang, name="shape", tenant="", priority=0, expected_s=0.0, template="")
+
+
 def run_s(job: histories.Job, history: histories.History, assumed_s: float) -> float:
     """Return for how long a job runs in the replay; one that was running at the end never ends."""
     if not job.start_s:
@@ -115,16 +140,23 @@ def run_s(job: histories.Job, history: histories.History, assumed_s: float) -> f
     return job.end_s - job.start_s if job.state == "ended" else history.ended_s - history.began_s + LEAD_S
 
 
-def trace_of(history: histories.History, arrived: Sequence[arrivals.Arrival], fleet: topologies.Topology) -> jobs.Trace:
-    """Return what the replay gets: the arrivals, and the pods of all other jobs."""
+def trace_of(
+    history: histories.History,
+    arrived: Sequence[arrivals.Arrival],
+    fleet: topologies.Topology,
+    costs: crossings.Costs = (),
+) -> jobs.Trace:
+    """Return what the replay gets: the arrivals, less the time lost to avoidable crossings, and the pods of all other jobs."""
     origin_s, assumed_s = history.began_s - LEAD_S, assumed_run_s([arrival.job for arrival in arrived])
     rows = [*_other_pods(history, {arrival.gang.name for arrival in arrived}, fleet)]
-    rows += [
-        (each.gang, each.time_s - origin_s, each.latency_s + run_s(each.job, history, assumed_s)) for each in arrived
-    ]
+    for each in arrived:
+        slowed = _stretch(fleet, costs, each) if each.job.state == "ended" else 1.0
+        rows.append(
+            (each.gang, each.time_s - origin_s, (each.latency_s + run_s(each.job, history, assumed_s)) / slowed)
+        )
     shapes: dict[tuple[gangs.Gang, bool, bool], int] = {}
     tenants: dict[str, int] = {}
-    bare = (replace(gang, name="shape", tenant="", priority=0, expected_s=0.0, template="") for gang, _, _ in rows)
+    bare = (_bare(gang) for gang, _, _ in rows)
     shape = [shapes.setdefault((gang, gang.serves, gang.keeps_order), len(shapes)) for gang in bare]
     tenant = [tenants.setdefault(gang.tenant, len(tenants)) for gang, _, _ in rows]
     return jobs.build(

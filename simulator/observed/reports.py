@@ -3,26 +3,30 @@
 import datetime
 from typing import Any
 
+from scheduler import policies
 from scheduler.messages import differences
 from scheduler.observer import records
 from simulator.observed import arrivals, assumptions, figures, histories, replays, verdicts
 from simulator.report import units
 
 
-def report(files: records.Files, folder: str = "", progress: replays.Progress = lambda *_: None) -> dict[str, Any]:
-    """Return the answer as JSON has it; `folder` is for messages.
+def report(
+    files: records.Files, folder: str = "", progress: replays.Progress = lambda *_: None, *, policy: str = ""
+) -> dict[str, Any]:
+    """Return the answer as JSON has it; `folder` is for messages, and `policy` names a ScoringPolicy.
 
     Raises
     ------
     BadInput
     """
+    chosen = policies.load(policy) if policy else None
     history = histories.read(files, folder)
     by_treatment: dict[arrivals.Treatment, list[histories.Job]] = {arrivals.Treatment.REFUSED: [*history.jobs]}
     arrived: list[arrivals.Arrival] = []
     compared = figures.Comparison()
     worse: dict[str, differences.Difference] = {}
     if history.fleet is not None:
-        scoring = replays.scoring_of(history.fleet)
+        scoring = replays.scoring_of(history.fleet, chosen)
         by_treatment = arrivals.sort_out(history, scoring)
         worse = dict(arrivals.worse_jobs(history, scoring))
         if arrived := arrivals.of(history, by_treatment[arrivals.Treatment.COMPARED], scoring.topology):
@@ -61,7 +65,7 @@ def report(files: records.Files, folder: str = "", progress: replays.Progress = 
         "behindKueue": behind_kueue,
         "differences": [{"job": name, **each._asdict()} for name, each in worse.items()],
         "gaps": [{"from": _stamp(start), "to": _stamp(end)} for start, end in history.gaps],
-        "assumptions": list(assumptions.of(history, by_treatment, arrived, compared)),
+        "assumptions": list(assumptions.of(history, by_treatment, arrived, compared, chosen)),
     }
 
 

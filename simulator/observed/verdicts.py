@@ -14,8 +14,11 @@ ENOUGH_JOBS = 30
 LEAST_CHANGE = 0.1
 """Of the larger of two figures."""
 
+DECIDING = {"meanCompletionS": 0.05, "weightedCompletionS": 0.05, "gpuHours": 0.02}
+"""The figures of the verdict, each with its own `LEAST_CHANGE`. The others explain them."""
+
 LEAST_SHARE = 0.005
-"""Of the GPU time in service, for what partly started jobs hold."""
+"""Of the GPU time in service, for figures in GPU-hours."""
 
 Change = Literal["better", "worse", "same", "slight", ""]
 Verdict = Literal["gain", "mixed", "loss", "no-gain", "no-jobs"]
@@ -23,7 +26,7 @@ Verdict = Literal["gain", "mixed", "loss", "no-gain", "no-jobs"]
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One figure on both sides. `change` is "" for a figure that is missing, or no part of the verdict."""
+    """One figure on both sides. `change` is "" for a figure that is missing, or has no better side."""
 
     key: str
     title: str
@@ -44,6 +47,9 @@ def rows(compared: figures.Comparison) -> list[Row]:
     hours = "{:.1f}".format, max(0.1, LEAST_SHARE * compared.gpu_hours_in_service)
     racks = f"gangs across {compared.rack_level or 'rack'}s (of {compared.multi_pod_gangs})"
     table: tuple[tuple[str, str, str, Callable[[float], str], float | None], ...] = (
+        ("meanCompletionS", "mean_completion_s", "mean completion time", *wait),
+        ("weightedCompletionS", "weighted_completion_s", "completion time weighted by GPUs", *wait),
+        ("gpuHours", "gpu_hours", "GPU-hours for the same work", *hours),
         ("meanWaitS", "mean_wait_s", "mean wait", *wait),
         ("medianWaitS", "median_wait_s", "median wait", *wait),
         ("p95WaitS", "p95_wait_s", "p95 wait", *wait),
@@ -55,16 +61,17 @@ def rows(compared: figures.Comparison) -> list[Row]:
     made = []
     for key, field, title, show, least in table:
         recorded, muster = getattr(compared.recorded, field), getattr(compared.muster, field)
-        made.append(Row(key, title, recorded, muster, show, _change(recorded, muster, least)))
+        change = _change(recorded, muster, least, DECIDING.get(key, LEAST_CHANGE))
+        made.append(Row(key, title, recorded, muster, show, change))
     return made
 
 
-def _change(recorded: float | None, muster: float | None, least: float | None) -> Change:
+def _change(recorded: float | None, muster: float | None, least: float | None, share: float) -> Change:
     if recorded is None or muster is None or least is None:
         return ""
     if math.isclose(recorded, muster):
         return "same"
-    if abs(muster - recorded) < max(least, LEAST_CHANGE * max(recorded, muster)):
+    if abs(muster - recorded) < max(least, share * max(recorded, muster)):
         return "slight"
     return "better" if muster < recorded else "worse"
 
@@ -73,18 +80,24 @@ def verdict(table: list[Row], jobs: int) -> tuple[Verdict, str]:
     """Return the verdict for programs, and for people."""
     if not jobs:
         return "no-jobs", "There is nothing to compare: no job that can be replayed has arrived. Let the observer run."
-    better, worse = (
-        "; ".join(f"{row.title} {' -> '.join(row.shown)}" for row in table if row.change == change)
-        for change in ("better", "worse")
+    deciding = [row for row in table if row.key in DECIDING]
+    better, worse = _listed(deciding, "better"), _listed(deciding, "worse")
+    caveats = (
+        f" Worse, without deciding the verdict: {others}." if not worse and (others := _listed(table, "worse")) else ""
     )
-    few = f" This rests on only {units.counted(jobs, 'job')}: too few for a conclusion." if jobs < ENOUGH_JOBS else ""
+    if jobs < ENOUGH_JOBS:
+        caveats += f" This rests on only {units.counted(jobs, 'job')}: too few for a conclusion."
     if worse and better:
-        return "mixed", f"Muster would lose in part: {worse}. It would gain: {better}.{few}"
+        return "mixed", f"Muster would lose in part: {worse}. It would gain: {better}.{caveats}"
     if worse:
-        return "loss", f"Muster would lose: {worse}. It would gain nothing.{few}"
+        return "loss", f"Muster would lose: {worse}. It would gain nothing.{caveats}"
     if better:
-        return "gain", f"Muster would gain: {better}.{few}"
-    return "no-gain", f"Muster would gain nothing on these jobs.{few}"
+        return "gain", f"Muster would gain: {better}.{caveats}"
+    return "no-gain", f"Muster would gain nothing on these jobs.{caveats}"
+
+
+def _listed(table: list[Row], change: Change) -> str:
+    return "; ".join(f"{row.title} {' -> '.join(row.shown)}" for row in table if row.change == change)
 
 
 def qualified(found: tuple[Verdict, str], worse: Sequence[differences.Code], behind_kueue: int) -> tuple[Verdict, str]:

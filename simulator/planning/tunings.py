@@ -29,6 +29,9 @@ NEED_EXPECTED_PODS = {("pods", "fragmentation"), ("gangs", "pressure")}
 LEAST_GAIN = 0.02
 """A smaller share of the waits is not worth a change."""
 
+MOST_GPU_HOURS = 1.02
+"""A setting may need this multiple of today's GPU-hours for the same work."""
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Setting:
@@ -119,6 +122,11 @@ class Trying:
 
     def __call__(self, setting: Setting, stopped: workers.Stopped) -> list[float] | None:
         """Replay."""
+        answer = self.with_gpu_hours(setting, stopped)
+        return answer[0] if answer else None
+
+    def with_gpu_hours(self, setting: Setting, stopped: workers.Stopped) -> tuple[list[float], float] | None:
+        """Replay, and also return the GPU-hours, scaled from the jobs that started to all."""
         case = replace(self.case, trace=self.weeks.trace, queue=setting.queue, policy=setting.policy)
         result = cases.Ready(case).run(0, stopped)
         if result is None:
@@ -130,7 +138,9 @@ class Trying:
         rows = self.measure.rows(result.trace)
         edges = self.weeks.edges
         parts = [slice(edges[0], edges[-1]), *map(slice, edges[:-1], edges[1:])]
-        return [self.measure.of(seconds[part][rows[part]]) for part in parts if rows[part].any()]
+        work = result.trace.gpus() * result.trace.duration_s
+        hours = float(result.gpu_hours().sum() * work.sum() / (work[np.isfinite(result.wait_s)].sum() or 1))
+        return [self.measure.of(seconds[part][rows[part]]) for part in parts if rows[part].any()], hours
 
 
 Progress = Callable[[int, int], None]
@@ -151,6 +161,7 @@ class Search:
     stopped: workers.Stopped = workers.never
     progress: Progress = lambda done, count: None
     values: dict[str, float] = field(default_factory=dict)
+    gpu_hours: dict[str, float] = field(default_factory=dict)
 
     def run(self, base: Setting) -> Setting:
         """Return the best setting; `base` if nothing is better."""
@@ -168,15 +179,18 @@ class Search:
         return self.values[setting.key]
 
     def _best(self, several: Sequence[Setting]) -> Setting:
-        """Return the setting with the smallest measure, the first of equal ones."""
+        """Return the setting with the smallest measure, the first of equal ones, within `MOST_GPU_HOURS`."""
         self._measured(several)
-        return min(several, key=self._value)
+        today = next(iter(self.gpu_hours.values()))
+        return min((each for each in several if self.gpu_hours[each.key] <= MOST_GPU_HOURS * today), key=self._value)
 
     def _measured(self, several: Sequence[Setting]) -> list[float]:
         new = list({setting.key: setting for setting in several if setting.key not in self.values}.values())
         total = len(self.values) + len(new)
-        for setting, answer in zip(new, workers.answers(self.trying, new, self.processes, self.stopped), strict=True):
-            self.values[setting.key] = np.inf if answer is None else answer[0]
+        answers = workers.answers(self.trying.with_gpu_hours, new, self.processes, self.stopped)
+        for setting, answer in zip(new, answers, strict=True):
+            measured, self.gpu_hours[setting.key] = answer or ([np.inf], np.inf)
+            self.values[setting.key] = measured[0]
             self.progress(len(self.values), total)
         return [self._value(setting) for setting in several]
 
@@ -260,6 +274,8 @@ class Verdict:
         Difference over the later weeks, one pair for each.
     tries : int
         Settings that were replayed.
+    gpu_hours : tuple of (float, float)
+        For the work of the later weeks, before and after.
     """
 
     base: Setting
@@ -268,23 +284,32 @@ class Verdict:
     held_out: tuple[float, float]
     gap: compare.Interval
     tries: int
+    gpu_hours: tuple[float, float] = (0.0, 0.0)
+
+    @property
+    def is_wasteful(self) -> bool:
+        """Return whether the same work takes noticeably more GPU-hours."""
+        return self.gpu_hours[1] > MOST_GPU_HOURS * self.gpu_hours[0]
 
     @property
     def is_worth_it(self) -> bool:
-        """Return whether the gain is certain, and large enough to be noticed."""
+        """Return whether the gain is certain, large enough to be noticed, and not paid for with GPU-hours."""
         gain = self.held_out[0] - self.held_out[1]
-        return self.gap.decided and self.gap.high < 0 and gain >= LEAST_GAIN * self.held_out[0]
+        return self.gap.decided and self.gap.high < 0 and gain >= LEAST_GAIN * self.held_out[0] and not self.is_wasteful
 
     def sentence(self, measure: goals.Measure) -> str:
         """Return the answer."""
         before, after = (units.duration(value) for value in self.held_out)
         changes = self.best.changes(self.base)
         if not changes:
-            return f"Nothing is worth changing: none of {self.tries} settings has a smaller {measure}."
+            return f"Nothing is worth changing: none of {self.tries} settings has a smaller {measure} for as few GPU-hours."
         later = f"in {self.gap.n} weeks or days that the search did not see"
         span = f"difference {_signed(self.gap.low)} to {_signed(self.gap.high)}, 95 %"
+        hours = f"{self.gpu_hours[1]:,.0f} GPU-hours instead of {self.gpu_hours[0]:,.0f} for the same work"
+        if self.is_wasteful:
+            return f"Nothing is worth changing: the best of {self.tries} settings ({changes}) needs {hours} {later}."
         if self.is_worth_it:
-            return f"{changes}: {measure} {after} instead of {before} {later} ({span})."
+            return f"{changes}: {measure} {after} instead of {before} {later} ({span}), and {hours}."
         return (
             f"Nothing is worth changing: the best of {self.tries} settings ({changes}) has a {measure} of {after}"
             f" instead of {before} {later}, which may be luck or too little to notice ({span})."
@@ -316,9 +341,10 @@ def tuned(
     search = Search(Trying(case, first, measure), processes, stopped, progress)
     best = search.run(base)
     judged = Trying(case, later, measure)
-    before, after = workers.answers(judged, [base, best], processes, stopped)
-    if before is None or after is None or stopped():
+    today, changed = workers.answers(judged.with_gpu_hours, [base, best], processes, stopped)
+    if today is None or changed is None or stopped():
         return None
+    before, after = today[0], changed[0]
     gap = compare.paired(after[1:], before[1:])
     searched = (search.values[base.key], search.values[best.key])
-    return Verdict(base, best, searched, (before[0], after[0]), gap, len(search.values))
+    return Verdict(base, best, searched, (before[0], after[0]), gap, len(search.values), (today[1], changed[1]))

@@ -20,6 +20,9 @@ Rows = NDArray[np.bool_]
 BOUNDED_S = 600.0
 """Shorter run times count as this long in the bounded slowdown, so that trivial jobs do not rule the mean."""
 
+COMPLETION, WEIGHTED = "completion time, mean (s)", "completion time, weighted by GPUs (s)"
+GPU_HOURS, SPLIT, UTILISATION = "GPU-hours for the same work", "split work (% of gangs' work)", "utilisation (%)"
+
 
 @dataclass(frozen=True, slots=True)
 class Gangs:
@@ -73,7 +76,10 @@ def gangs(outcome: outcomes.Outcome) -> Gangs:
 
 
 def measures(outcome: outcomes.Outcome) -> dict[str, float]:
-    """Return the figures by which replays are compared; lower is better but for those in `HIGHER`."""
+    """Return the figures by which replays are compared; lower is better but for those in `HIGHER`.
+
+    `UTILISATION` has no better side, because jobs that run slowly raise it. An unfinished job counts its time so far.
+    """
     jobs, there = outcome.jobs, submitted(outcome)
     wait = jobs.wait_s[there] if there.any() else np.zeros(1)
     gpus, finished = outcome.trace.gpus(), jobs.state == outcomes.State.FINISHED
@@ -81,7 +87,12 @@ def measures(outcome: outcomes.Outcome) -> dict[str, float]:
     flow = (jobs.wait_s + jobs.run_s)[finished]
     slowdown = np.maximum(1.0, flow / np.maximum(jobs.reference_s[finished], BOUNDED_S))
     ring = jobs.reference_mb_s > 0
+    completion = (jobs.wait_s + jobs.run_s)[there]
     return {
+        COMPLETION: round(float(completion.mean()), 6) if there.any() else 0.0,
+        WEIGHTED: round(float(np.average(completion, weights=gpus[there])), 6) if gpus[there].any() else 0.0,
+        GPU_HOURS: gpu_hours(outcome),
+        SPLIT: 100 * metrics.split_share(outcome),
         "wait, mean (s)": float(wait.mean()),
         "wait, p50 (s)": summary.percentile(wait, 50),
         "wait, p90 (s)": summary.percentile(wait, 90),
@@ -89,7 +100,7 @@ def measures(outcome: outcomes.Outcome) -> dict[str, float]:
         "wait of jobs of 8 GPUs and more, mean (s)": float(jobs.wait_s[large].mean()) if large.any() else 0.0,
         "bounded slowdown, mean": float(slowdown.mean()) if len(slowdown) else 0.0,
         "makespan (s)": outcome.end_s - float(outcome.trace.submit_s[0]) if len(outcome.trace) else 0.0,
-        "utilisation (%)": 100 * utilisation(outcome),
+        UTILISATION: 100 * utilisation(outcome),
         "goodput (%)": 100 * np.nan_to_num(metrics.goodput(outcome)).item(),
         "effective training time (%)": 100 * np.nan_to_num(metrics.effective_ratio(outcome)).item(),
         "fragmentation (% of GPUs)": 100 * fragmentation(outcome),
@@ -100,7 +111,19 @@ def measures(outcome: outcomes.Outcome) -> dict[str, float]:
     }
 
 
-HIGHER = frozenset({"utilisation (%)", "goodput (%)", "effective training time (%)", "bandwidth (% of the best)"})
+HIGHER = frozenset({"goodput (%)", "effective training time (%)", "bandwidth (% of the best)"})
+
+
+def gpu_hours(outcome: outcomes.Outcome) -> float:
+    """Return the GPU-hours that jobs held, lost ones included, scaled from the finished work to that of the whole trace.
+
+    It is rounded, so that the order of a sum makes no difference between policies.
+    """
+    trace, ran = outcome.trace, outcome.jobs
+    gpus = trace.gpus() * (ran.state == outcomes.State.FINISHED)
+    held_s = outcome.gpu_time.held_s if outcome.gpu_time else float((gpus * ran.run_s).sum())
+    done_s = float((gpus * ran.reference_s * ran.placed / pods(trace)).sum())
+    return round(held_s / done_s * float((trace.gpus() * trace.duration_s).sum()) / 3600, 6) if done_s else 0.0
 
 
 def utilisation(outcome: outcomes.Outcome) -> float:

@@ -68,7 +68,9 @@ def _mean_tiles(made: compare.Comparison) -> list[page.Tile]:
     tiles = []
     for name, words in comparison_sheets.HEADLINES.items():
         ours = comparison_sheets.with_units(name, [made.mean(policy, name) for policy in made.policies])[0]
-        tiles.append(page.Tile(words.capitalize(), ours, f"{made.policies[0]}, mean of {len(made.seeds)} seeds"))
+        tiles.append(
+            page.Tile(words[0].upper() + words[1:], ours, f"{made.policies[0]}, mean of {len(made.seeds)} seeds")
+        )
     return tiles
 
 
@@ -115,6 +117,11 @@ def _tiles(run: scenario.Run, several: bool) -> list[page.Tile]:
     success = f"{units.count(made.total - made.unexplained)} of {units.count(made.total)} placed whole or truly refused"
     best = measures["bandwidth (% of the best)"]
     tiles = [
+        page.Tile(
+            "Mean completion time",
+            units.duration(measures[figures.COMPLETION]),
+            f"from submission to end; {measures[figures.GPU_HOURS]:,.0f} GPU-hours in all",
+        ),
         page.Tile(
             "GPU utilisation",
             f"{measures['utilisation (%)']:.1f} %",

@@ -5,7 +5,7 @@ import pytest
 from scheduler.model import names
 from scheduler.service import config
 from simulator import defaults
-from simulator.observed import arrivals, histories, replays
+from simulator.observed import arrivals, histories, replays, reports
 from tests.observer import clusters
 
 
@@ -30,6 +30,8 @@ def test_a_gain(tmp_path):
     """Muster puts a into rack b, and starts c on the node that half of b held. b waits for a either way."""
     answer = clusters.busy_hour(tmp_path).report()
     assert both(answer, "meanWaitS") == pytest.approx(((2 + 1704 + 1604) / 3, (2 + 1704 + 2) / 3))
+    assert both(answer, "meanCompletionS") == pytest.approx([wait + 3400 / 3 for wait in both(answer, "meanWaitS")])
+    assert both(answer, "gpuHours") == pytest.approx([(16 * 2800 + 8 * 600 + idle) / 3600 for idle in (8 * 1700, 0)])
     assert both(answer, "medianWaitS") == (1604, 2)
     assert both(answer, "p95WaitS") == (1704, 1704)
     assert both(answer, "largeGangsMeanWaitS") == (853, 853)
@@ -159,15 +161,32 @@ def test_a_level_with_one_node_in_each_domain_is_no_rack(tmp_path):
     assert both(answer, "gangsAcrossRacks") == (1, 0)
 
 
-def test_a_loss_comes_first(cluster):
+def at_a_cost(cluster, folder, percent):
+    head = "apiVersion: muster.dev/v1alpha1\nkind: ScoringPolicy\nmetadata: {name: own}\n"
+    (folder / "own.yaml").write_text(f"{head}spec:\n  runTime:\n    crossingPercent:\n      rack: {percent}")
+    return reports.report(cluster.files(), policy=str(folder / "own.yaml"))
+
+
+@pytest.mark.parametrize(("annotations", "run_s"), [({}, 1000), ({names.MIN_MEMBER: "1"}, 1500)])
+def test_a_gang_that_is_spared_a_stated_crossing_ends_sooner(cluster, tmp_path, annotations, run_s):
+    cluster.start().job("a", 2, annotations).bind(a_0="n0", a_1="n2").at(100).job("b", 4).at(1500).finish("a-0", "a-1")
+    cluster.bind(b_0="n0", b_1="n1", b_2="n2", b_3="n3").at(2400).finish("b-0", "b-1", "b-2", "b-3").at(3000)
+    assert cluster.report()["verdict"] == "no-gain"
+    answer = at_a_cost(cluster, tmp_path, 50)
+    assert both(answer, "meanCompletionS") == pytest.approx([(own + own - 100 + 900) / 2 for own in (1500, run_s)])
+    assert both(answer, "gpuHours") == pytest.approx([16 * own / 3600 + 8 for own in (1500, run_s)])
+    assert answer["verdict"] == ("no-gain" if annotations else "gain") and assumes(answer, "rack 50 %")
+
+
+def test_a_loss_comes_first(cluster, tmp_path):
     """kube-scheduler ignores the required level. Muster waits until a rack is free."""
     cluster.at(-1).pod("x").pod("y").bind(x="n0", y="n2").at(0).start()
     cluster.at(100).job("a", 2, {names.REQUIRED_LEVEL: "rack"}).bind(a_0="n1", a_1="n3").at(1000).finish("x")
     answer = cluster.at(2000).report()
     assert both(answer, "meanWaitS") == (0, 900) and both(answer, "gangsAcrossRacks") == (1, 0)
-    assert answer["verdict"] == "mixed" and answer["summary"].startswith(
-        "Muster would lose in part: mean wait 0 s -> 15 min"
-    )
+    assert answer["verdict"] == "loss"
+    answer = at_a_cost(cluster, tmp_path, 10)
+    assert answer["verdict"] == "mixed" and answer["summary"].startswith("Muster would lose in part: mean completion")
 
 
 def test_a_deadlock_that_is_deleted(cluster):

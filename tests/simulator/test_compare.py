@@ -1,13 +1,16 @@
 """Paired differences and their intervals."""
 
 import math
+import re
 
 import numpy as np
 import pytest
+import yaml
 from scipy import stats
 
 from simulator import compare
 from simulator.report.sheets import comparison_sheets
+from tests.simulator import command_line
 
 
 def test_interval_is_students_t_around_the_mean() -> None:
@@ -64,13 +67,34 @@ def test_only_what_is_certain_is_called_better() -> None:
 
 def test_a_verdict_separates_gains_and_costs_from_luck() -> None:
     seeds = {
-        "a": [(60, 0, 90, 50, 10), (3600, 0, 90, 60, 30), (600, 0, 90, 70, 20)],
-        "b": [(7260, 0, 90, 55, 20), (10_810, 0, 90, 65, 21), (7790, 0, 90, 75, 22)],
+        "a": [(60, 10, 55, 0, 2), (3600, 30, 65, 0, 2), (600, 20, 75, 0, 2)],
+        "b": [(7260, 20, 50, 0, 0), (10_810, 21, 60, 0, 0), (7790, 22, 70, 0, 0)],
     }
-    samples = {
-        name: [dict(zip(comparison_sheets.HEADLINES, row, strict=True)) for row in seeds[name]] for name in seeds
-    }
+    measures = (*comparison_sheets.HEADLINES, *comparison_sheets.UNDONE)
+    samples = {name: [dict(zip(measures, row, strict=True)) for row in seeds[name]] for name in seeds}
     assert comparison_sheets.verdict(compare.Comparison(("a", "b"), (0, 1, 2), samples, {})) == [
-        "a against b. Gains: mean wait 0.4 h against 2.4 h. Costs: utilisation 60.0 % against 65.0 %."
-        " Not significant: fragmentation 20.0 % against 21.0 % (better on 2 of 3 seeds)."
+        "a against b. Gains: mean completion time 0.4 h against 2.4 h."
+        " Costs: GPU-hours for the same work 65 against 60; jobs not finished 2 against 0."
+        " Not significant: completion time weighted by GPUs 20.0 s against 21.0 s (better on 2 of 3 seeds)."
     ]
+
+
+@pytest.mark.slow
+@pytest.mark.regression
+def test_jobs_that_end_sooner_are_a_gain_although_they_lower_the_utilisation(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    racks = [
+        {"name": name, "level": "rack", "nodes": [{"machine": machine, "count": 4}]}
+        for name, machine in (("a", "l40s-8"), ("b", "hgx-h100"))
+    ]
+    light = {"jobs": 40, "fleetGpus": 64, "offeredLoad": 0.1, "classes": [{"name": "training", "gpus": 8}]}
+    for kind, spec in (("Fleet", {"levels": ["rack"], "domains": racks}), ("Workload", light)):
+        document = {"apiVersion": "muster.dev/v1alpha1", "kind": kind, "metadata": {"name": "own"}, "spec": spec}
+        (tmp_path / f"{kind}.yaml").write_text(yaml.safe_dump(document))
+    flags = ("--fleet=Fleet.yaml", "--policy=muster", "--policy=kueue-tas-best-fit", "--seeds=6", "--workers=1")
+    _, out, _ = command_line.call("compare", "Workload.yaml", *flags)
+    gains, costs = out.splitlines()[0].split(" Costs: ")
+    assert (
+        all(words in gains for words in comparison_sheets.HEADLINES.values()) and costs == "none that is significant."
+    )
+    assert re.search(r"utilisation \(%\) +\+\d.*no verdict", out)

@@ -112,9 +112,9 @@ def test_what_one_policy_states_is_true_for_all_of_a_comparison(tmp_path: Path, 
     head = "apiVersion: muster.dev/v1alpha1\nmetadata: {name: own}\nkind: "
     domains = "[{name: r, level: rack, count: 2, nodes: [{machine: hgx-h100, count: 2}]}]"
     Path("fleet.yaml").write_text(f"{head}Fleet\nspec: {{levels: [rack], domains: {domains}}}")
-    Path("own.yaml").write_text(head + "ScoringPolicy\nspec: {runTime: {crossingPercent: {rack: 50}}}")
+    Path("own.yaml").write_text(head + "ScoringPolicy\nspec: {runTime: {crossingPercent: {rack: 50, blok: 90}}}")
     Path("jobs.csv").write_text("name,submit_s,duration_s,pods,gpus\na,0,1000,1,8\nb,0,1000,2,8\n")
     flags = ("--fleet=fleet.yaml", "--policy=dra-first-fit", "--policy=own.yaml", "--workers=1", "--json")
     code, out, err = command_line.call("compare", "jobs.csv", *flags)
-    assert code == 0, err
+    assert code == 0 and "no level blok; it has rack, node" in err, err
     assert [own[0]["makespan (s)"] for own in json.loads(out)["samples"].values()] == [1500, 1000]

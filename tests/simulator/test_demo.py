@@ -34,7 +34,7 @@ def test_demo_writes_the_report_in_under_a_minute_of_one_core(tmp_path: Path, ca
     assert result["policies"] == list(demo.POLICIES)
     report = (tmp_path / "demo" / "report.html").read_text()
     assert all(name in report for name in demo.POLICIES)
-    assert result["provenance"]["config"]["queue"] == "muster: quick, kueue-tas-best-fit: skip, dra-first-fit: skip"
+    assert result["provenance"]["config"]["queue"] == "muster: quick, kueue: skip, dra-first-fit: skip"
     printed = capsys.readouterr().out
     assert "wait, mean" in printed and len(printed.splitlines()) < 20
     for table in ("Jobs that changed", "First divergent decision", "<h2>Fleet</h2>", "makespan"):
@@ -46,6 +46,6 @@ def test_the_terminal_and_the_report_have_one_verdict_one_basis_and_fixed_colour
     assert cli.main(["demo", "--out", str(tmp_path / "demo"), "--seeds", "2", "--jobs", "40", "--workers", "1"]) == 0
     printed, report = capsys.readouterr().out, (tmp_path / "demo/report.html").read_text()
     answers, tiles = re.findall('<p class="answer">(.*?)</p>', report), re.findall("<dd>(.*?)</dd>", report)
-    assert (len(answers), len(tiles)) == (2, 5) and all(html.unescape(each) in printed for each in answers + tiles)
+    assert (len(answers), len(tiles)) == (2, 3) and all(html.unescape(each) in printed for each in answers + tiles)
     colours = set(re.findall(r'<i class="(h-\d)"></i>(\w+)', report))
     assert len(colours) == len(dict(colours)) == 5

@@ -10,13 +10,14 @@ from simulator.report import figures, sheet, units
 SHOWN = 10
 
 HEADLINES = {
-    "wait, mean (s)": "mean wait",
-    "wait of jobs of 8 GPUs and more, mean (s)": "mean wait of large jobs",
-    "bandwidth (% of the best)": "predicted bandwidth",
-    "utilisation (%)": "utilisation",
-    "fragmentation (% of GPUs)": "fragmentation",
+    figures.COMPLETION: "mean completion time",
+    figures.WEIGHTED: "completion time weighted by GPUs",
+    figures.GPU_HOURS: figures.GPU_HOURS,
 }
 """The measures of a verdict. They are fixed beforehand, so that it cannot pick the favourable ones."""
+
+UNDONE = ("jobs refused", "jobs not finished")
+"""A verdict also names these where they differ, because leaving work undone shortens the times of the rest."""
 
 OF_LOST_WORK = ("goodput (%)", "effective training time (%)", "GPU-hours lost")
 """Shown only if work was lost. They cover other periods than the utilisation, which their labels say."""
@@ -43,7 +44,7 @@ def verdict(made: compare.Comparison) -> list[str]:
 def _against(made: compare.Comparison, other: str) -> str:
     first = made.policies[0]
     found: dict[str, list[str]] = {first: [], other: [], "": []}
-    for name, words in HEADLINES.items():
+    for name, words in (HEADLINES | {name: name for name in UNDONE}).items():
         if made.values(first, name) == made.values(other, name):
             continue
         means = with_units(name, [made.mean(policy, name) for policy in made.policies])
@@ -52,7 +53,7 @@ def _against(made: compare.Comparison, other: str) -> str:
         seeds = "" if winner else f" ({_seeds_won(made, other, name)})"
         found[winner].append(f"{words} {ours} against {theirs}{seeds}")
     if not any(found.values()):
-        return f"Waits, bandwidth and utilisation are the same under {first} and {other}."
+        return f"Completion times and GPU-hours are the same under {first} and {other}."
     gains, costs = ("; ".join(found[each]) or "none that is significant" for each in (first, other))
     unsure = f" Not significant: {'; '.join(found[''])}." if found[""] else ""
     return f"{first} against {other}. Gains: {gains}. Costs: {costs}.{unsure}"
@@ -118,7 +119,9 @@ def measures(made: compare.Comparison, only: Sequence[str] = ()) -> sheet.Sheet:
         first = means.index(target)
         others = [policy for policy in made.policies if policy != made.policies[first]]
         values = made.values(made.policies[first], name)
-        if all(compare.paired(made.values(policy, name), values).decided for policy in others):
+        if name != figures.UTILISATION and all(
+            compare.paired(made.values(policy, name), values).decided for policy in others
+        ):
             best.append((r, first + 1))
     title = f"Measures, mean of {len(made.seeds)} seeds" if len(made.seeds) > 1 else "Measures, seed 0"
     note = "" if len(made.seeds) > 1 else "One seed, so no interval: --seeds 10 separates luck from difference."
@@ -136,11 +139,10 @@ def differences(made: compare.Comparison, other: str) -> sheet.Sheet:
         mean, low, high = with_units(name, (gap.mean, gap.low, gap.high), signed=True)
         unsure = f"not significant; {made.policies[0]} is {_seeds_won(made, other, name)}"
         winner = _winner(made, other, name)
-        rows.append(
-            (label(name), mean, f"{low} … {high}" if gap.n > 1 else "-", f"{winner} is better" if winner else unsure)
-        )
+        judged = "no verdict" if name == figures.UTILISATION else f"{winner} is better" if winner else unsure
+        rows.append((label(name), mean, f"{low} … {high}" if gap.n > 1 else "-", judged))
     equal = len(_shown(made)) - len(rows)
-    note = f"Student's t over {len(made.seeds)} pairs; a pair has the same jobs, failures and order of equal nodes."
+    note = f"Student's t over {len(made.seeds)} pairs; a pair has the same jobs and failures."
     note += f" {equal} measures are equal on every seed." if equal else ""
     title = f"{other} minus {made.policies[0]}: paired difference"
     return sheet.sheet(title, "<measure|difference|95 % interval|<verdict", rows, note)

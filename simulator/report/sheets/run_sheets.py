@@ -36,6 +36,11 @@ def headline(run: scenario.Run) -> sheet.Sheet:
     rows = [
         ("result", f"PARTIAL: {outcome.partial}" if outcome.partial else "whole"),
         ("jobs", f"{units.count(len(outcome.trace))}: {fates}"),
+        ("completion time, mean", units.duration(measures[figures.COMPLETION])),
+        (
+            "GPU-hours",
+            f"{measures[figures.GPU_HOURS]:,.1f}; {measures[figures.SPLIT]:.0f} % of the gangs' work ran split",
+        ),
         ("wait", f"{waits}, mean {units.duration(measures['wait, mean (s)'])}"),
         ("bounded slowdown, mean", f"{measures['bounded slowdown, mean']:.2f}"),
         ("utilisation while jobs arrive", f"{measures['utilisation (%)']:.1f} %"),

@@ -1,7 +1,9 @@
 """Settings for a trace: found where they matter, judged by weeks that the search did not see."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import click
@@ -10,7 +12,7 @@ import pytest
 
 from scheduler import policies
 from scheduler.service import cli, config
-from simulator import compare
+from simulator import compare, defaults
 from simulator.planning import tunings
 from tests.simulator import command_line, runs
 from tests.simulator.planning.small_fleet import FLEET
@@ -44,6 +46,7 @@ def test_a_queue_that_nobody_may_overtake_is_found_to_cost_time(tmp_path: Path) 
     made = tuned(tmp_path, jobs(6, day), "--queue", "fifo", "--patience", 0, "--out", tmp_path / "tuned")
     assert made["worth_changing"], made["answer"]
     assert made["held_out"]["best"] < made["held_out"]["today"]
+    assert made["gpu_hours"] == pytest.approx({"today": 3 * 132, "best": 3 * 132})
     moved = (tmp_path / "tuned").rename(tmp_path / "moved")
     command = cli.settings(click.Command("run"))
     live = config.Config(**command.make_context("run", ["--config", str(moved / "settings.yaml")]).params)
@@ -123,3 +126,13 @@ def test_a_gain_has_to_be_certain(gaps: list[float], answer: bool) -> None:
     setting = tunings.Setting(None, None)  # type: ignore[arg-type]
     verdict = tunings.Verdict(setting, setting, (1.0, 1.0), (1000.0, 945.0), compare.interval(gaps), 1)
     assert verdict.is_worth_it is answer
+    assert not replace(verdict, gpu_hours=(100.0, 103.0)).is_worth_it
+
+
+def test_the_search_passes_over_a_setting_that_needs_more_gpu_hours() -> None:
+    def replayed(setting: tunings.Setting, _: object) -> tuple[list[float], float]:
+        return {"fifo": ([1.0], 103.0), "easy": ([2.0], 101.0)}.get(setting.queue.mode, ([3.0], 100.0))
+
+    case = SimpleNamespace(trace=runs.trace(np.zeros(1), np.ones(1)), learns=True)
+    search = tunings.Search(SimpleNamespace(case=case, weeks=case, with_gpu_hours=replayed))
+    assert search.run(tunings.Setting(defaults.INSTALLED, policies.load("muster"))).queue.mode == "easy"
