@@ -133,7 +133,7 @@ def capacity(free: snapshots.Snapshot, asked: gangs.Gang, scoring: scorings.Scor
 def _rests(machine: decision_machine.MachineView) -> bool:
     """Return whether the scheduler is settled: another scheduling pass would start, evict and reserve nothing."""
     config, queue, now = machine.config, machine.queue, machine.now
-    if config.rules.head_blocks or config.preempt or config.defragment:
+    if config.rules.head_blocks or config.preempt or config.defragment or machine.held.resumable:
         return False
     if machine.held.past_soft_or_idle_limit or any(map(machine.reservations.of, (Purpose.CALENDAR, Purpose.NOMINAL))):
         return False

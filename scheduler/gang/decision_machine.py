@@ -19,11 +19,11 @@ from scheduler.gang.handlers import (
     notice_periods,
     replica_handovers,
 )
-from scheduler.gang.parts import handovers, outboxes, run_limits
+from scheduler.gang.parts import handovers, outboxes
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.passes import scheduling_pass
 from scheduler.gang.preemption import eviction_offers
-from scheduler.gang.queries import exclusions, gang_times, placing, share_claims
+from scheduler.gang.queries import exclusions, placing, share_claims
 from scheduler.gang.reservations import calendars, idle_budget, nominal_quotas
 from scheduler.model import gangs, reasons
 
@@ -60,6 +60,7 @@ class Machine(machine_state.MachineState):
     """
 
     _search_at: float = field(default=math.inf, init=False)
+    _move_at: float = field(default=math.inf, init=False)
     _served_version: int = field(default=-1, init=False)
 
     def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
@@ -83,7 +84,7 @@ class Machine(machine_state.MachineState):
             changed = freed or self.snapshot.version != self._served_version or nominal_quotas.depend_on_queued(self)
             current_pass = scheduling_pass.SchedulingPass(self, now, owners_changed=changed)
             current_pass.run()
-            self._served_version = self.snapshot.version
+            self._served_version, self._move_at = self.snapshot.version, current_pass.mover.again_at
             self._search_at = min(self._search_at, current_pass.search_again_at)
             if self._search_at == math.inf:
                 self._search_at = share_claims.next_review(self)
@@ -103,7 +104,8 @@ class Machine(machine_state.MachineState):
     def next_tick(self) -> float:
         """Return the time of the next timer that needs a `Tick`, such as an expiry or the end of a back-off, or infinity."""
         reserved = min([each.until for each in self.reservations], default=math.inf) if self.reservations else math.inf
-        return min(self.records.next_retry(), reserved, self.held.next_expiry(), self._search_at, self.next_deadline())
+        search_at = min(self._search_at, self._move_at)
+        return min(self.records.next_retry(), reserved, self.held.next_expiry(), search_at, self.next_deadline())
 
     def next_deadline(self) -> float:
         """Return the next time at which a time limit, a notice or an advance reservation must be checked, or infinity."""
@@ -224,17 +226,20 @@ class Machine(machine_state.MachineState):
                 return cluster_events.topology_changed(self, compiled, now)
             case events.BudgetAllows(budget, pods):
                 self.disruptions.allow(budget, pods)
-                return False
+                return any(name in self.held.resumable for name in self.records.covers)
             case events.BudgetsChanged(name, broken, cover):
                 known = self.knows(name)
                 self.records.set_budgets(name, broken if known else 0, cover if known else ())
-                return False
+                return name in self.held.resumable
             case events.CheckpointWritten(name, ago_s):
                 if name in self.held:
                     self.held.saved(name, now - ago_s)
                 return name in self.notices.victims()
             case events.NoticeRestored():
                 notice_periods.restore(self, event, now)
+                return False
+            case events.EvictionRestored():
+                notice_periods.restore_eviction(self)
                 return False
             case events.GangEnding(name, ending):
                 changes = name in self.held and self.held[name].ending != ending
@@ -244,7 +249,10 @@ class Machine(machine_state.MachineState):
             case events.GangLacksRetries(name, lacks):
                 if name in self.held:
                     self.held.set_lacks_retries(name, lacks, self.lacks_pods(name))
-                return self.config.defragment and not lacks
+                return (self.config.defragment or name in self.held.resumable) and not lacks
+            case events.RestartChecked(name, nodes):
+                self.records.set_restarts_on(name, nodes if self.knows(name) else None)
+                return bool(self.queue.waiting)
             case events.AdmissionChanged():
                 return gang_events.set_admission(self, event)
             case events.ActivityChanged():
@@ -265,7 +273,7 @@ class Machine(machine_state.MachineState):
                 if self.scoring.assignment.tenants:
                     self.assign(self.scoring.assignment)
                 for holding in list(self.held):
-                    self.held.retime(run_limits.timed(holding, gang_times.limits(self, holding.gang), now))
+                    self.held.retime(self.under_settings(holding))
                 return True
             case events.PastUseRestored(past):
                 self.ledger.shares.restore(past, now)
@@ -301,4 +309,6 @@ class Machine(machine_state.MachineState):
         search = self._search_at <= now
         if search:
             self._search_at = math.inf
+        if self._move_at <= now:
+            self._move_at, search = math.inf, True
         return freed or search or self.notices.pass_at <= now

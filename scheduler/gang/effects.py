@@ -136,6 +136,7 @@ class Eviction(Enum):
         "MovedToMakeRoom",
         EvictionRule(
             "it is moved so that another gang fits, and its new devices are already reserved",
+            gang_message="{all_deleted}: {why}; {restart}",
             chosen=True,
             for_capacity=True,
             waits_for_budget=True,
@@ -143,8 +144,23 @@ class Eviction(Enum):
     )
     """The gang was moved so that another gang fits. Devices are already reserved for it at its new place.
 
-    Remedy: To keep a gang in place, set `muster.dev/preemptible: "false"`. Gangs are moved only with `--defragment
-        execute`.
+    Remedy: To keep a gang in place, set `muster.dev/preemptible: "false"`. Only resumable gangs are moved, except with
+        `--defragment execute`.
+    """
+
+    BACKFILL = (
+        "BackfillEnded",
+        EvictionRule(
+            "it is resumable and ran on nodes that are reserved for another gang, which can start now",
+            chosen=True,
+            preempts=True,
+            for_capacity=True,
+        ),
+    )
+    """The gang is resumable, and had started early on nodes that were reserved for a starving gang. It is queued again
+    at its former position.
+
+    Remedy: None is needed. With `muster.dev/resumable: "false"`, a gang waits for other nodes instead.
     """
 
     MEMBER_LOST = (

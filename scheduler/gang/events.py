@@ -368,6 +368,28 @@ class GangLacksRetries:
 
 
 @dataclass(frozen=True, slots=True)
+class RestartChecked:
+    """Reports whether the job of a waiting or running resumable gang would outlive an eviction.
+
+    `nodes` is None if it would not. Otherwise it has the constraints of recreated pods that running ones lack, such as
+    those of their volumes.
+    """
+
+    name: str
+    nodes: node_constraints.NodeConstraints | None = node_constraints.NodeConstraints()
+
+
+@dataclass(frozen=True, slots=True)
+class EvictionRestored:
+    """An earlier leader has moved a gang or ended its backfill, and its pods are still terminating.
+
+    The gang for which it did so has no plan on record yet, and takes their devices again before others can.
+    """
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
 class AdmissionChanged:
     """Updates `Gang.admitted_by` of a waiting or running gang, for example after its ClusterQueue's policy changed."""
 
@@ -573,6 +595,8 @@ Event = (
     | GangEnding
     | GangHangs
     | GangLacksRetries
+    | RestartChecked
+    | EvictionRestored
     | AdmissionChanged
     | ActivityChanged
     | PreemptionPaused
@@ -638,6 +662,10 @@ def describe(event: Event) -> str:
             return f"pods of {name} don't end" if hangs else f"{name} may be preempted again"
         case GangLacksRetries(name):
             return f"retries of {name} changed"
+        case RestartChecked(name, nodes):
+            return f"{name} cannot be restarted" if nodes is None else f"{name} can be restarted"
+        case EvictionRestored(name):
+            return f"an earlier leader evicted {name}"
         case AdmissionChanged(name):
             return f"ClusterQueue of {name} changed"
         case ActivityChanged(name, activity):

@@ -33,7 +33,7 @@ from scheduler.gang.parts import (
 )
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.preemption import eviction_contexts
-from scheduler.gang.queries import exclusions, gang_times, share_claims, usable_gpus, wait_reasons
+from scheduler.gang.queries import exclusions, gang_times, resumable_gangs, share_claims, usable_gpus, wait_reasons
 from scheduler.gang.tenants import accounts, cluster_models, quotas, tenant_trees
 from scheduler.model import gangs, reasons
 from scheduler.placement import (
@@ -197,6 +197,7 @@ class MachineState:
         """Build the input for a preemption or defragmentation search on behalf of the waiting gang `waits`."""
         before = now - self.config.move_after_s
         held_back = waits if waits is not None and not self.ledger.allows(waits) else None
+        is_starving = waits is not None and waits.name in self.reservations.of(Purpose.STARVING)
         return eviction_contexts.EvictionContext(
             self.held,
             self.ledger,
@@ -213,6 +214,7 @@ class MachineState:
             out_of_reach=partial(exclusions.out_of_reach, self),
             notices=self.notices.given,
             has_waited=share_claims.has_waited(self, waits, now),
+            backfillers=resumable_gangs.backfillers(self, waits.name) if waits and is_starving else frozenset(),
         )
 
     def why(self, name: str) -> reasons.Rejection | None:
@@ -288,8 +290,9 @@ class MachineState:
         entry = self.queue.add(gang, number, now, *self.deadline(gang, now), self.is_large(gang))
         submitted, own_s = self.records.submitted(gang.name, now), self._estimate_s(gang)
         entry.deadline = deadlines.starves_at(submitted, gang, own_s, self.config)
-        if self.config.rules.by_deadline:
+        if self.config.rules.by_deadline or resumable_gangs.is_resumable(self, gang):
             self.records.set_submitted(gang.name, submitted)
+        if self.config.rules.by_deadline:
             self.queue.set_priority_deadline(entry, deadlines.priority_deadline(submitted, gang, self.config, own_s))
             self.queue.move(entry, self.drains.has_begun(number), entry.is_large)
         if self.foreign.waiting or self.reservations.may_favour(entry.key):
@@ -350,7 +353,13 @@ class MachineState:
         self._book(holding)
         if holding.gang.notice_s:
             self.notices.check(holding.gang.name)
-        self.held.add(run_limits.timed(holding, gang_times.limits(self, holding.gang), self.now))
+        self.held.add(self.under_settings(holding))
+
+    def under_settings(self, holding: holdings.Holding) -> holdings.Holding:
+        """Return a running gang with what follows from the current settings of its tenant and the cluster."""
+        if holding.resumable != resumable_gangs.is_resumable(self, holding.gang):
+            holding = replace(holding, resumable=not holding.resumable)
+        return run_limits.timed(holding, gang_times.limits(self, holding.gang), self.now)
 
     def _book(self, holding: holdings.Holding, held: cluster_models.Held | None = None) -> None:
         if self.ledger.tree.fair:
@@ -455,6 +464,8 @@ class MachineState:
         self.outbox.emit(effects.Evict(holding.gang, holding.placement, why, self.outbox.because, lost_gpu_s, spared))
 
     def _queue_again(self, holding: holdings.Holding, now: float) -> None:
+        if holding.resumable:
+            self.records.add_run(holding.gang.name, holding.ran_s(now))
         self.enqueue(holding.gang, holding.number, now)
         self.queue.waiting[holding.gang.name].absent = self.config.awaits_pods
 

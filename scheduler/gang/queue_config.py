@@ -95,7 +95,7 @@ class QueueConfig:
         single pods and request them again.
     awaits_pods : bool
         An evicted gang cannot preempt until a `GangChanged` reports that it has pods again. Live clusters need this,
-        because a gang may have no controller that recreates its pods.
+        because a gang may have no controller that recreates its pods. A resumable gang needs `RestartChecked`.
     defragment : bool
         Gangs of equal or lower priority may be moved to free capacity.
     offers : tuple of str
@@ -121,6 +121,8 @@ class QueueConfig:
     fair_share_after_s : float
         How long an imbalance must last before a gang preempts for its fair share; see `borrowers`. With 0, any
         imbalance suffices at once.
+    evicts_resumable : bool
+        Resumable gangs are moved, and backfill on reserved nodes, even without `preempt` and `defragment`.
     """
 
     mode: Mode = "skip"
@@ -141,6 +143,7 @@ class QueueConfig:
     max_notice_s: float = time_limits.MAX_NOTICE_S
     reservation_idle_percent: float = time_limits.IDLE_PERCENT
     fair_share_after_s: float = time_limits.FAIR_SHARE_AFTER_S
+    evicts_resumable: bool = True
 
     def __post_init__(self) -> None:
         if self.mode not in MODES:

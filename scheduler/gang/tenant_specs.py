@@ -49,6 +49,8 @@ class Tenant:
         The fair-share weight of each GPU model, for this tenant and its descendants.
     namespaces : tuple of str
         Additional namespaces whose pods may name this tenant. The decision machine does not read them.
+    resumable : bool or None
+        The default of `Gang.resumable`. None inherits the parent's.
     """
 
     name: str
@@ -59,3 +61,4 @@ class Tenant:
     gpu_weights: tuple[tuple[str, float], ...] = ()
     namespaces: tuple[str, ...] = ()
     times: time_limits.TimeLimits = time_limits.NONE
+    resumable: bool | None = None

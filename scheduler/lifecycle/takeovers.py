@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from scheduler.common.apiserver import timestamps
-from scheduler.gang import events
+from scheduler.gang import effects, events
 from scheduler.gang.queries import vacant_devices
 from scheduler.gang.tenants import quotas
 from scheduler.lifecycle import gang_histories, patience, transitions
@@ -81,6 +81,11 @@ def of_evicted(ctx: Context, workload: ObservedGang) -> Iterable[Absent]:
     is_stopped = ctx.stopped.get(workload.identity.key, workload.owner.uid)
     if workload.gang and workload.gang.movable and old and all(pod.deleting for pod in old) and not is_stopped:
         yield Absent(workload, False)
+
+
+def has_yielded(workload: ObservedGang) -> bool:
+    """Return whether a gang was evicted for one that need not have a higher priority, and that must be queued first."""
+    return workload.evicted in (effects.Eviction.MOVED.value, effects.Eviction.BACKFILL.value)
 
 
 def queue(ctx: Context, absent: Absent, now: float) -> Step[None]:

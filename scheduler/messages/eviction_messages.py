@@ -25,6 +25,8 @@ class EvictionFacts:
         Whether the gang will not start again.
     nodes_gone : bool
         Whether the nodes of all `pods` have left the cluster.
+    new_nodes : collection of str
+        The nodes that are reserved for a gang that is moved.
     """
 
     gang: TrackedGang
@@ -36,6 +38,7 @@ class EvictionFacts:
     stopped: bool = False
     nodes_gone: bool = False
     by: effects.Claimant | None = None
+    new_nodes: Collection[str] = ()
 
 
 def of_gang(facts: EvictionFacts) -> str:
@@ -70,6 +73,12 @@ def _outlook(facts: EvictionFacts) -> str:
     return gang_messages.NOT_REMADE if facts.gang.bare else "the gang waits for its pods to be recreated"
 
 
+def _restart(facts: EvictionFacts) -> str:
+    if not facts.new_nodes:
+        return _outlook(facts)
+    return f"it restarts on {reasons.first(sorted(set(facts.new_nodes)), event_messages.NAMED)}"
+
+
 def _requeued(facts: EvictionFacts) -> str:
     if facts.stopped:
         return f"{facts.gang.workload.identity.where} does not start again"
@@ -93,6 +102,7 @@ PLACEHOLDERS: dict[str, Callable[[EvictionFacts], str]] = {
     "some_deleted": lambda facts: gang_messages.deleted(facts.gang, facts.pods),
     "given_up": lambda facts: gang_messages.given_up(facts.gang, facts.pods),
     "outlook": _outlook,
+    "restart": _restart,
     "requeued": _requeued,
     "new_place": _new_place,
     "left_or_closed": lambda facts: "left the cluster" if facts.nodes_gone else "cannot start new pods",

@@ -45,6 +45,7 @@ READ = (
     names.TIME_LIMIT,
     names.SOFT_TIME_LIMIT,
     names.PREEMPTIBLE,
+    names.RESUMABLE,
     names.DECISION,
     names.CHECKPOINT,
     names.REPLACE_UNHEALTHY,
@@ -138,6 +139,7 @@ class GangAnnotations:
     time_limit_s: float = 0.0
     soft_limit_s: float = 0.0
     notice_s: float = 0.0
+    resumable: bool | None = None
     communicates: bool | None = None
     mixes_models: bool = False
 
@@ -188,6 +190,11 @@ def forbid_preemption(annotations: Mapping[str, str]) -> bool:
     return _Reader(annotations, "").truth(names.PREEMPTIBLE) is False
 
 
+def resumable(declared: Iterable[bool | None]) -> bool | None:
+    """Combine the values of `names.RESUMABLE` on a workload and its pods. One that opts out decides."""
+    return min((each for each in declared if each is not None), default=None)
+
+
 def _parse(reader: "_Reader") -> GangAnnotations:
     return GangAnnotations(
         gang_name=reader.name(names.GANG_NAME, _SUBDOMAIN, GANG_NAME_LENGTH, "a name of lower-case letters, digits, -"),
@@ -212,6 +219,7 @@ def _parse(reader: "_Reader") -> GangAnnotations:
         time_limit_s=reader.duration_s(names.TIME_LIMIT),
         soft_limit_s=reader.duration_s(names.SOFT_TIME_LIMIT),
         notice_s=reader.duration_s(names.NOTICE_PERIOD),
+        resumable=reader.truth(names.RESUMABLE),
     )
 
 

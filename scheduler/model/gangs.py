@@ -428,8 +428,9 @@ class Gang:
         Its pods without devices that have no node yet. They are not compared: a placement stays valid as they are bound.
     division : Division
         Which pods a preemption can take while the others keep running.
-    resumable : bool
-        Whether it continues from a checkpoint, so that it may be moved, and may backfill on reserved nodes.
+    resumable : bool or None
+        Whether it continues from a checkpoint, so that it may be moved, and may backfill on reserved nodes. None
+        leaves that to its tenant.
 
     Raises
     ------
@@ -476,7 +477,7 @@ class Gang:
     companions: Companions | None = field(default=None, compare=False)
     admitted_by: QueueAdmission | None = field(default=None, compare=False)
     division: divisions.Division = field(default=divisions.DEFAULT, compare=False)
-    resumable: bool = False
+    resumable: bool | None = None
     communicates: bool = True
     mixes_models: bool = False
 

@@ -287,6 +287,16 @@ Set by: user
 Values: `"true"` (the default) or `"false"`
 """
 
+RESUMABLE = "muster.dev/resumable"
+"""With `"true"`, the job declares that it continues from a checkpoint. It may then start early on nodes that are
+reserved for another gang, until that gang can start, and may be moved so that a gang with larger pods fits.
+
+Kind: annotation
+Object: workload, pod template or Pod
+Set by: user
+Values: `"true"` or `"false"`; the default is the Tenant's `resumable`, or else `"false"`
+"""
+
 CHECKPOINT = "muster.dev/last-checkpoint"
 """When the running gang last saved its work. Update it after each checkpoint: it ends a notice of eviction, and Muster
 reports lost work from this time. It does not make the gang more likely to be preempted or moved.

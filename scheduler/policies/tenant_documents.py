@@ -102,6 +102,11 @@ class Spec(pydantic.BaseModel):
         description="A gang is evicted when it has run this long, such as 7d. It is inherited from the parent; 0s "
         "turns it off.",
     )
+    resumable: pydantic.StrictBool | None = pydantic.Field(
+        None,
+        description="Whether the tenant's jobs continue from a checkpoint, unless their annotation "
+        "muster.dev/resumable says otherwise. It is inherited from the parent, and the default is false.",
+    )
 
 
 class _Document(envelopes.Envelope[Literal["Tenant"], str]):
@@ -136,6 +141,7 @@ def checked(source: document.Document) -> tenant_specs.Tenant:
             _duration_s(source, "timeLimit", spec.time_limit),
             _duration_s(source, "idleTimeLimit", spec.idle_time_limit),
         ),
+        spec.resumable,
     )
 
 

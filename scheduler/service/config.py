@@ -112,7 +112,7 @@ class Config(pydantic.BaseModel):
         "offer",
         description=(
             "Preemption of lower-priority gangs: disabled (never), only reported in Events (offer), or carried out "
-            "(execute)."
+            "(execute). Resumable gangs are moved, and backfill on reserved nodes, unless this is never."
         ),
     )
     defragment: Way = pydantic.Field(

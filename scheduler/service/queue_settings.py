@@ -10,6 +10,7 @@ def of(settings: config.Config, quotas: tuple[queue_config.Quota, ...] = ()) -> 
         quotas=quotas,
         mode=settings.queue,
         preempt=settings.preempt == "execute",
+        evicts_resumable=settings.preempt != "never",
         shrink=True,
         awaits_pods=True,
         defragment=settings.defragment == "execute",

@@ -127,6 +127,7 @@ def _described(
         time_limit_s=next(filter(None, (each.time_limit_s for each in everyone)), 0.0),
         soft_limit_s=next(filter(None, (each.soft_limit_s for each in everyone)), 0.0),
         notice_s=next(filter(None, (each.notice_s for each in everyone)), 0.0),
+        resumable=annotations.resumable(each.resumable for each in everyone),
         decision_id=next(_decisions(everyone[0], members), ""),
         template=templates.of(outline.identity),
         serves=operators.of(outline.identity).serves or _serve(members),
@@ -182,6 +183,7 @@ def with_standing(
         time_limit_s=limit_s(names.TIME_LIMIT, above.time_limit_s, gang.time_limit_s),
         soft_limit_s=limit_s(names.SOFT_TIME_LIMIT, above.soft_limit_s, gang.soft_limit_s),
         notice_s=above.notice_s or gang.notice_s,
+        resumable=annotations.resumable((above.resumable, gang.resumable)),
     )
 
 

@@ -30,6 +30,10 @@ def takes(node: NodeTopology, pod: requests.PodRequest) -> bool:
     return (pool is None or ("pool", pool) in node.labels) and (pod.nodes == TOLERANT or not node.taints)
 
 
+def is_resumable(gang: gangs.Gang) -> bool:
+    return bool(gang.resumable) and gang.preemptible and not gang.serves
+
+
 class Pod(NamedTuple):
     """What a pod holds; `milli` is of each GPU, `partitions` are (GPU, mask of memory slices)."""
 
@@ -260,6 +264,11 @@ class Ledger:
                 assert self.known[by.gang].priority > gang.priority
             case effects.Eviction.RECLAIMED | effects.Eviction.FAIR_SHARE:
                 assert self.spare(gang.tenant) < 0
+            case effects.Eviction.BACKFILL:
+                owner = self.known[by.gang]
+                assert is_resumable(gang) and gang.priority <= owner.priority
+                assert self.started_at[gang.name] >= self.submitted_at[owner.name]
+                assert not self.has_quotas or gang.tenant == owner.tenant or self.spare(gang.tenant) < 0
             case effects.Eviction.MOVED:
                 assert gang.preemptible
                 self.moving[gang.name] = milli(gang, len(self.pods[gang.name]))

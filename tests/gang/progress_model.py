@@ -35,6 +35,7 @@ class Stream(NamedTuple):
     expected_s: float
     tenant: str = ""
     priority_below: int = 0
+    resumable: bool = False
 
 
 def fits(cluster: Cluster, gang: gangs.Gang, without: Collection[str] = (), ended: Iterable[str] = ()) -> bool:
@@ -139,7 +140,9 @@ def _job(cluster: Cluster, reserved: Reservation, stream: Stream) -> gangs.Gang:
         below = below if reservation_model.holds_against_equals(reserved) else 1
     pod = requests.PodRequest(gpus=stream.gpus, nodes=ledger.TOLERANT)
     priority = reserved.owner.priority - below
-    return gangs.single("job", pod, tenant=tenant, priority=priority, expected_s=stream.expected_s)
+    return gangs.single(
+        "job", pod, tenant=tenant, priority=priority, expected_s=stream.expected_s, resumable=stream.resumable
+    )
 
 
 def _is_budgeted(cluster: Cluster, reserved: Reservation) -> bool:

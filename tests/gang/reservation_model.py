@@ -43,6 +43,8 @@ def forbids(book: ledger.Ledger, reserved: Reservation, gang: gangs.Gang, now: f
         borrows = not book.guarantor(gang) and reserved.guarantor not in book.lineage(gang.tenant)
         return borrows and book.need(gang) > 0 and not (returns_at_once or ends_in_time)
     if reserved.purpose is Purpose.STARVING:
+        if ledger.is_resumable(gang):
+            return False  # S14 checks that it gives way.
         return now + _shortest_s(gang) > reserved.needed_at + 0.001 and is_behind(book, reserved, gang)
     return True
 

@@ -1,6 +1,6 @@
 """The decision machine under any order of events, watched by a model in plain dictionaries.
 
-It checks S1 to S7, S9 and S11 to S15 of docs/contributing/architecture.md, with all features of the queue drawn together.
+It checks S1 to S7, S9, S11 to S15 and S17 of docs/contributing/architecture.md, with all features of the queue drawn together.
 """
 
 import math
@@ -71,6 +71,7 @@ STREAMS = strategies.builds(
     among(60.0, 60.0, 0.0),
     among("", "", "ml", "web", "guest"),
     among(0, 0, 0, 1, -1),
+    strategies.booleans(),
 )
 FOLLOWERS = {
     "in its rack": gangs.Followers("rack", 1),
@@ -114,6 +115,7 @@ def wishes(draw: strategies.DrawFn) -> dict[str, Any]:
         "tenant": draw(TENANT),
         "preemptible": draw(among(True, True, False)),
         "notice_s": draw(among(0.0, 0.0, 120.0)),
+        "resumable": draw(among(True, None)),
     }
     if kind == "service":
         return wish | {"pods": {draw(among("whole", "whole", "node")): 1}, "serves": True}

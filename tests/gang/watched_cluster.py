@@ -77,6 +77,7 @@ class Cluster:
             match effect:
                 case effects.Evict(reason=effects.Eviction.MOVED, requested=False, by=by):
                     moved_for[name] = by.gang
+                    assert core.config.defragment or ledger.is_resumable(effect.gang), f"S17: {name} has not opted in"
                 case effects.Evict(by=by) if by:
                     assert name not in against, f"S15: {name} starts, and is preempted for {by.gang} at once"
                 case effects.Start():
@@ -97,6 +98,10 @@ class Cluster:
                 case effects.Wait() if name == grows and name in book.pods:
                     continue
             book.apply(core.snapshot.topology, effect, self.now, core.config.reservation_s)
+        assert not moved_for, f"S17: {moved_for} do not restart"
+        for each in answer:
+            if isinstance(each, effects.Evict) and each.reason is effects.Eviction.BACKFILL and not each.requested:
+                assert each.by.gang in book.pods, f"S17: {each.gang.name} is evicted in vain"
         book.note_reservations(core.reservations, self.now)
         while self.binds and book.reserved_until:
             self.bind(next(iter(book.reserved_until)))

@@ -39,6 +39,7 @@ def test_everything_is_read() -> None:
         names.TIME_LIMIT: "1h30m",
         names.SOFT_TIME_LIMIT: "45m",
         names.NOTICE_PERIOD: "5m",
+        names.RESUMABLE: "true",
         names.REPLACE_UNHEALTHY: "true",
     }
     assert set(said) == set(annotations.READ)
@@ -63,6 +64,7 @@ def test_everything_is_read() -> None:
         time_limit_s=5400,
         soft_limit_s=2700,
         notice_s=300.0,
+        resumable=True,
     )
 
 

@@ -74,7 +74,7 @@ def learn(state: machine_state.MachineState, name: str, now: float) -> None:
     """Record a finished gang's run time for future estimates, unless its start was never confirmed."""
     if name in state.held and state.held[name].expires == math.inf:
         state.disruptions.forget_overrun(state.held[name].gang)
-        state.runs.learn(state.held[name].gang, state.held[name].ran_s(now))
+        state.runs.learn(state.held[name].gang, state.held[name].ran_s(now) + state.records.of(name).resumed_s)
 
 
 def forget(state: machine_state.MachineState, name: str) -> bool:
@@ -246,7 +246,11 @@ def adopt(state: machine_state.MachineState, event: events.Adopted, now: float) 
     )
     state.keep(holding, event.confirmed)
     record = state.records.of(gang.name)
-    if event.waited_s and state.config.rules.by_deadline and record.submitted is None:
+    if (
+        event.waited_s
+        and (state.config.rules.by_deadline or state.held[gang.name].resumable)
+        and record.submitted is None
+    ):
         state.records.set_submitted(gang.name, now - event.waited_s)
     if event.lasts_s is not None and record.lasts_s is None:
         state.records.set_estimate(gang.name, event.lasts_s)

@@ -26,7 +26,9 @@ def change(state: machine_state.MachineState, event: events.GangChanged, now: fl
     gang, stays = event.gang, event.stays
     entry = state.queue.waiting.get(gang.name)
     if entry is not None:
-        returns, entry.absent = entry.absent and state.config.preempt, False
+        if entry.absent:  # The eviction may have used up the job's retries.
+            state.records.set_restarts_on(gang.name, None)
+        returns, entry.absent = entry.absent and (state.config.preempt or bool(state.held.resumable)), False
         has_estimate = state.records.of(gang.name).lasts_s is not None
         if has_estimate and entry.gang.expected_s != gang.expected_s:  # The user changed the estimate.
             state.records.set_estimate(gang.name, state.runs.own_s(gang))

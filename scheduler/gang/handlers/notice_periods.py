@@ -40,14 +40,18 @@ def postpone(
     Victims without a notice period wait with the others, so that nobody loses work to a preemption that is cancelled.
     """
     notices, now, since = state.notices, state.now, _waits_since(state, gang)
-    waits = False
+    waits, holders = False, state.eviction_context(now, gang)
     for holding in (state.held[each.gang.name] for each in victims):
         if not (period_s := _period_s(state, holding)) or holding.ran_s(now) <= 0:
             continue
         given = notices.given.get(holding.gang.name)
         began, until = (given.since, given.until) if given else (now, math.inf)
         until = min(until, began + period_s, since + state.config.max_notice_s)
-        why = reason if reason is effects.Eviction.MOVED else _preempted_as(holding, reason.between(holding.gang, gang))
+        why = (
+            reason
+            if reason is effects.Eviction.MOVED
+            else _preempted_as(holding, holders.reason_for(holding.gang, gang, reason))
+        )
         notice = notices.given[holding.gang.name] = Notice(why, began, until, effects.Claimant.of(gang))
         notices.restored.pop(holding.gang.name, None)
         waits |= not notice.is_over(holding.saved_at, now)
@@ -187,6 +191,10 @@ def restore(state: machine_state.MachineState, event: events.NoticeRestored, now
     notices.restored[event.name] = now + RESTORED_S
     if notices.postponed:
         notices.pass_at = now
+
+
+def restore_eviction(state: machine_state.MachineState) -> None:
+    state.notices.takes_ending_until = state.now + RESTORED_S
 
 
 def after_event(state: machine_state.MachineState) -> None:

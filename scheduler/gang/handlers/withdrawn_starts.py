@@ -41,6 +41,8 @@ def spare(state: machine_state.MachineState, names: Iterable[str]) -> None:
             state.queue.remove(gang.name)
             state.capacity.take(gang, grants)
             state.keep(holding, confirmed=True)
+            if holding.resumable:
+                state.records.add_run(gang.name, -holding.ran_s(state.now))
             state.outbox.withdraw_eviction(gang.name)
 
 

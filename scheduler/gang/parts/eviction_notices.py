@@ -67,6 +67,8 @@ class Notices:
         Idle gangs whose eviction waits for a fresh `ActivityChanged`, which the driver of the machine has to send.
     gets_readings : bool
         False in a copy that predicts: nobody sends it such events.
+    takes_ending_until : float
+        Until when any gang may start on the devices of terminating pods; see `events.EvictionRestored`.
     """
 
     given: dict[str, Notice] = field(default_factory=dict)
@@ -80,6 +82,7 @@ class Notices:
     pass_at: float = math.inf
     unconfirmed: set[str] = field(default_factory=set)
     gets_readings: bool = True
+    takes_ending_until: float = -math.inf
 
     def copy(self) -> "Notices":
         return replace(

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from scheduler.gang.parts import holdings, shared_budgets
-from scheduler.model import gangs
+from scheduler.model import gangs, node_constraints
 
 RETRY_S = 1.0
 """The initial back-off after a failed binding. As in kube-scheduler it doubles each time, up to `RETRY_MAX_S`."""
@@ -42,7 +42,7 @@ class Record(NamedTuple):
     Attributes
     ----------
     submitted : float or None
-        The time of its first submission, in mode ``quick`` only.
+        The time of its first submission, in mode ``quick`` or if it is resumable.
     lasts_s : float or None
         The run time estimate that came with its submission and fixes its starvation deadline.
     failures : int
@@ -51,6 +51,10 @@ class Record(NamedTuple):
         The number of disruption budgets that its eviction would violate.
     claimed_share : bool
         Whether it has preempted borrowers from beyond its nominal quota. Repeating that could cause eviction loops.
+    restarts_on : NodeConstraints or None
+        See `events.RestartChecked`.
+    resumed_s : float
+        How long a resumable gang has run before its evictions.
     """
 
     submitted: float | None = None
@@ -61,6 +65,8 @@ class Record(NamedTuple):
     broken_budgets: int = 0
     cover: shared_budgets.Cover = ()
     claimed_share: bool = False
+    restarts_on: node_constraints.NodeConstraints | None = None
+    resumed_s: float = 0.0
 
 
 EMPTY = Record()
@@ -200,3 +206,11 @@ class GangMemory:
 
     def set_claimed_share(self, name: str) -> None:
         self._set(name, "claimed_share", True)
+
+    # Resumable gangs.
+
+    def set_restarts_on(self, name: str, nodes: node_constraints.NodeConstraints | None) -> None:
+        self._set(name, "restarts_on", nodes)
+
+    def add_run(self, name: str, ran_s: float) -> None:
+        self._set(name, "resumed_s", self.of(name).resumed_s + ran_s)

@@ -45,6 +45,8 @@ class Holding:
         Whether it is still within its minimum runtime, and whether it has exceeded its soft or idle time limit.
     check_at : float
         When one of those flags next changes, or the hard time limit is reached.
+    resumable : bool
+        See `resumable_gangs.is_resumable`.
     """
 
     gang: gangs.Gang
@@ -69,6 +71,7 @@ class Holding:
     idle_deadline: float = math.inf
     past_idle_limit: bool = False
     activity_fresh_until: float = math.inf
+    resumable: bool = False
     _counted: gangs.Gang | None = field(default=None, init=False, repr=False)
 
     @property
@@ -208,7 +211,7 @@ class Holdings:
     """All gangs that hold devices, in start order, with indexes by node, by tenant and by timer.
 
     The per-node entries are replaced and never mutated, so that copies can share them. `removed` counts the calls of
-    `remove`.
+    `remove`. `resumable` has the milli-GPUs of the largest pod of each such gang.
     """
 
     _by_name: dict[str, Holding] = field(default_factory=dict)
@@ -220,6 +223,7 @@ class Holdings:
     _by_tenant: dict[str, dict[str, Holding]] = field(default_factory=dict)
     _preemptible: dict[str, Preemptible] = field(default_factory=dict)
     _covers: dict[str, tuple[object, quota_cover.Assignment]] = field(default_factory=dict)
+    resumable: dict[str, int] = field(default_factory=dict)
 
     def __iter__(self) -> Iterator[Holding]:
         return iter(self._by_name.values())
@@ -236,7 +240,15 @@ class Holdings:
     def copy(self) -> "Holdings":
         timers = set(self._expiring), list(self._checks), set(self.past_soft_or_idle_limit)
         tenants = {tenant: dict(own) for tenant, own in self._by_tenant.items()}, dict(self._preemptible)
-        return Holdings(dict(self._by_name), dict(self._by_node), *timers, self.removed, *tenants, dict(self._covers))
+        return Holdings(
+            dict(self._by_name),
+            dict(self._by_node),
+            *timers,
+            self.removed,
+            *tenants,
+            dict(self._covers),
+            dict(self.resumable),
+        )
 
     def tenants(self) -> Collection[str]:
         """Return the tenants whose gangs hold devices."""
@@ -267,6 +279,10 @@ class Holdings:
         self._by_name[gang.name] = self._by_tenant.setdefault(gang.tenant, {})[gang.name] = holding
         self._preemptible.pop(gang.tenant, None)
         self._covers.pop(gang.tenant, None)
+        if holding.resumable:
+            self.resumable[gang.name] = quotas.largest_pod_milli(gang)
+        else:
+            self.resumable.pop(gang.name, None)
 
     def add(self, holding: Holding) -> None:
         name = holding.gang.name
@@ -280,6 +296,7 @@ class Holdings:
         holding = self._by_name.pop(name)
         tenant = holding.gang.tenant
         self.removed += 1
+        self.resumable.pop(name, None)
         del self._by_tenant[tenant][name]
         if not self._by_tenant[tenant]:
             del self._by_tenant[tenant]

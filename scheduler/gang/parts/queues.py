@@ -73,6 +73,8 @@ class Waiting:
         The highest `refusal_changes.STAGE` reported so far.
     search_after : float
         The earliest time for the next defragmentation search.
+    moves_sought : object
+        The input of the last search among resumable gangs that has failed.
     absent : bool
         The gang was evicted and has no new pods yet, so it may not preempt; see `QueueConfig.awaits_pods`.
     priority_deadline : float
@@ -106,6 +108,7 @@ class Waiting:
     quota_backfill_until: float = math.inf
     reserved_since: float = math.inf
     outranked_at: float = -math.inf
+    moves_sought: object = None
 
     @property
     def at_front(self) -> bool:

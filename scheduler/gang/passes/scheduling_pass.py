@@ -18,14 +18,14 @@ import math
 from collections.abc import Collection, Iterable, Iterator, Set
 from dataclasses import dataclass, field, replace
 
-from scheduler.gang import effects, machine_state, queue_config, state_views
+from scheduler.gang import machine_state, queue_config, state_views
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.parts import holdings, queues
 from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose
-from scheduler.gang.passes import better_placements, queue_walks, timetables, victims
-from scheduler.gang.preemption import eviction_search, move_search, partial_victims, prospects, rights
-from scheduler.gang.queries import backfill, exclusions, lending, node_pools, placing, queue_order
+from scheduler.gang.passes import better_placements, moves, queue_walks, timetables, victims
+from scheduler.gang.preemption import move_search, partial_victims, prospects, rights
+from scheduler.gang.queries import backfill, exclusions, lending, node_pools, placing, queue_order, resumable_gangs
 from scheduler.gang.reservations import absent_gangs, nominal_quotas, reserved_nodes, reserved_quotas
 from scheduler.model import causes, gangs, reasons
 from scheduler.placement import engine, placements
@@ -73,6 +73,10 @@ class SchedulingPass:
     _in_vain: set[object] = field(default_factory=set, kw_only=True)
     _decisions: int = -1
     _prospects: tuple[tuple[int, int], prospects.Prospects] | None = None
+    mover: moves.Mover = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.mover = moves.Mover(self.state)
 
     def run(self) -> None:
         """Update the reservations and start every gang that can start, repeating while reservations end.
@@ -170,24 +174,87 @@ class SchedulingPass:
             self._lends_more |= self._left_to_owners and before != state.reservations.of(Purpose.NOMINAL)
 
     def _serve(self) -> None:
+        self._serve_queue()
+        self._backfill_resumable()
+
+    def _serve_queue(self) -> None:
         """Go through the queue once, with the algorithm that suits the queue mode and the preemption settings."""
         state, config = self.state, self.state.config
         notice_periods.reopen(state)
         absent_gangs.update(state)
-        evicts = config.preempt or config.defragment or bool(state.held.past_soft_or_idle_limit)
-        if not config.rules.head_blocks and not evicts:
-            self._serve_shapes()
-        elif config.rules.is_strict and not evicts and not state.ledger.quotas:
+        evicts = self._evicts_any()
+        if not (config.rules.head_blocks or evicts) and self._serve_shapes():
+            return
+        if config.rules.is_strict and not (evicts or state.held.resumable or state.ledger.quotas):
             self._serve_heads()
-        elif self._serve_in_order(may_evict=evicts):
+        elif self._serve_in_order(may_evict=evicts or bool(state.held.resumable)):
             state.queue.unblock(state.snapshot.free_gpus)  # Victims may free more than was needed.
             self._serve_in_order(may_evict=False)  # The victims may also fit elsewhere.
 
-    def _serve_shapes(self) -> None:
-        """Start every gang that fits, in queue order and without preemption. One rejection skips all identical gangs."""
-        for entry in queue_order.heads_in_turn(self.state):
-            if not self._held_back(entry):
-                self._try(entry)
+    def _evicts_any(self) -> bool:
+        """Return whether gangs that are not resumable may be evicted, or an earlier leader's eviction goes on."""
+        state = self.state
+        if self.now < state.notices.takes_ending_until:
+            return True
+        return state.config.preempt or state.config.defragment or bool(state.held.past_soft_or_idle_limit)
+
+    def _may_evict_resumable(self, entry: queues.Waiting) -> bool:
+        """Return False if counts of GPUs prove that a gang cannot start by moving resumable gangs, or evicting backfillers."""
+        state = self.state
+        if entry.gone or not state.held.resumable:
+            return False
+        if entry.gang.name in state.reservations.of(Purpose.STARVING):
+            gpus = sum(state.held[name].gang.gpus for name in resumable_gangs.backfillers(state, entry.gang.name))
+            if gpus and (self._evicts_any() or entry.shape.whole_gpus <= state.snapshot.free_gpus + gpus):
+                return True
+        return bool(self.mover.candidates(entry))
+
+    def _may_any_evict_resumable(self, shapes: Iterable[queues.Shape], tenant: str = "") -> bool:
+        """Apply `_may_evict_resumable` to the first gangs of some shapes, and to the starving gangs of one or any tenant."""
+        owners = (each.owner for each in self.state.reservations.starving if tenant in ("", each.owner.tenant))
+        starving = (self.state.queue.waiting.get(each.name) for each in owners)
+        entries = filter(None, itertools.chain(starving, (each.head() for each in shapes)))
+        return any(map(self._may_evict_resumable, entries))
+
+    def _serve_shapes(self) -> bool:
+        """Start every gang that fits, in queue order and without preemption. One rejection skips all identical gangs.
+
+        Stop and return False if a gang might evict resumable ones in its turn.
+        """
+        state = self.state
+        skipped = (each for each in state.queue.shapes.values() if each.blocked)
+        if state.held.resumable and (state.notices.earlier or self._may_any_evict_resumable(skipped)):
+            return False
+        for entry in queue_order.heads_in_turn(state):
+            if not (self._held_back(entry) or self._try(entry)) and self._may_evict_resumable(entry):
+                return False
+        return True
+
+    def _backfill_resumable(self) -> None:
+        """Start resumable gangs on the nodes of starving gangs. This comes last, so they fit nowhere else."""
+        state, failed = self.state, set[object]()
+        reserved = frozenset[str]().union(*(each.nodes for each in state.reservations.starving))
+        rows = [row for node in reserved if (row := state.scoring.topology.row.get(node)) is not None]
+        if not (rows and state.snapshot.gpu_free[rows].any()):
+            return
+        by_default = any(each.resumable for each in state.config.tenants)
+        opted_in = (each for each in state.queue.waiting.values() if each.gang.resumable or by_default)
+        small = (each for each in opted_in if each.shape.whole_gpus <= state.snapshot.free_gpus)
+        able = (each for each in small if resumable_gangs.is_resumable(state, each.gang))
+        for entry in queue_order.in_turn(state, sorted(able, key=lambda each: each.rank)):
+            same = entry.shape.key[:-1], entry.gang.priority, state.queue.by_run_time and entry.shape
+            if same in failed or entry.shape.declined or entry.gang.name in state.notices.postponed:
+                continue
+            hosts = [name for name in resumable_gangs.hosts(state, entry) if name not in state.notices.postponed]
+            if not hosts or self._held_back(entry) or (self.preemptors and self._is_next_victim(entry)):
+                continue
+            state.capacity.assumed.end()
+            asked = placing.asked_whole(state, entry, hosts=hosts)
+            fits = engine.fits(state.capacity.open_to(entry.gang), asked, state.scoring, state.tiers)
+            if fits and isinstance(answer := placing.place(state, entry, hosts=hosts), placements.Placement):
+                self._start(entry, answer)
+            else:
+                failed.add(same)
 
     def _serve_heads(self) -> None:
         """Start gangs from the head of the queue until one does not fit. This is ``fifo`` without quotas or preemption."""
@@ -453,6 +520,8 @@ class SchedulingPass:
         # While its wait for faster links pays, a gang does not evict those that have taken the placement it declined.
         if not entry.gang.preempts or (entry.shape.declined and self._too_slow(entry, entry.shape.declined)):
             return False
+        if not (self._evicts_any() or self._may_evict_resumable(entry)):
+            return False
         again = entry.gang.name in state.notices.earlier  # Skipping this search would withdraw a notice.
         if state.ledger.tree.fair and not again and (self._is_hopeless(entry) or self._defers_preemptors()):
             return False
@@ -461,6 +530,15 @@ class SchedulingPass:
         if any(name in state.held and state.held[name].can_shrink for name in state.outbox.refilled()):
             self.search_again_at = min(self.search_again_at, self.now + partial_victims.SETTLED_S)
         search = victims.Preemptor(state, entry, self.now, self._try)
+        may_move = not (search.followed or search.holders.held_back)
+        # A move comes before a preemption, because nobody has to wait after it.
+        if (
+            may_move
+            and self.mover.candidates(entry)
+            and not search.fits_once_ended()
+            and self.mover.move_resumable(entry)
+        ):
+            return True
         question = search.question()
         if question not in self._in_vain and (started := search.preempt()) is not None:
             self.preemptors += started and not again
@@ -471,7 +549,7 @@ class SchedulingPass:
             self.search_again_at = min(self.search_again_at, self.now + partial_victims.SETTLED_S)
         if search.only_ending:
             return False
-        moved = state.config.defragment and not (search.followed or search.holders.held_back) and self._move(entry)
+        moved = state.config.defragment and may_move and self._move(entry)
         return moved or (state.config.preempt and search.preempt_with_pods())
 
     def _may_only_shrink(self, holding: holdings.Holding) -> bool:
@@ -482,12 +560,16 @@ class SchedulingPass:
     def _is_hopeless(self, entry: queues.Waiting) -> bool:
         """Return True if a cheap check proves that no preemption or move is possible for a waiting gang."""
         gang = entry.gang
-        return not (self._has_other_ways(gang, entry.search_after) or self._current_prospects().may_have_victims(gang))
+        if self._has_other_ways(gang, entry.search_after) or self._may_evict_resumable(entry):
+            return False
+        return not self._current_prospects().may_have_victims(gang)
 
     def _may_any_evict(self, line: queues.Line, milli: int) -> bool:
         """Return False if no gang of a line that needs at least `milli` of quota would search for victims."""
         if self.preemptors >= PREEMPTORS and self.search_again_at <= self.now + partial_victims.SETTLED_S:
             return False
+        if self.state.held.resumable and self._may_any_evict_resumable(line.shapes, line.tenant):
+            return True
         return self._has_other_ways(line) or self._current_prospects().may_any_have_victims(
             line.tenant, line.priority, milli, line.serves
         )
@@ -495,8 +577,8 @@ class SchedulingPass:
     def _has_other_ways(self, waits: gangs.Gang | queues.Line, search_after: float = 0.0) -> bool:
         """Return whether capacity might come from a move, or from pods outside the gangs."""
         state = self.state
-        moves = state.config.defragment and self.now >= search_after and self.moves_sought < move_search.SEARCHES
-        if moves or state.foreign.least < waits.kube_priority:
+        may_move = state.config.defragment and self.now >= search_after and self.moves_sought < move_search.SEARCHES
+        if may_move or state.foreign.least < waits.kube_priority or self.now < state.notices.takes_ending_until:
             return True
         # A gang may claim terminating pods' capacity ahead of lower priorities.
         return (
@@ -522,35 +604,11 @@ class SchedulingPass:
         if state.foreign.short or now < entry.search_after or exhausted:
             return False
         self.moves_sought += 1
-        asked = placing.restricted_request(state, entry.gang, entry.key)
-        plan = move_search.find_moves(placing.search_for(state, asked), asked, state.eviction_context(now))
-        fleet = state.snapshot.topology
-        if (
-            plan is not None and state.capacity.health.tainted_nodes()
-        ):  # A tainted GPU becomes unusable once its gang moves away.
-            free = state.capacity.open_to(asked, [grant for move in plan.moves for grant in move.running.grants])
-            taken = [*plan.placement.grants, *(grant for move in plan.moves for grant in move.placement.grants)]
-            plan = plan if eviction_search.is_free(free, taken) else None
-        if plan is not None and not exclusions.allow_moves(state, entry, plan.moves):
-            plan = None
-        if plan is None or separate_roles.is_broken(fleet, entry.gang, plan.placement, state.held):
-            entry.search_after = now + move_search.SEARCH_REST_S
-            self.search_again_at = min(self.search_again_at, entry.search_after)
-            return False
-        needed = [*plan.placement.grants, *(grant for move in plan.moves for grant in move.placement.grants)]
-        if notice_periods.postpone(
-            state, entry.gang, effects.Eviction.MOVED, [move.running for move in plan.moves], needed
-        ):
+        if moves.move(state, entry):
             return True
-        for move in plan.moves:
-            state.evict(
-                state.held[move.running.gang.name], effects.Eviction.MOVED, now, by=effects.Claimant.of(entry.gang)
-            )
-        gang_starts.start(state, entry, replace(plan.placement, gang=entry.gang), now)
-        for move in plan.moves:
-            moved = state.queue.waiting[move.running.gang.name]
-            gang_starts.start(state, moved, replace(move.placement, gang=moved.gang), now)
-        return True
+        entry.search_after = now + move_search.SEARCH_REST_S
+        self.search_again_at = min(self.search_again_at, entry.search_after)
+        return False
 
 
 def with_ending_pods(

@@ -70,7 +70,7 @@ class Preemptor:
         state, gang = self.state, self.gang
         by_workload = gang.name if state.held.past_soft_or_idle_limit or self.holders.paused else ""
         for_share = gang.name in self.holders.claimed_share, self.holders.has_waited
-        rights = gang.tenant, gang.priority, gang.kube_priority, for_share, by_workload
+        rights = gang.tenant, gang.priority, gang.kube_priority, for_share, by_workload, self.holders.backfillers
         against = exclusions.against(state, self.entry.gang, self.entry.key)
         reserved = tuple((each.purpose, each.owner.name) for each in against.reservations)
         version = state.decisions, state.held.removed, tuple(state.notices.victims())
@@ -85,10 +85,9 @@ class Preemptor:
         state, gang, held_back = self.state, self.gang, self.holders.held_back
         if self._fits_soon():
             return not (assuming or self.followed or held_back) and self._take_terminating()
-        ending = [grant for holding in state.held if holding.ending for grant in holding.placement.grants]
-        self.only_ending = bool(ending) and held_back is None and self._fits(state.capacity.open_soon(gang, ending))
+        self.only_ending = held_back is None and self._fits_after_ending_gangs()
         sets = candidates.victim_sets(
-            gang, self.holders, shrink=state.config.shrink, only_time_limits=not state.config.preempt
+            gang, self.holders, shrink=state.config.shrink, only_first=not state.config.preempt
         )
         for reason, able in sets:
             weaker = [each for each in able if state.held[each.gang.name].ending] if self.only_ending else able
@@ -164,6 +163,14 @@ class Preemptor:
     def _fits(self, free: snapshots.Snapshot) -> bool:
         return engine.fits(free, self.gang, self.state.scoring, self.state.tiers)
 
+    def fits_once_ended(self) -> bool:
+        """Return whether the gang only has to wait for pods and gangs that are terminating."""
+        return self._fits_soon() or self._fits_after_ending_gangs()
+
+    def _fits_after_ending_gangs(self) -> bool:
+        ending = [grant for holding in self.state.held if holding.ending for grant in holding.placement.grants]
+        return bool(ending) and self._fits(self.state.capacity.open_soon(self.gang, ending))
+
     def _fits_soon(self) -> bool:
         """Return whether the gang will fit once the terminating pods are gone. False if it fits now and only lacks quota."""
         state = self.state
@@ -182,7 +189,8 @@ class Preemptor:
         rivals = itertools.chain(
             waiting, (other.gang for other in state.held if other.gang.min_member or other.gang.division.min_pods)
         )
-        if not (state.config.preempt and any(other.priority < self.gang.priority for other in rivals)):
+        is_restored = self.now < state.notices.takes_ending_until
+        if not (is_restored or (state.config.preempt and any(other.priority < self.gang.priority for other in rivals))):
             return False
         answer = self._place_soon(self.gang)
         if isinstance(answer, placements.Placement):
@@ -307,7 +315,7 @@ class Preemptor:
             state.records.set_claimed_share(self.gang.name)
         for name, keeps in left.items():
             holding = state.held[name]
-            eviction, by = reason.between(holding.gang, self.gang), effects.Claimant.of(self.gang)
+            eviction, by = self.holders.reason_for(holding.gang, self.gang, reason), effects.Claimant.of(self.gang)
             if name in state.outbox.started:
                 self._inherited += withdrawn_starts.withdraw(state, name, eviction, by)
             else:

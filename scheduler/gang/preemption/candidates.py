@@ -27,20 +27,21 @@ Candidates = list[victim_search.Running]
 
 
 def victim_sets(
-    gang: gangs.Gang, holders: EvictionContext, *, shrink: bool = False, only_time_limits: bool = False
+    gang: gangs.Gang, holders: EvictionContext, *, shrink: bool = False, only_first: bool = False
 ) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
     """Yield sets of the gangs that `gang` has a right to preempt, each with its eviction reason, in the order to try them.
 
-    Gangs past a time limit come first, then placeholders. A gang that needs the quota of lower priorities in its own
-    tenant takes it from them. Borrowers follow, one priority at a time, and then the tenant's other lower priorities.
-    The victims from a set must pass `is_fair`.
+    Gangs past a time limit and backfillers come first, then placeholders. A gang that needs the quota of lower
+    priorities in its own tenant takes it from them. Borrowers follow, one priority at a time, and then the tenant's
+    other lower priorities. The victims from a set must pass `is_fair`.
 
-    With `shrink`, a candidate may have only some of the grants of a gang that must keep running.
+    With `shrink`, a candidate may have only some of the grants of a gang that must keep running. `only_first` is for a
+    cluster without preemption.
     """
     able = _Candidates(rights.Rights(gang, holders, shrink))
-    if first := able.of(Ground.TIME_LIMIT):
+    if first := able.of(Ground.TIME_LIMIT) + able.of(Ground.BACKFILL):
         yield effects.Eviction.PREEMPTED, first
-    if only_time_limits:
+    if only_first:
         return
     if placeholders := able.of(Ground.PLACEHOLDER):
         yield effects.Eviction.PREEMPTED, (first := first + placeholders)
@@ -53,7 +54,10 @@ def victim_sets(
     for some in able.reclaim_sets():
         yield effects.Eviction.RECLAIMED, first + leaving + some
     for some in able.fair_share_sets():
-        yield effects.Eviction.FAIR_SHARE, some
+        yield (
+            effects.Eviction.FAIR_SHARE,
+            [each for each in able.of(Ground.BACKFILL) if each.gang.tenant != gang.tenant] + some,
+        )
     reclaimed = able.of(Ground.RECLAIM)
     if reclaimed and len(lower) > len(leaving):
         yield effects.Eviction.RECLAIMED, first + lower + reclaimed
@@ -209,7 +213,7 @@ def may_suffice_fairly(
     if len(models) != 1 or in_parts or pod.alternatives or not pod.total_gpu_milli:
         return True
     if (
-        holders.held.past_soft_or_idle_limit or gang.apart or gang.balances
+        holders.held.past_soft_or_idle_limit or holders.backfillers or gang.apart or gang.balances
     ):  # Victims can be exempt, or open further nodes.
         return True
     claim, held, on_node = (

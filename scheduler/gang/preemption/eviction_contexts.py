@@ -4,6 +4,7 @@ import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
 
+from scheduler.gang import effects
 from scheduler.gang.parts import eviction_notices, gang_memory, holdings, shared_budgets
 from scheduler.gang.preemption import borrowers
 from scheduler.gang.tenants import accounts, quotas, tenant_trees
@@ -45,6 +46,8 @@ class EvictionContext:
         Returns the running gangs that a gang may not preempt, because it could not use their booked nodes.
     has_waited : bool
         Whether the preemptor has waited long enough to preempt for its fair share.
+    backfillers : frozenset of str
+        The resumable gangs that use the nodes which are reserved for the preemptor.
     """
 
     held: holdings.Holdings
@@ -63,6 +66,7 @@ class EvictionContext:
     out_of_reach: Callable[[gangs.Gang], Collection[str]] = field(default=lambda _: ())
     notices: Mapping[str, eviction_notices.Notice] = field(default_factory=dict)
     has_waited: bool = True
+    backfillers: frozenset[str] = frozenset()
     scope: accounts.Excess = field(init=False, default=accounts.NONE)
     _pool_lacks: int = field(init=False, default=0)
 
@@ -82,6 +86,10 @@ class EvictionContext:
         if self.held[gang.name].past_soft_or_idle_limit:
             as_if = replace(as_if or gang, preemptible=True)
         return own if as_if is None else replace(own, gang=as_if, cost=own.price)
+
+    def reason_for(self, victim: gangs.Gang, gang: gangs.Gang, of_set: effects.Eviction) -> effects.Eviction:
+        """Return why `gang` evicts one victim from a set of `candidates.victim_sets`."""
+        return effects.Eviction.BACKFILL if victim.name in self.backfillers else of_set.between(victim, gang)
 
     def is_own_work(self, name: str, gang: gangs.Gang) -> bool:
         """Return whether preempting a running gang for `gang` would cost its own tenant work that a quota should protect."""
@@ -151,10 +159,10 @@ class EvictionContext:
         return self._pool_lacks if from_pool else self.scope.milli
 
     def is_others_work(self, victim: victim_search.Running, gang: gangs.Gang) -> bool:
-        """Return whether a victim is another tenant's, and neither idle nor a placeholder."""
+        """Return whether a victim is another tenant's, and is not idle, a placeholder or a backfiller."""
         holding = self.held[victim.gang.name]
         exempt = holding.past_idle_limit or self.ledger.is_placeholder_for(holding.gang, gang)
-        return victim.gang.tenant != gang.tenant and not exempt
+        return victim.gang.tenant != gang.tenant and not (exempt or victim.gang.name in self.backfillers)
 
     def pods_left(self, victim: victim_search.Running) -> int:
         """Return how many pods a victim keeps, or 0 if the whole gang is evicted."""

@@ -1,4 +1,4 @@
-"""The one predicate that says who may preempt whom.
+"""The one predicate that says who may preempt or move whom.
 
 It is about a pair of gangs. `candidates.is_fair` checks what only holds for all victims together, and callers check
 whether preemption is enabled.
@@ -25,6 +25,8 @@ class Ground(enum.Enum):
 
     TIME_LIMIT = enum.auto()
     """It is past its soft or idle time limit."""
+    BACKFILL = enum.auto()
+    """It is resumable, and has started on nodes that were reserved for the preemptor."""
     PLACEHOLDER = enum.auto()
     """It only fills idle GPUs; see `Ledger.has_placeholders`."""
     PRIORITY = enum.auto()
@@ -68,6 +70,8 @@ class Rights:
         is_own = not ledger.quotas or other.tenant == self.gang.tenant
         if victim.past_soft_or_idle_limit and self._may_end(victim, is_own):
             right: Right | None = Right(Ground.TIME_LIMIT)
+        elif other.name in self.context.backfillers:
+            return Right(Ground.BACKFILL)
         elif is_own:
             right = None if other.name in self._warm else self._by_priority(victim, Ground.PRIORITY)
         elif victim.may_leave and ledger.is_placeholder_for(other, self.gang):
@@ -87,8 +91,34 @@ class Rights:
         """Yield all gangs that the gang may preempt, each with the right to do so."""
         held = self.context.held
         tenants = set(filter(self._may_lose, held.tenants()))
+        tenants.update(held[name].gang.tenant for name in self.context.backfillers if name in held)
         able = (each for each in held if each.gang.tenant in tenants or each.past_soft_or_idle_limit)
         return ((each, right) for each in able if (right := self.over(each)))
+
+    def may_move(self, victim: holdings.Holding) -> bool:
+        """Return whether a running gang may be restarted elsewhere for the gang.
+
+        Moves never violate a disruption budget because, unlike a preemption, they can wait. A gang that must borrow
+        moves none that another tenant's quota covers.
+        """
+        other, ledger = victim.gang, self.context.ledger
+        if not victim.may_move or other.victim_priority > self.gang.priority or self.context.broken.get(other.name):
+            return False
+        # These constraints depend on other gangs, which might move at the same time.
+        if other.apart or other.later_roles or other.label_rules or any(not rule.soft for rule in other.balances):
+            return False
+        # A move must keep the GPU model, which cannot be enforced for a gang on several models.
+        if other.name in self._warm or (ledger.tree.by_model and len(ledger.on_models.get(other.name, ())) > 1):
+            return False
+        return not ledger.quotas or other.tenant == self.gang.tenant or self._is_entitled or not self.cover.pods(other)
+
+    def keeps_cover(self, victim: holdings.Holding) -> bool:
+        """Return whether a move costs a gang no cover. Cover goes by start time, so a borrower of its tenant would get it."""
+        other, ledger = victim.gang, self.context.ledger
+        if not ledger.quotas:
+            return True
+        will_borrow = other.tenant == self.gang.tenant and not self._is_within_unused
+        return not ((will_borrow or ledger.borrows(other.tenant)) and self.cover.pods(other))
 
     def _may_lose(self, tenant: str) -> bool:
         """Return False if `over` finds no right over any gang of a tenant that is within its time limits."""
@@ -196,6 +226,14 @@ class Rights:
     @cached_property
     def cover(self) -> covered_gangs.CoveredGangs:
         return covered_gangs.CoveredGangs(self.context.held, self.context.ledger, self.context.hidden)
+
+    @cached_property
+    def _is_entitled(self) -> bool:
+        return self.context.ledger.entitled(self.gang)
+
+    @cached_property
+    def _is_within_unused(self) -> bool:
+        return self.context.ledger.is_within_unused(replace(self.gang, min_member=0))
 
     @cached_property
     def claims(self) -> list[str]:

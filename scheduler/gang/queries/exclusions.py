@@ -2,7 +2,7 @@
 
 import functools
 import math
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -35,6 +35,7 @@ def against(
     key: queues.Key | None = None,
     lasts_s: int | None = None,
     at: float | None = None,
+    hosts: Collection[str] = (),
 ) -> Against:
     """Return what is reserved against a gang. Whatever gives nodes to a gang, predicts that or explains it asks here.
 
@@ -47,6 +48,8 @@ def against(
         `Shape.lasts_s`, or 0 to rule out backfill. By default it is looked up in the queue.
     at : float, optional
         When the gang would start; by default now.
+    hosts : collection of str
+        Starving gangs on whose nodes a resumable gang backfills, whatever its run time.
     """
     if not state.reservations:
         return NOTHING
@@ -54,6 +57,8 @@ def against(
     withheld = lending.withheld(state, gang) if key is not None or gang.name in state.held else lending.NOTHING
     found = _against_growth(state, gang) if key is None else _ahead_of(state, gang, key, lasts_s, time)
     found = [each for each in (*found, *_booked(state, gang, time)) if at is None or each.until > at]
+    if hosts:
+        found = [each for each in found if each.purpose is not Purpose.STARVING or each.owner.name not in hosts]
     nodes = withheld.nodes.union(*(each.nodes for each in found)) if found else withheld.nodes
     return Against((*found, *withheld.reservations), nodes, withheld)
 
@@ -119,12 +124,22 @@ def allow_moves(state: state_views.StateView, entry: queues.Waiting, moves: Iter
 
     They take nodes in that gang's turn, and do not end with it. The calendar treats each as a gang that starts again.
     """
-    in_turn = against(state, entry.gang, entry.key, lasts_s=0).reservations
-    closed = {node for each in in_turn if each.purpose is not Purpose.CALENDAR for node in each.nodes}
+    closed = _closed_in_turn(state, entry)
     return all(
         (closed | against(state, replace(each.gang, name="")).nodes).isdisjoint(state.capacity.nodes_of(each.grants))
         for each in (move.placement for move in moves)
     )
+
+
+def closed_to_moves(state: state_views.StateView, entry: queues.Waiting) -> frozenset[str]:
+    """Return where no resumable gang moves for a waiting one. Any other starving gang would evict it from its nodes."""
+    others = (each.nodes for each in state.reservations.starving if not each.is_for(entry.gang))
+    return _closed_in_turn(state, entry).union(*others)
+
+
+def _closed_in_turn(state: state_views.StateView, entry: queues.Waiting) -> frozenset[str]:
+    in_turn = against(state, entry.gang, entry.key, lasts_s=0).reservations
+    return frozenset(node for each in in_turn if each.purpose is not Purpose.CALENDAR for node in each.nodes)
 
 
 def quota_against(state: state_views.StateView, entry: queues.Waiting) -> Reservation | None:

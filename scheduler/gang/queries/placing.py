@@ -28,6 +28,7 @@ def restricted_request(
     key: queues.Key | None = None,
     lasts_s: int | None = None,
     gone: Collection[str] = (),
+    hosts: Collection[str] = (),
 ) -> gangs.Gang:
     """Prepare a gang for the engine by excluding the nodes that anti-affinity, spread or reservations deny it now.
 
@@ -42,6 +43,8 @@ def restricted_request(
         `Shape.lasts_s`. By default it is looked up in the queue.
     gone : collection of str
         Gangs to treat as evicted, so that they exclude nothing.
+    hosts : collection of str
+        See `exclusions.against`.
     """
     fleet, held = state.scoring.topology, state.held
     staying = [holding for holding in held if holding.gang.name not in gone] if gone else held
@@ -49,7 +52,7 @@ def restricted_request(
         *excluded_domains.of_others(gang, staying, fleet.tree),
         *excluded_domains.overfull(gang, staying, fleet),
     }
-    reserved = exclusions.against(state, gang, key, lasts_s)
+    reserved = exclusions.against(state, gang, key, lasts_s, hosts=hosts)
     gang = blocking_gangs.opened(gang, gone) if gone else gang
     if key is None:  # For a waiting gang, the search enforces these rules itself.
         gang = excluded_domains.exclude_by_role(gang, staying, fleet)
@@ -61,12 +64,14 @@ def restricted_request(
     return gangs.closed_to(gang, closed | reserved.nodes)
 
 
-def asked_whole(state: state_views.StateView, entry: queues.Waiting, gone: Collection[str] = ()) -> gangs.Gang:
+def asked_whole(
+    state: state_views.StateView, entry: queues.Waiting, gone: Collection[str] = (), hosts: Collection[str] = ()
+) -> gangs.Gang:
     """Prepare a waiting gang for placement: exclude the nodes that it may not use now, and trim it to its quota.
 
     Unless the gang is elastic, the pods that its controller will create later are added, so that they fit too.
     """
-    gang = restricted_request(state, entry.gang, entry.key, gone=gone)
+    gang = restricted_request(state, entry.gang, entry.key, gone=gone, hosts=hosts)
     elastic = entry.gang.minimum < entry.gang.size
     return gang if elastic else followed_gangs.with_followers(gang, state.scoring.topology)
 
@@ -92,10 +97,10 @@ def search_for(state: state_views.StateView, gang: gangs.Gang) -> searches.Searc
 
 
 def place(
-    state: state_views.StateView, entry: queues.Waiting, gone: Collection[str] = ()
+    state: state_views.StateView, entry: queues.Waiting, gone: Collection[str] = (), hosts: Collection[str] = ()
 ) -> placements.Placement | reasons.Rejection:
     """Compute a placement for a waiting gang without allocating it. `gone` names the gangs that were evicted for it."""
-    gang = asked_whole(state, entry, gone)
+    gang = asked_whole(state, entry, gone, hosts)
     if not state.ledger.tree.by_model:
         return _place(state, entry, gang)
     own = state.ledger.restricted(gang, own=True)

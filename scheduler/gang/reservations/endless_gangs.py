@@ -12,7 +12,7 @@ from scheduler.gang.parts import holdings, queues, run_limits
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.preemption import eviction_contexts, rights
 from scheduler.gang.preemption.rights import Ground
-from scheduler.gang.queries import exclusions, gang_times
+from scheduler.gang.queries import exclusions, gang_times, resumable_gangs
 from scheduler.gang.reservations import node_choice
 from scheduler.model import gangs
 
@@ -125,6 +125,7 @@ class EndlessGangs:
         quota that the gang does not have yet, since other jobs of its tenant can keep taking that.
         """
         state = self.state
+        yield from resumable_gangs.backfillers(state, gang.name)
         if not (state.config.preempt or state.held.past_soft_or_idle_limit or state.held.next_check() < math.inf):
             return
         grounds = {Ground.TIME_LIMIT}

@@ -23,7 +23,7 @@ from scheduler.gang import machine_state, state_views
 from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.parts import queues
 from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose, Reservation
-from scheduler.gang.queries import exclusions, gang_times, node_pools, placing, queue_order
+from scheduler.gang.queries import exclusions, gang_times, node_pools, placing, queue_order, resumable_gangs
 from scheduler.gang.reservations import endless_gangs, idle_budget, node_choice
 from scheduler.model import gangs
 from scheduler.placement import engine
@@ -69,6 +69,7 @@ def _is_outranked(
         return False
     row, staying = state.scoring.topology.row, endless.staying(entry.gang)
     there = (each for node in reserved.nodes if node in row for each in state.held.on_node(row[node]))
+    staying |= resumable_gangs.backfillers(state, entry.gang.name)
     holders = (each for each in there if each.gang.name not in staying)
     return idle_budget.note_overtakers(state, entry, holders, reserved.needed_at)
 
@@ -345,12 +346,22 @@ def _whole(state: state_views.StateView, entry: queues.Waiting) -> gangs.Gang:
 def _choose(
     state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], now: float
 ) -> tuple[frozenset[str], float]:
-    """Choose nodes that do not depend on the `staying` gangs; return them with the expected start, or -inf if unknown."""
+    """Choose nodes that do not depend on the `staying` gangs; return them with the expected start, or -inf if unknown.
+
+    The GPUs of the gang's backfillers count as free.
+    """
+    backfillers = resumable_gangs.backfillers(state, gang.name)
+    lent = [grant for name in sorted(backfillers) for grant in state.held[name].placement.grants]
+    staying |= backfillers
     if not state.config.rules.by_deadline:
         # Nodes with terminating pods become free first, and would go to later gangs. Holders that represent a hidden
         # gang only go when that gang does.
         hidden = {holder for each in state.records.hidden.values() for holder in each.holders}
-        search = state.search.on(state.capacity.open_soon(gang, but=hidden)) if state.foreign.ending else state.search
+        search = (
+            state.search.on(state.capacity.open_soon(gang, lent, hidden))
+            if state.foreign.ending or lent
+            else state.search
+        )
         ending = (each for each in node_choice.running(state) if each[0].name not in staying)
         return node_choice.least_used(search, gang, ending), -math.inf
     # A gang that neither has an end nor stays is terminating, or can be preempted.
@@ -359,6 +370,7 @@ def _choose(
         for end, each in zip(gang_times.expected_ends(state), state.held, strict=True)
         if each.gang.name not in staying
     ]
+    of_gangs += [(now, tuple(lent))] if lent else []
     of_hidden = [
         (now + gang_times.left_s(state, other, now - state.records.hidden[other.name].started_at), grants)
         for other, grants in node_choice.hidden_grants(state)

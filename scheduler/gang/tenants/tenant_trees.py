@@ -66,6 +66,7 @@ class Node:
     is_object: bool = False
     has_children: bool = False
     times: time_limits.TimeLimits = time_limits.NONE
+    resumable: bool = False
     bounded: tuple[str, ...] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -246,6 +247,7 @@ class _Builder:
             is_object=True,
             has_children=tenant.name in self.children,
             times=tenant.times.over(above.times),
+            resumable=above.resumable if tenant.resumable is None else tenant.resumable,
         )
 
     def _add_limits(self, name: str) -> None:

@@ -175,7 +175,7 @@ def _made_anew(workload: ObservedGang, asked: gangs.Gang, cache: caches.ClusterC
     where the real gang does not, but never the reverse.
     """
     with cache.unchanged():
-        ties = {member.rank: _ties(member.pod, cache) for member in workload.members if member.pod.node}
+        ties = {member.rank: ties_of(member.pod, cache) for member in workload.members if member.pod.node}
     if not any(any(each) for each in ties.values()):
         return None
     roles, ranks = [], itertools.count()
@@ -190,7 +190,9 @@ def _made_anew(workload: ObservedGang, asked: gangs.Gang, cache: caches.ClusterC
     return replace(asked, roles=tuple(roles))
 
 
-def _ties(pod: pods.Pod, cache: caches.ClusterCache) -> tuple[volumes.Terms, tuple[node_constraints.Requirement, ...]]:
+def ties_of(
+    pod: pods.Pod, cache: caches.ClusterCache
+) -> tuple[volumes.Terms, tuple[node_constraints.Requirement, ...]]:
     """Return the node constraints from the pod's non-ephemeral volumes, and those from inter-pod affinity."""
     lasting = replace(pod, volumes=tuple(volume for volume in pod.volumes if volume.coming is None))
     return volume_binding.bound(lasting, cache), inter_pod_affinity.requirements(pod, cache)

@@ -144,5 +144,6 @@ def _of_pods(
         time_limit_s=next(filter(None, (each.time_limit_s for each in wishes)), 0.0),
         soft_limit_s=next(filter(None, (each.soft_limit_s for each in wishes)), 0.0),
         notice_s=next(filter(None, (each.notice_s for each in wishes)), 0.0),
+        resumable=annotations.resumable(each.resumable for each in wishes),
         decision_id=next((wish.decision_id for wish in wishes if wish.decision_id), ""),
     )

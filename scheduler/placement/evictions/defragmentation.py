@@ -7,7 +7,7 @@ from functools import partial
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement import engine, placements, searches
-from scheduler.placement.evictions import victim_search
+from scheduler.placement.evictions import pod_counts, victim_search
 from scheduler.snapshot import bulk
 
 
@@ -80,10 +80,14 @@ def find_moves(
     best: Defragmentation | None = None
     ceiling = sum(candidate.burden for candidate in movable) + 1
     budget = victim_search.Budget(trials)
+    least = victim_search.LeastBurden(snapshot, pool, gang) if trials == victim_search.NO_LIMIT else None
+    need = pod_counts.need(snapshot, emptied, gang, score) if least else None
     for domain in victim_search.candidates(snapshot, emptied, gang, score):
+        if least and least.reaches(domain, ceiling):
+            continue
         fits = budget.counting(partial(engine.fits, gang=gang, score=score, tiers=tiers, within=domain))
         try:
-            gone = victim_search.clear(snapshot, pool, domain, fits, ceiling)
+            gone = victim_search.clear(snapshot, pool, domain, fits, ceiling, need)
         except victim_search.SearchLimit:
             break
         plan = None if gone is None or len(gone) > most else _resettle(search.inside(domain), gone, gang)

@@ -7,6 +7,7 @@ from typing import Any
 from scheduler.cluster import mirror
 from scheduler.gang import events
 from scheduler.lifecycle import context, patience, tracked_gangs
+from scheduler.lifecycle.detectors import resumable_jobs
 from scheduler.lifecycle.views.eviction import disruption_budgets
 from scheduler.lifecycle.views.planning import plan_members
 
@@ -61,6 +62,8 @@ class BudgetUpdates:
                     self.update_gang(gang, now)
                     if self.core.machine.lacks_pods(gang.key):  # a budget may have blocked its restart
                         self.core.registry.look_at(gang, now + patience.RENEW_S)
+                    elif gang.plan is None and resumable_jobs.applies_to(self.core, gang):
+                        self.core.registry.look_again(gang)
 
     def follow_progress(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Re-evaluate a gang's PodDisruptionBudgets, if any, after its pods were bound, started or became ready."""

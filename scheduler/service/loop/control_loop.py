@@ -31,6 +31,7 @@ from scheduler.lifecycle import (
     tracked_gangs,
     unschedulable_nodes,
 )
+from scheduler.lifecycle.detectors import resumable_jobs
 from scheduler.lifecycle.phases import pending_followers
 from scheduler.lifecycle.views import gang_views
 from scheduler.lifecycle.views.binding import scheduler_signs
@@ -406,7 +407,8 @@ class ControlLoop:
         if self._name_tenants():
             self.cache.gangs.mark_all()  # the tenant that a label or a PodGroup's queue names may have changed
         for gang in self.tracked.values():
-            if gang.status.inactivity:  # a changed idle time limit needs a new warning
+            # A changed idle time limit needs a new warning, and a gang that has become resumable needs a check.
+            if gang.status.inactivity or resumable_jobs.applies_to(self.core, gang):
                 self.core.registry.look_again(gang)
         self.core.registry.fleet_changed()  # gangs that were rejected for good are evaluated again
         self.offer_search.forget()

@@ -4,6 +4,7 @@ import math
 from collections.abc import Container, Iterable
 from dataclasses import dataclass, field
 
+from scheduler.gang import events
 from scheduler.lifecycle import (
     adoptions,
     late_writes,
@@ -67,6 +68,8 @@ class GangSync:
             for workload in map(core.priorities.apply, self._waiters.see(identity)):
                 if workload.evicted:
                     self._await(takeovers.of_evicted(core, workload))
+                    if takeovers.has_yielded(workload):
+                        core.decide(events.EvictionRestored(workload.identity.key), now)
                 elif any(not member.pod.gone for member in workload.members):
                     gang = self.track(workload)
                     gang.see(workload)
@@ -128,7 +131,8 @@ class GangSync:
             core.run(running_gangs.sync_eviction_cost(core, core.registry.gangs[key], now), now)
         for key in changed.keys() & self._absent.keys() if self._absent else ():
             if asked := self._absent[key].workload.gang:
-                turn[key] = True, not self._absent[key].had_devices, -asked.priority, core.turn_s(key, now, asked)
+                turn_s = math.inf if takeovers.has_yielded(self._absent[key].workload) else core.turn_s(key, now, asked)
+                turn[key] = True, not self._absent[key].had_devices, -asked.priority, turn_s
         first = {} if self.intake.done.is_set() else self._precedence(sorted(changed, key=turn.__getitem__))
         placed = {
             key: (changed[key], intakes.Position(*at[:2], first.get(key, 0), *at[2:])) for key, at in turn.items()

@@ -186,8 +186,18 @@ class Interpreter:
             retry_limits.victims(self.ctx, gang, reason),
             bool(self.ctx.stopped.get(gang.key, gang.workload.owner.uid)),
         )
+        moved = self.ctx.holding(gang) if reason is effects.Eviction.MOVED else None
+        nodes = self.ctx.machine.capacity.nodes_of(moved.placement.grants) if moved else ()
         facts = EvictionFacts(
-            gang, reason, victims, effect.detail, effect.lost_gpu_s, effect.spared, stopped, by=effect.by
+            gang,
+            reason,
+            victims,
+            effect.detail,
+            effect.lost_gpu_s,
+            effect.spared,
+            stopped,
+            by=effect.by,
+            new_nodes=nodes,
         )
         revocable = reason.rule.preempts and not effect.requested
         evictions.evict_gang(facts, lambda: revocable and outcomes.may_stay(self.ctx, gang, effect.by))

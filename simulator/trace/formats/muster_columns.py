@@ -228,7 +228,7 @@ def _row(shape: jobs.JobShape) -> dict[str, Any]:
         "pods": first.count if plain else 1,
         "min_member": own.min_member,
         "preemptible": int(own.preemptible),
-        "resumable": int(own.resumable),
+        "resumable": int(bool(own.resumable)),
         "notice_s": round(own.notice_s),
         "communication_milli": shape.communication_milli,
         "message_bytes": shape.message_bytes,
@@ -276,7 +276,7 @@ def _shape(source: tables.Table, row: int, numbers: dict[str, int], texts: dict[
             constraint=gangs.TopologyConstraint(texts["required_level"], texts["preferred_level"]),
             min_member=numbers["min_member"],
             preemptible=bool(numbers["preemptible"]),
-            resumable=bool(numbers["resumable"]),
+            resumable=bool(numbers["resumable"]) or None,
             notice_s=float(numbers["notice_s"]),
             communicates=bool(numbers["communicates"]),
         )

@@ -70,6 +70,13 @@ class Varied(clusters.Cluster):
         return replace(super().draw(tenant), **self.dice.choice([*settings, *[{}] * 6]))
 
 
+class Resumable(clusters.Cluster):
+    def draw(self, tenant, priority=None):
+        return replace(
+            super().draw(tenant), resumable=self.dice.random() < 0.6, notice_s=self.dice.choice([0.0, 120.0])
+        )
+
+
 def with_teams(change):
     return {
         "tenants": tuple(change(row, each) if each.parent else each for row, each in enumerate(clusters.tenants(SIZE)))
@@ -84,6 +91,7 @@ CASES = {
     "benchmark": (clusters.Cluster, {}),
     "prompt fair share": (clusters.Cluster, {"fair_share_after_s": 0.0}),
     "settings of users": (Varied, {}),
+    "resumable": (Resumable, {"awaits_pods": False, "patience_s": 3600.0}),
     "lending limits": (clusters.Cluster, with_quotas(lending_limit=tenant_specs.Amount(6))),
     "quotas by model": (clusters.Cluster, with_quotas(model="H100-SXM5-80GB")),
     "skip": (clusters.Cluster, {"mode": "skip", "patience_s": 3600.0, "shrink": False, "awaits_pods": False}),

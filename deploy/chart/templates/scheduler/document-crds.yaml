@@ -131,6 +131,10 @@ spec:
                 type: string
                 description: A gang is evicted when it has run this long, such as 7d. It is inherited from the parent;
                   0s turns it off.
+              resumable:
+                type: boolean
+                description: Whether the tenant's jobs continue from a checkpoint, unless their annotation muster.dev/resumable
+                  says otherwise. It is inherited from the parent, and the default is false.
             x-kubernetes-preserve-unknown-fields: true
           status:
             type: object
@@ -507,6 +511,29 @@ spec:
                       items:
                         type: string
                   x-kubernetes-preserve-unknown-fields: true
+              runTime:
+                description: How a placement changes a job's run time. What a policy omits comes from the cluster's
+                  policy.
+                type: object
+                properties:
+                  crossingPercent:
+                    description: 'By topology level or its node label: how many percent longer a gang runs if it
+                      spans several domains of that level. The default is 30 for nvlink-domain, and 0 for other
+                      levels.'
+                    type: object
+                    additionalProperties:
+                      type: number
+                      minimum: 0
+                      maximum: 10000
+                  gpuSpeeds:
+                    description: 'By GPU model: how fast jobs run on it, in any one unit. The defaults come from
+                      data sheets.'
+                    type: object
+                    additionalProperties:
+                      type: number
+                      minimum: 0.001
+                      maximum: 1000000000.0
+                x-kubernetes-preserve-unknown-fields: true
             x-kubernetes-preserve-unknown-fields: true
           status:
             type: object

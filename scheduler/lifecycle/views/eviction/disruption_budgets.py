@@ -26,6 +26,12 @@ def forbidding(budgets: Mapping[tuple[str, str], JsonObject], members: Sequence[
     return sorted(name for name, budget in own if counted(budget, running) > allowed(budget))
 
 
+def select_any(budgets: Mapping[tuple[str, str], JsonObject], members: Sequence[pods.Pod]) -> bool:
+    """Return whether a budget selects one of the pods of a gang, or one of them opts out of eviction."""
+    own = (budget for (space, _), budget in budgets.items() if members and space == members[0].namespace)
+    return any(_covered(budget, members) for budget in own) or any(map(asks_to_stay, members))
+
+
 def asks_to_stay(pod: pods.Pod) -> bool:
     """Return whether a pod opts out of eviction by autoscalers or another scheduler, or is a sandbox in use."""
     if pod.gone:

@@ -1,0 +1,54 @@
+"""Reports to the decision machine whether a resumable gang's job would outlive an eviction, and where it could restart."""
+
+from dataclasses import replace
+
+from scheduler.gang import events
+from scheduler.gang.queries import resumable_gangs
+from scheduler.lifecycle.actions import Decide, Do, Step, Task
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.holds import stale_gangs
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views.eviction import disruption_budgets
+from scheduler.lifecycle.views.planning import plan_members
+from scheduler.model import node_constraints
+from scheduler.objects import volumes
+from scheduler.workloads import replacements
+
+
+def applies_to(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether the decision machine has a gang as resumable."""
+    known = ctx.holding(gang) or ctx.machine.queue.waiting.get(gang.key)
+    return known is not None and resumable_gangs.is_resumable(ctx.machine, known.gang)
+
+
+def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    nodes = _restarts_on(ctx, gang) if applies_to(ctx, gang) and _survives(ctx, gang) else None
+    if nodes != ctx.machine.records.of(gang.key).restarts_on:
+        yield Do(Task.SYNC_BUDGETS, gang)  # The next event may evict the gang.
+        yield Decide(events.RestartChecked(gang.key, nodes))
+
+
+def _survives(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether all pods would come back as the same gang, and leave their job a retry for its own next failure."""
+    workload = gang.workload
+    if not workload.complete or gang.has_old_pods or workload.share or replacements.is_renamed(workload):
+        return False
+    members = plan_members.evicted_with(ctx.cache, workload)
+    if not members or not all(pod.owner.uid for pod in members):
+        return False
+    # What a budget will allow is known only once the pods run.
+    if gang.plan is None and disruption_budgets.select_any(ctx.stored("budgets"), members):
+        return False
+    as_running = (pod if pod.node else replace(pod, node="any") for pod in members)
+    return replacements.retry_limit(as_running, ctx.objects, spare=1) is None
+
+
+def _restarts_on(ctx: Context, gang: TrackedGang) -> node_constraints.NodeConstraints:
+    """Return the nodes that the volumes and the inter-pod affinity of all bound pods allow."""
+    with ctx.cache.unchanged():
+        ties = dict.fromkeys(stale_gangs.ties_of(pod, ctx.cache) for pod in gang.pods if pod.node)
+    nodes = node_constraints.NodeConstraints()
+    for places, beside in filter(any, ties):
+        nodes = volumes.joined(nodes, [places, (beside,)])
+    ctx.cache.look_for(nodes)
+    return nodes

@@ -1,0 +1,123 @@
+"""Resumable Jobs are moved and backfill with default settings. None fails by that, and a new leader changes nothing."""
+
+import pytest
+
+from scheduler.lifecycle.detectors import resumable_jobs
+from scheduler.model import names
+from tests.scenarios.differential import cases, sites
+from tests.support import custom_resources, disruption_budgets
+
+OPT_IN = {names.RESUMABLE: "true"}
+WITH_NOTICE = OPT_IN | {names.NOTICE_PERIOD: "20s"}
+SETTINGS = {"move_after_s": 20, "patience_s": 20}
+
+
+def node_of(job) -> str:
+    return "".join(pod["spec"]["nodeName"] for pod in job.running())
+
+
+async def wait(site: sites.Site, seconds: int, restart_s: int | None) -> None:
+    if restart_s is not None:
+        await site.wait(restart_s)
+        await site.cluster.restart()
+    await site.wait(seconds - (restart_s or 0))
+
+
+async def move(site, prepare=lambda _: None, restart_s=None, **fields):
+    """Scatter two jobs and submit one of a whole node. Return whether it starts, and the Events of evictions."""
+    filler = await site.train("filler", 1, 6)
+    small = await site.train("small", 1, 2, **{"annotations": OPT_IN} | fields)
+    fixed = await site.train("fixed", 1, 1, annotations={names.RESUMABLE: "false"})
+    assert node_of(small) == node_of(filler) != node_of(fixed)
+    filler.delete()
+    prepare(site)
+    await site.wait(20)
+    large = site.add_job(cases.Workload("large", (1,), run_s=86_400))
+    await wait(site, 80, restart_s)
+    assert small.running() and (node_of(small) == node_of(fixed)) == bool(large.running())
+    assert len(small.jobs[0].failures) <= len(large.running())
+    return bool(large.running()), sorted(set(site.events("GangEvicted")))
+
+
+async def backfill(site, prepare=lambda _: None, restart_s=None, **fields):
+    """Submit a long job beside a reservation. Return whether it starts early, and the Events of evictions."""
+    blocker = await site.train("blocker", 1, 8, annotations={names.RESUMABLE: "false", names.EXPECTED_S: "600"})
+    large = await site.train("large", 2, 8)
+    prepare(site)
+    await site.wait(70)
+    small = await site.train("small", 1, 8, **{"annotations": OPT_IN} | fields)
+    is_early = bool(small.running())
+    blocker.delete()
+    await wait(site, 70, restart_s)
+    assert len(large.running()) == 2
+    large.delete()
+    await site.wait(30)
+    assert small.running()
+    return is_early, sorted(set(site.events("GangEvicted")))
+
+
+def play(story, preempt="offer", **more):
+    async def with_budgets(site):
+        await custom_resources.install(site.cluster.home, "policy/v1", "PodDisruptionBudget")
+        await site.cluster.restart()
+        return await story(site, **more)
+
+    return sites.run(with_budgets, "aa", preempt=preempt, **SETTINGS)
+
+
+def by_default(site):
+    site.cluster.create("tenants.muster.dev", {"metadata": {"name": "default"}, "spec": {"resumable": True}})
+
+
+def with_budget(site):
+    spec = {"maxUnavailable": 0, "selector": {"matchLabels": {"gang": "small"}}}
+    site.cluster.create(disruption_budgets.BUDGETS, {"metadata": {"name": "small"}, "spec": spec})
+
+
+@pytest.mark.proof
+def test_the_event_of_a_move_says_why_and_where():
+    started, [message] = play(move)
+    assert started and "it is moved so that another gang fits" in message
+    assert message.endswith("; it restarts on a1; evicted for gang default/job-large of tenant default")
+
+
+@pytest.mark.proof
+def test_the_event_of_a_backfiller_names_the_starving_gang():
+    is_early, [message] = play(backfill)
+    assert is_early and "ran on nodes that are reserved" in message and "for gang default/job-large" in message
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("story", [move, backfill])
+class TestBothWays:
+    @pytest.mark.parametrize(
+        "case", [{"annotations": {}, "prepare": by_default}, {"retries": 0, "ignores_disruptions": True}]
+    )
+    def test_a_job_takes_part(self, story, case):
+        assert play(story, **case)[0]
+
+    @pytest.mark.parametrize(
+        "case",
+        [
+            {"annotations": {}},
+            {"annotations": {names.RESUMABLE: "false"}, "prepare": by_default},
+            {"preempt": "never"},
+            {"retries": 1},
+            {"prepare": with_budget},
+        ],
+    )
+    def test_a_job_is_left_alone(self, story, case):
+        assert play(story, **case) == (False, [])
+
+    @pytest.mark.parametrize("restart_s", [0, 10, 26, 32, 38, 44])
+    @pytest.mark.parametrize("ignores_disruptions", [False, True])
+    def test_a_new_leader_carries_on(self, story, restart_s, ignores_disruptions):
+        gains, evictions = play(
+            story, annotations=WITH_NOTICE, restart_s=restart_s, ignores_disruptions=ignores_disruptions
+        )
+        assert gains and len(evictions) == 1
+
+    def test_a_job_would_fail_without_the_check_of_its_retries(self, story, monkeypatch):
+        monkeypatch.setattr(resumable_jobs, "_survives", lambda *_: True)
+        with pytest.raises(AssertionError):
+            play(story, retries=0)
