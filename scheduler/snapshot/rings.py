@@ -1,6 +1,6 @@
 """Bottleneck rings: the best Hamiltonian cycle through every subset of a node's GPUs.
 
-A ring collective runs at the speed of its slowest edge, so a set of GPUs is worth the maximum over Hamiltonian cycles
+A ring collective runs at the speed of its slowest edge, so the best single ring has the maximum over Hamiltonian cycles
 of the minimum edge. Held-Karp over bit masks gives that for all subsets at once.
 
 References

@@ -1,7 +1,7 @@
 """Groups identically wired nodes into node shapes, each with lookup tables over the subsets of its GPUs."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from numpy.typing import NDArray
@@ -30,7 +30,7 @@ class NodeShape:
     >>> from scheduler.model.machine_models import catalog
     >>> (shape,), _ = classify((catalog.build("dgx-1v", "node-0"),))
     >>> shape.bandwidth(0b1111), shape.ring(0b1111_1111)
-    (25000, (0, 3, 2, 1, 5, 6, 7, 4))
+    (100000, (0, 3, 2, 1, 5, 6, 7, 4))
     >>> bin(shape.best(2, 0b0001_0111))
     '0b110'
     """
@@ -51,7 +51,7 @@ class NodeShape:
         return self.tables.best_of(k, free)
 
     def bandwidth(self, mask: int) -> int:
-        """Return the MB/s of the slowest link in the best all-reduce ring through the GPUs of `mask`; 0 for a single GPU."""
+        """Return the MB/s of an all-reduce among the GPUs of `mask`; 0 for a single GPU."""
         return int(self.tables.bandwidth[mask])
 
     def ring(self, mask: int) -> tuple[int, ...]:
@@ -93,7 +93,7 @@ class NodeShape:
 
     @property
     def bandwidth_table(self) -> NDArray[np.int32]:
-        """A table ``[GPU mask] -> MB/s`` of the slowest link in those GPUs' best all-reduce ring, shape (2**G,)."""
+        """A table ``[GPU mask] -> MB/s`` of an all-reduce among those GPUs, shape (2**G,)."""
         return self.tables.bandwidth
 
     @property
@@ -134,11 +134,11 @@ def reclassify(
         number[row] = numbers.setdefault(wiring.identity(machines[row]), len(numbers))
     firsts = np.sort(np.unique(number, return_index=True)[1])
     shapes = []
-    for machine, had in ((machines[row], int(known[row])) for row in firsts.tolist()):
-        if had >= 0 and before[had].machine is machine:
-            shapes.append(before[had])
-        else:
+    for machine, had in ((machines[row], int(number[row])) for row in firsts.tolist()):
+        if had >= len(before):
             shapes.append(NodeShape(machine, len(machine.gpus), subsets.subsets(wiring.wiring(machine))))
+        else:
+            shapes.append(before[had] if before[had].machine is machine else replace(before[had], machine=machine))
     index = np.zeros(len(numbers), dtype=np.int32)
     index[number[firsts]] = np.arange(len(firsts))
     return tuple(shapes), index[number]

@@ -49,8 +49,20 @@ class Subsets:
 
     @cached_property
     def bandwidth(self) -> NDArray[np.int32]:
-        """For each bitmask of GPUs, the MB/s of the slowest link in their best all-reduce ring, shape (2**G,)."""
-        return rings.bandwidths(_square(self.wires.edge_mbps))
+        """For each bitmask of GPUs, the bus bandwidth of their all-reduce in MB/s, shape (2**G,).
+
+        Behind switches, or on PCIe alone, one ring fills each GPU's port. Direct NVLinks are ports of their own, so
+        rings run side by side. If the NVLinks close a ring, the narrowest cut through them is the limit. If they only
+        give each GPU a partner, a ring takes one direction of each PCIe slot, and a second ring takes the other.
+        """
+        single, nvlinks = rings.bandwidths(_square(self.wires.edge_mbps)), _square(self.wires.nvlink_mbps)
+        if self.wires.switched or not nvlinks.any():
+            return single
+        masks, inside = np.arange(1 << self.gpus), _pair_sums(self.wires.nvlink_mbps)
+        alone = _narrowest_cuts(inside, 1 << np.arange(self.gpus))
+        cuts = _narrowest_cuts(inside, masks) if self.gpus <= DENSE_GPUS else alone  # All cuts take 4**G steps.
+        both_ways = np.where((alone > 0) & (self.sizes > 2), 2 * single, single)
+        return np.maximum(both_ways, np.where(rings.bandwidths(nvlinks) > 0, cuts, 0)).astype(np.int32)
 
     @cached_property
     def points(self) -> Ints:
@@ -188,6 +200,13 @@ def _pair_sums(matrix: wiring.Matrix) -> Ints:
     for bit, row in enumerate(matrix):
         sums[1 << bit : 2 << bit] = sums[: 1 << bit] + _sums(row[:bit])
     return sums
+
+
+def _narrowest_cuts(inside: Ints, sides: Ints) -> Ints:
+    """Return for every mask the least bandwidth that one of `sides` cuts. `inside` sums the links within each mask."""
+    masks = np.arange(len(inside))
+    near, far = masks & sides[:, None], masks & ~sides[:, None]
+    return np.asarray(np.where((near > 0) & (far > 0), inside - inside[near] - inside[far], inside).min(axis=0))
 
 
 def _nearest_nics(wires: wiring.Wiring, mask: int, count: int, free: int) -> int:

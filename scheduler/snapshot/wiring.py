@@ -1,35 +1,13 @@
-"""Describes how a node's GPUs and NICs are connected, independently of their names.
+"""Compiles a node's graph into matrices over its GPUs and NICs, which do not depend on their names.
 
 Nodes with equal wiring share one set of tables. Names, UUIDs, labels, CPU and memory are not part of the wiring. Only
 the order of bus IDs matters, and only which devices share a PCIe switch or root.
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
-from scheduler.model import devices, distances, nodes, rails
-
-PCIE_MBPS = {"Kepler": 12_000, "Maxwell": 12_000, "Pascal": 12_000, "Volta": 12_000, "Turing": 12_000}
-PCIE_MBPS |= {"Ampere": 24_000, "Ada Lovelace": 24_000, "Hopper": 48_000, "Blackwell": 48_000, "Rubin": 96_000}
-"""Usable MB/s of the GPU's x16 slot. NCCL takes 12 GB/s for generation 3 (PCI_BW in its topo.h); each generation
-doubles it. Ampere and Ada are generation 4, Hopper and Blackwell 5."""
-
-UNKNOWN_PCIE_MBPS = 12_000
-"""Architectures missing from `PCIE_MBPS` are assumed to have the slowest slot."""
-
-EDGE_PERCENT = {
-    distances.Distance.PIX: 100,
-    distances.Distance.PXB: 95,
-    distances.Distance.PHB: 80,
-    distances.Distance.NODE: 70,
-    distances.Distance.SYS: 50,
-}
-"""The percentage of the PCIe slot bandwidth available between two GPUs, by their distance.
-
-The figures are assumptions, with two exceptions. SYS matches the socket links in NCCL's topo.h (6-10 GB/s with PCIe 3,
-22 GB/s on Sapphire Rapids with PCIe 5), and PHB matches NCCL's 20% overhead for peer traffic through an Intel host
-bridge. GPU selection depends only on the order. The figures affect the predicted bandwidth of machines without NVLink.
-"""
+from scheduler.model import devices, distances, node_graphs, nodes, rails
 
 CLOSENESS = {
     distances.Distance.PIX: 10,
@@ -72,6 +50,8 @@ class Wiring:
         0 for the rails, higher for each worse grade of NIC; () for machines without `has_rails`.
     paired_nics : Matrix
         The rails of each GPU in the order in which it takes them; () likewise.
+    switched : bool
+        Whether a GPU reaches all its peers over the same NVLinks, so that their bandwidths do not add up.
     """
 
     edge_mbps: Matrix
@@ -83,6 +63,7 @@ class Wiring:
     slot_mbps: tuple[int, ...]
     nic_grade: tuple[int, ...] = ()
     paired_nics: Matrix = ()
+    switched: bool = True
 
     def grade(self, nic: int) -> int:
         """Return a NIC's quality rank among its node's NICs, 0 for the best."""
@@ -95,56 +76,31 @@ class Wiring:
 
 
 def wiring(machine: nodes.NodeTopology) -> Wiring:
-    gpus, nics = machine.gpus, machine.nics
-    nvlink = tuple(tuple(round(gbps * 1000) for gbps in row) for row in machine.link_gbps())
-    slots = tuple(PCIE_MBPS.get(gpu.model.architecture, UNKNOWN_PCIE_MBPS) for gpu in gpus)
-    if machine.links is nodes.Links.UNKNOWN:  # Only PCIe distances distinguish such machines.
-        slots = (UNKNOWN_PCIE_MBPS,) * len(gpus)
-    apart = [[distances.between(a, b) for b in gpus] for a in gpus]
-    edges = tuple(
-        tuple(
-            0 if a == b else nvlink[a][b] or min(slots[a], slots[b]) * EDGE_PERCENT[apart[a][b]] // 100
-            for b in range(len(gpus))
-        )
-        for a in range(len(gpus))
+    """Build a node's graph, and tabulate the routes between its devices."""
+    routes = node_graphs.Routes(node_graphs.graph(machine))
+    gpus, nics = routes.devices("gpu"), routes.devices("nic")
+    graded = machine.nics if machine.has_rails else ()
+    grades = sorted(set(map(rails.grade, graded)))
+    aligned = [nics[nic.index] for nic in rails.rails(graded)] if graded else nics
+    paired = [rails.paired(gpu, machine.gpus, graded) for gpu in machine.gpus if graded]
+
+    def points(a: str, b: str) -> int:
+        apart, numas = routes.distance(a, b), (routes.numa(a), routes.numa(b))
+        on_one_socket = apart is distances.Distance.SYS and min(numas) >= 0 and machine.numa_neighbours(*numas)
+        return SAME_SOCKET if on_one_socket else CLOSENESS[apart]
+
+    return Wiring(
+        edge_mbps=tuple(tuple(routes.mb_s(a, b) for b in gpus) for a in gpus),
+        nvlink_mbps=tuple(tuple(routes.nvlink_mb_s(a, b) for b in gpus) for a in gpus),
+        closeness=tuple(tuple(points(a, b) for b in gpus) for a in gpus),
+        nic_distance=tuple(tuple(int(routes.distance(gpu, nic)) for nic in nics) for gpu in gpus),
+        nic_closeness=tuple(max((points(gpu, nic) for nic in aligned), default=0) for gpu in gpus if nics),
+        nic_mbps=tuple(map(routes.slot_mb_s, nics)),
+        slot_mbps=tuple(map(routes.slot_mb_s, gpus)),
+        nic_grade=tuple(grades.index(rails.grade(nic)) for nic in graded),
+        paired_nics=tuple(tuple(nic.index for nic in own) for own in paired),
+        switched=routes.switched,
     )
-    wires = Wiring(
-        edge_mbps=edges,
-        nvlink_mbps=nvlink,
-        closeness=tuple(tuple(_points(machine, a, b) for b in gpus) for a in gpus),
-        nic_distance=tuple(tuple(int(distances.between(gpu, nic)) for nic in nics) for gpu in gpus),
-        nic_closeness=tuple(max(_points(machine, gpu, nic) for nic in nics) for gpu in gpus) if nics else (),
-        nic_mbps=_nic_mbps(nics),
-        slot_mbps=slots,
-    )
-    return _with_rails(wires, machine) if machine.has_rails else wires
-
-
-def _with_rails(wires: Wiring, machine: nodes.NodeTopology) -> Wiring:
-    """Return a node's interconnect data with only its best NICs (rails) counting for GPU-to-NIC locality and bandwidth."""
-    gpus, nics = machine.gpus, machine.nics
-    best, grades = rails.rails(nics), sorted(set(map(rails.grade, nics)))
-    return replace(
-        wires,
-        nic_closeness=tuple(max((_points(machine, gpu, nic) for nic in best), default=0) for gpu in gpus),
-        nic_mbps=tuple(nic.gbps * 125 if nic in best else 0 for nic in nics),
-        nic_grade=tuple(grades.index(rails.grade(nic)) for nic in nics),
-        paired_nics=tuple(tuple(nic.index for nic in rails.paired(gpu, gpus, nics)) for gpu in gpus),
-    )
-
-
-def _points(machine: nodes.NodeTopology, a: distances.Position, b: distances.Position) -> int:
-    """Score how close two devices are on PCIe and NUMA. Closer devices score higher."""
-    apart = distances.between(a, b)
-    if apart is not distances.Distance.SYS or min(a.numa, b.numa) < 0:
-        return CLOSENESS[apart]
-    return SAME_SOCKET if machine.numa_neighbours(a.numa, b.numa) else CLOSENESS[apart]
-
-
-def _nic_mbps(nics: tuple[devices.Nic, ...]) -> tuple[int, ...]:
-    """Return each NIC's MB/s for collectives. If any NIC supports RDMA, those that do not get 0."""
-    rdma = any(nic.rdma for nic in nics)
-    return tuple(nic.gbps * 125 if nic.rdma or not rdma else 0 for nic in nics)
 
 
 def identity(machine: nodes.NodeTopology) -> tuple[object, ...]:

@@ -1,5 +1,7 @@
 """Nodes refuse contradictions and answer questions about their wiring."""
 
+from dataclasses import replace
+
 import networkx as nx
 import pytest
 from hypothesis import given
@@ -155,6 +157,24 @@ def test_every_gpu_reaches_its_links_in_the_graph(kind: str) -> None:
         links = sum(d["links"] for _, _, d in edges if d["kind"] == "nvlink")
         expected = machine.link_counts()[gpu]
         assert links == (max(expected) if machine.nvswitches else sum(expected))
+
+
+@given(strategies.topologies())
+def test_the_graph_gives_the_distances_and_links_that_the_driver_publishes(machine: nodes.NodeTopology) -> None:
+    routes = node_graphs.Routes(node_graphs.graph(machine))
+    gpus = routes.devices("gpu")
+    places = dict(zip(gpus + routes.devices("nic"), machine.gpus + machine.nics, strict=True))
+    assert all(routes.distance(a, b) is distances.between(places[a], places[b]) for a in places for b in places)
+    stated = [[round(1000 * gbps) for gbps in row] for row in machine.link_gbps()]
+    assert [[routes.nvlink_mb_s(a, b) for b in gpus] for a in gpus] == stated
+
+
+def test_a_gpu_that_lost_links_to_the_switches_is_slower_to_every_peer() -> None:
+    machine = catalog.build("dgx-a100", "n")
+    links = tuple(link if link.a else replace(link, links=5) for link in machine.nvlinks)
+    routes = node_graphs.Routes(node_graphs.graph(replace(machine, nvlinks=links)))
+    assert routes.devices("nvswitch")
+    assert (routes.mb_s("gpu-7", "gpu-0"), routes.mb_s("gpu-7", "gpu-1")) == (125_000, 300_000)
 
 
 def test_exports_name_every_vertex_and_edge() -> None:

@@ -6,11 +6,12 @@ from dataclasses import replace
 from itertools import combinations, permutations
 
 import hypothesis
+import networkx as nx
 import numpy as np
 import pytest
 from hypothesis import given, settings
 
-from scheduler.model import devices, nodes
+from scheduler.model import devices, node_graphs, nodes
 from scheduler.model.machine_models import catalog
 from scheduler.snapshot import rings, shapes, subsets, wiring
 from tests.model import strategies
@@ -42,10 +43,19 @@ def edges_of(ring: tuple[int, ...], edge: wiring.Matrix) -> list[int]:
     return [edge[a][b] for a, b in zip(ring, (*ring[1:], ring[0]), strict=True)]
 
 
-def slow_bandwidth(gpus: tuple[int, ...], edge: wiring.Matrix) -> int:
+def slow_ring(gpus: tuple[int, ...], edge: wiring.Matrix) -> int:
     if len(gpus) < 2:
         return 0
     return max(min(edges_of((gpus[0], *rest), edge)) for rest in permutations(gpus[1:]))
+
+
+def slow_bandwidth(gpus: tuple[int, ...], wires: wiring.Wiring) -> int:
+    single = slow_ring(gpus, wires.edge_mbps)
+    if wires.switched or len(gpus) < 3:
+        return single
+    links = nx.from_numpy_array(np.array(wires.nvlink_mbps)[np.ix_(gpus, gpus)])
+    cut = nx.stoer_wagner(links)[0] if slow_ring(gpus, wires.nvlink_mbps) else 0
+    return max(cut, single if nx.number_of_isolates(links) else 2 * single)
 
 
 def slow_points(gpus: tuple[int, ...], wires: wiring.Wiring) -> int:
@@ -55,7 +65,7 @@ def slow_points(gpus: tuple[int, ...], wires: wiring.Wiring) -> int:
 
 def slow_quality(gpus: tuple[int, ...], wires: wiring.Wiring) -> tuple[int, int, int]:
     links = sum(wires.nvlink_mbps[a][b] for a, b in combinations(gpus, 2))
-    return slow_bandwidth(gpus, wires.edge_mbps), links, slow_points(gpus, wires)
+    return slow_bandwidth(gpus, wires), links, slow_points(gpus, wires)
 
 
 def slow_promise(gpus: tuple[int, ...], wires: wiring.Wiring) -> tuple[int, int]:
@@ -73,11 +83,11 @@ def slow_best(k: int, free: tuple[int, ...], wires: wiring.Wiring) -> int:
 
 @settings(max_examples=40, deadline=None)
 @given(strategies.topologies(max_gpus=6))
-def test_bandwidth_of_every_subset_is_that_of_the_best_permutation(machine: nodes.NodeTopology) -> None:
+def test_bandwidth_of_every_subset_is_that_of_its_rings_and_cuts(machine: nodes.NodeTopology) -> None:
     shape = shape_of(machine)
     wires = shape.tables.wires
     for mask in range(1 << shape.gpus):
-        assert shape.bandwidth(mask) == slow_bandwidth(members(mask), wires.edge_mbps)
+        assert shape.bandwidth(mask) == slow_bandwidth(members(mask), wires)
 
 
 @settings(max_examples=40, deadline=None)
@@ -89,12 +99,13 @@ def test_rings_have_the_bandwidth_that_is_promised(machine: nodes.NodeTopology) 
         ring = shape.ring(mask)
         assert sorted(ring) == list(members(mask))
         assert ring[:1] == members(mask)[:1]
+        widest = slow_ring(members(mask), edge)
         if len(ring) > 1:
-            assert min(edges_of(ring, edge)) == shape.bandwidth(mask)
+            assert min(edges_of(ring, edge)) == widest
         if len(ring) > 3:
             assert ring[1] < ring[-1]
             others = ((ring[0], *rest) for rest in permutations(members(mask)[1:]))
-            best = max(sum(edges_of(o, edge)) for o in others if min(edges_of(o, edge)) == shape.bandwidth(mask))
+            best = max(sum(edges_of(o, edge)) for o in others if min(edges_of(o, edge)) == widest)
             assert sum(edges_of(ring, edge)) == best
 
 
@@ -140,9 +151,9 @@ def test_the_cube_mesh_rings_run_over_double_links() -> None:
     shape = known("dgx-1v")
     counts = shape.machine.link_counts()
     ring = shape.ring(0xFF)
-    assert shape.bandwidth(0xFF) == 50_000
+    assert shape.bandwidth(0xFF) == 6 * 25_000, "one ring for each NVLink of a GPU"
     assert all(counts[a][b] == 2 for a, b in zip(ring, (*ring[1:], ring[0]), strict=True))
-    assert shape.bandwidth(0b1111) == 25_000
+    assert shape.bandwidth(0b1111) == 4 * 25_000
     a, b = members(shape.best(2, 0xFF))
     assert counts[a][b] == 2
     assert shape.best(4, 0xFF) == 0b1111
@@ -156,6 +167,35 @@ def test_behind_nvswitches_every_subset_has_the_same_bandwidth(kind: str, bandwi
     shape = known(kind)
     sizes = rings.popcounts(shape.gpus)
     assert set(shape.bandwidth_table[sizes > 1].tolist()) == {bandwidth}
+
+
+@pytest.mark.parametrize(("kind", "measured"), [("a100-pcie-pairs", 23_500), ("h100-pcie-pairs", 45_400)])
+def test_two_bridged_pairs_run_a_ring_in_each_direction(kind: str, measured: int) -> None:
+    """The figures are those of collectives.yaml."""
+    shape = known(kind)
+    assert shape.bandwidth(0b1111) == pytest.approx(measured, rel=0.06)
+    assert shape.bandwidth(0b0111) == min(shape.tables.wires.slot_mbps) // 2
+
+
+def test_direct_links_add_up_and_those_through_the_switches_of_a_rack_do_not() -> None:
+    assert [known("hgx-h100-4").bandwidth(mask) for mask in (3, 7, 15)] == [159_372, 318_744, 478_116]
+    unlabelled = catalog.assume(catalog.plain("n", 4, known("gb200-nvl72").machine.gpus[0].model, 0, 0))
+    assert shape_of(unlabelled).bandwidth(15) == known("gb200-nvl72").bandwidth(15) == 956_250
+
+
+def test_two_quads_are_no_faster_than_the_links_between_them() -> None:
+    links = [nodes.NvLink(a, b, 2, 25.0) for a, b in combinations(range(8), 2) if a // 4 == b // 4]
+    links += [nodes.NvLink(0, 4, 1, 25.0), nodes.NvLink(1, 5, 1, 25.0)]
+    assert shape_of(replace(known("dgx-1v").machine, nvlinks=tuple(links))).bandwidth(0xFF) == 50_000
+
+
+def test_a_graph_is_built_once_for_each_shape(monkeypatch: pytest.MonkeyPatch) -> None:
+    built, graph = [], node_graphs.graph
+    monkeypatch.setattr(node_graphs, "graph", lambda machine: built.append(machine.name) or graph(machine))
+    first, second, third = (catalog.build("dgx-1v", name) for name in "abc")
+    before, _ = shapes.classify((first, second))
+    (shape,), _ = shapes.reclassify((third, second), before, np.array([-1, 0]))
+    assert built == ["a"] and shape.machine is third
 
 
 def test_behind_nvswitches_pcie_and_numa_decide() -> None:
