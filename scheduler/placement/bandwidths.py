@@ -12,6 +12,7 @@ References
 nccl-tests, PERFORMANCE.md (bus bandwidth is the bandwidth of the slowest link of the ring).
 """
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
@@ -225,6 +226,19 @@ def across_fabrics(link_mb_s: Number, count: Number) -> Number:
     Each fabric reduces its own data first, and then sends only the other fabrics' part, ``(count - 1) / count``.
     """
     return link_mb_s * EXCHANGE_PERCENT * count // (100 * (count - 1))
+
+
+def between_pods(fleet: topologies.Topology, grants: Sequence[snapshots.Grant]) -> int:
+    """Return the bandwidth between a gang's pods that share a node, or `NO_LIMIT` if only their links limit it.
+
+    NCCL takes each pod for a host of its own, and connects hosts through their NICs unless they are in one multi-node
+    NVLink fabric (``ncclTopoCheckP2p`` in its paths.cc). `predict` leaves this out, so placements are still ranked by
+    their links. Pods that share the host's namespaces and devices can use those.
+    """
+    pods, fabric = Counter(grant.node for grant in grants if grant.mask), fabrics.fabric_numbers(fleet)
+    shape = {node: fleet.shapes[fleet.shape[node]] for node, count in pods.items() if count > 1 and fabric[node] < 0}
+    isolated = {(shape[grant.node], grant.mask) for grant in grants if grant.node in shape and grant.mask}
+    return min((outward(*each) for each in isolated), default=NO_LIMIT)
 
 
 def _look_up(fleet: topologies.Topology, table: Rates, nodes: Ints, masks: Ints) -> tuple[Ints, Ints]:

@@ -5,9 +5,13 @@ from collections.abc import Mapping
 import numpy as np
 import pytest
 
+from scheduler import policies
+from scheduler.model import gangs, requests
 from scheduler.model.machine_models import catalog
-from scheduler.placement import bandwidths, device_choice, scoring_policies
+from scheduler.placement import bandwidths, device_choice, engine, placements, scoring_policies, scorings
 from scheduler.snapshot import snapshots, topologies
+from simulator.collectives import recordings
+from simulator.trace import jobs
 from tests.placement import fleets
 
 NDR400 = 400 * 125
@@ -83,6 +87,25 @@ def test_fabrics_of_one_node_each_are_never_joined() -> None:
     built = {m.name: m for rack in "ab" for m in catalog.nvl72(rack, f"uuid-{rack}")[:1]}
     fleet = fleets.fleet(dict.fromkeys(built, ("b", "r")), built)
     assert predict(fleet, dict.fromkeys(built, 0b1), joined=True) == 48_000
+
+
+@pytest.mark.parametrize(
+    ("kind", "pods", "gpus", "mb_s"),
+    [
+        ("hgx-h100", 8, 1, 48_000),
+        ("hgx-h100", 2, 4, 192_000),
+        ("hgx-h100", 1, 8, 478_116),
+        ("gb200-nvl72", 4, 1, 956_250),
+    ],
+)
+def test_pods_on_one_node_use_their_nics_outside_an_nvlink_fabric(kind: str, pods: int, gpus: int, mb_s: int) -> None:
+    built = {name: catalog.build(kind, name) for name in ("n0", "n1")}
+    fleet = fleets.fleet(dict.fromkeys(built, ("b", "r")), built)
+    workers, launcher = requests.PodRequest(gpus=gpus), requests.PodRequest(cpu_milli=1)
+    gang = gangs.Gang("g", (gangs.Role("worker", pods, workers), gangs.Role("launcher", 1, launcher)))
+    placed = engine.place(snapshots.empty(fleet), gang, scorings.compile_scoring(policies.load("muster"), fleet))
+    assert isinstance(placed, placements.Placement) and len({g.node for g in placed.grants if g.mask}) == 1
+    assert placed.bandwidth_mb_s == recordings.of(jobs.JobShape(gang), kind).bandwidth_mb_s == mb_s
 
 
 def test_machines_that_list_no_nics_reach_others_over_the_host_network() -> None:

@@ -43,18 +43,28 @@ def trials(
     decided = any(role.places or role.followers for role in gang.roles)
     if decided or not answer.bandwidth_mb_s or len(answer.grants) - len(kept) > MISSING:
         return
-    free, faster = search.snapshot, []
+    free, present, faster = search.snapshot, _link_bandwidth(search, answer), []
     packed = {rank: grant.node for rank, grant in enumerate(answer.grants) if rank not in kept}
     turns = range(0 if gang.balances else DEALS)
     dealt = itertools.takewhile(bool, (_even(search, gang, kept, answer, turn) for turn in turns))
     for nodes in (packed, *(other for other in dealt if other != packed)):
         masks = _masks(search, gang, kept, answer, nodes)
         grants = [snapshots.Grant(node, mask, snapshots.FULL) for node, mask in masks.items()]
-        speed = role_choice.predict(free.topology, grants, search.score, search.tiers) if grants else 0
-        if speed > answer.bandwidth_mb_s:
+        speed = role_choice.link_bandwidth(free.topology, grants, search.score, search.tiers) if grants else 0
+        if speed > present:
             faster.append((speed, nodes, masks))
     for _, nodes, masks in sorted(faster, key=lambda each: -each[0]):
         yield _only(free, {node: masks[node] for node in nodes.values()}), _bound(free, gang, answer, nodes)
+
+
+def is_faster(search: searches.Search, placement: placements.Placement, other: placements.Placement) -> bool:
+    """Return whether a placement has faster links than another, which is how a gang's first placement is ranked too."""
+    return _link_bandwidth(search, placement) > _link_bandwidth(search, other)
+
+
+def _link_bandwidth(search: searches.Search, placement: placements.Placement) -> int:
+    fleet, grants = search.snapshot.topology, placement.grants
+    return role_choice.link_bandwidth(fleet, grants, search.score, search.tiers) if grants else 0
 
 
 def _even(

@@ -174,9 +174,9 @@ def fill_beside(
     if isinstance(answer, reasons.Rejection):
         return None
     near = event.overdue or levels.index(answer.level) >= levels.index(before.level)
-    if near and not event.overdue and answer.bandwidth_mb_s < before.bandwidth_mb_s:
+    if near and not event.overdue and faster_placements.is_faster(state.search, before, answer):
         later = place_missing(state, event.gang, kept, replacements.choices(before, kept))
-        if isinstance(later, placements.Placement) and later.bandwidth_mb_s > answer.bandwidth_mb_s:
+        if isinstance(later, placements.Placement) and faster_placements.is_faster(state.search, later, answer):
             return later
     return replace(answer, gang=event.gang) if near else None
 
@@ -249,7 +249,7 @@ def _improved(
     if kept and len(answer.grants) == asked.size:
         for narrow, bound in faster_placements.trials(state.search.on(free), asked, kept, answer):
             better = fill_in(state, narrow, bound, kept, chosen)
-            if isinstance(better, placements.Placement) and better.bandwidth_mb_s > answer.bandwidth_mb_s:
+            if isinstance(better, placements.Placement) and faster_placements.is_faster(state.search, better, answer):
                 return better if better.choices == answer.choices else answer
     return answer
 

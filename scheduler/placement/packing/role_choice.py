@@ -131,6 +131,13 @@ def predict(
 
     It is 0 with shares or partitions, and where the links of a node are unknown.
     """
+    return min(link_bandwidth(fleet, grants, score, tiers), bandwidths.between_pods(fleet, grants))
+
+
+def link_bandwidth(
+    fleet: topologies.Topology, grants: Sequence[snapshots.Grant], score: scorings.Scoring, tiers: bandwidths.Tiers
+) -> int:
+    """Return what `predict` would give if the pods on each node could use the links between their GPUs."""
     if any(grant.mask and grant.milli != snapshots.FULL for grant in grants):
         return 0
     masks: dict[int, int] = {}
