@@ -723,7 +723,7 @@ class Pace:
         fleet, reference = self.references.fleet, self.references.of(number, shape)
         speed = min((self.speeds.of_node(fleet.nodes[node]) for node in gpus), default=self.speeds.usual)
         whole = {node: count for node, count in gpus.items() if count}
-        links = crossings.uncrossed(fleet, self.crossing_costs, whole) if mb_s else None
+        links = crossings.uncrossed(fleet, self.crossing_costs, shape.gang, whole) if mb_s else None
         links = links or recordings.Recording(mb_s, _joined(fleet, nodes))
         collectives = self.runtime.seconds(
             1.0,

@@ -19,11 +19,12 @@ class LiveFabric(fabrics.Fabric):
     """
 
     def __init__(self, levels: Sequence[str]) -> None:
-        empty = fabrics.from_paths({}, {}, levels)
-        super().__init__(empty.graph, empty.levels)
         self._machines: dict[str, NodeTopology] = {}
         self._paths: Mapping[str, tuple[str, ...]] = {}
         self._first_node: dict[str, str] = {}
+        self._parts: dict[str, trees.Part] = {}
+        empty = fabrics.from_paths({}, {}, levels)
+        super().__init__(empty.graph, empty.levels)
         self.tree = trees.compile_tree(self)
 
     def children(self, domain: str) -> list[str]:
@@ -52,8 +53,9 @@ class LiveFabric(fabrics.Fabric):
             for domain in self._finest_first(touched):
                 below = map(self._first_node.__getitem__, self.graph.successors(domain))
                 self._first_node[domain] = min(below, default=domain)
-            self._weigh(touched, [machines[name] for name in moved], left)
-            self.tree = trees.compile_tree(self)
+            for domain in self._weigh(touched, [machines[name] for name in moved], left):
+                self._parts.pop(domain, None)
+            self.tree = trees.compile_tree(self, self._parts)
 
     def _detach(self, node: str) -> tuple[str, ...]:
         """Remove a node and the domains that it leaves empty, and return its former path."""

@@ -105,19 +105,15 @@ class Fabric:
         """Return the domain of a level above (or at) `domain`, None if its branch leaves the level out."""
         return next((step for step in self.path(domain) if self.level(step) == level), None)
 
-    def preorder(self) -> list[str]:
-        """Return all domains and nodes depth-first, in the order of `children`."""
-        below = dict(self.graph.adjacency())
-        order, pending = [], [self.root]
+    def _preorder(self) -> Iterator[str]:
+        pending = [self.root]
         while pending:
-            order.append(vertex := pending.pop())
-            if below[vertex]:
-                pending += reversed(self.children(vertex))
-        return order
+            yield (vertex := pending.pop())
+            pending += reversed(self.children(vertex))
 
     def domains(self, level: str) -> list[str]:
         """Return the domains of a level, depth-first."""
-        return [v for v in self.preorder() if self.level(v) == level]
+        return [v for v in self._preorder() if self.level(v) == level]
 
     def nvlink_domains(self) -> dict[str, tuple[str, ...]]:
         """Return the multi-node NVLink fabrics: ``clusterUUID.cliqueId`` to the nodes whose GPUs are in it."""
@@ -129,7 +125,7 @@ class Fabric:
 
     def nodes(self) -> Iterator[NodeTopology]:
         """Yield the cluster's nodes depth-first. Ranks are assigned in this order."""
-        for vertex in self.preorder():
+        for vertex in self._preorder():
             if self.level(vertex) == NODE_LEVEL:
                 yield self.graph.nodes[vertex]["topology"]
 
@@ -138,12 +134,14 @@ class Fabric:
         below_root = (domain for domain in domains if self.graph.pred.get(domain))
         return sorted(below_root, key=lambda domain: -self.levels.index(self.level(domain)))
 
-    def _weigh(self, domains: Iterable[str], joined: Iterable[NodeTopology], left: Iterable[NodeTopology] = ()) -> None:
-        """Set the attributes of the edges after nodes joined and left. `domains` has their paths."""
+    def _weigh(
+        self, domains: Iterable[str], joined: Iterable[NodeTopology], left: Iterable[NodeTopology] = ()
+    ) -> set[str]:
+        """Set the edges' attributes after nodes joined and left, given their paths; return all domains concerned."""
         before = set(self._clique_domains.values())
         self._locate_cliques(joined, left)
         costly = set(self._clique_domains.values())
-        touched = (before ^ costly).union(domains)
+        touched = set(domains).union(*(self.path(domain) for domain in before ^ costly if domain in self.graph))
         for domain in touched:
             self._heights.pop(domain, None)
         for domain in self._finest_first(touched):
@@ -154,6 +152,7 @@ class Fabric:
             (edge,) = self.graph.pred[domain].values()
             edge["oversubscription"] = DEFAULT_STEPS[min(height, len(DEFAULT_STEPS) - 1)]
             edge["crossing"] = NVLINK_CROSSING if domain in costly else 0
+        return touched
 
     def _locate_cliques(self, joined: Iterable[NodeTopology], left: Iterable[NodeTopology]) -> None:
         """Find the tightest domain around each multi-node NVLink domain that has gained or lost a node."""

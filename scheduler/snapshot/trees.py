@@ -1,5 +1,6 @@
 """Compiles the tree of topology domains into arrays, once per topology generation."""
 
+import array
 import itertools
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -93,19 +94,21 @@ def vertices(tree: CompiledTree) -> dict[str, int]:
     return dict(zip(tree.names, itertools.count()))
 
 
-def compile_tree(source: fabrics.Fabric) -> CompiledTree:
+Part = tuple[list[str], NDArray[np.int64]]
+"""The vertices below a domain in preorder, each with a row: level, rows back to its parent, crossing, oversubscription."""
+
+
+def compile_tree(source: fabrics.Fabric, parts: dict[str, Part] | None = None) -> CompiledTree:
     """Flatten the graph of a cluster's topology domains and nodes into arrays, in depth-first order.
 
-    Node numbers follow the cluster's rank order.
+    Node numbers follow the cluster's rank order. `parts` is a cache by domain, from which the caller removes every
+    domain below which the graph has changed.
     """
-    levels, order = source.levels, source.preorder()
-    row = dict(zip(order, itertools.count()))
-    level_of = dict(iter(source.graph.nodes(data="level")))
-    level = np.array([levels.index(level_of[name]) for name in order], dtype=np.int32)
-    parents, edges = [-1] * len(order), [{"crossing": 0, "oversubscription": 1000}] * len(order)
-    for above, below, edge in source.graph.edges(data=True):
-        parents[row[below]], edges[row[below]] = row[above], edge
-    parent = np.array(parents, dtype=np.int32)
+    levels, root = source.levels, source.root
+    below, rows = _part(source, root, {} if parts is None else parts)
+    order = [root, *below]
+    level, back, crossing, oversubscription = np.vstack([(levels.index(source.level(root)), 1, 0, 1000), rows]).T
+    level, parent = level.astype(np.int32), (np.arange(len(order)) - back).astype(np.int32)
     size = np.ones(len(order), dtype=np.int32)
     for finest in range(len(levels) - 1, 0, -1):
         own = np.flatnonzero((level == finest) & (parent >= 0))
@@ -122,9 +125,25 @@ def compile_tree(source: fabrics.Fabric) -> CompiledTree:
         last_node=np.searchsorted(vertex, end).astype(np.int32),
         vertex=vertex,
         ancestor=_ancestors(len(levels), level, parent, vertex),
-        crossing=np.array([edge["crossing"] for edge in edges], dtype=np.int64),
-        oversubscription=np.array([edge["oversubscription"] for edge in edges], dtype=np.int64),
+        crossing=crossing,
+        oversubscription=oversubscription,
     )
+
+
+def _part(source: fabrics.Fabric, domain: str, parts: dict[str, Part]) -> Part:
+    if domain not in parts:
+        names: list[str] = []
+        rows, edges = array.array("q"), source.graph.succ[domain]
+        for child in source.children(domain):
+            level, edge = source.level(child), edges[child]
+            names.append(child)
+            rows.extend((source.levels.index(level), len(names), edge["crossing"], edge["oversubscription"]))
+            if level != fabrics.NODE_LEVEL:
+                below, own = _part(source, child, parts)
+                names += below
+                rows.frombytes(own.tobytes())
+        parts[domain] = names, np.array(rows, dtype=np.int64).reshape(-1, 4)
+    return parts[domain]
 
 
 def _ancestors(depth: int, level: Ints, parent: Ints, vertex: Ints) -> Ints:

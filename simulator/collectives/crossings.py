@@ -26,7 +26,9 @@ def stretch(fleet: topologies.Topology, costs: Costs, gang: gangs.Gang, nodes: C
     return max(1.0, (1000 + cost) / (1000 + slowdowns.of_grants(fleet, costs, best.grants))) if best else 1.0
 
 
-def uncrossed(fleet: topologies.Topology, costs: Costs, gpus: Mapping[int, int]) -> recordings.Recording | None:
+def uncrossed(
+    fleet: topologies.Topology, costs: Costs, gang: gangs.Gang, gpus: Mapping[int, int]
+) -> recordings.Recording | None:
     """Return the links that a job with `gpus` on its nodes would have in one domain; None if no cost replaces any."""
     if not costs or len(gpus) < 2:
         return None
@@ -37,7 +39,7 @@ def uncrossed(fleet: topologies.Topology, costs: Costs, gpus: Mapping[int, int])
     machine, filled = fleet.shapes[int(fleet.shape[slowest])], list(gpus.values())
     if slowdowns.table(fleet, costs)[_finest(fleet), slowest]:  # Leaving a node has a cost too.
         filled = recordings.packed(filled, machine.gpus)
-    return recordings.on(machine, [min(count, machine.gpus) for count in filled])
+    return recordings.on(machine, [min(count, machine.gpus) for count in filled], gang.roles)
 
 
 @fleet_caches.per_fleet(1)

@@ -16,7 +16,7 @@ from scheduler.common import lazy_imports
 with lazy_imports.deferred():
     import numpy as np
 
-    from scheduler.model import nodes
+    from scheduler.model import gangs, nodes
     from scheduler.model.machine_models import catalog
     from scheduler.placement import bandwidths
     from scheduler.snapshot import shapes, subsets, topologies
@@ -84,15 +84,22 @@ def of(shape: jobs.JobShape, default: str = DEFAULT) -> Recording:
         return UNKNOWN
     machine = _shape(kind)
     pods = [role.request.gpus for role in shape.gang.roles for _ in range(role.count)]
-    return on(machine, packed(pods, machine.gpus))
+    return on(machine, packed(pods, machine.gpus), shape.gang.roles)
 
 
-def on(machine: shapes.NodeShape, filled: Sequence[int]) -> Recording:
-    """Return what the collectives of a job have on idle machines of one domain, with `filled` GPUs on each."""
+def on(machine: shapes.NodeShape, filled: Sequence[int], roles: Sequence[gangs.Role] = ()) -> Recording:
+    """Return what the collectives of a job have on idle machines of one domain, with `filled` GPUs on each.
+
+    If the `roles` have more pods with GPUs than there are nodes, the limit of `bandwidths.between_pods` applies.
+    """
     if sum(filled) < 2:
         return UNKNOWN
     masks = [machine.best(gpus, (1 << machine.gpus) - 1) for gpus in sorted(set(filled))]
     ring = min((machine.bandwidth(mask) for mask in masks if mask.bit_count() > 1), default=bandwidths.NO_LIMIT)
+    workers = [role for role in roles if role.request.gpus]
+    if sum(role.count for role in workers) > len(filled) and not machine.machine.gpus[0].fabric_id:
+        smallest = min(machine.gpus, *(role.request.gpus for role in workers))
+        ring = min(ring, bandwidths.outward(machine, machine.best(smallest, (1 << machine.gpus) - 1)))
     if len(filled) == 1:
         return Recording(ring, 1)
     if machine.machine.gpus[0].fabric_id:

@@ -41,7 +41,7 @@ def test_it_waits_for_a_better_place_and_reports_it(mode: str) -> None:
     machine = scattered(mode=mode)
     [wait] = machine.handle(events.GangSubmitted(PAIR), 1)
     assert isinstance(wait, effects.Wait) and wait.rejection.reason is reasons.Reason.SLOW
-    assert "waits up to 91 min for 12 GB/s; 1 GB/s is free now" in refusal_messages.detail(wait.rejection)
+    assert "waits up to 3 h for 24 GB/s; 1 GB/s is free now" in refusal_messages.detail(wait.rejection)
     [start] = machine.handle(events.GangFinished(neighbour(machine)), 2)
     assert isinstance(start, effects.Start) and start.placement.level == "rack"
 
@@ -70,7 +70,7 @@ def test_its_reason_stays_true_when_others_take_what_it_does_not_need() -> None:
 
 
 def test_it_starts_at_once_where_no_better_place_should_get_free_until_it_is_due() -> None:
-    machine = scattered(neighbours_s=10 * LASTS_S)
+    machine = scattered(neighbours_s=20 * LASTS_S)
     assert isinstance(machine.handle(events.GangSubmitted(PAIR), 1)[0], effects.Start)
 
 

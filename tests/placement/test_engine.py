@@ -13,6 +13,7 @@ from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.model.machine_models import catalog
 from scheduler.placement import bandwidths, engine, placements, scoring_policies
 from scheduler.placement.feasibility import refusals
+from scheduler.placement.packing import role_choice
 from scheduler.snapshot import snapshots, topologies
 from tests.placement import fleets
 from tests.placement.efforts import THOROUGH
@@ -158,6 +159,10 @@ def test_the_tightest_domain_wins_and_an_opened_rack_before_a_free_one() -> None
     assert not replace(answer, gang=replace(answer.gang, roles=(workers, replace(workers, name="other")))).rivals
 
 
+def link_bandwidth(fleet: topologies.Topology, placed: placements.Placement) -> int:
+    return role_choice.link_bandwidth(fleet, placed.grants, fleets.compiled(fleet), bandwidths.DEFAULT)
+
+
 def test_wide_nodes_beat_scattered_single_gpus() -> None:
     """First fit in a rack with left-overs runs at one NIC; the default takes the free machines for eight GPUs."""
     built = {f"n{i}": catalog.build("hgx-h100", f"n{i}") for i in range(8)}
@@ -169,8 +174,8 @@ def test_wide_nodes_beat_scattered_single_gpus() -> None:
     ours = engine.place(snapshot, gang, fleets.compiled(fleet))
     first = engine.place(snapshot, gang, fleets.compiled(fleet, "first-fit", "first-fit"))
     assert isinstance(ours, placements.Placement) and isinstance(first, placements.Placement)
-    assert ours.bandwidth_mb_s == 8 * 48_000
-    assert first.bandwidth_mb_s == 48_000
+    assert link_bandwidth(fleet, ours) == 8 * 48_000
+    assert link_bandwidth(fleet, first) == 48_000
     assert set(ours.nodes) <= {4, 5, 6, 7}
 
 
@@ -183,7 +188,7 @@ def test_racks_are_not_used_up_to_the_last_gpu_where_whole_machines_are_left() -
         snapshot.take(snapshots.Grant(row, 0b0111_1111, 1000))
     answer = engine.place(snapshot, fleets.workers(24, gpus=1), fleets.compiled(fleet))
     assert isinstance(answer, placements.Placement)
-    assert answer.bandwidth_mb_s == 8 * 48_000 and len(answer.nodes) == 3
+    assert link_bandwidth(fleet, answer) == 8 * 48_000 and len(answer.nodes) == 3
 
 
 def test_uneven_counts_are_evened_out() -> None:

@@ -16,6 +16,7 @@ import pytest
 from scheduler.gang import queue_config
 from scheduler.gang.queries import backfill
 from scheduler.model import gangs, reasons, requests
+from scheduler.model.machine_models import catalog
 from scheduler.snapshot import topologies
 from simulator import faults, outcomes, replay
 from simulator.collectives import runtimes
@@ -187,13 +188,15 @@ def test_starts_are_confirmed_so_that_no_reservation_falls() -> None:
 
 
 def test_a_scattered_gang_runs_longer() -> None:
-    """Two jobs leave one GPU on each machine: the gang that gets these two talks over the network."""
+    """Two jobs leave one GPU on trays of two racks: the gang that gets these two talks over the network."""
+    trays = {tray.name: tray for rack in "ab" for tray in catalog.nvl72(rack, rack)[:1]}
+    fleet = fleets.fleet({name: ("b", name[0]) for name in trays}, trays)
     pair = runs.shape(2, communication_milli=500)
-    alone = runs.made(runs.trace([1], [100], (pair,)), runtime=runtimes.collectives()).run().jobs
+    alone = runs.made(runs.trace([1], [100], (pair,)), fleet, runtime=runtimes.collectives()).run().jobs
     assert alone.nodes.tolist() == [1] and alone.run_s.tolist() == [100]
     assert alone.bandwidth_mb_s[0] == alone.reference_mb_s[0] > 0
     jobs = runs.trace([0, 0, 1], [500, 500, 100], (runs.shape(gpus=3), pair), shape=[0, 0, 1])
-    squeezed = runs.made(jobs, runtime=runtimes.collectives()).run().jobs
+    squeezed = runs.made(jobs, fleet, runtime=runtimes.collectives()).run().jobs
     assert squeezed.nodes.tolist() == [1, 1, 2]
     assert squeezed.bandwidth_mb_s[2] < squeezed.reference_mb_s[2] == alone.reference_mb_s[0]
     model = runtimes.collectives()
@@ -343,7 +346,7 @@ def test_the_log_names_devices_and_reasons() -> None:
     jobs = runs.trace([0, 1], [10, 10], (runs.shape(2, gpus=4),))
     lines, _ = logged(runs.made(jobs))
     assert lines[0] == (
-        '{"bandwidth_mb_s":12000,"because":"submitted j0","decision":1,"domain":"b0/r0","effect":"Start","gang":"j0",'
+        '{"bandwidth_mb_s":24000,"because":"submitted j0","decision":1,"domain":"b0/r0","effect":"Start","gang":"j0",'
         '"pods":[["n00",[0,1,2,3]],["n01",[0,1,2,3]]],"t":0.0,"terms":{}}'
     )
     assert '"effect":"Wait"' in lines[1] and '"reason":"InsufficientGPUs"' in lines[1]

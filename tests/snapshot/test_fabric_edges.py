@@ -1,7 +1,7 @@
 """What the fabric's edges carry, in a live cluster and in a simulated one."""
 
 import itertools
-from dataclasses import replace
+from dataclasses import astuple, replace
 
 import numpy as np
 from hypothesis import given
@@ -56,7 +56,7 @@ def test_a_fabric_that_followed_changes_equals_one_built_at_once(batches):
         live.follow(machines, paths)
         whole = fabrics.from_paths(machines, paths, tuple("sbr"))
         assert dict(live.graph.edges) == dict(whole.graph.edges)
-        assert live.tree.names == trees.compile_tree(whole).names
+        np.testing.assert_equal(astuple(live.tree), astuple(trees.compile_tree(whole)))
 
 
 def test_a_changed_node_touches_only_the_edges_above_it():
@@ -69,7 +69,16 @@ def test_a_changed_node_touches_only_the_edges_above_it():
     for edge in live.graph.edges.values():
         edge["crossing"] = 7
     live.follow(machines, paths | {"a2": ("a",)})
-    assert set(live.tree.names) - set(costly(live.tree)) == {"cluster", "a", "a2"}
+    assert {below for _, below, cost in live.graph.edges(data="crossing") if not cost} == {"a", "a2"}
+    assert set(costly(live.tree)) == {"a0", "a1", "b"}, "the nodes of the other rack are not read again"
+
+
+def test_a_rack_loses_its_cost_when_its_nvlink_domain_grows_beyond_it():
+    machines = {name: NodeTopology(name, labels=((levels.CLIQUE, "c"),)) for name in "xyz"}
+    live, paths = live_fabric.LiveFabric(("block", "rack")), dict.fromkeys("xy", ("a", "r"))
+    for more, expected in (({}, {"a/r": 300}), ({"z": ("b", "r")}, {}), ({"z": ("a", "s")}, {"a": 300})):
+        live.follow(machines, paths | more)
+        assert costly(live.tree) == expected
 
 
 HOPPERS = [catalog.build("hgx-h100", f"n{number}") for number in range(8)]

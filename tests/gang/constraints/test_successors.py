@@ -69,7 +69,8 @@ def test_gpus_that_are_closed_count_as_those_that_are_taken(shut: tuple[int, ...
         adopt(core, gang, (0, 0b11), (0, lost))
         core.handle(events.GangChanged(gang, (0, -1)), 1)
         assert not core.held["g"].placement.grants[1].mask & mask
-        speeds.append(core.held["g"].placement.bandwidth_mb_s)
+        used = sum(grant.mask for grant in core.held["g"].placement.grants)
+        speeds.append(core.scoring.topology.shapes[0].bandwidth(used))
     assert speeds[0] == speeds[1]
 
 

@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from scheduler.placement import bandwidths
+from scheduler.placement.packing import role_choice
 from scheduler.workloads import operators, well_known
 from scheduler.workloads.operators import coscheduling, volcano
 from tests.support import custom_resources, invariants, live, mock_clusters, scenarios
@@ -238,7 +240,9 @@ def test_a_successor_takes_gpus_that_are_linked_to_those_of_its_gang(
 
     async def play(cluster: mock_clusters.MockCluster) -> None:
         def speed() -> int:
-            return scenarios.machine(cluster).held["default/sigs-podgroup-group"].placement.bandwidth_mb_s
+            core = scenarios.machine(cluster)
+            grants = core.held["default/sigs-podgroup-group"].placement.grants
+            return role_choice.link_bandwidth(core.scoring.topology, grants, core.scoring, bandwidths.DEFAULT)
 
         names = [node["metadata"]["name"] for node in cluster.of("nodes")]
         others = [Gang(f"{node}-{number}", "bare", 1, 2, node=node) for node in names for number in range(busy)]
@@ -254,7 +258,7 @@ def test_a_successor_takes_gpus_that_are_linked_to_those_of_its_gang(
             await asyncio.sleep(10)
             cluster._make(group)
             await asyncio.sleep(10)
-            assert speed() >= first > 6000
+            assert speed() >= first > 12_000
 
     scenarios.run(tmp_path, monkeypatch, play, "dgx-1v=3")
 
