@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from scheduler.model import devices, fabrics, node_constraints, nodes, reasons, requests
 from scheduler.model.gangs import Gang, Role, Spread, TopologyConstraint, nested
-from scheduler.model.machine_models import gpu_models
+from scheduler.model.machine_models import catalog, gpu_models
 from scheduler.placement import placements, scoring_policies, scorings
 from scheduler.snapshot import topologies
 from scheduler.snapshot.snapshots import Grant, Snapshot, empty
@@ -53,6 +53,12 @@ def racks(*sizes: int, gpus: int = 4, blocks: int = 1) -> topologies.Topology:
             built[name] = machine(name, gpus)
             paths[name] = (f"b{rack * blocks // len(sizes)}", f"r{rack}")
     return fleet(paths, built)
+
+
+def two_trays() -> topologies.Topology:
+    """Compile a tray of four GPUs from each of two NVL72 racks. Pods on one tray use NVLink between them."""
+    trays = {tray.name: tray for rack in "ab" for tray in catalog.nvl72(rack, rack)[:1]}
+    return fleet(dict.fromkeys(trays, ("b", "r")), trays)
 
 
 def capacities(tree: dict[str, int], levels: Sequence[str] = LEVELS) -> topologies.Topology:

@@ -7,7 +7,8 @@ from scheduler import policies
 from scheduler.common import document
 from scheduler.documents import definitions
 from scheduler.gang.handlers import gang_starts
-from scheduler.placement import scoring_policies
+from scheduler.placement import bandwidths, scoring_policies
+from scheduler.placement.packing import role_choice
 from scheduler.policies import presets, proposals, scoring_documents
 from tests.simulator import command_line
 
@@ -38,14 +39,17 @@ spec:
 
 
 def replayed(folder, preset):
-    """Return means over the starts: GB/s of jobs of several GPUs, wholly free nodes, GB/s of standalone pods."""
+    """Return means over the starts: GB/s of the links of jobs of several GPUs, wholly free nodes, GB/s of standalone pods."""
     start, speeds, free, replicas = gang_starts.start, [], [], []
 
     def noted(machine, entry, placement, now):
         start(machine, entry, placement, now)
         free.append((machine.snapshot.free_mask == machine.snapshot.topology.all_gpus).sum())
         replicas.extend([placement.bandwidth_mb_s / 1000] * (entry.gang.gpus > 1 == entry.gang.size))
-        speeds.extend([placement.bandwidth_mb_s / 1000] * (entry.gang.gpus > 1))
+        links = role_choice.link_bandwidth(
+            machine.snapshot.topology, placement.grants, machine.scoring, bandwidths.DEFAULT
+        )
+        speeds.extend([links / 1000] * (entry.gang.gpus > 1))
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(gang_starts, "start", noted)

@@ -16,7 +16,6 @@ import pytest
 from scheduler.gang import queue_config
 from scheduler.gang.queries import backfill
 from scheduler.model import gangs, reasons, requests
-from scheduler.model.machine_models import catalog
 from scheduler.snapshot import topologies
 from simulator import faults, outcomes, replay
 from simulator.collectives import runtimes
@@ -189,8 +188,7 @@ def test_starts_are_confirmed_so_that_no_reservation_falls() -> None:
 
 def test_a_scattered_gang_runs_longer() -> None:
     """Two jobs leave one GPU on trays of two racks: the gang that gets these two talks over the network."""
-    trays = {tray.name: tray for rack in "ab" for tray in catalog.nvl72(rack, rack)[:1]}
-    fleet = fleets.fleet({name: ("b", name[0]) for name in trays}, trays)
+    fleet = fleets.two_trays()
     pair = runs.shape(2, communication_milli=500)
     alone = runs.made(runs.trace([1], [100], (pair,)), fleet, runtime=runtimes.collectives()).run().jobs
     assert alone.nodes.tolist() == [1] and alone.run_s.tolist() == [100]

@@ -12,6 +12,7 @@ from scheduler.gang.passes import victims
 from scheduler.model import reasons
 from tests.gang import time_model
 from tests.gang.tenants.teams import quota, tenant
+from tests.placement import fleets
 from tests.support import small_core
 
 HOUR = 3600.0
@@ -162,7 +163,7 @@ def test_a_placeholder_yields_to_a_borrower_before_its_own_work(lend, priority, 
 @pytest.mark.parametrize("overruns", [False, True])
 def test_a_gang_that_waits_for_faster_links_preempts_only_when_that_wait_is_over(overruns):
     config = queue_config.QueueConfig("quick", preempt=True, least_bandwidth=99)
-    days = time_model.AgingDays(decision_machine.Machine(small_core.compiled(("r0n0", "r0n1")), config))
+    days = time_model.AgingDays(decision_machine.Machine(fleets.compiled(fleets.two_trays()), config))
     days.job("long", 1, 100 * HOUR, gpus=3, priority=2)
     days.job("short", 1, 100 * HOUR if overruns else 600, gpus=3, priority=2, expected_s=600)
     days.job("training", 2, 10 * HOUR, gpus=1, priority=1)
