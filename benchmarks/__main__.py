@@ -16,7 +16,7 @@ from benchmarks.busy import event_times, preemption, statuses
 from benchmarks.cluster import churn, full_clusters, live, node_changes, starts, stock
 from benchmarks.gateway import hooks
 from benchmarks.node import driver
-from benchmarks.queues import lending, mixed_fleets, placement, steady_waits
+from benchmarks.queues import lending, mixed_fleets, placement, resumable_waits, steady_waits
 from benchmarks.rivals import contest, contestants, results, rows
 from benchmarks.serving import replays
 from scheduler.common import heap
@@ -106,27 +106,28 @@ def run_health(traces: Path | None, seeds: int, check: bool) -> None:
 
 @bench.command("time")
 @click.option("--traces", type=click.Path(path_type=Path), help="Folder with the public traces.")
-@click.option("--seed", default=steady_waits.SEED, show_default=True, help="Draws the jobs of the part waits.")
+@click.option("--seed", default=steady_waits.SEED, show_default=True, help="Draws the jobs of waits and resumable.")
 @click.option("--seeds", default=mixed_fleets.SEEDS, show_default=True, help="Draws of jobs for each mixed fleet.")
 @click.option("--jobs", default=0, show_default=True, help="Jobs whose starts are forecast; 0 for the whole trace.")
 @click.option(
     "--only",
-    type=click.Choice(["capacity", "waits", "fleets", "forecasts"]),
+    type=click.Choice(["capacity", "waits", "resumable", "fleets", "forecasts"]),
     help="Take one part, and write time-PART.json.",
 )
 @click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
 def run_time(traces: Path | None, seed: int, seeds: int, jobs: int, only: str | None, check: bool) -> None:
     """Take answers about capacity, forecasts of starts, and waits beside those of other schedulers."""
-    made = steady_waits.Bench(traces, seed)
+    made, resumed = steady_waits.Bench(traces, seed), resumable_waits.Bench(traces, seed)
     parts = {
         "capacity": room.measurements(),
         "waits": steady_waits.measurements(made),
+        "resumable": resumable_waits.measurements(resumed),
         "fleets": mixed_fleets.measurements(seeds),
         "forecasts": forecasts.measurements(traces, jobs),
     }
     measurements = parts[only] if only else itertools.chain(*parts.values())
     figures = list(progress(figure.take("time", measurements)))
-    finish(f"time-{only}" if only else "time", figures, check, cells=made.as_json())
+    finish(f"time-{only}" if only else "time", figures, check, cells=made.as_json(), resumable=resumed.as_json())
 
 
 @bench.command("core")

@@ -74,6 +74,8 @@ def refusal(
         return f"it does not know the queue {queue.mode}"
     if queue.quotas or queue.tenants or queue.preempt or queue.defragment or queue.reservation_s:
         return "it knows no quotas, preemption, moves and reservations"
+    if queue.evicts_resumable and any(shape.gang.resumable for shape in trace.shapes):
+        return "it does not move or evict resumable jobs"
     if queue.limits.soft_limit_s or queue.limits.limit_s:
         return "it knows no time limits"
     if queue.mode not in ("fifo", "skip") and scored.policy.spec.pods.rule == "random":

@@ -43,6 +43,9 @@ def queue(
     base = INSTALLED if mode == INSTALLED.mode else queue_config.QueueConfig(mode)
     return replace(
         base,
+        # Neither Kueue nor Slurm moves jobs.
+        evicts_resumable=base is INSTALLED or not (is_peer(policy) or mode == "backfill"),
+        move_after_s=INSTALLED.move_after_s,
         least_bandwidth=base.least_bandwidth if least_bandwidth is None else least_bandwidth,
         patience_s=base.patience_s if patience_s is None else patience_s,
         reservation_idle_percent=base.reservation_idle_percent if idle_percent is None else idle_percent,

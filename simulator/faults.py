@@ -63,6 +63,8 @@ class Faults:
         Whether the scheduler learns of faults, and uses their nodes last.
     save_s : float
         The time from a notice of eviction until the job reports a checkpoint.
+    resume_s : float
+        Run time that every restart of a resumable job adds beside `restart_s`.
     """
 
     gpu_mtbf_s: float = 0.0
@@ -73,13 +75,14 @@ class Faults:
     checkpoint_s: float = 0.0
     restart_s: float = 0.0
     save_s: float = field(default=60.0, kw_only=True)
+    resume_s: float = field(default=0.0, kw_only=True)
     maintenance: tuple[Maintenance, ...] = field(default=())
     recorded: tuple[Outage, ...] = ()
     recorded_nodes: int = 0
     node_health: bool = True
 
     def __post_init__(self) -> None:
-        for name in ("gpu_mtbf_s", "node_mtbf_s", "domain_mtbf_s", "checkpoint_s", "restart_s", "save_s"):
+        for name in ("gpu_mtbf_s", "node_mtbf_s", "domain_mtbf_s", "checkpoint_s", "restart_s", "save_s", "resume_s"):
             if not 0 <= getattr(self, name) < float("inf"):
                 raise ValueError(f"{name} must be a number of at least 0, got {getattr(self, name)}")
         if not 0 < self.repair_s < float("inf"):

@@ -17,6 +17,7 @@ import numpy as np
 from scheduler.accounting import accounts, gpu_meters
 from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.gang.parts import queues
+from scheduler.gang.queries import resumable_gangs
 from scheduler.messages import notice_messages, refusal_messages
 from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, engine, learned_mixes, placements, scoring_policies, scorings
@@ -523,8 +524,10 @@ class Replay:
                 self.machine.handle(events.Bound(effect.gang.name), now)
         if self._usage is not None:
             self._usage.update(now)
-        # A search for moves alone is not worth waking for: it is repeated when something happens.
-        waits_for_time = self.queue.least_bandwidth or (self.queue.preempt and self.queue.tenants)
+        # A search for moves of jobs that do not resume is not worth waking for: it is repeated when something happens.
+        waits_for_time = (
+            self.queue.least_bandwidth or self.machine.held.resumable or (self.queue.preempt and self.queue.tenants)
+        )
         due = self.machine.next_tick() if waits_for_time else self.machine.next_deadline()
         if due < self._wakes_s:
             self._clock.add(max(due, now), clock.Rank.TICK, Wake())
@@ -622,7 +625,10 @@ class Replay:
         """Return the time that the current run of a job spends on restarting."""
         if (run := self._elastic.get(row)) and run.restart_s is not None:
             return run.restart_s
-        return self.broken.restart_s if self.jobs.starts[row] > 1 else 0.0
+        if self.jobs.starts[row] < 2:
+            return 0.0
+        resumes = self.broken.resume_s and resumable_gangs.is_resumable(self.machine, self.trace.gang(row))
+        return self.broken.restart_s + (self.broken.resume_s if resumes else 0.0)
 
     def _slowdown(self, row: int, placement: placements.Placement) -> float:
         """Return run time here over run time at the reference."""
@@ -642,6 +648,9 @@ class Replay:
         ran = now - started
         worked, ends = max(0.0, ran - self._again_s(row)), not eviction.reason.rule.requeues
         kept = worked if ends else max(self.broken.kept_s(worked), self._saved_s.pop(row, 0.0))
+        resumes = resumable_gangs.is_resumable(self.machine, eviction.gang)
+        if resumes and eviction.reason.rule.for_capacity and not self.broken.checkpoint_s:
+            kept = max(kept, worked - self.broken.save_s)  # Without a notice, it saves while it terminates.
         reason = eviction.reason.value
         self._evictions[reason] = self._evictions.get(reason, 0) + 1
         self.jobs.run_s[row] += ran

@@ -48,7 +48,7 @@ Results = dict[Cell, dict[str, Measures]]
 
 def measures(outcome: outcomes.Outcome, largest: int) -> Measures:
     """Summarise a replay that stopped at the last arrival. A gang is large if it exceeds half of `largest` GPUs."""
-    trace, wait_h = outcome.trace, outcome.jobs.wait_s / waits.HOUR
+    trace, wait_h = outcome.trace, (outcome.jobs.wait_s + outcome.jobs.lost_s) / waits.HOUR
     assert (outcome.jobs.state != outcomes.State.REJECTED).all(), "a rejected job would count as one that never waited"
     first_s, last_s = (share * trace.submit_s[-1] for share in COUNTED)
     counts = (trace.submit_s >= first_s) & (trace.submit_s <= last_s)

@@ -585,8 +585,15 @@ def bypass(undo: bool, **values: Any) -> None:
 @click.option(
     "--policy", default="", metavar="FILE", help="ScoringPolicy of the replay. Its costs of crossing change run times."
 )
+@click.option(
+    "--resumable",
+    type=click.IntRange(0, 100),
+    default=0,
+    metavar="PERCENT",
+    help="Also replay the record as if this share of the jobs resumed from checkpoints.",
+)
 @common
-def report(folder: Path | None, save: Path | None, policy: str, **values: Any) -> None:
+def report(folder: Path | None, save: Path | None, policy: str, resumable: int, **values: Any) -> None:
     """Compare the recorded jobs with a replay under Muster.
 
     Needs the chart value mode=observe, and the Python extra `sim` for the replay. Changes nothing.
@@ -601,7 +608,7 @@ def report(folder: Path | None, save: Path | None, policy: str, **values: Any) -
         files = reports.load(folder) if folder else asyncio.run(reports.fetch(call.where, call.home))
         if save:
             reports.save(files, save)
-        answer = reports.compare(files, folder, policy=policy)
+        answer = reports.compare(files, folder, policy=policy, resumable=resumable)
     except bad_input.BadInput as problem:
         raise click.exceptions.Exit(_fail(problem, FAILED)) from problem
     call.write(answer, lambda paper: reports.table(paper, answer))

@@ -91,7 +91,7 @@ def save(files: Files, folder: Path) -> None:
     click.echo(f"kubectl-muster: saved the record in {folder}; it has the names of jobs, tenants and nodes", err=True)
 
 
-def compare(files: Files, folder: Path | None, *, policy: str = "") -> scheduler_client.Answer:
+def compare(files: Files, folder: Path | None, *, policy: str = "", resumable: int = 0) -> scheduler_client.Answer:
     """Replay a cluster's recorded job history in the simulator, and compare its actual scheduling with Muster's.
 
     Raises `BadInput` if the files are corrupt or the simulator's dependencies are missing.
@@ -105,7 +105,9 @@ def compare(files: Files, folder: Path | None, *, policy: str = "") -> scheduler
             raise
         remedy = "in a clone of Muster's repository, run: pipx install --force '.[kubectl,sim]'"
         raise bad_input.BadInput(f"the replay needs the package {package}", remedy=remedy) from error
-    answer: scheduler_client.Answer = simulator.report(files, str(folder or ""), _progress(), policy=policy)
+    answer: scheduler_client.Answer = simulator.report(
+        files, str(folder or ""), _progress(), policy=policy, resumable=resumable
+    )
     return answer
 
 
@@ -132,14 +134,20 @@ def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
         f"Nodes: {answer['nodes']}, GPUs: {answer['gpus']}, jobs: {jobs['recorded']}, compared: {jobs['compared']}"
     )
     if jobs["compared"]:
-        paper.line()
-        rows = ((row["title"], *row["shown"], row["change"]) for row in answer["figures"].values())
-        paper.table(("", "RECORDED", "UNDER MUSTER", "CHANGE"), rows)
+        _figures(paper, "UNDER MUSTER", answer)
+    if resumed := answer.get("resumable"):
+        _figures(paper, f"{resumed['percent']} % RESUMABLE", resumed)
     worse = [f"{each['job']} {each['message']}. Remedy: {each['remedy']}." for each in answer.get("differences", ())]
     if len(worse) > NAMED:
         worse[NAMED:] = [f"... and {len(worse) - NAMED} more; -o json lists all."]
     _bullets(paper, "Before you label their namespaces:", worse)
     _bullets(paper, "Assumptions:", answer["assumptions"])
+
+
+def _figures(paper: tables.Paper, title: str, replayed: scheduler_client.Answer) -> None:
+    paper.line()
+    rows = ((row["title"], *row["shown"], row["change"]) for row in replayed["figures"].values())
+    paper.table(("", "RECORDED", title, "CHANGE"), rows)
 
 
 def _bullets(paper: tables.Paper, title: str, items: Sequence[str]) -> None:

@@ -30,7 +30,7 @@ with lazy_imports.deferred():
     from scheduler.placement.pricing import targets
     from scheduler.policies import reservation_documents
     from scheduler.snapshot import topologies
-    from simulator import defaults, faults, scenario, settings
+    from simulator import defaults, faults, resumable_jobs, scenario, settings
     from simulator.collectives import runtimes, speeds
     from simulator.commands import console
     from simulator.fleet import fleets, machines
@@ -40,7 +40,7 @@ with lazy_imports.deferred():
 
 YAML = (".yaml", ".yml")
 
-OPTIONAL = ("min_runtime", "soft_time_limit", "time_limit", "trace_start")
+OPTIONAL = ("min_runtime", "soft_time_limit", "time_limit", "trace_start", "resumable")
 """Options that a result records only if they are set."""
 
 
@@ -76,6 +76,7 @@ class Arguments:
     max_notice_s: float = time_limits.MAX_NOTICE_S
     reservation_idle_percent: float = time_limits.IDLE_PERCENT
     fair_share_after_s: float = time_limits.FAIR_SHARE_AFTER_S
+    resumable: int = 0
 
 
 def options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -218,6 +219,13 @@ OPTIONS = [
         default=time_limits.MAX_NOTICE_S,
         help="Longest notice of eviction, in seconds, for jobs with the column notice_s. 0 turns notices off.",
     ),
+    click.option(
+        "--resumable",
+        type=PERCENT,
+        default=0,
+        metavar="PERCENT",
+        help="Assume that this share of the jobs resume from checkpoints, so that Muster may move and backfill them.",
+    ),
     click.option("--reservations", type=click.Path(path_type=Path), help="File of Reservation objects."),
     click.option(
         "--trace-start",
@@ -280,14 +288,22 @@ class Inputs:
         With `redrawn` every seed but 0 resamples the weeks of the trace.
         """
         if self.read is not None:
-            return demands.resampled(self.read, seed) if self.redrawn else self.read
-        assert self.drawn is not None
-        return _cut(synthetic.generate(self.drawn, np.random.default_rng(seed)), self.given)
+            made = demands.resampled(self.read, seed) if self.redrawn else self.read
+        else:
+            assert self.drawn is not None
+            made = _cut(synthetic.generate(self.drawn, np.random.default_rng(seed)), self.given)
+        return resumable_jobs.with_share(made, self.given.resumable, self.broken.save_s)
 
     def queue_of(self, chosen: scoring_policies.ScoringPolicy) -> queue_config.QueueConfig:
         """Return the queue under which a policy is replayed."""
         own = defaults.queue(chosen, self.given.queue, self.given.least_bandwidth, self.given.patience)
-        return replace(self.queue, mode=own.mode, least_bandwidth=own.least_bandwidth, patience_s=own.patience_s)
+        return replace(
+            self.queue,
+            mode=own.mode,
+            least_bandwidth=own.least_bandwidth,
+            patience_s=own.patience_s,
+            evicts_resumable=own.evicts_resumable,
+        )
 
     def scenario(self, chosen: scoring_policies.ScoringPolicy, seed: int) -> scenario.Scenario:
         """Return the scenario of a policy and a seed."""
@@ -378,6 +394,10 @@ def read(given: Arguments) -> Inputs:
     wanted = read_target(given.target)
     console.note(f"--target: {note}" for note in (wanted.notes if wanted else ()))
     console.note(settings.quota_notes(given.quota) if given.quota else ())
+    broken = settings.broken(given.faults) if given.faults else faults.Faults()
+    if given.resumable:
+        broken = broken if given.faults else resumable_jobs.COSTS
+        console.note([resumable_jobs.assumption(given.resumable, broken)])
     return Inputs(
         given=given,
         fleet=fleet,
@@ -391,7 +411,7 @@ def read(given: Arguments) -> Inputs:
             fair_share_after_s=given.fair_share_after_s,
             reservation_idle_percent=given.reservation_idle_percent,
         ),
-        broken=settings.broken(given.faults) if given.faults else faults.Faults(),
+        broken=broken,
         runtime=runtimes.by_name(given.runtime, given.recorded_on),
         drawn=drawn,
         read=None if made is None else _cut(made, given),

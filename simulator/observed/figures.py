@@ -1,6 +1,6 @@
 """The figures of a report, counted in one way for what was recorded and for the replay."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -83,8 +83,8 @@ def compare(
     gpus = np.array([_size(each.job) for each in arrived])
     worked_s = np.array([each.job.end_s - each.job.start_s if each.job.start_s else 0 for each in arrived])
 
-    def side(starts: Mapping[str, replays.Start], partly_started_s: float, delays: Mapping[str, float]) -> Figures:
-        delayed_s = sum(delays.values())
+    def side(own: replays.Result, partly_started_s: float) -> Figures:
+        starts, delays, delayed_s = own.starts, own.delayed_s, sum(own.delayed_s.values())
         delayed_gpu_s = sum(_size(job) * delays[job.gang.name] for job in history.jobs if job.gang.name in delays)
         ran_s = worked_s * [starts[each.gang.name].stretch if each.gang.name in starts else 1.0 for each in arrived]
         waits = np.array([_wait_s(each, starts.get(each.gang.name), history) for each in arrived])
@@ -93,7 +93,7 @@ def compare(
         return Figures(
             mean_completion_s=float((waits + ran_s).mean()) + delayed_s / len(waits),
             weighted_completion_s=float((gpus @ (waits + ran_s) + delayed_gpu_s) / gpus.sum()) if gpus.any() else None,
-            gpu_hours=float(gpus @ ran_s + partly_started_s) / HOUR_S,
+            gpu_hours=float(gpus @ ran_s + partly_started_s + own.lost_gpu_s) / HOUR_S,
             mean_wait_s=float(waits.mean()) + delayed_s / len(waits),
             median_wait_s=float(np.median(waits)),
             p95_wait_s=float(np.percentile(waits, 95, method="inverted_cdf")),
@@ -105,7 +105,7 @@ def compare(
             utilisation=used_s / in_service_s if in_service_s else None,
         )
 
-    sides = side(recorded, _partly_started_s(arrived), {}), side(replayed, 0.0, result.delayed_s)
+    sides = side(replays.Result(recorded, {}), _partly_started_s(arrived)), side(result, 0.0)
     return Comparison(*sides, int(large.sum()), len(in_both), level, in_service_s / HOUR_S, delays_s)
 
 

@@ -15,7 +15,7 @@ from scheduler.model import fabrics, gangs, node_constraints, requests
 from scheduler.observer import records
 from scheduler.placement import scoring_policies, scorings
 from scheduler.snapshot import node_masks, topologies
-from simulator import defaults, faults, replay
+from simulator import defaults, faults, replay, resumable_jobs
 from simulator.collectives import crossings
 from simulator.observed import arrivals, histories
 from simulator.trace import jobs
@@ -29,6 +29,13 @@ UNKNOWN_RUN_S = 3600.0
 
 NO_LOST_WORK = faults.Faults(checkpoint_s=1.0)
 """A job evicted from a node loses no work, because it was only there by the replay's choice."""
+
+RESUMING = replace(
+    NO_LOST_WORK,
+    save_s=resumable_jobs.COSTS.save_s,
+    resume_s=resumable_jobs.COSTS.save_s + resumable_jobs.COSTS.resume_s,
+)
+"""All work until an eviction is kept here, so a resumable job pays for saving when it restarts."""
 
 Progress = Callable[[int, int], None]
 """Takes the jobs that are done, and all jobs."""
@@ -49,10 +56,14 @@ class Start:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """By name, the compared jobs that start before the record ends, and for how long they delay each of the others."""
+    """By name, the compared jobs that start before the record ends, and for how long they delay each of the others.
+
+    `lost_gpu_s` is what resumable jobs spend on saving and restarting.
+    """
 
     starts: Mapping[str, Start]
     delayed_s: Mapping[str, float]
+    lost_gpu_s: float = 0.0
 
 
 def scoring_of(fleet: fabrics.Fabric, policy: scoring_policies.ScoringPolicy | None = None) -> scorings.Scoring:
@@ -76,11 +87,13 @@ def run(
     arrived: Sequence[arrivals.Arrival],
     scoring: scorings.Scoring,
     progress: Progress = lambda *_: None,
+    resumable: int = 0,
 ) -> Result:
-    """Replay a record."""
+    """Replay a record, with `resumable` percent of the compared jobs resumable."""
     origin_s, fleet = history.began_s - LEAD_S, scoring.topology
     costs = scoring.policy.spec.run_time.crossings
     by_name, trace = {arrival.gang.name: arrival for arrival in arrived}, trace_of(history, arrived, fleet, costs)
+    trace = resumable_jobs.with_share(trace, resumable)
     submitted = zip(trace.names.tolist(), trace.submit_s.tolist(), strict=True)
     waits_since = {name: submit_s for name, submit_s in submitted if name not in by_name}
     waited_s, starts = defaultdict[str, float](float), dict[str, Start]()
@@ -98,11 +111,11 @@ def run(
 
     given_up = (arrival.job for arrival in arrived if not arrival.job.start_s)
     withdrawn_s = {job.gang.name: max(job.end_s, history.began_s) - origin_s for job in given_up}
-    replay.Replay(
+    outcome = replay.Replay(
         trace,
         scoring,
         defaults.INSTALLED,
-        broken=NO_LOST_WORK,
+        broken=RESUMING,
         until_s=history.ended_s - origin_s,
         decided=note,
         crossing_costs=costs,
@@ -111,6 +124,9 @@ def run(
         learns=True,
         unmanaged=frozenset(waits_since),
     ).run(lambda done, total, _: progress(done, total))
+    lost_s = outcome.jobs.lost_s * resumable_jobs.of(trace)
+    for row in lost_s.nonzero()[0]:
+        waited_s[trace.names[row]] += float(lost_s[row])
     for name, since_s in waits_since.items():
         waited_s[name] += max(0.0, withdrawn_s.get(name, history.ended_s - origin_s) - since_s)
     delayed_s: dict[str, float] = {}
@@ -118,7 +134,11 @@ def run(
         if name not in by_name and seconds > arrivals.STARTUP_S:
             job = name.rpartition("/")[0]
             delayed_s[job] = max(delayed_s.get(job, 0.0), seconds)
-    return Result({name: replace(start, interrupted_s=waited_s[name]) for name, start in starts.items()}, delayed_s)
+    return Result(
+        {name: replace(start, interrupted_s=waited_s[name]) for name, start in starts.items()},
+        delayed_s,
+        float(lost_s @ trace.gpus()),
+    )
 
 
 def _stretch(

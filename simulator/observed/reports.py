@@ -6,14 +6,22 @@ from typing import Any
 from scheduler import policies
 from scheduler.messages import differences
 from scheduler.observer import records
+from simulator import resumable_jobs
 from simulator.observed import arrivals, assumptions, figures, histories, replays, verdicts
 from simulator.report import units
 
 
 def report(
-    files: records.Files, folder: str = "", progress: replays.Progress = lambda *_: None, *, policy: str = ""
+    files: records.Files,
+    folder: str = "",
+    progress: replays.Progress = lambda *_: None,
+    *,
+    policy: str = "",
+    resumable: int = 0,
 ) -> dict[str, Any]:
     """Return the answer as JSON has it; `folder` is for messages, and `policy` names a ScoringPolicy.
+
+    With `resumable`, a second replay has that percentage of the jobs resumable. It is no part of the verdict.
 
     Raises
     ------
@@ -24,6 +32,7 @@ def report(
     by_treatment: dict[arrivals.Treatment, list[histories.Job]] = {arrivals.Treatment.REFUSED: [*history.jobs]}
     arrived: list[arrivals.Arrival] = []
     compared = figures.Comparison()
+    resumed: dict[str, Any] = {}
     worse: dict[str, differences.Difference] = {}
     if history.fleet is not None:
         scoring = replays.scoring_of(history.fleet, chosen)
@@ -33,6 +42,10 @@ def report(
             compared = figures.compare(
                 history, history.fleet, arrived, replays.run(history, arrived, scoring, progress)
             )
+            if resumable:
+                again = replays.run(history, arrived, scoring, progress, resumable)
+                rows = verdicts.rows(figures.compare(history, history.fleet, arrived, again))
+                resumed = {"percent": resumable, "figures": _figures(rows)}
     table = verdicts.rows(compared)
     behind_kueue = sum(job.gang.keeps_order for job in history.jobs)
     codes = [each.code for each in worse.values()]
@@ -52,20 +65,28 @@ def report(
             **{treatment.value: len(by_treatment.get(treatment, ())) for treatment in arrivals.Treatment},
             "waitedBesideFreeGpus": sum(each.held for each in arrived),
         },
-        "figures": {
-            row.key: {
-                "recorded": row.recorded,
-                "muster": row.muster,
-                "change": row.change,
-                "title": row.title,
-                "shown": row.shown,
-            }
-            for row in table
-        },
+        "figures": _figures(table),
+        **({"resumable": resumed} if resumed else {}),
         "behindKueue": behind_kueue,
         "differences": [{"job": name, **each._asdict()} for name, each in worse.items()],
         "gaps": [{"from": _stamp(start), "to": _stamp(end)} for start, end in history.gaps],
-        "assumptions": list(assumptions.of(history, by_treatment, arrived, compared, chosen)),
+        "assumptions": [
+            *assumptions.of(history, by_treatment, arrived, compared, chosen),
+            *([resumable_jobs.assumption(resumable)] if resumed else []),
+        ],
+    }
+
+
+def _figures(table: list[verdicts.Row]) -> dict[str, Any]:
+    return {
+        row.key: {
+            "recorded": row.recorded,
+            "muster": row.muster,
+            "change": row.change,
+            "title": row.title,
+            "shown": row.shown,
+        }
+        for row in table
     }
 
 

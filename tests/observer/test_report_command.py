@@ -58,6 +58,20 @@ def test_a_damaged_record_gets_a_message(saved, capsys, name, change, message):
     assert message in capsys.readouterr().err
 
 
+def test_resumable_jobs_get_a_second_table(tmp_path, capsys):
+    """Two small jobs keep a node each. The move of one takes 7 minutes, of which the last job waits 2."""
+    cluster = clusters.Cluster(tmp_path, racks={"n0": "a", "n1": "a"}).start()
+    for second, (name, gpus) in enumerate({"a": 7, "b": 7, "c": 1, "d": 1}.items()):
+        cluster.at(100 + second).job(name, 1, gpus=gpus).bind(**{f"{name}_0": f"n{second % 2}"})
+    cluster.at(500).finish("a-0", "b-0").at(1000).job("e", 1)
+    cluster.at(7000).finish("c-0", "d-0").bind(e_0="n0").at(8000).finish("e-0").at(9000)
+    reports.save(cluster.files(), tmp_path / "saved")
+    assert cli.main(["report", "--from", str(tmp_path / "saved"), "--resumable", "100"]) == 0
+    first, second = " ".join(capsys.readouterr().out.split()).split("100 % RESUMABLE")
+    assert "mean wait 20 min 20 min same" in first and "mean wait 20 min 1.8 min better" in second
+    assert "120 s to save and 300 s to restart" in second
+
+
 def test_a_saved_record_is_not_overwritten(saved, capsys):
     assert cli.main(["report", "--from", str(saved.with_name("volume")), "--save", str(saved)]) == 2
     assert "trace.csv exists there; name a new folder" in capsys.readouterr().err

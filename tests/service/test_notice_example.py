@@ -28,6 +28,12 @@ def test_the_guide_shows_parts_of_the_example():
     assert {names.NOTICE_PERIOD, names.EVICTION_TIME} <= used <= {*annotations.READ, *annotations.WRITTEN}
 
 
+def test_the_researchers_guide_shows_parts_of_the_example():
+    guide = (ROOT / "docs/guides/researchers.md").read_text()
+    blocks = re.findall(r"^```\w+\n# deploy/scheduler/notice/(\S+)\n(.*?)^```", guide, re.M | re.S)
+    assert len(blocks) == 3 and all(text in (EXAMPLE / name).read_text() for name, text in blocks)
+
+
 @pytest.fixture
 def loopback_only():
     """A network without other interfaces, because torchrun's store listens on all of them, whatever its options."""

@@ -34,9 +34,11 @@ def result(command: str, *flags: str) -> dict[str, Any]:
 def test_peers_keep_their_queue_and_policies_of_users_get_that_of_an_installation() -> None:
     peer = policies.load("kueue-tas-best-fit")
     copied = peer.model_copy(update={"metadata": scoring_policies.Metadata(name="mine")})
+    skip = queue_config.QueueConfig(move_after_s=defaults.INSTALLED.move_after_s)
     for own in (policies.load("muster"), policies.load("preset:packing"), copied):
         assert defaults.queue(own) == defaults.INSTALLED == defaults.queue(peer, "quick")
-        assert defaults.queue(own, "skip") == defaults.queue(peer) == queue_config.QueueConfig()
+        assert defaults.queue(own, "skip") == skip
+    assert defaults.queue(peer) == replace(skip, evicts_resumable=False)
     assert defaults.queue(copied, least_bandwidth=0).least_bandwidth == 0
 
 

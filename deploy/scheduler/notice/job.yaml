@@ -5,6 +5,7 @@ kind: Job
 metadata:
   name: train
   annotations:
+    muster.dev/resumable: "true"
     muster.dev/notice-period: 5m
 spec:
   podFailurePolicy:

@@ -29,7 +29,7 @@ def report() -> None:
 
 def save(step: int) -> None:
     partial = CHECKPOINT.with_suffix(".partial")
-    torch.save({"model": model.state_dict(), "step": step}, partial)
+    torch.save({"model": model.state_dict(), "optimizer": optimizer.state_dict(), "step": step}, partial)
     partial.replace(CHECKPOINT)  # an eviction during the write leaves the last checkpoint whole
     print(f"saved step {step}", flush=True)
 
@@ -41,16 +41,20 @@ def train_one_step() -> None:
     (model(inputs) - inputs.sum(1, keepdim=True)).square().mean().backward()
     for weights in model.parameters():
         distributed.all_reduce(weights.grad)
-        weights.data -= 0.01 * weights.grad / distributed.get_world_size()
+        weights.grad /= distributed.get_world_size()
+    optimizer.step()
     time.sleep(0.1)
 
 
 distributed.init_process_group("gloo")
 torch.manual_seed(0)
-model, first = torch.nn.Linear(8, 1), 0
+model = torch.nn.Linear(8, 1)
+optimizer = torch.optim.AdamW(model.parameters())
+first = 0
 if CHECKPOINT.exists():
-    state = torch.load(CHECKPOINT)
+    state = torch.load(CHECKPOINT, map_location="cpu")
     model.load_state_dict(state["model"])
+    optimizer.load_state_dict(state["optimizer"])
     first = state["step"] + 1
 torch.manual_seed(first * distributed.get_world_size() + distributed.get_rank())
 print(f"rank {distributed.get_rank()} starts at step {first}", flush=True)

@@ -53,11 +53,11 @@ def new_run_times(
     kinds: dict[run_times.Kind, int] = {}
     others = [[kinds.setdefault(kind, len(kinds)) for kind in run_times.other_kinds(gang)] for gang in examples]
     likes = np.array([[NO_KIND] * OWN + each for each in others or [[]]], dtype=np.int64)
-    fallback_s = np.zeros(len(likes))
+    fallback_s: Floats = np.zeros(len(likes))
     if templates is not None and (named := templates != "").any():
         likes = likes[row]
         likes[named, :OWN] = len(kinds) + _own_kinds(examples, row[named], templates[named])
-        fallback_s = np.strings.startswith(templates, run_limits.OF_POD) * float(deadlines.NO_END_S)
+        fallback_s = np.where(np.strings.startswith(templates, run_limits.OF_POD), float(deadlines.NO_END_S), 0.0)
         row = np.arange(len(row))
     count = int(likes.max()) + 1
     return RunTimes(

@@ -54,6 +54,8 @@ GANG_COLUMNS = {
 }
 """Whole numbers of the gang: default, least, most."""
 
+FLAG_WORDS = {"true": "1", "yes": "1", "false": "0", "no": "0"}
+
 TEXT_COLUMNS = (
     *("shape", "role", "mig", "gpu_models", "accelerators", "required_level", "preferred_level", "roles"),
     "recorded_on",
@@ -251,6 +253,8 @@ def _shapes(source: tables.Table) -> tuple[list[jobs.JobShape], jobs.Ints]:
     """Return the distinct shapes and the one of each row."""
     columns = [field for field in SHAPE_COLUMNS if source.has(field)]
     bounds = POD_COLUMNS | GANG_COLUMNS
+    flags = pl.col([field for field in ("preemptible", "resumable") if source.has(field)])
+    source = replace(source, frame=source.frame.with_columns(flags.str.to_lowercase().replace(FLAG_WORDS)))
     _, shape, first = source.groups(columns)
     numbers = {
         field: source.integers(field, low, high, default)[first] if source.has(field) else [default] * len(first)
@@ -276,7 +280,7 @@ def _shape(source: tables.Table, row: int, numbers: dict[str, int], texts: dict[
             constraint=gangs.TopologyConstraint(texts["required_level"], texts["preferred_level"]),
             min_member=numbers["min_member"],
             preemptible=bool(numbers["preemptible"]),
-            resumable=bool(numbers["resumable"]) or None,
+            resumable=bool(numbers["resumable"]) or None,  # None follows the Tenant
             notice_s=float(numbers["notice_s"]),
             communicates=bool(numbers["communicates"]),
         )
