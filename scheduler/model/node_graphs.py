@@ -98,7 +98,7 @@ class Routes:
 
     def devices(self, kind: str) -> list[str]:
         """Return the vertices of a kind, in the order of their indices."""
-        return [vertex for vertex, own in self._wires.nodes(data="kind") if own == kind]
+        return [vertex for vertex, own in self._wires.nodes(data=True) if own["kind"] == kind]
 
     def numa(self, device: str) -> int:
         return int(self._wires.nodes[device]["numa"])
