@@ -6,7 +6,8 @@ this replica. The preferences, strongest first:
 1. No zone, rack or node has all replicas of the service.
 2. A small domain that has more partners than replicas of the same stage.
 3. A zone with a partner, unless this replica begins a new pair.
-4. No zone, rack or node has more than a third of the stage's replicas, or half if there are only two domains.
+4. No zone, rack or node has more than a third of the stage's replicas, or half if there are only two domains. Below
+   the zone, that is no reason to break up an idle node.
 5. GPUs or nodes where the same model runs or ran, or nodes that have its image, unless that breaks up an idle node.
 
 A replica never waits for these preferences, and never accepts less GPU bandwidth for them.
@@ -148,7 +149,7 @@ def improve(
         return answer
     fleet, past, others = search.snapshot.topology, known.past, _others(known.peers, gang.replica)
     free = node_capacity.pods_that_fit(search.snapshot, search.score.demand(gang.roles[0].request)) > 0
-    spread = _spread(search, gang, others)
+    spread = _spread(search, gang, others, free)
     whole = spread * (LOADED + 1) + _loaded(search.snapshot, gang, known, _spared(search.snapshot, free, spread))
     reached = min(int(whole[grant.node]) for grant in answer.grants)
     if reached % (LOADED + 1) == LOADED and not _are_loaded(fleet, answer, past):
@@ -166,6 +167,27 @@ def improve(
             answer = better
             break
     return replace(answer, wish=", ".join(_reasons(fleet, gang.replica, answer, others, past)))
+
+
+def on_used_node(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, place: Placer
+) -> placements.Placement:
+    """If `answer` breaks up an idle node for one pod, return a placement on an equal machine that is in use, if any."""
+    snapshot, fleet, row = search.snapshot, search.snapshot.topology, answer.grants[0].node
+    if gang.size > 1 or not 0 < gang.gpus < fleet.gpus[row] or snapshot.free_mask[row] != fleet.all_gpus[row]:
+        return answer
+    fits = node_capacity.pods_that_fit(snapshot, search.score.demand(gang.roles[0].request)) > 0
+    used = fits & ~_idle(snapshot) & (fleet.shape == fleet.shape[row])
+    other = place(gangs.closed_to(gang, [*_closed(fleet.tree, used)])) if used.any() else None
+    return (
+        other if isinstance(other, placements.Placement) and other.bandwidth_mb_s >= answer.bandwidth_mb_s else answer
+    )
+
+
+def less_redundant(tree: trees.CompiledTree, nodes: Sequence[int], siblings: Sequence[Peer]) -> list[str]:
+    """Return the domains to which a replica on `nodes` cannot move without its service surviving fewer failures."""
+    levels = _redundant(tree, _stage(siblings))
+    return [*_closed(tree, levels >= levels[list(nodes)].min())]
 
 
 def redundancy(tree: trees.CompiledTree, placement: placements.Placement, peers: Sequence[Peer]) -> list[int]:
@@ -238,14 +260,19 @@ def _others(peers: Iterable[Peer], replica: gangs.Replica) -> _Others:
     return _Others(*map(_stage, (own, rivals, siblings, partners)))
 
 
-def _spread(search: searches.Search, gang: gangs.Gang, others: _Others) -> Ints:
+def _spread(search: searches.Search, gang: gangs.Gang, others: _Others, free: NDArray[np.bool_]) -> Ints:
     """Score each node by the service's redundancy, then by closeness to partners, then by the shares of its domains."""
     tree, none = search.tree, np.zeros(len(search.snapshot.topology.nodes), dtype=np.int64)
     near = _near(tree, others.rivals, others.partners) if others.partners else none
     if not (others.own and gang.replica and gang.replica.spread):
         return near
-    apart = _apart(search, gang, others.own)
-    return (_redundant(tree, others.siblings) * (int(near.max()) + 1) + near) * (int(apart.max()) + 1) + apart
+    levels = len(tree.levels)
+    first = _redundant(tree, others.siblings) * (int(near.max()) + 1) + near
+    score = (first << levels) + _apart(search, gang, others.own)
+    zone = next((level for level in range(levels) if _is_zone(tree, level)), 0)
+    spared = _spared(search.snapshot, free, score >> (levels - 1 - zone))
+    on_used = score[free & ~_idle(search.snapshot)].max(initial=0)
+    return np.where(spared, np.minimum(score, on_used), score)
 
 
 def _redundant(tree: trees.CompiledTree, siblings: _Stage) -> Ints:
@@ -289,9 +316,13 @@ def _apart(search: searches.Search, gang: gangs.Gang, own: _Stage) -> Ints:
     return apart
 
 
+def _idle(snapshot: snapshots.Snapshot) -> NDArray[np.bool_]:
+    return np.asarray(snapshot.free_mask == snapshot.topology.all_gpus)
+
+
 def _spared(snapshot: snapshots.Snapshot, free: NDArray[np.bool_], spread: Ints) -> NDArray[np.bool_]:
     """Return the idle nodes that a replica does not need, because it fits on a used node that is as good for `spread`."""
-    idle = snapshot.free_mask == snapshot.topology.all_gpus
+    idle = _idle(snapshot)
     return np.asarray(idle & (spread <= spread[free & ~idle].max(initial=-1)))
 
 

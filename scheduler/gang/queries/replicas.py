@@ -2,7 +2,7 @@
 
 from scheduler.gang import state_views
 from scheduler.gang.constraints import pool_replicas
-from scheduler.model import gangs
+from scheduler.model import gangs, reasons
 from scheduler.placement import placements, searches
 
 
@@ -13,14 +13,31 @@ def preferred(
     answer: placements.Placement,
     place: pool_replicas.Placer,
 ) -> placements.Placement:
-    """Return a placement that meets more of a replica's preferences than `answer`, or else `answer`."""
-    replica = gang.replica
+    """Return a placement that meets more of a replica's or notebook's preferences than `answer`, or else `answer`."""
+    replica, packs = gang.replica, _spares_idle_nodes(state, gang)
+
+    def packed(own: gangs.Gang) -> placements.Placement | reasons.Rejection:
+        found = place(own)
+        if packs and isinstance(found, placements.Placement):
+            return pool_replicas.on_used_node(search, own, found, place)
+        return found
+
+    answer = pool_replicas.on_used_node(search, gang, answer, place) if packs else answer
     if replica is None or not (replica.pool or replica.spread or replica.image_nodes) or follows_leader(state, gang):
         return answer
     past = state.past_replicas.of(replica, state.now) if replica.pool or replica.spread else ()
     if gang.name in state.held:  # Its pods were recreated under the same names.
         past = (*pool_replicas.places(state.held[gang.name], state.scoring.topology, state.now), *past)
-    return pool_replicas.improve(search, gang, answer, pool_replicas.Known(peers(state, gang), past, state.now), place)
+    return pool_replicas.improve(search, gang, answer, pool_replicas.Known(peers(state, gang), past, state.now), packed)
+
+
+def _spares_idle_nodes(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether a pod may outlast the pod mix by which the default rule would let it break up an idle node.
+
+    A service does. Where nodes are guaranteed to tenants, so does what may be a notebook, which nobody can move.
+    """
+    stays = gang.serves or (state.ledger.quotas and not (gang.movable and gang.preemptible))
+    return bool(stays) and state.scoring.for_gang(gang).policy.spec.pods.rule == "opportunity-cost"
 
 
 def redundancy(state: state_views.StateView, placement: placements.Placement) -> list[int]:
@@ -30,14 +47,17 @@ def redundancy(state: state_views.StateView, placement: placements.Placement) ->
 
 
 def rolls_onto_wanted_node(state: state_views.StateView, placement: placements.Placement) -> bool:
-    """Return whether a rollout would open an idle node while a larger gang waits, such as one that its surge has evicted."""
+    """Return whether a rollout would break up an idle node, or fill one while a larger gang waits."""
     gang, free = placement.gang, state.snapshot
     own = gang.replica
     if own is None or not any(free.free_mask[row] == free.topology.all_gpus[row] for row in placement.nodes):
         return False
     others = (each.replica for each in peers(state, gang))
     rolls = any(each.service == own.service and each.revision != own.revision for each in others)
-    return rolls and any(shape.count and shape.whole_gpus > gang.gpus for shape in state.queue.shapes.values())
+    is_small = gang.gpus < int(free.topology.gpus[placement.nodes[0]])
+    return rolls and (
+        is_small or any(each.count and each.whole_gpus > gang.gpus for each in state.queue.shapes.values())
+    )
 
 
 def follows_leader(state: state_views.StateView, gang: gangs.Gang) -> bool:
