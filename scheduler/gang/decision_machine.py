@@ -230,7 +230,7 @@ class Machine(machine_state.MachineState):
             case events.BudgetsChanged(name, broken, cover):
                 known = self.knows(name)
                 self.records.set_budgets(name, broken if known else 0, cover if known else ())
-                return name in self.held.resumable
+                return name in self.held.resumable or any(name in each for each in self.disruptions.movable.values())
             case events.CheckpointWritten(name, ago_s):
                 if name in self.held:
                     self.held.saved(name, now - ago_s)
@@ -253,6 +253,9 @@ class Machine(machine_state.MachineState):
             case events.RestartChecked(name, nodes):
                 self.records.set_restarts_on(name, nodes if self.knows(name) else None)
                 return bool(self.queue.waiting)
+            case events.ServiceChecked(service, replicas, vacated):
+                self.disruptions.set_movable(service, replicas, vacated)
+                return bool(replicas and self.queue.waiting)
             case events.AdmissionChanged():
                 return gang_events.set_admission(self, event)
             case events.ActivityChanged():

@@ -144,8 +144,8 @@ class Eviction(Enum):
     )
     """The gang was moved so that another gang fits. Devices are already reserved for it at its new place.
 
-    Remedy: To keep a gang in place, set `muster.dev/preemptible: "false"`. Only resumable gangs are moved, except with
-        `--defragment execute`.
+    Remedy: To keep a gang in place, set `muster.dev/preemptible: "false"`. Without `--defragment execute`, only
+        resumable gangs are moved, and with `--preempt execute` the replicas of a service, one at a time.
     """
 
     BACKFILL = (

@@ -390,6 +390,19 @@ class EvictionRestored:
 
 
 @dataclass(frozen=True, slots=True)
+class ServiceChecked:
+    """Reports the replicas of a service that can spare one for a move, or none if it cannot.
+
+    Each has its gang's name, and the constraints of `RestartChecked`. `vacated` has the nodes from which an earlier
+    leader was moving a replica.
+    """
+
+    service: gangs.ServiceName
+    replicas: tuple[tuple[str, node_constraints.NodeConstraints], ...] = ()
+    vacated: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class AdmissionChanged:
     """Updates `Gang.admitted_by` of a waiting or running gang, for example after its ClusterQueue's policy changed."""
 
@@ -596,6 +609,7 @@ Event = (
     | GangHangs
     | GangLacksRetries
     | RestartChecked
+    | ServiceChecked
     | EvictionRestored
     | AdmissionChanged
     | ActivityChanged
@@ -666,6 +680,8 @@ def describe(event: Event) -> str:
             return f"{name} cannot be restarted" if nodes is None else f"{name} can be restarted"
         case EvictionRestored(name):
             return f"an earlier leader evicted {name}"
+        case ServiceChecked(service, replicas):
+            return f"{service} can spare {'a' if replicas else 'no'} replica"
         case AdmissionChanged(name):
             return f"ClusterQueue of {name} changed"
         case ActivityChanged(name, activity):

@@ -258,7 +258,9 @@ def _evict_nodeless_pods(ctx: Context, gang: TrackedGang) -> Step[None]:
 def _note_preemptor(ctx: Context, gang: TrackedGang, later: Sequence[effects.Effect]) -> None:
     """Record which gang the pods of `gang` are preempted for: the first gang that starts in the `later` effects."""
     starts = (ctx.registry.gangs.get(each.gang.name) for each in later if isinstance(each, effects.Start))
-    preemptor = next(starts, None)
+    # A moved replica restarts before the gang for which it moves.
+    by = later[0].by if isinstance(later[0], effects.Evict) and later[0].reason is effects.Eviction.MOVED else None
+    preemptor = ctx.registry.gangs.get(by.gang) if by else next(starts, None)
     if preemptor is not None and preemptor.pods and (identity := ctx.gang_of(preemptor.pods[0])) is not None:
         victims = *gang.pods, *shared_claims.guests(gang.workload, ctx.cache)
         ctx.cache.plans.add_victims(victims, identity)

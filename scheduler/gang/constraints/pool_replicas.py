@@ -44,6 +44,9 @@ KEPT_S = 86_400.0
 RESTART_S = 60.0
 """A replica that comes within this time after another has ended is its replacement."""
 
+STARTUP_S = 900.0
+"""For this long, a replica that is not ready counts as starting. It may be a replacement after a fault or a move."""
+
 PLACES = 64
 """The maximum number of past locations that are remembered for each stage."""
 

@@ -1,5 +1,6 @@
 """Passes the devices, the quota and the queue position of a service's ended replicas to the gangs that replace them."""
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -21,7 +22,8 @@ def begin(state: machine_state.MachineState, names: Sequence[str], now: float) -
     positions = sorted((each.number, state.records.submitted(each.gang.name, now)) for each in entries if each)
     grants = [grant for name in names for grant in vacant_devices.grants_of(state, name)]
     milli, nodes = sum(map(state.ledger.need, ended)), frozenset(state.capacity.nodes_of(grants))
-    state.handover = handovers.Handover(now, ended, milli, tuple(positions), nodes)
+    was_moved = all(name in state.held and state.held[name].expires < math.inf for name in names)
+    state.handover = handovers.Handover(now, ended, milli, tuple(positions), nodes, was_moved=was_moved)
 
 
 def end_if_due(state: machine_state.MachineState, event: events.Event, now: float) -> bool:
@@ -65,7 +67,8 @@ def submit(
 
     request = _as_running(state, gang, handover) if inherits else placing.restricted_request(state, gang, entry.key)
     in_place = _in_place(state, gang, request, handover.nodes)
-    found = [each for each in (placing.place(state, entry), in_place) if isinstance(each, placements.Placement)]
+    anywhere = None if handover.was_moved and in_place else placing.place(state, entry)
+    found = [each for each in (anywhere, in_place) if isinstance(each, placements.Placement)]
     if found:
         gang_starts.start(state, entry, max(found, key=lambda each: _rank(state, each)), now)
 

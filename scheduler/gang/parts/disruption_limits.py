@@ -1,9 +1,11 @@
 """The limits on preemption that do not end with one gang."""
 
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from scheduler.gang.parts import run_limits
 from scheduler.model import gangs
+from scheduler.model.node_constraints import NodeConstraints
 
 
 @dataclass(slots=True, eq=False)
@@ -18,14 +20,32 @@ class DisruptionLimits:
         The latest workloads that were preempted past their soft time limit and have not finished since.
     paused : dict of str to str
         The latest workloads that were evicted as idle and may not preempt, each with the gang that got its GPUs.
+    movable : dict of service to dict of gang name to NodeConstraints
+        The services that can spare a replica for a move; see `events.ServiceChecked`.
+    vacated : dict of service to tuple of str
+        The nodes that a service's replicas avoid until it has recovered from a move.
     """
 
     allowed: dict[str, int] = field(default_factory=dict)
     overran: dict[str, None] = field(default_factory=dict)
     paused: dict[str, str] = field(default_factory=dict)
+    movable: dict[gangs.ServiceName, Mapping[str, NodeConstraints]] = field(default_factory=dict)
+    vacated: dict[gangs.ServiceName, tuple[str, ...]] = field(default_factory=dict)
 
     def copy(self) -> "DisruptionLimits":
-        return DisruptionLimits(dict(self.allowed), dict(self.overran), dict(self.paused))
+        return DisruptionLimits(
+            dict(self.allowed), dict(self.overran), dict(self.paused), dict(self.movable), dict(self.vacated)
+        )
+
+    def set_movable(
+        self, service: gangs.ServiceName, replicas: Sequence[tuple[str, NodeConstraints]], vacated: tuple[str, ...] = ()
+    ) -> None:
+        self.movable.pop(service, None)
+        self.vacated.pop(service, None)
+        if replicas:
+            self.movable[service] = dict(replicas)
+        if vacated:
+            self.vacated[service] = vacated
 
     def allow(self, budget: str, pods: int) -> None:
         self.allowed[budget] = pods

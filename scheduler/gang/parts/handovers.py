@@ -21,6 +21,8 @@ class Handover:
         Where they had devices.
     queued : tuple of str
         The gangs that were queued meanwhile. Their wait reasons are known only after the pass.
+    was_moved : bool
+        Whether `nodes` were only reserved, as after a move. Other free devices may be those that the move was to clear.
     """
 
     at: float
@@ -29,6 +31,7 @@ class Handover:
     positions: tuple[tuple[int, float], ...]
     nodes: frozenset[str]
     queued: tuple[str, ...] = ()
+    was_moved: bool = False
 
     def is_for(self, gang: gangs.Gang) -> bool:
         service = gang.replica.service if gang.replica else None

@@ -89,6 +89,12 @@ class Waiting:
         When nodes or quota were first reserved for it against its own priority.
     outranked_at : float
         When its reserved nodes or quota were first held only by gangs that had the right to overtake it.
+    replicas_sought, replicas_sought_at
+        The input of its last search for replicas to move if that has failed, and the time of that search.
+    moved_services : tuple of ServiceName
+        The services of which that search has moved a replica, until they have recovered.
+    planned_moves : tuple of str
+        The replicas that are to follow.
     """
 
     gang: gangs.Gang
@@ -108,6 +114,10 @@ class Waiting:
     quota_backfill_until: float = math.inf
     reserved_since: float = math.inf
     outranked_at: float = -math.inf
+    replicas_sought: object = None
+    replicas_sought_at: float = -math.inf
+    moved_services: tuple[gangs.ServiceName, ...] = ()
+    planned_moves: tuple[str, ...] = ()
     moves_sought: object = None
 
     @property

@@ -13,8 +13,9 @@ from scheduler.gang.parts import holdings, queues
 from scheduler.gang.preemption import eviction_search, move_search, rights
 from scheduler.gang.queries import exclusions, placing, resumable_gangs
 from scheduler.gang.tenants import quotas
-from scheduler.model import gangs
-from scheduler.placement.evictions import victim_search
+from scheduler.model import gangs, node_constraints
+from scheduler.placement import placements
+from scheduler.placement.evictions import defragmentation, victim_search
 from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import node_masks
 
@@ -26,7 +27,7 @@ class Mover:
     Attributes
     ----------
     searches : int
-        The number of failed searches among resumable gangs so far.
+        The number of failed searches among resumable gangs or replicas so far.
     again_at : float
         When time alone may allow a move that is not allowed now, or infinity.
     """
@@ -63,7 +64,11 @@ class Mover:
         if not (found := self.candidates(entry)):
             return False
         closed = exclusions.closed_to_moves(state, entry)
-        if move(state, entry, [self._describe(each, closed) for each in found]):
+        if move(
+            state,
+            entry,
+            [describe(state, each, closed, state.records.of(each.gang.name).restarts_on) for each in found],
+        ):
             return True
         self.searches += 1
         entry.moves_sought = self._question(entry, found)
@@ -114,15 +119,21 @@ class Mover:
         self.again_at = min([self.again_at, *(time for time in times.values() if time > state.now)])
         return in_the_way([each for each in found if times[each] <= state.now and each.started_at < state.now])
 
-    def _describe(self, holding: holdings.Holding, closed: frozenset[str]) -> victim_search.Running:
-        """Describe a resumable gang for the search. It keeps its work, so its cost is its size, until it has notice."""
-        state, name, fleet = self.state, holding.gang.name, self.state.scoring.topology
-        closed |= exclusions.against(state, replace(holding.gang, name="")).nodes
-        if (ties := state.records.of(name).restarts_on) is not None:
-            closed |= {fleet.nodes[row].name for row in np.flatnonzero(~node_masks.admitted(fleet, ties).both)}
-        gang = gangs.closed_to(state.ledger.on_same_models(holding.counted()), closed)
-        cost = 1 if name in state.notices.given else quotas.gpu_milli(gang)
-        return victim_search.Running(gang, holding.placement.grants, cost)
+
+def describe(
+    state: machine_state.MachineState,
+    holding: holdings.Holding,
+    closed: frozenset[str],
+    ties: node_constraints.NodeConstraints | None,
+) -> victim_search.Running:
+    """Describe for the search a gang that loses no work by a move. Its cost is its size, until it has notice."""
+    name, fleet = holding.gang.name, state.scoring.topology
+    closed |= exclusions.against(state, replace(holding.gang, name="")).nodes
+    if ties is not None:
+        closed |= {fleet.nodes[row].name for row in np.flatnonzero(~node_masks.admitted(fleet, ties).both)}
+    gang = gangs.closed_to(state.ledger.on_same_models(holding.counted()), closed)
+    cost = 1 if name in state.notices.given else quotas.gpu_milli(gang)
+    return victim_search.Running(gang, holding.placement.grants, cost)
 
 
 def move(
@@ -148,10 +159,21 @@ def move(
         return False
     if notice_periods.postpone(state, entry.gang, effects.Eviction.MOVED, leaving, needed):
         return True
-    for each in leaving:
-        state.evict(state.held[each.gang.name], effects.Eviction.MOVED, now, by=effects.Claimant.of(entry.gang))
-    gang_starts.start(state, entry, replace(plan.placement, gang=entry.gang), now)
-    for placement in (each.placement for each in plan.moves):
-        moved = state.queue.waiting[placement.gang.name]
-        gang_starts.start(state, moved, replace(placement, gang=moved.gang), now)
+    carry_out(state, entry, plan.moves, plan.placement)
     return True
+
+
+def carry_out(
+    state: machine_state.MachineState,
+    entry: queues.Waiting,
+    some: Sequence[defragmentation.Move],
+    own: placements.Placement | None = None,
+) -> None:
+    """Move gangs for a waiting one, and start that if it has its `own` placement."""
+    for name in (each.running.gang.name for each in some):
+        state.evict(state.held[name], effects.Eviction.MOVED, state.now, by=effects.Claimant.of(entry.gang))
+    if own is not None:
+        gang_starts.start(state, entry, replace(own, gang=entry.gang), state.now)
+    for placement in (each.placement for each in some):
+        moved = state.queue.waiting[placement.gang.name]
+        gang_starts.start(state, moved, replace(placement, gang=moved.gang), state.now)

@@ -23,7 +23,7 @@ from scheduler.gang.constraints import separate_roles
 from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.parts import holdings, queues
 from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose
-from scheduler.gang.passes import better_placements, moves, queue_walks, timetables, victims
+from scheduler.gang.passes import better_placements, moves, queue_walks, replica_moves, timetables, victims
 from scheduler.gang.preemption import move_search, partial_victims, prospects, rights
 from scheduler.gang.queries import backfill, exclusions, lending, node_pools, placing, queue_order, resumable_gangs
 from scheduler.gang.reservations import absent_gangs, nominal_quotas, reserved_nodes, reserved_quotas
@@ -549,6 +549,8 @@ class SchedulingPass:
             self.search_again_at = min(self.search_again_at, self.now + partial_victims.SETTLED_S)
         if search.only_ending:
             return False
+        if replica_moves.move(self.mover, search):
+            return True
         moved = state.config.defragment and may_move and self._move(entry)
         return moved or (state.config.preempt and search.preempt_with_pods())
 
@@ -562,13 +564,16 @@ class SchedulingPass:
         gang = entry.gang
         if self._has_other_ways(gang, entry.search_after) or self._may_evict_resumable(entry):
             return False
-        return not self._current_prospects().may_have_victims(gang)
+        may_move = replica_moves.are_possible(self.state, gang.tenant, entry.shape.least_milli)
+        return not (may_move or self._current_prospects().may_have_victims(gang))
 
     def _may_any_evict(self, line: queues.Line, milli: int) -> bool:
         """Return False if no gang of a line that needs at least `milli` of quota would search for victims."""
         if self.preemptors >= PREEMPTORS and self.search_again_at <= self.now + partial_victims.SETTLED_S:
             return False
         if self.state.held.resumable and self._may_any_evict_resumable(line.shapes, line.tenant):
+            return True
+        if replica_moves.are_possible(self.state, line.tenant, milli):
             return True
         return self._has_other_ways(line) or self._current_prospects().may_any_have_victims(
             line.tenant, line.priority, milli, line.serves

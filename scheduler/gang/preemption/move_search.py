@@ -27,17 +27,19 @@ def find_moves(
     gang: gangs.Gang,
     holders: EvictionContext,
     among: Sequence[victim_search.Running] | None = None,
+    restrict: defragmentation.Restriction | None = None,
 ) -> defragmentation.Defragmentation | None:
     """Find whole gangs to move to other nodes so that `gang` fits, or return None. They keep their current sizes.
 
     The search is `among` the given gangs, or else among all that `gang` may move.
     """
-    trials = TRIALS if among is None else victim_search.NO_LIMIT  # Counts of GPUs have narrowed the given ones.
+    # Counts of GPUs have narrowed the given ones, but say nothing about a restriction.
+    trials = TRIALS if among is None or restrict else victim_search.NO_LIMIT
     if among is None:
         own = rights.Rights(gang, holders)
         able = (each for each in holders.held if each.since <= holders.before and own.may_move(each))
         among = [holders.running(holders.ledger.on_same_models(each.counted())) for each in able]
-    plan = defragmentation.find_moves(search, gang, among, MOST_MOVED, trials)
+    plan = defragmentation.find_moves(search, gang, among, MOST_MOVED, trials, restrict)
     if not (isinstance(plan, defragmentation.Defragmentation) and plan.moves):
         return None
     if gang.companions is None:

@@ -101,16 +101,38 @@ class Rights:
         Moves never violate a disruption budget because, unlike a preemption, they can wait. A gang that must borrow
         moves none that another tenant's quota covers.
         """
+        other = victim.gang
+        if other.victim_priority > self.gang.priority or not self._is_movable(victim):
+            return False
+        is_own = not self.context.ledger.quotas or other.tenant == self.gang.tenant
+        return is_own or self._is_entitled or not self.cover.pods(other)
+
+    def may_move_replica(self, victim: holdings.Holding) -> bool:
+        """Return whether a replica yields its nodes to a larger, covered gang. Priority counts only within a tenant.
+
+        The replica must be covered too, and its tenant within its limits, or the replacement might get no quota.
+        """
+        gang, other = self.gang, victim.gang
+        if not self.is_covered or self._is_barred or quotas.gpu_milli(other) >= quotas.least_milli(gang):
+            return False
+        if other.tenant == gang.tenant and other.victim_priority > gang.priority:
+            return False
+        if other.parents or other.roles_apart or not (self._is_movable(victim) and self.cover.pods(other)):
+            return False
+        without = self.context.ledger.trial()
+        without.charge(victim.counted(), -1)
+        return without.allows(other)
+
+    def _is_movable(self, victim: holdings.Holding) -> bool:
         other, ledger = victim.gang, self.context.ledger
-        if not victim.may_move or other.victim_priority > self.gang.priority or self.context.broken.get(other.name):
+        if not victim.may_move or self.context.broken.get(other.name):
             return False
         # These constraints depend on other gangs, which might move at the same time.
         if other.apart or other.later_roles or other.label_rules or any(not rule.soft for rule in other.balances):
             return False
         # A move must keep the GPU model, which cannot be enforced for a gang on several models.
-        if other.name in self._warm or (ledger.tree.by_model and len(ledger.on_models.get(other.name, ())) > 1):
-            return False
-        return not ledger.quotas or other.tenant == self.gang.tenant or self._is_entitled or not self.cover.pods(other)
+        is_mixed = ledger.tree.by_model and len(ledger.on_models.get(other.name, ())) > 1
+        return not (is_mixed or other.name in self._warm)
 
     def keeps_cover(self, victim: holdings.Holding) -> bool:
         """Return whether a move costs a gang no cover. Cover goes by start time, so a borrower of its tenant would get it."""

@@ -22,6 +22,10 @@ def preferred(
             return pool_replicas.on_used_node(search, own, found, place)
         return found
 
+    if replica and replica.service and (vacated := state.disruptions.vacated.get(replica.service)):
+        away = gangs.closed_to(gang, vacated)
+        if isinstance(elsewhere := place(away), placements.Placement):
+            gang, answer = away, elsewhere
     answer = pool_replicas.on_used_node(search, gang, answer, place) if packs else answer
     if replica is None or not (replica.pool or replica.spread or replica.image_nodes) or follows_leader(state, gang):
         return answer

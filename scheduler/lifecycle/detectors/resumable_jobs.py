@@ -22,7 +22,7 @@ def applies_to(ctx: Context, gang: TrackedGang) -> bool:
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    nodes = _restarts_on(ctx, gang) if applies_to(ctx, gang) and _survives(ctx, gang) else None
+    nodes = restarts_on(ctx, gang) if applies_to(ctx, gang) and _survives(ctx, gang) else None
     if nodes != ctx.machine.records.of(gang.key).restarts_on:
         yield Do(Task.SYNC_BUDGETS, gang)  # The next event may evict the gang.
         yield Decide(events.RestartChecked(gang.key, nodes))
@@ -43,7 +43,7 @@ def _survives(ctx: Context, gang: TrackedGang) -> bool:
     return replacements.retry_limit(as_running, ctx.objects, spare=1) is None
 
 
-def _restarts_on(ctx: Context, gang: TrackedGang) -> node_constraints.NodeConstraints:
+def restarts_on(ctx: Context, gang: TrackedGang) -> node_constraints.NodeConstraints:
     """Return the nodes that the volumes and the inter-pod affinity of all bound pods allow."""
     with ctx.cache.unchanged():
         ties = dict.fromkeys(stale_gangs.ties_of(pod, ctx.cache) for pod in gang.pods if pod.node)

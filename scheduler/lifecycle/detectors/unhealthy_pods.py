@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from scheduler.gang import effects
+from scheduler.gang.constraints import pool_replicas
 from scheduler.gang.queries import refilling
 from scheduler.lifecycle import actions
 from scheduler.lifecycle.context import Context
@@ -17,9 +18,6 @@ PERSIST_S = 30.0
 """How long a fault must last. A false alarm has time to end, or to turn out to be widespread."""
 
 RETRY_S = 10.0
-
-STARTUP_S = 900.0
-"""For this long, a replica that is not ready counts as starting. It may be a replacement for an earlier fault."""
 
 RECREATE_S = 60.0
 """The time after a pod's grace period within which its controller is expected to have replaced it."""
@@ -49,7 +47,7 @@ def _is_its_turn(ctx: Context, pod: pods.Pod, faulty_s: float) -> bool:
     def is_in_flux(other: pods.Pod) -> bool:
         is_starting = (
             not (other.ready or other.node in ctx.compiled.closed)
-            and ctx.seconds_until(other.created, max(faulty_s, STARTUP_S)) > 0
+            and ctx.seconds_until(other.created, max(faulty_s, pool_replicas.STARTUP_S)) > 0
         )
         return is_starting or other.uid in ctx.victims
 

@@ -28,9 +28,7 @@ def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, par
     `partly` means that other pods of the replica still run, so that its service does not lack it yet.
     """
     own = services.membership(members[0])
-    # With Kueue, a replacement has to be admitted first, and the quota may go to another Workload.
-    is_queued = members[0].labels.get(f"{kueue.GROUP}/managed") == "true" or identities.kueue_group_of(members[0])
-    if own is None or ctx.overdue.any_of(members) or is_queued:
+    if own is None or ctx.overdue.any_of(members) or needs_admission(members[0]):
         release(ctx, key)
         return False
     service, planned = ctx.cache.services[own.service], ctx.cache.plans.planned
@@ -49,6 +47,11 @@ def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, par
         if identity := ctx.gang_of(replica.members[0]):
             ctx.registry.mark(identity)
     return True
+
+
+def needs_admission(pod: pods.Pod) -> bool:
+    """Return whether Kueue has to admit a pod's replacement first, so that the quota may go to another Workload."""
+    return pod.labels.get(f"{kueue.GROUP}/managed") == "true" or bool(identities.kueue_group_of(pod))
 
 
 def release(ctx: Context, key: str) -> None:

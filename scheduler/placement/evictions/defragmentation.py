@@ -1,6 +1,6 @@
 """Plans how to move whole running gangs so that a domain has enough free capacity for a waiting gang."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -37,12 +37,17 @@ class Defragmentation:
     cost: int
 
 
+Restriction = Callable[[gangs.Gang, Sequence[Move]], gangs.Gang]
+"""Returns a moving gang without the nodes that it must avoid, given the moves that are planned before its own."""
+
+
 def find_moves(
     search: searches.Search,
     gang: gangs.Gang,
     running: Sequence[victim_search.Running],
     most: int = victim_search.NO_LIMIT,
     trials: int = victim_search.NO_LIMIT,
+    restrict: Restriction | None = None,
 ) -> Defragmentation | reasons.Rejection:
     """Plan moves of running gangs, regardless of priority, that let `gang` fit.
 
@@ -90,7 +95,7 @@ def find_moves(
             gone = victim_search.clear(snapshot, pool, domain, fits, ceiling, need)
         except victim_search.SearchLimit:
             break
-        plan = None if gone is None or len(gone) > most else _resettle(search.inside(domain), gone, gang)
+        plan = None if gone is None or len(gone) > most else _resettle(search.inside(domain), gone, gang, restrict)
         if plan is not None:
             best = plan
             ceiling = sum(move.running.burden for move in plan.moves)
@@ -98,7 +103,7 @@ def find_moves(
 
 
 def _resettle(
-    search: searches.Search, gone: Sequence[victim_search.Running], gang: gangs.Gang
+    search: searches.Search, gone: Sequence[victim_search.Running], gang: gangs.Gang, restrict: Restriction | None
 ) -> Defragmentation | None:
     """Plan to place `gang` without the gangs in `gone`, and then to place those again. Return None if any does not fit."""
     available = victim_search.without(search.snapshot, gone)
@@ -106,9 +111,10 @@ def _resettle(
     if not isinstance(placement, placements.Placement):
         return None
     bulk.take_all(available, placement.grants)
-    moves = []
+    moves: list[Move] = []
     for moved in sorted(gone, key=lambda moved: (-moved.gang.gpus, moved.gang.name)):
-        elsewhere = engine.place(available, moved.gang, search.score, search.tiers)
+        request = restrict(moved.gang, moves) if restrict else moved.gang
+        elsewhere = engine.place(available, request, search.score, search.tiers)
         if not isinstance(elsewhere, placements.Placement) or len(elsewhere.grants) < len(moved.grants):
             return None
         bulk.take_all(available, elsewhere.grants)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from scheduler.cluster import mirror
 from scheduler.cluster.indexes import service_index
 from scheduler.lifecycle import patience
-from scheduler.lifecycle.services import bypassing_pods, deletion_costs, replica_positions
+from scheduler.lifecycle.services import bypassing_pods, deletion_costs, movable_replicas, replica_positions
 from scheduler.messages import service_messages
 from scheduler.model.gangs import ServiceName
 from scheduler.objects import pods
@@ -60,6 +60,8 @@ class ServiceUpdates:
         cache.listen(self._take)
         self._bypassing = {pod.uid for pod in cache.store["pods"].values() if bypassing_pods.may_bypass(pod)}
         self._touched.update(cache.services.with_pods())
+        for name in cache.services.with_pods():
+            self.core.run(movable_replicas.restore(cache.services[name]), now)
         self.count(now)
 
     @property
@@ -95,6 +97,11 @@ class ServiceUpdates:
         adopted = cache.plans.holders.keys() & self._bypassing
         tenants = cache.admission.with_quota, cache.admission.tenant_namespaces
         again = adopted ^ self._adopted if tenants == self._tenants else self._bypassing
+        if tenants != self._tenants and core.machine.config.preempt:
+            self._touched.update(cache.services.with_pods())
+        # No pass of this turn may move a replica of a service that has just lost another.
+        for service in sorted(self._touched & core.machine.disruptions.movable.keys()):
+            core.run(movable_replicas.check(core, cache.services[service]), now)
         self._adopted, self._tenants = adopted, tenants
         for pod in filter(None, map(cache.pod_of, sorted(again))):
             self._changed[bypassing_pods.gang_name(pod)][pod.uid] = pod
@@ -127,6 +134,7 @@ class ServiceUpdates:
         for _, name in sorted((at, name) for name, at in self._due.items() if max(at, self._rest_until) <= now):
             del self._due[name]
             self._schedule_partners(name, now)
+            core.run(movable_replicas.check(core, cache.services[name]), now)
             self._report_rollout(cache.services[name], now)
             for pod, annotations in self._annotations(cache.services[name]):
                 if writes == MOST_WRITES:

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from scheduler.common.http import extender_messages
-from scheduler.lifecycle.detectors import unhealthy_pods
+from scheduler.gang.constraints import pool_replicas
 from scheduler.model import names
 from scheduler.service.replica import extender_answers
 from tests.scenarios.differential import sites
@@ -158,7 +158,7 @@ def test_a_lesser_reason_hides_no_fatal_one(overruled):
 
 
 def test_unready_replicas_need_capacity_too_and_block_no_other_for_ever(monkeypatch):
-    monkeypatch.setattr(unhealthy_pods, "STARTUP_S", 60)
+    monkeypatch.setattr(pool_replicas, "STARTUP_S", 60)
 
     async def play(site):
         rest, chat = await site.train("rest", 1, 8), await site.serve("chat", 2, 8)

@@ -109,7 +109,7 @@ def test_reservations(read):
 def test_inference(read):
     async def play(reader):
         await reader.follow("Run a service")
-        assert len(set(nodes_of_pods(reader))) == 3
+        assert len(set(nodes_of_pods(reader))) == 2
         await reader.follow("Clean up")
 
     read("inference", 3, play)
