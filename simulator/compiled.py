@@ -194,7 +194,7 @@ class Compiled:
         self.jobs = _jobs(trace, kind, self.classes)
         self.nodes = arrays.nodes_of(snapshots.empty(fleet))
         self.rule = arrays.rule_of(scored)
-        self.fabric = tree.tree_of(fleet, scored.policy.spec.gangs, tiers, scored.tables.prices.pressure)
+        self.fabric = tree.with_models(tree.tree_of(fleet, scored.policy.spec.gangs, tiers), scored)
         self.counts = tree.counts_of(fleet)
         changes = 2 * int(self.classes.size[kind].sum()) if len(trace) else 0
         self.rows = rows.new_rows(self.nodes, self.pods, changes)
@@ -239,10 +239,9 @@ class Compiled:
         self._updated += 1
         self.scored = self.scored.with_mix(self._updates.pop()[1])
         self.rule = arrays.rule_of(self.scored, self._measure)
-        pressure = self.scored.tables.prices.pressure
+        pressure, self.fabric = self.fabric.pressure, tree.with_models(self.fabric, self.scored)
         moves_gangs = not np.array_equal(pressure, self.fabric.pressure)  # all that they read of the mix
         moves_pods = len(self.scored.topology.shapes) > 1  # Equal machines have the same best GPUs.
-        self.fabric = self.fabric._replace(pressure=pressure)
         begin(self.run, self.nodes, self.rule, self.rows)
         if self.quick is not None and self.quick[0].least_bandwidth:
             for number, gang in enumerate(self._examples):
@@ -452,28 +451,28 @@ def _gang_rows(
     priced = any(any(model_prices.weights(search, scored.demand(pod))) for pod in wanted)
     models = arrays.gpu_models(fleet) if priced else []
     roles: list[Role] = []
-    bounds, first_row = [], []
+    bounds, first_row, totals = [], [], []
     for gang in examples:
         first_row.append(len(roles) * (1 + len(models)) if gang.size > 1 else -1)
         for role in gang.roles if gang.size > 1 else ():
             whole = gang.constraint if role is gang.roles[-1] else TopologyConstraint(gang.constraint.required)
             bounds.append(domain_capacity.bounds(fleet.tree, whole, role))
             roles.append(role)
-    best, best_unknown = (
-        np.array(
-            [
-                gang_prices.best_possible(fleet, role.request.gpu_models, rule, _whole_gpus(role), unknown)
-                for role in roles
-            ],
-            dtype=np.int64,
-        )
-        for unknown in (False, True)
-    )
+            totals.append(sum(map(_whole_gpus, gang.roles)))
+
+    def best(gpus: list[int]) -> Ints:
+        each = [
+            gang_prices.best_possible(fleet, role.request.gpu_models, rule, count, unknown)
+            for unknown in (False, True)
+            for role, count in zip(roles, gpus, strict=True)
+        ]
+        return np.repeat(np.array(each, dtype=np.int64), 1 + len(models))
+
     ganged = gangs.new_gangs(
         np.array([wanted.index(role.request) for role in roles], dtype=np.int64),
         np.array([role.count for role in roles], dtype=np.int64),
         np.array([bound.required for bound in bounds], dtype=np.int64),
-        best,
+        tree.NOTHING,
         len(fleet.tree.names),
         len(fleet.nodes),
         np.array([bound.preferred for bound in bounds], dtype=np.int64),
@@ -481,8 +480,9 @@ def _gang_rows(
     )
     for gang, row in zip(examples, first_row, strict=True):
         if len(gang.roles) > 1:
-            ganged.last[row] = row + 1 + len(models)
-    return ganged._replace(best=np.append(ganged.best, np.repeat(best_unknown, 1 + len(models)))), first_row
+            own = row + np.arange(1 + len(models))
+            ganged.last[own] = own + len(own)
+    return ganged._replace(best=best(list(map(_whole_gpus, roles))), best_with_last=best(totals)), first_row
 
 
 def _whole_gpus(role: Role) -> int:

@@ -147,6 +147,8 @@ def run_time_of(setting: Setting, stated: str) -> scoring_policies.RunTime:
     """Return what a policy states. A wrong one takes a cheap split for costly or the reverse, or all GPUs for equal."""
     if stated and setting == TWO_SPEEDS:
         return scoring_policies.RunTime(gpuSpeeds=SPEEDS if stated == "true" else dict.fromkeys(SPEEDS, 1))
+    if stated == "true" and setting == GENERATIONS:
+        return scoring_policies.RunTime(gpuSpeeds=dict.fromkeys(("H100", "A100", "L40S"), 1))
     if stated and setting.cluster in CLUSTERS:
         wrong = 10 if setting.split_percent >= 50 else 50
         return scoring_policies.RunTime(crossingPercent={"rack": setting.split_percent if stated == "true" else wrong})

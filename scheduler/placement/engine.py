@@ -2,18 +2,20 @@
 
 import itertools
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
-
-import numpy as np
+from dataclasses import replace
 
 from scheduler.model import causes, gangs, reasons, requests
 from scheduler.placement import alike_devices, alternatives, bandwidths, device_choice, placements, scorings, searches
 from scheduler.placement.feasibility import domain_capacity, node_capacity, refusals
-from scheduler.placement.packing import assigned_domains, bound_gangs, gang_prices, mixed_requests, role_choice
-from scheduler.snapshot import bulk, demands, snapshots, topologies
-
-TRIES = 32
-"""The maximum number of domains to try for a multi-role gang. A single role always fits in the first candidate."""
+from scheduler.placement.packing import (
+    assigned_domains,
+    bound_gangs,
+    gang_prices,
+    mixed_requests,
+    role_choice,
+    several_roles,
+)
+from scheduler.snapshot import snapshots, topologies
 
 NODE = "node"
 """The finest topology level. It is the only level at which a pod limit cannot constrain a single pod."""
@@ -57,9 +59,10 @@ def place(
     Notes
     -----
     The policy's pod rule places a standalone pod without constraints. For a single role, the engine computes the
-    capacity of every domain and applies the domain rule. For several roles, it tries the domains that fit each role and
-    their total, tightest first, and places the roles one by one, hardest first, on a copy of the snapshot. A group of
-    roles that must share a domain is placed in the same way inside the gang's domain.
+    capacity of every domain and applies the domain rule. Roles with equal devices and constraints count as one. For
+    others, it tries the domains that fit each role and their total, tightest first, places the roles one by one, hardest
+    first, and compares the prices of the whole gang. A group of roles that must share a domain is placed in the same way
+    inside the gang's domain.
 
     Alternative requests are tried in the order of `alternatives.ways`, then of `mixed_requests.ways`.
 
@@ -251,7 +254,7 @@ def _fits(search: searches.Search, gang: gangs.Gang) -> bool:
         return isinstance(_place(search, gang), placements.Placement)
     counts = refusals.smallest(gang)
     if sum(count > 0 for count in counts) > 1:
-        return _choose_roles(search, gang, counts) is not None
+        return several_roles.fits(search, gang, counts)
     row = next(row for row, count in enumerate(counts) if count)
     limit = domain_capacity.bounds(search.tree, gang.constraint, gang.roles[row])
     held = role_choice.capacity_within(search, search.score.demand(gang.roles[row].request), limit)
@@ -279,149 +282,10 @@ def _choose(search: searches.Search, gang: gangs.Gang, counts: Sequence[int]) ->
     """Choose nodes for `counts` pods of each role; roles without pods are left out."""
     filled = [row for row, count in enumerate(counts) if count]
     if len(filled) > 1:
-        return _choose_roles(search, gang, counts)
+        return several_roles.choose(search, gang, counts)
     [row] = filled
     pod = search.score.demand(gang.roles[row].request)
     limit = domain_capacity.bounds(search.tree, gang.constraint, gang.roles[row])
     held = role_choice.capacity(search.snapshot, pod, limit)
     only = role_choice.choose(search, pod, held, counts[row])
     return None if only is None else [role_choice.with_grants(search, pod, only)]
-
-
-def _choose_roles(search: searches.Search, gang: gangs.Gang, counts: Sequence[int]) -> list[role_choice.Chosen] | None:
-    """Choose nodes and devices for `counts` pods of each role of a multi-role gang, or return None."""
-    limits = [domain_capacity.bounds(search.tree, gangs.TopologyConstraint(), role) for role in gang.roles]
-    wanted = [search.score.demand(role.request) for role in gang.roles]
-    shared = {role.name: domain_capacity.shared(search.tree, group) for group in gang.groups for role in group}
-    filled = [
-        _Part(row, wanted[row], limits[row], count, shared.get(gang.roles[row].name))
-        for row, count in enumerate(counts)
-        if count
-    ]
-    for _, parts in itertools.groupby(_joined(filled), lambda part: part.unit):
-        group = list(parts)
-        if len(group) > 1 and not _common_domains(search, _shared_limit(search, group), group):
-            return None
-    limit = domain_capacity.bounds(search.tree, gang.constraint, gangs.Role("", 1, requests.PodRequest()))
-    chosen = _choose_parts(search, limit, filled)
-    return None if chosen is None else [chosen[part.row] for part in filled]
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class _Part:
-    """The pods of one role of a multi-role gang.
-
-    Attributes
-    ----------
-    shared : TopologyConstraint or None
-        The constraint of the role's group, if the role must share a domain with other roles.
-    """
-
-    row: int
-    pod: demands.Demand
-    limit: domain_capacity.Bounds
-    count: int
-    shared: gangs.TopologyConstraint | None = None
-
-    @property
-    def unit(self) -> gangs.TopologyConstraint | int:
-        """Return a grouping key that is equal exactly for the roles that must share a domain."""
-        return self.shared or self.row
-
-
-def _choose_parts(
-    search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[_Part]
-) -> dict[int, role_choice.Chosen] | None:
-    """Place the roles in `parts` in one domain, trying each candidate domain with each role order; None on failure."""
-    for domain in _common_domains(search, limit, parts)[:TRIES]:
-        for order in _orders(search.inside(domain), parts):
-            chosen = _fill_roles(search.on(search.snapshot.copy()).inside(domain), order)
-            if chosen is not None:
-                return chosen
-    return None
-
-
-def _orders(search: searches.Search, parts: Sequence[_Part]) -> Iterator[Sequence[_Part]]:
-    """Yield the role orders to try: largest request first, the reverse, then fewest feasible nodes first.
-
-    The last order matters if some roles are limited to a few nodes, which the others would otherwise take. The roles of
-    a group stay adjacent.
-    """
-    hardest = _joined(sorted(parts, key=lambda part: (-part.pod.gpus, -part.pod.cpu_milli, part.row)))
-    yield hardest
-    yield hardest[::-1]
-    capacity = {part.row: role_choice.capacity_within(search, part.pod, part.limit).per_domain for part in parts}
-    scarcest = _joined(sorted(hardest, key=lambda part: int(np.count_nonzero(capacity[part.row]))))
-    if scarcest not in (hardest, hardest[::-1]):
-        yield scarcest
-
-
-def _joined(parts: Sequence[_Part]) -> list[_Part]:
-    """Reorder the roles so that roles which must share a domain directly follow the first of them."""
-    turns = {unit: turn for turn, unit in enumerate(dict.fromkeys(part.unit for part in parts))}
-    return sorted(parts, key=lambda part: turns[part.unit])
-
-
-def _fill_roles(search: searches.Search, order: Sequence[_Part]) -> dict[int, role_choice.Chosen] | None:
-    """Place the roles in the given order, allocating in `search.snapshot` along the way. Return None if one fails."""
-    chosen: dict[int, role_choice.Chosen] = {}
-    for _, parts in itertools.groupby(order, lambda part: part.unit):
-        new = _fill_unit(search, list(parts))
-        if new is None:
-            return None
-        chosen |= new
-        if len(chosen) < len(order):
-            for role in new.values():
-                bulk.take_all(search.snapshot, role.grants)
-    return chosen
-
-
-def _fill_unit(search: searches.Search, parts: Sequence[_Part]) -> dict[int, role_choice.Chosen] | None:
-    """Place one role in the searched domain, or several roles that must stay together in one domain inside it."""
-    if len(parts) > 1:
-        return _choose_parts(search, _shared_limit(search, parts), [replace(part, shared=None) for part in parts])
-    [part] = parts
-    held = role_choice.capacity_within(search, part.pod, part.limit)
-    nodes = role_choice.choose(search, part.pod, held, part.count)
-    return None if nodes is None else {part.row: role_choice.with_grants(search, part.pod, nodes)}
-
-
-def _shared_limit(search: searches.Search, group: Sequence[_Part]) -> domain_capacity.Bounds:
-    """Return the topology bounds of a group of roles that must share a domain inside the searched domain."""
-    here = gangs.TopologyConstraint(search.tree.levels[search.tree.level[search.within]])
-    role = gangs.Role("", 1, requests.PodRequest(), here)
-    return domain_capacity.bounds(search.tree, group[0].shared or here, role)
-
-
-def _need_own_nodes(fleet: topologies.Topology, parts: Sequence[_Part]) -> bool:
-    """Return whether every pod needs its own node, because no node has enough GPUs for any two of them."""
-    whole = (
-        part.pod.gpus * (part.pod.kind is requests.RequestKind.WHOLE)
-        for part in parts
-        for _ in range(min(part.count, 2))
-    )
-    return sum(sorted(whole)[:2]) > int(fleet.gpus.max(initial=0))
-
-
-def _common_domains(search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[_Part]) -> list[int]:
-    """Return the domains that fit each role separately and the roles' total resources, in the order to try them."""
-    snapshot, fabric_tree, rule = search.snapshot, search.tree, search.score.policy.spec.gangs.domains
-    nodes = np.minimum(fabric_tree.first_node, len(snapshot.up) - 1)
-    able = (fabric_tree.level >= limit.required) & (fabric_tree.ancestor[limit.required][nodes] >= 0)
-    able[: search.within] = able[fabric_tree.end[search.within] :] = False
-    held = [role_choice.capacity(snapshot, part.pod, part.limit) for part in parts]
-    for part, capacity in zip(parts, held, strict=True):
-        able &= capacity.whole >= part.count
-    if _need_own_nodes(snapshot.topology, parts):  # Otherwise domains with scattered GPUs would exhaust `TRIES`.
-        usable = np.any([capacity.pods for capacity in held], axis=0).astype(np.int64)
-        able &= fabric_tree.sums(usable) >= sum(part.count for part in parts)
-    for _, _, free, need in refusals.sums(snapshot, [part.pod for part in parts], [part.count for part in parts]):
-        able &= free >= need
-    vertices = np.flatnonzero(able)
-    if rule == "first-fit":
-        return [int(vertex) for vertex in vertices[fabric_tree.level[vertices] == limit.required]]
-    if rule != "opportunity-cost":
-        level = max(limit.required, limit.preferred, 0)
-        vertices = vertices[fabric_tree.level[vertices] <= level]
-    keys = (vertices, held[0].whole[vertices], snapshot.free_in[vertices], -fabric_tree.level[vertices])
-    return [int(vertex) for vertex in vertices[np.lexsort(keys)]]

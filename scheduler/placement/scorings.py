@@ -8,8 +8,8 @@ from numpy.typing import NDArray
 
 from scheduler.model import gangs, requests
 from scheduler.placement import expected_pods, placements, scoring_policies
-from scheduler.placement.pricing import targets
-from scheduler.placement.score import cost_rows, kubernetes, openings, opportunity, published, tables
+from scheduler.placement.pricing import speed_prices, targets
+from scheduler.placement.score import broken_domains, cost_rows, kubernetes, openings, opportunity, published, tables
 from scheduler.snapshot import demands, snapshots, topologies
 
 RULES: dict[scoring_policies.PodRule, cost_rows.Rule] = {
@@ -71,6 +71,8 @@ class Scoring:
         Each tenant followed by its ancestors, nearest first. A tenant inherits the nearest policy.
     learned : bool
         Whether `target` was learned. It then outlasts changes of the topology.
+    slower : ndarray of int64, shape (N,)
+        The result of `speed_prices.slower`. It is all zero unless `speeds_differ`.
     """
 
     policy: scoring_policies.ScoringPolicy
@@ -81,7 +83,8 @@ class Scoring:
     _demands: dict[requests.PodRequest, demands.Demand] = field(default_factory=dict)
     _rows: dict[requests.PodRequest, cost_rows.Row] = field(default_factory=dict)
     _opened: openings.Openings | None = None
-    _by_tie: NDArray[np.intp] = field(init=False)
+    slower: NDArray[np.int64] = field(init=False)
+    speeds_differ: bool = field(init=False)
     assignment: scoring_policies.Assignment = field(default_factory=scoring_policies.Assignment, kw_only=True)
     compiled_with: scoring_policies.ScoringPolicy | None = field(default=None, kw_only=True)
     ancestors: Mapping[str, tuple[str, ...]] = field(default_factory=dict, kw_only=True)
@@ -89,7 +92,8 @@ class Scoring:
     _others: dict[str, "Scoring"] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
-        self._by_tie = np.argsort(self.topology.tie)
+        self.slower = speed_prices.slower(self.topology, self.policy.spec.run_time.speeds)
+        self.speeds_differ = bool(self.slower.any())
 
     def for_gang(self, gang: gangs.Gang) -> "Scoring":
         """Return the scoring under the policy that a gang names if that exists, else its tenant's, else the cluster's."""
@@ -161,46 +165,55 @@ class Scoring:
     def choose(
         self, snapshot: snapshots.Snapshot, wanted: demands.Demand, low: int = 0, high: int | None = None
     ) -> NodeChoice | None:
-        """Return the best node in ``[low, high)`` for one pod, None if it fits nowhere.
-
-        Notes
-        -----
-        The total order is (cost with the scarcity price, tie rank of the node). Nothing in the snapshot changes.
-        """
+        """Return the best node in ``[low, high)`` for one pod, None if it fits nowhere. It is the first in `order`."""
         row = self.row(snapshot, wanted)
-        if low or high not in (None, len(row.cost)):
-            return self._choose_within(row, low, high)
-        cost = row.ranked
-        for opens in self._openings(snapshot, wanted):
-            cost = cost + opens[self._by_tie]
-        best = int(cost.argmin()) if len(cost) else 0
-        if not len(cost) or cost[best] >= cost_rows.INFEASIBLE:
+        cost = self._full_costs(row)[low:high]
+        least = int(cost.min(initial=cost_rows.INFEASIBLE))
+        if least >= cost_rows.INFEASIBLE:
             return None
-        node = int(self._by_tie[best])
-        return NodeChoice(node, int(row.gpu[node]), int(cost[best]))
+        ties = low + np.flatnonzero(cost == least)
+        keys = self._rack_keys(row, ties)
+        ties = ties[keys == keys.min()]
+        node = int(ties[self.topology.tie[ties].argmin()])
+        return NodeChoice(node, int(row.gpu[node]), least)
 
-    def _choose_within(self, row: cost_rows.Row, low: int, high: int | None) -> NodeChoice | None:
-        """Return the cheapest node in ``[low, high)``, or None if the pod fits on none."""
-        cost = row.cost[low:high]
-        for opens in self._openings(row.snapshot, row.wanted):
-            cost = cost + opens[low:high]
-        if not len(cost) or cost.min() >= cost_rows.INFEASIBLE:
-            return None
-        ties = np.flatnonzero(cost == cost.min())
-        node = low + int(ties[self.topology.tie[low:high][ties].argmin()])
-        return NodeChoice(node, int(row.gpu[node]), int(cost[node - low]))
+    def order(self, row: cost_rows.Row) -> NDArray[np.intp]:
+        """Return all nodes, the best for a pod first: by cost, then by `broken_domains.keys`, then by tie rank."""
+        return np.lexsort((self.topology.tie, self._rack_keys(row, np.arange(len(row.cost))), self._full_costs(row)))
+
+    def _full_costs(self, row: cost_rows.Row) -> NDArray[np.int64]:
+        """Return a row's costs with the terms that depend on the rest of the cluster."""
+        cost = sum(self._openings(row.snapshot, row.wanted), row.cost)
+        if terms := self._speed_terms(row.snapshot, row.wanted):
+            return np.where(cost < cost_rows.INFEASIBLE, sum(terms.values(), cost), cost)
+        return cost
+
+    def _prices_gpus(self, wanted: demands.Demand) -> bool:
+        return self.policy.spec.pods.rule == "opportunity-cost" and wanted.gpus > 0
+
+    def _rack_keys(self, row: cost_rows.Row, nodes: NDArray[np.int64]) -> NDArray[np.int64]:
+        return broken_domains.keys(row.snapshot, nodes) if self._prices_gpus(row.wanted) else np.zeros_like(nodes)
+
+    def _speed_terms(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> dict[str, NDArray[np.int64]]:
+        if not self.speeds_differ or not self._prices_gpus(wanted):
+            return {}
+        return {name: each * wanted.total_gpu_milli for name, each in self.at_use(speed_prices.use(snapshot)).items()}
+
+    def at_use(self, steps: NDArray[np.int64]) -> dict[str, NDArray[np.int64]]:
+        """Return by term what the speeds of GPUs add to the cost of a milli-GPU on each node, at some steps of use."""
+        speed, pressure = (self.tables.weights.get(name, 0) for name in ("bandwidth", "pressure"))
+        constant = self.tables.prices.pod_pressure
+        current = speed_prices.pressure_at(steps, constant, self.slower, speed, pressure)
+        return {"speed": speed * self.slower, "pressure": pressure * (current - constant)}
 
     def ranking(
         self, snapshot: snapshots.Snapshot, wanted: demands.Demand, low: int, high: int, most: int
     ) -> list[NodeChoice]:
         """Return the best nodes in ``[low, high)`` for one pod, at most `most`; the first is what `choose` returns."""
         row = self.row(snapshot, wanted)
-        cost = row.cost[low:high]
-        for opens in self._openings(snapshot, wanted):
-            cost = cost + opens[low:high]
-        order = np.lexsort((self.topology.tie[low:high], cost))[:most]
-        able = order[cost[order] < cost_rows.INFEASIBLE]
-        return [NodeChoice(low + n, int(row.gpu[low + n]), int(cost[n])) for n in able.tolist()]
+        cost, order = self._full_costs(row), self.order(row)
+        able = order[(low <= order) & (order < high) & (cost[order] < cost_rows.INFEASIBLE)]
+        return [NodeChoice(n, int(row.gpu[n]), int(cost[n])) for n in able[:most].tolist()]
 
     def terms(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, chosen: NodeChoice) -> placements.Terms:
         """Break the cost of a node choice down into its nonzero weighted terms, which add up to the cost.
@@ -216,7 +229,9 @@ class Scoring:
             for name, weight in self.tables.weights.items():
                 alone = replace(self.tables, weights=dict.fromkeys(self.tables.weights, 0) | {name: weight})
                 terms[name] = int(opportunity.opportunity_cost(alone, snapshot, wanted, nodes)[0][0])
-            terms["scarcity"] = sum(int(opens[chosen.node]) for opens in self._openings(snapshot, wanted))
+            terms["scarcity"] = int(self.scarcity(snapshot, wanted)[chosen.node])
+            for name, each in self._speed_terms(snapshot, wanted).items():
+                terms[name] = terms.get(name, 0) + int(each[chosen.node])
         return tuple((name, term) for name, term in terms.items() if term) or (("cost", chosen.cost),)
 
     def grant(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, chosen: NodeChoice) -> snapshots.Grant:
@@ -255,13 +270,13 @@ class Scoring:
         return row
 
     def scarcity(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> NDArray[np.int64]:
-        """Return the pod's extra cost on each node for using a scarce empty node. Only this term depends on other nodes."""
+        """Return the pod's extra cost on each node for using a scarce empty node."""
         nothing = np.zeros(len(snapshot.up), dtype=np.int64)
         return sum(self._openings(snapshot, wanted), nothing)
 
     def _openings(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> Iterator[NDArray[np.int64]]:
         """Yield per-node penalties for putting the pod on a scarce empty node, one array for each node size above the pod's."""
-        if self.policy.spec.pods.rule != "opportunity-cost" or not wanted.gpus:
+        if not self._prices_gpus(wanted):
             return
         if self._opened is None or self._opened.snapshot is not snapshot:
             self._opened = openings.new_openings(snapshot)

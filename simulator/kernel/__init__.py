@@ -9,6 +9,7 @@ fragmentation  -- fragmentation of one node
 rules          -- cost of one pod on one node
 rows           -- cost rows with block minima
 tree           -- the fabric and its occupancy
+standalone_pods -- GPU speeds and racks in the choice of a pod's node
 gangs          -- the default domain rule
 uneven_gangs   -- gangs with a smaller last pod
 peer_rules     -- first fit, and Kueue's domain rules

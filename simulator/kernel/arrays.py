@@ -9,6 +9,7 @@ from numpy.typing import NDArray
 
 from scheduler.model.requests import PodRequest, RequestKind
 from scheduler.placement import bandwidths, scoring_policies, scorings
+from scheduler.placement.pricing import speed_prices
 from scheduler.placement.score import fragmentation
 from scheduler.snapshot import snapshots, topologies
 
@@ -69,13 +70,16 @@ class Target(NamedTuple):
 
 
 _EMPTY: Ints = np.zeros(0, dtype=np.int64)
+NO_TABLE: Ints = np.zeros((0, 0), dtype=np.int64)
+EVERY_STEP = np.arange(len(speed_prices.PROTECTION))[:, None]
 _NO_TARGET = Target(_EMPTY, _EMPTY, _EMPTY, _EMPTY, _EMPTY, 0)
 
 
 class Rule(NamedTuple):
     """Tables of the pod rule; `weight` in the order of `WEIGHT_NAMES`, `whole` per machine size (per 1024).
 
-    `measured` is the workload for which a replay reports fragmentation. No decision reads it.
+    `measured` is the workload for which a replay reports fragmentation. No decision reads it. `by_use` is the sum of
+    ``Scoring.at_use`` by step and node number, or empty if all GPUs are equally fast.
     """
 
     number: int
@@ -92,6 +96,7 @@ class Rule(NamedTuple):
     weight: Ints
     seed: int
     measured: Target = _NO_TARGET
+    by_use: Ints = NO_TABLE
 
 
 def nodes_of(snapshot: snapshots.Snapshot) -> Nodes:
@@ -168,6 +173,7 @@ def rule_of(scored: scorings.Scoring, measured: fragmentation.Fragmentation | No
         weight=np.array([tables.weights.get(name, 0) for name in WEIGHT_NAMES], dtype=np.int64),
         seed=scored.seed,
         measured=_target(fleet, measured or tables.whole),
+        by_use=np.add(*scored.at_use(EVERY_STEP).values()) if scored.speeds_differ else NO_TABLE,
     )
 
 

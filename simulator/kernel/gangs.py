@@ -12,6 +12,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from scheduler.placement.bandwidths import HALF_PACE_MB_S
 from scheduler.placement.packing import default_rule
 from simulator.kernel import jit, rules, tree
 from simulator.kernel.rows import is_lost, logged
@@ -31,7 +32,8 @@ class Gangs(NamedTuple):
     `seen` of the log of changes. Where the choice of GPU models has a price, a class has `alone` further rows behind
     its own: its capacity on the nodes of one `model` each. Workers with a smaller last pod have its row in `last`,
     which has the preferred level of their gang. `beam` is the default rule's. Where links are unknown, `best` goes on
-    with the figures for such nodes. The others are buffers of one decision.
+    with the figures for such nodes. `best_with_last` is the same for the whole gang.
+    The others are buffers of one decision.
     """
 
     pod: Ints
@@ -52,6 +54,7 @@ class Gangs(NamedTuple):
     model: Ints = tree.NOTHING
     last: Ints = tree.NOTHING
     beam: int = default_rule.NODE_BEAM
+    best_with_last: Ints = tree.NOTHING
 
 
 def new_gangs(
@@ -129,7 +132,7 @@ def _count(gangs, fabric, nodes, pods, c, row):  # type: ignore[no-untyped-def]
                     gangs.room[own, vertex] += change
 
 
-@jit.hot
+@jit.inner
 def choose(gangs, fabric, counts, nodes, pods, c, within=0):  # type: ignore[no-untyped-def]
     """Fill ``gangs.chosen`` with the nodes of a gang, ascending; return ``(nodes, bandwidth)``, (0, 0) if it does not fit.
 
@@ -151,7 +154,7 @@ def choose(gangs, fabric, counts, nodes, pods, c, within=0):  # type: ignore[no-
         for domain in (first, second):
             if domain >= 0:
                 _fill(gangs, fabric, counts, own, domain, gangs.other)
-                price, its = price_of(gangs, fabric, counts, nodes, pods, c, gangs.other)
+                price, its = price_of(gangs, fabric, counts, nodes, pods, c, gangs.other, NO_NODE)
                 if speed < 0 or price < least:
                     least = price
                     speed = its
@@ -345,23 +348,24 @@ def mask_of(fabric, nodes, pods, p, node, count):  # type: ignore[no-untyped-def
     return fabric.union[fabric.union_start[shape] + count * fabric.masks[shape] + free]
 
 
-@jit.hot
-def price_of(gangs, fabric, counts, nodes, pods, c, chosen):  # type: ignore[no-untyped-def]
-    """Return price and bandwidth of a gang on these nodes; twin of ``gang_prices.prices``."""
-    p, need = gangs.pod[c], gangs.need[c]
-    speed = bandwidth(gangs, fabric, nodes, pods, c, chosen, NO_NODE)
+@jit.inner
+def price_of(gangs, fabric, counts, nodes, pods, c, chosen, smaller=-1):  # type: ignore[no-untyped-def]
+    """Return price and bandwidth of a gang on these nodes; twin of ``gang_prices.prices``. See also `bandwidth`."""
+    p, need = gangs.pod[c], gangs.need[c] + (smaller >= 0)
+    speed = bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller)
     whole = pods.kind[p] == rules.WHOLE
     k = pods.gpus[p] if whole else 0
+    fewer = k - pods.gpus[gangs.pod[gangs.last[c]]] if smaller >= 0 else 0
     unknown = False
     for i in range(need if len(nodes.unknown) else 0):
         unknown = unknown or nodes.unknown[fabric.row[chosen[i]]]
-    best = gangs.best[c + len(gangs.pod) * unknown]
+    best = (gangs.best_with_last if smaller >= 0 else gangs.best)[c + len(gangs.pod) * unknown]
     short = min(1000, max(0, 1000 - 1000 * speed // best)) if best > 0 else 0
     lost_nodes = 0
     for i in range(need):
         node = chosen[i]
         size, free = nodes.gpus[fabric.row[node]], counts.free[node]
-        lost_nodes += fabric.worth_node[size, free] - fabric.worth_node[size, free - k]
+        lost_nodes += fabric.worth_node[size, free] - fabric.worth_node[size, free - k + fewer * (node == smaller)]
     lost_domains = 0
     span = need
     for level in range(1, fabric.ancestor.shape[0] - 1):
@@ -377,23 +381,29 @@ def price_of(gangs, fabric, counts, nodes, pods, c, chosen):  # type: ignore[no-
                 span += 1
                 before = fabric.worth_start[vertex] + counts.intact[vertex]
                 lost_domains += fabric.worth_domain[before] - fabric.worth_domain[before - broken]
-    price = fabric.weight[0] * need * k * short + fabric.weight[1] * lost_nodes
+    price = fabric.weight[0] * (need * k - fewer) * short + fabric.weight[1] * lost_nodes
     price += fabric.weight[2] * lost_domains + fabric.weight[3] * 1000 * span
-    return price + (k * _models(fabric, need, chosen) if _alone(gangs, c) else 0), speed
+    if whole and len(fabric.slower) and (_alone(gangs, c) or gangs.model[c] >= 0):
+        price += _models(fabric, counts, need, chosen, k, smaller, fewer, 0 if unknown else speed)
+    return price, speed
 
 
 @jit.inner
-def _models(fabric, need, chosen):  # type: ignore[no-untyped-def]
-    """Return the price of the GPU models of some nodes, for each GPU of a pod; twin of ``model_prices.terms``."""
-    slowest = NO_LIMIT
+def _models(fabric, counts, need, chosen, k, smaller, fewer, mb_s):  # type: ignore[no-untyped-def]
+    """Return the price of k GPUs on each of some nodes, and `fewer` on one, by model; twin of ``model_prices.added``."""
+    least, slower = NO_LIMIT, 0
     for i in range(need):
+        slower = max(slower, fabric.slower[chosen[i]])
         if fabric.speed[chosen[i]] > 0:
-            slowest = min(slowest, fabric.speed[chosen[i]])
+            least = min(least, fabric.speed[chosen[i]])
+    lead = (fabric.slowest - slower) * min(mb_s or HALF_PACE_MB_S, HALF_PACE_MB_S) // HALF_PACE_MB_S
     price = 0
     for i in range(need):
-        price += fabric.weight[4] * fabric.pressure[chosen[i]]
-        if fabric.speed[chosen[i]] > 0:
-            price += fabric.weight[5] * (1000 - 1000 * slowest // fabric.speed[chosen[i]])
+        node = chosen[i]
+        each = fabric.weight[-3] * fabric.pressure[tree.use(fabric, counts, node), node]
+        if fabric.speed[node] > 0:
+            each += fabric.weight[-2] * (1000 - 1000 * least // fabric.speed[node])
+        price += (k - fewer * (node == smaller)) * (each + fabric.weight[-1] * (fabric.slowest - lead))
     return price
 
 

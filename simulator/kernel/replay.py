@@ -10,7 +10,18 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from simulator.kernel import gangs, jit, peer_rules, references, rows, rules, slowdowns, tree, uneven_gangs
+from simulator.kernel import (
+    gangs,
+    jit,
+    peer_rules,
+    references,
+    rows,
+    rules,
+    slowdowns,
+    standalone_pods,
+    tree,
+    uneven_gangs,
+)
 
 Ints = NDArray[np.int64]
 Floats = NDArray[np.float64]
@@ -314,22 +325,16 @@ def find(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, 
         last = ganged.last[gang]
         for turn in range(1 + (last >= 0)):
             gangs.refresh(ganged, fabric, nodes, pods, scored, last if turn else gang)
-        within = uneven_gangs.domain(ganged, fabric, counts, gang) if last >= 0 else 0
-        if within < 0:
-            return NO_ROOM
-        if last >= 0 and (fabric.rule != tree.OPPORTUNITY or ganged.need[gang] == 1):
-            uneven_gangs.choose_nodes(ganged, fabric, counts, nodes, pods, gang, within)
-            placed, speed = ganged.need[gang], 0
+        if last >= 0:
+            placed, speed = uneven_gangs.place(run, ganged, fabric, counts, nodes, pods, gang, slot)
         elif fabric.rule == tree.OPPORTUNITY:
-            placed, speed = gangs.choose(ganged, fabric, counts, nodes, pods, gang, within)
+            placed, speed = gangs.choose(ganged, fabric, counts, nodes, pods, gang, np.int64(0))
         else:
             placed = peer_rules.choose(ganged, fabric, gang)
             speed = gangs.bandwidth(ganged, fabric, nodes, pods, gang, ganged.chosen, gangs.NO_NODE) if placed else 0
-        for i in range(placed):
+        for i in range(placed if last < 0 else 0):
             run.slot_row[slot + i] = fabric.row[ganged.chosen[i]]
             run.slot_mask[slot + i] = gangs.mask_of(fabric, nodes, pods, p, ganged.chosen[i], pods.gpus[p])
-        if last >= 0:
-            speed = uneven_gangs.add_last(run, ganged, fabric, counts, nodes, pods, gang, within, slot)
         if not placed:
             return NO_ROOM
         for i in range(classes.size[c] if len(nodes.unknown) else 0):
@@ -339,6 +344,7 @@ def find(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, 
     row = _lone(run, nodes, pods, rule, scored, p)
     if row < 0:
         return NO_ROOM
+    row = standalone_pods.improve(scored, nodes, pods, rule, fabric, counts, run.prices, p, row)
     node = nodes.order[row]
     run.slot_row[slot] = row
     if pods.kind[p] != rules.WHOLE:

@@ -8,11 +8,13 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.placement import bandwidths, scoring_policies
+from scheduler.placement import bandwidths, gpu_speeds, scoring_policies, scorings
 from scheduler.placement.feasibility import domain_capacity
 from scheduler.placement.packing import gang_prices, model_prices
+from scheduler.placement.pricing import speed_prices
+from scheduler.placement.score import broken_domains
 from scheduler.snapshot import topologies
-from simulator.kernel import jit
+from simulator.kernel import arrays, jit
 
 Ints = NDArray[np.int64]
 
@@ -36,7 +38,8 @@ class Tree(NamedTuple):
     every node, `shape` its machine shape. `union`, `ring` and `nic` are the tables of ``bandwidths.Rates``, `worth_*`
     those of ``gang_prices.FreePrices``, `factor` the per-mille oversubscription of every level. `pressure` and `speed`
     say for every node what `model_prices` knows of its GPU model. `rule` is the number of the domain rule, `alphabet`
-    the rank of every vertex by the names on its path.
+    the rank of every vertex by the names on its path. `with_models` sets `pressure`, by step of use, and the speeds.
+    `model` and `model_gpus` are ``speed_prices.models``, and `run_*` the fields of ``broken_domains.Runs``.
     """
 
     level: Ints
@@ -63,27 +66,36 @@ class Tree(NamedTuple):
     worth_start: Ints
     factor: Ints
     weight: Ints
-    pressure: Ints = NOTHING
+    pressure: Ints = arrays.NO_TABLE
     speed: Ints = NOTHING
     rule: int = OPPORTUNITY
     alphabet: Ints = NOTHING
+    slower: Ints = NOTHING
+    slowest: int = 0
+    gpus: int = 0
+    model: Ints = NOTHING
+    model_gpus: Ints = NOTHING
+    run_first: Ints = NOTHING
+    run_above: Ints = arrays.NO_TABLE
+    run_gpus: Ints = arrays.NO_TABLE
+    run_of: Ints = NOTHING
 
 
 class Counts(NamedTuple):
-    """What changes with every placement: wholly free GPUs per node and domain, untouched nodes per domain."""
+    """What changes with every placement: wholly free GPUs per node and domain, untouched nodes, used GPUs per model."""
 
     free: Ints
     free_in: Ints
     intact: Ints
+    model_used: Ints = NOTHING
 
 
 def tree_of(
     fleet: topologies.Topology,
     gangs: scoring_policies.GangScoring,
     tiers: bandwidths.Tiers,
-    pressure: Ints = NOTHING,
 ) -> Tree:
-    """Flatten the fabric of a fleet and the tables of the gang rules; `pressure` is that of ``prices`` on every node."""
+    """Flatten the fabric of a fleet and the tables of the gang rules."""
     compiled = fleet.tree
     children = domain_capacity.family(compiled).children
     rates = bandwidths.rates(fleet, gangs.devices)
@@ -92,6 +104,7 @@ def tree_of(
     row = np.empty(len(fleet.nodes), dtype=np.int64)
     row[np.argsort(fleet.tie)] = np.arange(len(fleet.nodes))
     by_level = [compiled.domains_at(level) for level in range(len(compiled.levels))]
+    (model, model_gpus), runs = speed_prices.models(fleet), broken_domains.runs(fleet)
     return Tree(
         level=compiled.level.astype(np.int64),
         first_node=compiled.first_node.astype(np.int64),
@@ -116,18 +129,34 @@ def tree_of(
         worth_domain=worth.domain,
         worth_start=worth.start,
         factor=tiers.factors(compiled),
-        weight=np.array([weights.get(name, 0) for name in (*gang_prices.TERMS, *model_prices.TERMS)], dtype=np.int64),
-        pressure=pressure,
-        speed=model_prices.speeds(fleet),
+        weight=np.array([*(weights.get(name, 0) for name in gang_prices.TERMS), *model_prices.multipliers(gangs)]),
+        gpus=fleet.total_gpus,
+        model=model,
+        model_gpus=model_gpus,
+        run_first=runs.first,
+        run_above=runs.above,
+        run_gpus=runs.gpus,
+        run_of=runs.of_node,
         rule=RULES[gangs.domains],
         alphabet=domain_capacity.family(compiled).alphabet,
+    )
+
+
+def with_models(tree: Tree, scored: scorings.Scoring) -> Tree:
+    """Return the tree with the prices of GPU models, which depend on the policy and the pod mix."""
+    return tree._replace(
+        pressure=model_prices.pressure_at(scored, arrays.EVERY_STEP),
+        speed=gpu_speeds.of_nodes(scored.topology, scored.policy.spec.run_time.speeds),
+        slower=scored.slower,
+        slowest=int(scored.slower.max(initial=0)),
     )
 
 
 def counts_of(fleet: topologies.Topology) -> Counts:
     """Return the counts of the empty fleet."""
     gpus = fleet.gpus.astype(np.int64)
-    return Counts(gpus.copy(), fleet.tree.sums(gpus), fleet.tree.sums((gpus > 0).astype(np.int64)))
+    used = np.zeros_like(speed_prices.models(fleet)[1])
+    return Counts(gpus.copy(), fleet.tree.sums(gpus), fleet.tree.sums((gpus > 0).astype(np.int64)), used)
 
 
 @jit.inner
@@ -140,11 +169,19 @@ def recount(tree, counts, gpus, node, free):  # type: ignore[no-untyped-def]
     if gpus > 0:
         opened = np.int64(free == gpus) - np.int64(counts.free[node] == gpus)
     counts.free[node] = free
+    counts.model_used[tree.model[node]] -= change
     for level in range(tree.ancestor.shape[0]):
         vertex = tree.ancestor[level, node]
         if vertex >= 0:
             counts.free_in[vertex] += change
             counts.intact[vertex] += opened
+
+
+@jit.hot
+def use(tree, counts, node):  # type: ignore[no-untyped-def]
+    """Return the step of use of a node's GPU model; twin of ``speed_prices.use``."""
+    own = speed_prices.STEPS * counts.model_used[tree.model[node]] // tree.model_gpus[tree.model[node]]
+    return own + speed_prices.STEPS * (tree.gpus - counts.free_in[0]) // tree.gpus
 
 
 @jit.inner

@@ -14,7 +14,7 @@ from scheduler.model import fabrics, gangs
 from scheduler.model.requests import PodRequest, RequestKind
 from scheduler.placement import learned_mixes, scoring_policies, scorings
 from scheduler.placement.pricing import targets
-from scheduler.placement.score import tables
+from scheduler.placement.score import broken_domains, tables
 from scheduler.snapshot import snapshots, topologies
 from simulator import kernel
 from simulator.trace import jobs
@@ -202,9 +202,13 @@ def experiment(
     """Compile fleet, workload and policy.
 
     A policy without `expectedPods` is given the mix of the whole workload, as in the study. With `learns`, Muster's
-    own rule has to learn it instead.
+    own rule has to learn it instead. The study knows neither racks nor run times, so all GPU models count as equally fast.
     """
-    fleet = topologies.compile_topology(source)
+    machines = {node.name: node for node in source.nodes()}
+    if len(broken_domains.runs(fleet := topologies.compile_topology(source)).above) > 1:
+        fleet = topologies.compile_topology(fabrics.from_paths(machines, dict.fromkeys(machines, ()), ()))
+    equal = dict.fromkeys(filter(None, topologies.shape_models(fleet)), 1.0)
+    chosen = scoring_policies.stating(chosen, scoring_policies.RunTime(gpuSpeeds=equal))
     learns = learns and chosen.spec.pods.rule == "opportunity-cost" and not chosen.spec.expected
     return Experiment(fleet, work, chosen, scorings.compile_scoring(chosen, fleet, work.target()).tables, learns)
 

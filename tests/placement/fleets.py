@@ -9,6 +9,7 @@ from typing import Any
 from hypothesis import strategies
 from numpy.typing import NDArray
 
+from scheduler import policies
 from scheduler.model import devices, fabrics, node_constraints, nodes, reasons, requests
 from scheduler.model.gangs import Gang, Role, Spread, TopologyConstraint, nested
 from scheduler.model.machine_models import catalog, gpu_models
@@ -77,6 +78,12 @@ def compiled(
         metadata=scoring_policies.Metadata(name="test"), spec=scoring_policies.Spec(gangs=gangs)
     )
     return scorings.compile_scoring(chosen, fleet_topology)
+
+
+def equally_fast(fleet_topology: topologies.Topology, name: str = "muster") -> scoring_policies.ScoringPolicy:
+    """Return a built-in policy that states one speed for all GPU models of a fleet."""
+    speeds = dict.fromkeys(filter(None, topologies.shape_models(fleet_topology)), 1)
+    return scoring_policies.stating(policies.load(name), scoring_policies.RunTime(gpuSpeeds=speeds))
 
 
 def workers(count: int, name: str = "g", required: str = "", preferred: str = "", **fields: Any) -> Gang:

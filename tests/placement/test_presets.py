@@ -1,5 +1,7 @@
 """The presets do what they are for, and `kubectl explain` describes each weight."""
 
+import json
+
 import numpy as np
 import pytest
 
@@ -51,10 +53,13 @@ def replayed(folder, preset):
         )
         speeds.extend([links / 1000] * (entry.gang.gpus > 1))
 
+    spec = {"preset": preset, "runTime": {"gpuSpeeds": {"H100": 1, "A100": 1}}}  # as in the replay
+    policy = folder / "policy.yaml"
+    policy.write_text(json.dumps(scoring_policies.plain(read(spec).policy)))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(gang_starts, "start", noted)
         options = ("--fleet", folder / "fleet.yaml", "--target", "none", "--runtime", "none", "--json")
-        code, _, err = command_line.call("replay", folder / "workload.yaml", *options, "--policy", f"preset:{preset}")
+        code, _, err = command_line.call("replay", folder / "workload.yaml", *options, "--policy", policy)
     assert code == 0, err
     return np.mean(speeds), np.mean(free), np.mean(replicas)
 

@@ -16,7 +16,8 @@ from scheduler.model import devices, fabrics, requests
 from scheduler.model.gangs import Gang, Role, TopologyConstraint, single
 from scheduler.model.machine_models import catalog
 from scheduler.model.nodes import NodeTopology
-from scheduler.placement import engine, scoring_policies, scorings
+from scheduler.placement import scoring_policies, scorings
+from scheduler.placement.packing import several_roles
 from scheduler.placement.pricing import targets
 from scheduler.snapshot import snapshots, topologies
 from simulator import compiled, defaults, faults, kernel, replay
@@ -220,6 +221,7 @@ def test_priorities_without_run_times_and_many_tenants_are_the_same_replay(seed:
 
 
 @pytest.mark.parametrize("seed", [0, 3, 4, 5])
+@pytest.mark.usefixtures("one_pool")
 def test_templates_are_the_same_replay(seed: int, monkeypatch) -> None:
     monkeypatch.setattr(run_times, "KINDS", 25 if seed % 2 else 2000)
     fleet, trace = (
@@ -320,7 +322,7 @@ def test_odd_sizes_back_fill_and_speeds_are_the_same_replay(name: str, mode: que
 
 def test_an_odd_job_passes_over_racks_that_have_its_gpus_only_in_sum() -> None:
     """Every rack has a free node for the worker and four more GPUs, but on two nodes."""
-    nodes = {f"n{n:03}": catalog.build("hgx-h100", f"n{n:03}") for n in range(3 * engine.TRIES)}
+    nodes = {f"n{n:03}": catalog.build("hgx-h100", f"n{n:03}") for n in range(3 * several_roles.TRIES)}
     paths = {name: (f"r{n // 3:02}",) for n, name in enumerate(nodes)}
     fleet = topologies.compile_topology(fabrics.from_paths(nodes, paths, ("rack",)))
     trace = build(
@@ -328,7 +330,7 @@ def test_an_odd_job_passes_over_racks_that_have_its_gpus_only_in_sum() -> None:
         [pods.training(6), pods.training(11)],
         names=[f"job-{n}" for n in range(len(nodes) + 1)],
         submit_s=[0] * len(nodes) + [20],
-        duration_s=[10, 100, 100] * engine.TRIES + [1],
+        duration_s=[10, 100, 100] * several_roles.TRIES + [1],
         shape=[0] * len(nodes) + [1],
     )
     chosen = policies.load("muster")

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings, strategies
 
 from scheduler.model import requests
-from scheduler.placement import scoring_policies, scorings
+from scheduler.placement import bandwidths, scoring_policies, scorings
 from scheduler.placement.pricing import targets
 from scheduler.placement.score import cost_rows, opportunity, tables
 from scheduler.placement.score.fragmentation import compile_fragmentation
@@ -20,16 +20,17 @@ from tests.placement import states
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not kernel.AVAILABLE, reason="numba is not installed")]
 
 if kernel.AVAILABLE:
-    from simulator.kernel import arrays, fragmentation, inflate, jit, rows, rules
+    from simulator.kernel import arrays, fragmentation, inflate, jit, rows, rules, standalone_pods, tree
 
     @jit.outer
-    def answer(scored, nodes, pods, rule, p, version, free, untouched, prices):  # type: ignore[no-untyped-def]
+    def answer(scored, nodes, pods, rule, p, version, free, untouched, prices, fabric, counts):  # type: ignore[no-untyped-def]
         """Return the choice for pod p as the loops make it."""
         rows.refresh(scored, nodes, pods, rule, p)
         if rule.number == rules.RANDOM:
             return rows.draw(scored, nodes, pods, rule, p, version)
         rows.opening_prices(rule, free, untouched, prices)
-        return rows.choose(scored, nodes, pods, p, prices, untouched)
+        row = rows.choose(scored, nodes, pods, p, prices, untouched)
+        return standalone_pods.improve(scored, nodes, pods, rule, fabric, counts, prices, p, row)
 
     @jit.outer
     def begin(scored, nodes, rule):  # type: ignore[no-untyped-def]
@@ -89,7 +90,13 @@ class Twin(NamedTuple):
         free, untouched = inflate.totals(self.nodes)
         prices = np.zeros(33, dtype=np.int64)
         version = self.snapshot.version
-        at = answer(self.rows, self.nodes, self.pods, self.rule, number, version, free, untouched, prices)
+        fleet = self.snapshot.topology
+        fabric, counts = tree.tree_of(fleet, self.scored.policy.spec.gangs, bandwidths.DEFAULT), tree.counts_of(fleet)
+        for node, mask in enumerate(self.snapshot.free_mask.tolist()):
+            tree.recount.py_func(fabric, counts, fleet.gpus[node], node, mask.bit_count())
+        at = answer(
+            self.rows, self.nodes, self.pods, self.rule, number, version, free, untouched, prices, fabric, counts
+        )
         return (int(self.nodes.order[at]), int(self.rows.gpu[number, at])) if at >= 0 else (-1, -1)
 
 

@@ -19,6 +19,7 @@ from scheduler.placement.pricing import targets
 from scheduler.snapshot import snapshots
 from scheduler.web.extender_api import answers, extenders, first_fit
 from scheduler.web.pod_rules import extended_requests
+from tests.placement import fleets
 from tests.web import given
 
 NAMES = ["n-0", "n-1", "n-2"]
@@ -155,6 +156,16 @@ def test_prioritize_ranks_as_the_engine_does_scarcity_and_all() -> None:
     assert sorted(range(4), key=lambda n: -ranks[n]) == engine and len(set(ranks)) == 4
     plain = priced.row(decided.snapshot, wanted).cost
     assert sorted(range(4), key=lambda n: (int(plain[n]), int(decided.snapshot.topology.tie[n]))) != engine
+
+
+@pytest.mark.parametrize(("kinds", "best"), [("hgx-h100 hgx-h100", "n-3"), ("hgx-h100 dgx-a100", "n-0")])
+def test_prioritize_prefers_a_faster_gpu_and_else_the_rack_in_use(kinds: str, best: str) -> None:
+    built = {f"n-{i}": catalog.build(kinds.split()[i % 2], f"n-{i}") for i in range(4)}
+    fleet = fleets.fleet({name: ("b", f"r{i % 2}") for i, name in enumerate(built)}, built)
+    score = scorings.compile_scoring(policies.load("muster"), fleet)
+    decided = answers.Answers(snapshots.empty(fleet), score, {}, {}, given.wanted)
+    decided.snapshot.take(snapshots.Grant(fleet.row["n-1"], 255, 1000))
+    assert f"n-{decided.ranks(given.pod(1), list(built)).places.argmax()}" == best
 
 
 def test_a_candidate_without_victims_stays_where_there_is_capacity() -> None:

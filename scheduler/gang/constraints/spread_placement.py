@@ -16,7 +16,7 @@ from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause, Source
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.feasibility import domain_capacity, refusals
-from scheduler.placement.packing import exact_packs, role_choice
+from scheduler.placement.packing import exact_packs, role_choice, several_roles
 from scheduler.snapshot import bulk, node_masks, topologies, trees
 
 Counted = Sequence[tuple[gangs.Balance, int, domain_counts.LevelCounter]]
@@ -45,7 +45,7 @@ def _packed(search: searches.Search, gang: gangs.Gang) -> placements.Placement |
     """Run the engine, and if it hits its search limit, retry with node assignments from exact bin packing."""
     answer = engine.place(search.snapshot, gang, search.score, search.tiers)
     if isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.SEARCH_LIMIT:
-        for bound in itertools.islice(exact_packs.ways(search, gang), engine.TRIES):
+        for bound in itertools.islice(exact_packs.ways(search, gang), several_roles.TRIES):
             packed = engine.place(search.snapshot, bound, search.score, search.tiers)
             if isinstance(packed, placements.Placement):
                 return replace(packed, gang=gang)
@@ -246,7 +246,7 @@ def _shared_domains(search: searches.Search, gang: gangs.Gang) -> Iterator[dict[
         sums = list(refusals.sums(search.snapshot, wanted, [least[role] for role in group]))
         domains = _domains(search, domain_capacity.shared(search.tree, group).required)
         several.append([domain for domain in domains if all(free[domain] >= need for _, _, free, need in sums)])
-    for way in itertools.islice(itertools.product(*several), engine.TRIES):
+    for way in itertools.islice(itertools.product(*several), several_roles.TRIES):
         yield {role.name: domain for group, domain in zip(gang.groups, way, strict=True) for role in group}
 
 

@@ -102,7 +102,9 @@ def best_match(gpu: str, names: Iterable[str]) -> str:
     product = gpu.rpartition(":")[2]  # The models of a device plugin have a prefix.
     own, known = set(_plain(product).split()), model(product)
     words = {name: set(_plain(name).split()) for name in sorted(names)}
-    meant = [name for name, its in words.items() if (its and its <= own) or (known and model(name) is known)]
+    meant = [
+        name for name, its in words.items() if name == gpu or (its and its <= own) or (known and model(name) is known)
+    ]
     return max(meant, key=lambda name: (words[name] == own, len(words[name])), default="")
 
 

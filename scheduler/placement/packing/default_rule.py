@@ -14,13 +14,14 @@ from scheduler.model import requests
 from scheduler.placement import searches
 from scheduler.placement.feasibility import domain_capacity
 from scheduler.placement.packing import gang_prices, model_prices, packs
+from scheduler.placement.pricing import speed_prices
 from scheduler.snapshot import demands
 
 BEAM = 2
 """How many multi-node domains of each candidate list are packed and priced."""
 
 NODE_BEAM = 64
-"""How many nodes are priced when the whole role fits on a single node."""
+"""How many nodes of each GPU model are priced when the whole role fits on a single node."""
 
 MANNERS: tuple[packs.Manner, ...] = ("fewest", "even", "fullest")
 """The packing strategies to try when all nodes of a domain may be used."""
@@ -49,7 +50,7 @@ def ranked(search: searches.Search, pod: demands.Demand, held: domain_capacity.C
     -----
     1. `domain_capacity.tightest` gives the domains of the finest level at which the whole role fits.
     2. They are sorted by free GPUs, capacity for this role, `packs.dearness` and preorder, all ascending. The first
-       `BEAM` are used, or `NODE_BEAM` if they are nodes.
+       `BEAM` are used, or `NODE_BEAM` of each GPU model if they are nodes.
     3. A node gives one pack, and steps 4 and 5 are then skipped. `packs.fill` packs a larger domain in each of
        `MANNERS`.
     4. If the cluster has several GPU models and the policy weighs the choice of model, steps 1 to 3 are repeated with
@@ -60,14 +61,16 @@ def ranked(search: searches.Search, pod: demands.Demand, held: domain_capacity.C
        up a preferred level that step 1 satisfied.
     6. Duplicates are dropped, and `gang_prices.prices` prices the rest. Ties go to the pack that was generated first.
     """
-    candidates = list(_distinct(_candidates(search, pod, held, need)))
+    return by_price(search, pod, list(_distinct(_candidates(search, pod, held, need))))
+
+
+def by_price(search: searches.Search, pod: demands.Demand, candidates: Sequence[packs.Pack]) -> list[Scored]:
+    """Price distributions of equally many pods over nodes, and return them cheapest first."""
     if not candidates:
         return []
     priced = gang_prices.prices(search.snapshot, pod, candidates, search.score.policy.spec.gangs, search.tiers)
-    weights = model_prices.weights(search, pod)
-    if any(weights):
-        extra = [model_prices.terms(search, pod, pack) for pack in candidates]
-        priced = [gang_prices.with_terms(price, more, weights) for price, more in zip(priced, extra, strict=True)]
+    if any(model_prices.weights(search, pod)):
+        priced = model_prices.added(search, pod, candidates, priced)
     order = sorted(range(len(candidates)), key=lambda turn: (priced[turn].total, turn))
     return [Scored(candidates[turn], priced[turn]) for turn in order]
 
@@ -86,7 +89,9 @@ def _candidates(
         return
     nodes = domain_capacity.family(tree).node[vertices]
     if nodes[0] >= 0:
-        for vertex, node in zip(vertices[:NODE_BEAM].tolist(), nodes.tolist(), strict=False):
+        model = speed_prices.models(search.snapshot.topology)[0][nodes] * any(model_prices.weights(search, pod))
+        first = np.sort(np.concatenate([np.flatnonzero(model == each)[:NODE_BEAM] for each in np.unique(model)]))
+        for vertex, node in zip(vertices[first].tolist(), nodes[first].tolist(), strict=True):
             yield packs.Pack(vertex, np.array([node]), np.array([need]))
         return
 

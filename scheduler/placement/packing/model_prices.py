@@ -1,58 +1,72 @@
-"""Prices a gang's choice of GPU models: using models that other pods require, and mixing fast GPUs with slow ones.
+"""Prices a gang's choice of GPU models: models that other pods require, a mix of fast and slow ones, and slow ones.
 
-`score.opportunity` charges standalone pods for the first. Only gangs pay the second, because their pods work in
-lockstep at the speed of the slowest model.
+Only gangs pay for a mix, because their pods work in lockstep at the speed of the slowest model.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 
 import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import requests
-from scheduler.placement import placements, scoring_policies, searches
-from scheduler.placement.packing import packs
+from scheduler.placement import bandwidths, gpu_speeds, scoring_policies, scorings, searches
+from scheduler.placement.packing import gang_prices, packs
+from scheduler.placement.pricing import speed_prices
 from scheduler.snapshot import demands, topologies
 
 Ints = NDArray[np.int64]
 
-TERMS = ("pressure", "mixed")
-"""Terms of the price, integers in milli-GPU; the policy's weight of the same name multiplies each."""
+TERMS = ("pressure", "mixed", "speed")
+"""Terms of the price, integers in milli-GPU."""
 
-TERAFLOPS = {"7.0": 125, "7.5": 65, "8.0": 312, "8.6": 150, "8.9": 362, "9.0": 989, "10.0": 2250}
-"""Dense 16-bit TFLOPS by compute capability, from NVIDIA's data sheet for the fastest card of each."""
+SPEED_SCALE = 2.5
+"""Turns the weight `bandwidth` into that of lost time. By default, a wasted GPU then costs one GPU."""
+
+
+def multipliers(gangs: scoring_policies.GangScoring) -> tuple[int, ...]:
+    """Return a policy's weight for each of `TERMS`."""
+    known = scoring_policies.gang_weights(gangs)
+    return known.get("pressure", 0), known.get("mixed", 0), round(SPEED_SCALE * known.get("bandwidth", 0))
 
 
 def weights(search: searches.Search, pod: demands.Demand) -> tuple[int, ...]:
-    """Return the policy's weights for using scarce GPU models and for mixing models in one gang.
-
-    Both are zero if the cluster has one GPU model, or the pod requests no whole GPUs.
-    """
-    known = scoring_policies.gang_weights(search.score.policy.spec.gangs)
-    chosen = tuple(known.get(name, 0) for name in TERMS)
+    """Return `multipliers`, or zeros if the cluster has one GPU model or the pod requests no whole GPUs."""
     differs = pod.kind is requests.RequestKind.WHOLE and len(names(search.score.topology)) > 1
-    return chosen if differs else (0,) * len(TERMS)
+    return multipliers(search.score.policy.spec.gangs) if differs else (0,) * len(TERMS)
 
 
-def terms(search: searches.Search, pod: demands.Demand, pack: packs.Pack) -> placements.Terms:
-    """Return a pack's unweighted costs for using scarce GPU models and for mixing fast models with slow ones.
+def pressure_at(score: scorings.Scoring, steps: Ints) -> Ints:
+    """Return the pressure that gangs pay on each node, at some steps of its model's use."""
+    pressure, _, speed = multipliers(score.policy.spec.gangs)
+    return speed_prices.pressure_at(steps, score.tables.prices.pressure, score.slower, speed, pressure)
 
-    A pack is a candidate distribution of the pods of one role over nodes. ``pressure`` weights each GPU by the demand
-    that requires its model, in thousandths of that model's capacity. ``mixed`` weights each GPU by how much slower the
-    pack's slowest model is, in thousandths.
+
+def added(
+    search: searches.Search, pod: demands.Demand, candidates: Sequence[packs.Pack], priced: Sequence[gang_prices.Price]
+) -> list[gang_prices.Price]:
+    """Add `TERMS` to the prices of some distributions of pods over nodes.
+
+    Each term is a sum over the GPUs. ``pressure`` counts the demand that requires the GPU's model, ``mixed`` how much
+    slower than it the gang's slowest model is, and ``speed`` the `speed_prices.slower` of that model. A gang that mostly
+    waits for its links gains only a part of its model's lead.
     """
-    gpus = pack.pods * pod.gpus
-    speed = speeds(search.score.topology)[pack.nodes]
-    known = speed[speed > 0]
-    slower = 1000 - 1000 * int(known.min()) // np.maximum(speed, 1) if len(known) else np.zeros_like(speed)
-    pressure = int((gpus * search.score.tables.prices.pressure[pack.nodes]).sum())
-    return (TERMS[0], pressure), (TERMS[1], int((gpus * np.maximum(slower, 0)).sum()))
+    score, weight, result = search.score, weights(search, pod), []
+    speeds = gpu_speeds.of_nodes(score.topology, score.policy.spec.run_time.speeds)
+    pressure, slowest = pressure_at(score, speed_prices.use(search.snapshot)), int(score.slower.max())
+    enough = bandwidths.HALF_PACE_MB_S
+    for pack, price in zip(candidates, priced, strict=True):
+        gpus, speed = pack.pods * pod.gpus, speeds[pack.nodes]
+        mixed = np.maximum(1000 - 1000 * speed[speed > 0].min(initial=1000) // np.maximum(speed, 1), 0)
+        lead = (slowest - score.slower[pack.nodes].max()) * min(price.bandwidth_mb_s or enough, enough) // enough
+        values = gpus @ pressure[pack.nodes], gpus @ mixed, gpus.sum() * (slowest - lead)
+        result.append(gang_prices.with_terms(price, tuple(zip(TERMS, map(int, values), strict=True)), weight))
+    return result
 
 
 def alone(fleet: topologies.Topology, pods: Ints) -> Iterator[Ints]:
     """Yield the per-node capacities `pods` restricted to each GPU model in turn, if several models have capacity."""
-    model = _models(fleet)
+    model, _ = speed_prices.models(fleet)
     present = np.unique(model[pods > 0])
     if len(present) > 1:
         yield from (np.where(model == number, pods, 0) for number in present)
@@ -62,18 +76,3 @@ def alone(fleet: topologies.Topology, pods: Ints) -> Iterator[Ints]:
 def names(fleet: topologies.Topology) -> tuple[str, ...]:
     """Return the sorted names of the cluster's GPU models, going by each node's first GPU."""
     return tuple(sorted({name for name in topologies.shape_models(fleet) if name is not None}))
-
-
-@lru_cache(maxsize=16)
-def speeds(fleet: topologies.Topology) -> Ints:
-    """Return the TFLOPS of each node's GPU model, or 0 if it is unknown."""
-    versions = (shape.machine.gpus[0].model.compute_capability if shape.gpus else "" for shape in fleet.shapes)
-    return np.array([TERAFLOPS.get(version.removesuffix(".0"), 0) for version in versions], dtype=np.int64)[fleet.shape]
-
-
-@lru_cache(maxsize=16)
-def _models(fleet: topologies.Topology) -> Ints:
-    """Return the index into `names` of each node's GPU model, or -1 for nodes without GPUs."""
-    number = {name: index for index, name in enumerate(names(fleet))}
-    of_shapes = [-1 if name is None else number[name] for name in topologies.shape_models(fleet)]
-    return np.array(of_shapes, dtype=np.int64)[fleet.shape]

@@ -1,7 +1,7 @@
 """Caches a request's cost on every node between decisions, and rescores only the nodes that changed."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 
 import numpy as np
 from numpy.typing import NDArray
@@ -23,8 +23,6 @@ class Row:
     ----------
     snapshot : Snapshot
         The snapshot that was scored. The row is invalid for any other, even a copy, because their versions diverge.
-    ranked : ndarray of int64, shape (N,)
-        The costs in tie-breaking order, so that `argmin` finds the winner.
     version : int
         The snapshot version that the row reflects.
     """
@@ -32,7 +30,7 @@ class Row:
     wanted: demands.Demand
     snapshot: snapshots.Snapshot
     cost: NDArray[np.int64]
-    ranked: NDArray[np.int64]
+    _: KW_ONLY
     gpu: NDArray[np.int8]
     version: int = -1
 
@@ -51,11 +49,9 @@ class Row:
         if fits.any():
             chosen = nodes[fits]
             self.cost[chosen], self.gpu[chosen] = rule(tables_, self.snapshot, self.wanted, chosen)
-        self.ranked[self.snapshot.topology.tie[nodes]] = self.cost[nodes]
 
 
 def new_row(snapshot: snapshots.Snapshot, wanted: demands.Demand) -> Row:
     """Return an empty cost cache for a request. Its first refresh scores all nodes."""
     nodes = len(snapshot.up)
-    every = np.full(nodes, INFEASIBLE)
-    return Row(wanted, snapshot, every, every.copy(), np.full(nodes, -1, dtype=np.int8))
+    return Row(wanted, snapshot, np.full(nodes, INFEASIBLE), gpu=np.full(nodes, -1, dtype=np.int8))

@@ -11,7 +11,10 @@ gpu_left       the fraction left free on a shared GPU
 pressure       the use of a machine that other pods need for its GPU model, size or links
 left_cpu       for pods without GPUs, the node's free GPUs divided by 8
 bandwidth      a multi-GPU pod's GPUs, times the fraction of its speed that it loses against the cluster's best ring
-scarcity       grows as empty nodes run short (`opening_prices`); the only term that depends on the whole cluster
+scarcity       grows as empty nodes run short (`opening_prices`)
+speed          the pod's GPUs, times how much longer it runs on their model (`speed_prices`)
+
+`Scoring` adds the last two, and adjusts `pressure` to the use of each model, as these depend on the whole cluster.
 
 FGD measures what a node can no longer run, whereas the prices measure what else the capacity could have been used for.
 The scarcity price makes the weights robust. Without it the weight `open` must be exact, and with it any weight can vary

@@ -224,18 +224,6 @@ class Answers:
         """Return the ranking of all nodes for a pod's resource request, recomputing it if their scores changed."""
         order, row = self._kept(wanted), self._row(wanted)
         if order.version != row.version:
-            order.place, order.version = self._places(row, self.score.scarcity(self.snapshot, wanted)), row.version
+            order.place[self.score.order(row)] = np.arange(len(order.place), 0, -1)
+            order.version = row.version
         return order
-
-    def _places(self, row: cost_rows.Row, scarcity: Ints) -> Ints:
-        """Return each node's rank for a pod, best highest, by its placement cost plus a penalty on scarce empty nodes.
-
-        Ties are broken as in Muster's own placement. `row.ranked` is already in that order, so a stable sort suffices.
-        """
-        tie = self.snapshot.topology.tie
-        dearer = np.empty_like(scarcity)
-        dearer[tie] = scarcity
-        worst_last = np.argsort(row.ranked + dearer, kind="stable")
-        by_tie = np.empty(len(worst_last), dtype=np.int64)
-        by_tie[worst_last] = np.arange(len(worst_last), 0, -1)
-        return by_tie[tie]

@@ -26,6 +26,7 @@ def models(topology: topologies.Topology, wanted: targets.TargetWorkload, priced
     """Return the GPU models on which a gang of two whole machines is placed."""
     chosen = policies.load("muster")
     weights = {} if priced else dict.fromkeys(("pressure", "mixed"), 0)
+    weights["bandwidth"] = 0  # Speed alone would choose the fast model.
     gangs = chosen.spec.gangs.model_copy(update={"weights": chosen.spec.gangs.weights | weights})
     chosen = chosen.model_copy(update={"spec": chosen.spec.model_copy(update={"gangs": gangs})})
     scoring = scorings.compile_scoring(chosen, topology, wanted)

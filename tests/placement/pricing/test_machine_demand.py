@@ -1,11 +1,10 @@
-"""In a mixed cluster, small pods spare the machines that the expected pods need, and only those."""
+"""In a mixed cluster of equally fast GPUs, small pods spare the machines that the expected pods need, and only those."""
 
 from dataclasses import replace
 
 import numpy as np
 import pytest
 
-from scheduler import policies
 from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.model import fabrics, gangs
 from scheduler.model.machine_models import catalog
@@ -13,6 +12,7 @@ from scheduler.model.requests import PodRequest
 from scheduler.placement import learned_mixes, scorings
 from scheduler.placement.pricing import price_tables, targets
 from scheduler.snapshot import topologies
+from tests.placement import fleets
 from tests.support.small_core import gang, only
 
 HGX, TRAY, PAIRS, PCIE = "hgx-h100", "gb200-nvl72", "a100-pcie-pairs", "l40s-8"
@@ -33,7 +33,7 @@ def mix(*pods):
 
 
 def scheduler(cluster, expected):
-    scoring = scorings.compile_scoring(policies.load("muster"), cluster, expected)
+    scoring = scorings.compile_scoring(fleets.equally_fast(cluster), cluster, expected)
     return decision_machine.Machine(scoring, queue_config.QueueConfig("quick", least_bandwidth=60))
 
 

@@ -1,16 +1,16 @@
-"""Standalone pods leave the nodes of a multi-node NVLink fabric to the gangs that are expected there."""
+"""Among equally fast GPUs, standalone pods leave the nodes of a multi-node NVLink fabric to the gangs that are expected there."""
 
 from dataclasses import replace
 
 import pytest
 
-from scheduler import policies
 from scheduler.gang import decision_machine, events, queue_config
 from scheduler.model import fabrics, gangs, requests
 from scheduler.model.machine_models import catalog
 from scheduler.placement import scorings
 from scheduler.placement.pricing import price_tables, targets
 from scheduler.snapshot import topologies
+from tests.placement import fleets
 from tests.support.small_core import gang, nodes_of
 
 TRAYS = catalog.nvl72("nvl", "11111111-2222-3333-4444-555555555555")
@@ -28,7 +28,8 @@ def mix(gpus: int) -> targets.TargetWorkload:
 
 def filled(gpus: int) -> decision_machine.Machine:
     """Return a machine that expects pods of four GPUs, after standalone pods have asked for 16 GPUs."""
-    scoring = scorings.compile_scoring(policies.load("muster"), fleet(*TRAYS, *OTHERS), mix(4))
+    cluster = fleet(*TRAYS, *OTHERS)
+    scoring = scorings.compile_scoring(fleets.equally_fast(cluster), cluster, mix(4))
     machine = decision_machine.Machine(scoring, queue_config.QueueConfig("quick"))
     for number in range(16 // gpus):
         machine.handle(events.GangSubmitted(gangs.single(f"pod-{number}", requests.PodRequest(gpus=gpus))), 0)
