@@ -5,6 +5,7 @@
 //	pod run [SECONDS]      report, then wait (for ever without SECONDS) until SIGTERM, which it ends with STOP_CODE (0)
 //	pod fail [CODE]        report, then end with CODE (1)
 //	pod ring               report, then pass a token in rank order; see ring
+//	pod count FILE         count on from the number in FILE, and save the count there at SIGTERM
 //	pod pause              wait until SIGTERM: the sandbox container of every pod
 package main
 
@@ -77,8 +78,10 @@ func main() {
 			fmt.Fprintln(os.Stderr, "ring:", err)
 			os.Exit(1)
 		}
+	case "count":
+		count(os.Args[2])
 	default:
-		fmt.Fprintln(os.Stderr, "usage: pod report | run [SECONDS] | fail [CODE] | ring | pause")
+		fmt.Fprintln(os.Stderr, "usage: pod report | run [SECONDS] | fail [CODE] | ring | count FILE | pause")
 		os.Exit(2)
 	}
 }
@@ -109,6 +112,20 @@ func wait(limit time.Duration) bool {
 	case <-time.After(limit):
 		return false
 	}
+}
+
+// count stands for a training program, with one step in each millisecond. It ends as an interrupted one does.
+func count(checkpoint string) {
+	saved, _ := os.ReadFile(checkpoint)
+	step, _ := strconv.Atoi(string(saved))
+	fmt.Printf("{\"from\": %d}\n", step)
+	start := time.Now()
+	wait(0)
+	step += int(time.Since(start).Milliseconds())
+	if err := os.WriteFile(checkpoint, []byte(strconv.Itoa(step)), 0o644); err != nil {
+		fmt.Fprintln(os.Stderr, "count:", err)
+	}
+	os.Exit(128 + int(syscall.SIGTERM))
 }
 
 func report() {
