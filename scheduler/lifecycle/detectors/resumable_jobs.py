@@ -11,8 +11,8 @@ from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.eviction import disruption_budgets
 from scheduler.lifecycle.views.planning import plan_members
 from scheduler.model import node_constraints
-from scheduler.objects import volumes
-from scheduler.workloads import replacements
+from scheduler.objects import pods, volumes
+from scheduler.workloads import operators, replacements
 
 
 def applies_to(ctx: Context, gang: TrackedGang) -> bool:
@@ -36,11 +36,16 @@ def _survives(ctx: Context, gang: TrackedGang) -> bool:
     members = plan_members.evicted_with(ctx.cache, workload)
     if not members or not all(pod.owner.uid for pod in members):
         return False
-    # What a budget will allow is known only once the pods run.
-    if gang.plan is None and disruption_budgets.select_any(ctx.stored("budgets"), members):
+    if gang.plan is None and _may_be_protected(ctx, members):
         return False
     as_running = (pod if pod.node else replace(pod, node="any") for pod in members)
     return replacements.retry_limit(as_running, ctx.objects, spare=1) is None
+
+
+def _may_be_protected(ctx: Context, members: list[pods.Pod]) -> bool:
+    """Return whether a budget or a cooldown could protect pods once they run. Only then does the machine learn of it."""
+    has_cooldown = any(each.cooldown_s(pod) for pod in members for each in operators.registry().schedulers)
+    return has_cooldown or disruption_budgets.select_any(ctx.stored("budgets"), members)
 
 
 def restarts_on(ctx: Context, gang: TrackedGang) -> node_constraints.NodeConstraints:

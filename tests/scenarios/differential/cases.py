@@ -2,7 +2,9 @@
 
 import math
 import random
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+
+from scheduler.model import names
 
 
 @dataclass(frozen=True)
@@ -45,6 +47,7 @@ class Case:
     workloads: tuple[Workload, ...]
     faults: tuple[Fault, ...] = ()
     limit: int = 0
+    settings: dict[str, int] = field(default_factory=dict, hash=False)
 
 
 IN_A_ZONE = ("required-level", "zone")
@@ -62,6 +65,22 @@ def of(seed: int) -> Case:
     if seed % 3 == 0:
         return Case("", workloads, faults, limit=dice.choice([4, 6, 12]))
     return Case(dice.choice(["aabb", "aaabbb", "aaabbb", "aaaabb"]), workloads, faults)
+
+
+SOON = {"move_after_s": 20, "patience_s": 20}
+"""Settings with which gangs move and starve within a short case."""
+
+
+def with_resumable(seed: int) -> Case:
+    """Return a crowded case in which most workloads are resumable, whether or not they have the retries for that."""
+    dice, workloads = random.Random(seed), []
+    for number in range(9):
+        pods, gpus = dice.choice([(1, 2), (1, 3), (2, 2), (1, 5), (1, 6)] if number < 5 else [(1, 8), (2, 8), (1, 4)])
+        own = _workload(f"w{number}", dice)
+        own = own if number == 8 else replace(own, stages=(pods,), gpus=gpus, completions=0)
+        notes = {names.RESUMABLE: dice.choice(["true", "true", "true", "false"])}
+        workloads.append(replace(own, submit_s=25 * number, run_s=dice.choice([90, 400]), annotations=notes))
+    return Case("aa", tuple(workloads), (Fault("drain", "w6", lasts_s=200),) * (seed % 2), settings=SOON)
 
 
 def _workload(name: str, dice: random.Random) -> Workload:

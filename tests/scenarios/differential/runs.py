@@ -1,4 +1,4 @@
-"""Runs a case beside a scheduler with default settings, and reads what became of each workload."""
+"""Runs a case beside a scheduler, and reads what became of each workload."""
 
 import asyncio
 import tempfile
@@ -65,7 +65,7 @@ async def _on_a_cluster(case: Case, managed: bool, folder: Path) -> dict[str, Ou
             node_pools.join(cluster, node_pools.new_node(f"system-{zone}", zone, gpus=0))
         for number, zone in enumerate(case.zones):
             node_pools.join(cluster, node_pools.new_node(f"{zone}{number}", zone))
-        await home.start()
+        await home.start(**case.settings)
         return await _Run(cluster, case, managed).finish()
 
 

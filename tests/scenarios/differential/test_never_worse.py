@@ -42,6 +42,13 @@ def test_no_job_of_a_random_case_fares_worse(seed):
     assert not worse(case), str(case)
 
 
+@pytest.mark.parametrize("seed", SEEDS[:12])
+def test_no_job_fares_worse_for_being_resumable(monkeypatch, seed):
+    if seed % 3 == 0:
+        false_signals.draw(monkeypatch, seed)
+    assert not worse(cases.with_resumable(seed))
+
+
 @pytest.mark.parametrize("cure", CURES)
 def test_the_comparison_notices_a_missing_cure(cure, monkeypatch):
     case, function = CURES[cure]

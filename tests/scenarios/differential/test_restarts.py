@@ -11,7 +11,7 @@ import pytest
 
 from scheduler.lifecycle import adoptions, takeovers
 from scheduler.model import names
-from tests.scenarios.differential import node_pools, sites
+from tests.scenarios.differential import cases, node_pools, sites
 from tests.scenarios.differential.cases import Workload
 from tests.scenarios.differential.node_pools import name_of
 from tests.scenarios.differential.service_controllers import STRATEGIES, Service
@@ -134,6 +134,30 @@ def outcomes_of(history: list[Change], restarts: bool) -> list[dict[str, tuple[i
 def test_a_restart_changes_nothing_in_a_random_history(seed):
     history = history_of(seed)
     assert outcomes_of(history, True) == outcomes_of(history, False)
+
+
+def resumable_history(seed: int) -> list[Change]:
+    """Draw a service and jobs that scatter over two nodes, and then larger jobs and ends. Most jobs are resumable."""
+    dice, present = random.Random(seed), []
+    changes = [Change("create", Service("chat", 1, 1))] * (seed % 2)
+    for turn, name in enumerate(dice.sample("abcdefghijklmnopqrstuvwxyz", 9)):
+        restart_s = dice.randrange(2, 60, 2), dice.randrange(2, PAUSE_S, 2)
+        if turn in (3, 6, 8):
+            changes.append(Change("end", present.pop(0), restart_s))
+            continue
+        size = dice.choice({0: [(1, 5), (1, 6)], 4: [(1, 8), (2, 7)]}.get(turn, [(1, 1), (1, 2), (1, 3)]))
+        made = job(name, TENANTS[0], *size, notice=dice.random() < 0.4)
+        made.annotations[names.RESUMABLE] = dice.choice(["true", "true", "true", "false"])
+        present.append(made)
+        changes.append(Change("create", made, restart_s))
+    return changes
+
+
+@pytest.mark.parametrize("seed", SEEDS[:12])
+def test_a_restart_changes_nothing_for_resumable_jobs(seed):
+    runs = (functools.partial(play, resumable_history(seed), restarts) for restarts in (True, False))
+    with_restarts, steady = (sites.run(each, "aa", **cases.SOON) for each in runs)
+    assert with_restarts == steady
 
 
 OLDER, NEWER, SMALL = job("a", "vision", 2), job("b", "vision", 2, notice=True), job("small", "vision", 1, 1)

@@ -1,15 +1,14 @@
-"""Resumable Jobs are moved and backfill with default settings. None fails by that, and a new leader changes nothing."""
+"""Resumable Jobs are moved and backfill without preemption. None fails by that, and a new leader changes nothing."""
 
 import pytest
 
 from scheduler.lifecycle.detectors import resumable_jobs
 from scheduler.model import names
 from tests.scenarios.differential import cases, sites
-from tests.support import custom_resources, disruption_budgets
+from tests.support import custom_resources, disruption_budgets, operator_manifests, volumes
 
 OPT_IN = {names.RESUMABLE: "true"}
 WITH_NOTICE = OPT_IN | {names.NOTICE_PERIOD: "20s"}
-SETTINGS = {"move_after_s": 20, "patience_s": 20}
 
 
 def node_of(job) -> str:
@@ -62,7 +61,7 @@ def play(story, preempt="offer", **more):
         await site.cluster.restart()
         return await story(site, **more)
 
-    return sites.run(with_budgets, "aa", preempt=preempt, **SETTINGS)
+    return sites.run(with_budgets, "aa", preempt=preempt, **cases.SOON)
 
 
 def by_default(site):
@@ -85,6 +84,22 @@ def test_the_event_of_a_move_says_why_and_where():
 def test_the_event_of_a_backfiller_names_the_starving_gang():
     is_early, [message] = play(backfill)
     assert is_early and "ran on nodes that are reserved" in message and "for gang default/job-large" in message
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("zones", ["aa", "ab"])
+def test_a_job_moves_only_where_its_volume_is(zones, monkeypatch):
+    template = operator_manifests.template
+
+    async def with_volume(site):
+        own = await volumes.disk(site.cluster, "checkpoints", "a")
+        monkeypatch.setattr(
+            operator_manifests, "template", lambda gpus, **spec: template(gpus, **spec, **own if gpus == 2 else {})
+        )
+        return await move(site)
+
+    started, evictions = sites.run(with_volume, zones, **cases.SOON)
+    assert started == bool(evictions) == (zones == "aa")
 
 
 @pytest.mark.slow
