@@ -73,6 +73,7 @@ class Ledger:
     started_at: dict[str, float] = field(default_factory=dict)
     notices: set[str] = field(default_factory=set)
     moving: dict[str, int] = field(default_factory=dict)
+    evictions: Counter[effects.Eviction] = field(default_factory=Counter)
     first_seen: dict[object, float] = field(default_factory=dict)
 
     def submit(self, gang: gangs.Gang, now: float) -> None:
@@ -123,6 +124,7 @@ class Ledger:
             case effects.Evict(gang, _, reason, _, by=by):
                 assert self.state[name] == "running"
                 self._check_eviction(gang, reason, by)
+                self.evictions[reason] += 1
                 self.leave(name, "waiting")
             case effects.Expire():
                 assert self.state[name] == "running" and self.reserved_until[name] <= now

@@ -5,6 +5,7 @@ It checks S1 to S7, S9, S11 to S15 and S17 of docs/contributing/architecture.md,
 
 import math
 import pickle
+import random
 from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
@@ -579,3 +580,29 @@ def test_the_reservations_of_two_pools_keep_the_invariants() -> None:
     state.who_waits_has_to()
     for reserved in state.core.reservations.starving:
         progress_model.check_start(state.cluster, reserved, stream)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 16))])
+def test_the_invariants_hold_among_many_resumable_jobs(seed: int) -> None:
+    """Few of the examples above are crowded enough for moves and backfill."""
+    dice, state = random.Random(seed), Fleet()
+    queue = {"mode": ("quick", "skip")[seed // 8 % 2], "preempt": bool(seed & 1), "patience_s": 5.0}
+    quotas = (None, None, (4, math.inf, 0, math.inf, None), (8, 16))[seed // 2 % 4]
+    stream = progress_model.Stream(1, 60.0, resumable=True)
+    state.start([[4]] * 4, queue | {"reservation_idle_percent": 50.0}, quotas, ("best-fit", "tas-best-fit"), [], stream)
+    for _ in range(80):
+        wish = {
+            "pods": dice.choice([{"whole": 1}, {"whole": 1}, {"pair": 1}, {"node": 1}, {"node": 3}]),
+            "tenant": dice.choice(["ml", "ml", "web"]),
+            "notice_s": dice.choice([0.0, 120.0]),
+            "resumable": dice.random() < 0.8,
+            "lasts_s": dice.choice([600.0, 2000.0, 9000.0]),
+        }
+        state.submit([wish], dice.choice([60, 1500]))
+        state.capacity_is_kept()
+        state.every_gang_is_in_one_place()
+        state.idle_gpus_are_explained()
+        state.reservations_end_in_a_start()
+        state.who_waits_has_to()
+    assert state.book.evictions[effects.Eviction.MOVED] + state.book.evictions[effects.Eviction.BACKFILL]

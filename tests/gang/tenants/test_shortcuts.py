@@ -25,16 +25,13 @@ def every_gang(walk):
     return queue_order.in_turn(walk.state, walk.state.queue.in_order())
 
 
-def every_late_gang(state, now):
+def every_late_gang(state, now, shapes):
     queue = state.queue
     late = queue.past_deadline(now), queue.past_priority_deadline(now, queue.lowest_priority())
     quick = state.config.mode == "quick"
-    return queue_order.in_turn(
-        state,
-        heapq.merge(*late, key=lambda each: each.key[0])
-        if quick
-        else (each for each in queue.in_order() if each.deadline <= now),
-    )
+    others = (each for each in queue.in_order() if each.deadline <= now)
+    every = heapq.merge(*late, key=lambda each: each.key[0]) if quick else others
+    return queue_order.in_turn(state, (each for each in every if each.shape in shapes))
 
 
 @contextlib.contextmanager
