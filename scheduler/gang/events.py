@@ -130,6 +130,8 @@ class Adopted:
         Whether `Occupied` holders legitimately overlap with its grants. They are then charged only for the rest.
     lacks_retries : bool
         See `GangLacksRetries`. A waiting gang may preempt this one at once.
+    hosts : tuple of str
+        The starving gangs on whose reserved nodes it has started as a resumable gang.
     """
 
     gang: gangs.Gang
@@ -143,6 +145,7 @@ class Adopted:
     lasts_s: float | None = None
     crowded: bool = False
     lacks_retries: bool = False
+    hosts: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -85,7 +85,8 @@ def _take_over(
     if gang.key not in ctx.machine.held:  # The log then has the indices that the machine gives a device plugin's GPUs.
         grants = ctx.machine.capacity.on_free_gpus(grants)
     lacks = running.gang.division.is_guess and retry_limits.against_move(ctx, gang) is not None
-    yield Decide(events.Adopted(running.gang, grants, True, holders, crippled, *times, *place, crowded, lacks))
+    hosts = tuple(sorted({name for pod in gang.pods for name in pod.annotations.get(names.BACKFILLS_FOR, "").split()}))
+    yield Decide(events.Adopted(running.gang, grants, True, holders, crippled, *times, *place, crowded, lacks, hosts))
     if (holding := ctx.holding(gang)) is not None:
         gang.placement = holding.placement
         yield Report(gang, Topic.ADOPTED)

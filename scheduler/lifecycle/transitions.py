@@ -100,7 +100,8 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         return
     plan = ctx.pins.loosened(plan, gang.workload, ctx.machine.foreign.short)
     if (holding := ctx.holding(gang)) is not None:
-        plan = plan.started(timestamps.micro_timestamp(ctx.epoch_s + holding.started_at))
+        hosts = " ".join(ctx.machine.records.of(gang.key).hosts)
+        plan = plan.started(timestamps.micro_timestamp(ctx.epoch_s + holding.started_at), hosts)
     before = gang.plan
     if changed := write_checks.unwritten(plan, before):
         gang.writes(plan)

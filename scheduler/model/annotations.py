@@ -69,6 +69,7 @@ WRITTEN = (
     names.PLANNED_DEVICES,
     names.PLANNED_SIZE,
     names.PLANNED_START,
+    names.BACKFILLS_FOR,
     names.QUEUED_AT,
     names.PLANNED_NODE,
     names.PLANNED_GROUP,

@@ -501,6 +501,15 @@ Set by: Muster
 Values: a time in RFC 3339
 """
 
+BACKFILLS_FOR = "muster.dev/backfills-for"
+"""The starving gangs on whose reserved nodes a resumable gang has started. They evict it when that lets them start.
+
+Kind: annotation
+Object: Pod, GangPlacement
+Set by: Muster
+Values: gangs as `namespace/name`, separated by spaces
+"""
+
 QUEUED_AT = "muster.dev/queued-at"
 """The queue position of a service's replica that waits, or that has inherited its position. A new leader reads it.
 

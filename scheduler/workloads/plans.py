@@ -21,8 +21,8 @@ class PlannedPod:
 
     Unless it is `pinned`, only its claim's allocation ties it to the node.
 
-    `group_terms` and `start` are the values of the annotations `names.PLANNED_GROUP` and `names.PLANNED_START`, or "".
-    The GangPlacement stores only `start`.
+    `group_terms`, `start` and `hosts` are the values of the annotations `names.PLANNED_GROUP`, `names.PLANNED_START` and
+    `names.BACKFILLS_FOR`, or "". The GangPlacement stores only the last two.
     """
 
     rank: int
@@ -34,6 +34,7 @@ class PlannedPod:
     pinned: bool = True
     group_terms: str = field(default="", compare=False)
     start: str = field(default="", compare=False)
+    hosts: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,5 +68,5 @@ class Plan:
     links_assumed: bool = False
     policy: str = ""
 
-    def started(self, start: str) -> "Plan":
-        return replace(self, pods=tuple(replace(pod, start=start) for pod in self.pods))
+    def started(self, start: str, hosts: str = "") -> "Plan":
+        return replace(self, pods=tuple(replace(pod, start=start, hosts=hosts) for pod in self.pods))

@@ -119,6 +119,8 @@ def body(
         spec["plan"] = _plan(planned, term)
         if start := next((pod.start for pod in planned.pods), ""):
             metadata.setdefault("annotations", {})[names.PLANNED_START] = start
+        if hosts := next((pod.hosts for pod in planned.pods), ""):
+            metadata.setdefault("annotations", {})[names.BACKFILLS_FOR] = hosts
     return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": metadata, "spec": spec}
 
 
@@ -315,7 +317,7 @@ def read_plan(item: Mapping[str, Any]) -> plans.Plan | None:
         plan.get("bandwidthMBs", 0),
         links_assumed=plan.get("linksAssumed", False),
         policy=plan.get("policy", ""),
-    ).started(_start(metadata))
+    ).started(_start(metadata), (metadata.get("annotations") or {}).get(names.BACKFILLS_FOR, ""))
 
 
 def _plan(plan: plans.Plan, term: int) -> JsonDict:

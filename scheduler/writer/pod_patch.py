@@ -60,6 +60,7 @@ def _annotations(planned: plans.PlannedPod, size: int, present: Mapping[str, str
         {} if planned.pinned else {names.PLANNED_NODE: planned.node}
     )
     start = {names.PLANNED_START: planned.start} if planned.start else {}
+    start |= {names.BACKFILLS_FOR: planned.hosts} if planned.hosts else {}
     return rank | place | group | start | (consolidation.protection(present) if size > 1 else {})
 
 

@@ -588,12 +588,12 @@ def test_the_invariants_hold_among_many_resumable_jobs(seed: int) -> None:
     """Few of the examples above are crowded enough for moves and backfill."""
     dice, state = random.Random(seed), Fleet()
     queue = {"mode": ("quick", "skip")[seed // 8 % 2], "preempt": bool(seed & 1), "patience_s": 5.0}
-    quotas = (None, None, (4, math.inf, 0, math.inf, None), (8, 16))[seed // 2 % 4]
+    quotas = (None, None, (4, math.inf, 0, math.inf, None), (16, 16))[seed // 2 % 4]
     stream = progress_model.Stream(1, 60.0, resumable=True)
     state.start([[4]] * 4, queue | {"reservation_idle_percent": 50.0}, quotas, ("best-fit", "tas-best-fit"), [], stream)
     for _ in range(80):
         wish = {
-            "pods": dice.choice([{"whole": 1}, {"whole": 1}, {"pair": 1}, {"node": 1}, {"node": 3}]),
+            "pods": dice.choice([{"whole": 1}, {"whole": 1}, {"pair": 1}, {"node": 1}, {"node": dice.choice([2, 4])}]),
             "tenant": dice.choice(["ml", "ml", "web"]),
             "notice_s": dice.choice([0.0, 120.0]),
             "resumable": dice.random() < 0.8,
@@ -605,4 +605,4 @@ def test_the_invariants_hold_among_many_resumable_jobs(seed: int) -> None:
         state.idle_gpus_are_explained()
         state.reservations_end_in_a_start()
         state.who_waits_has_to()
-    assert state.book.evictions[effects.Eviction.MOVED] + state.book.evictions[effects.Eviction.BACKFILL]
+    assert {effects.Eviction.MOVED, effects.Eviction.BACKFILL} & state.book.evictions.keys()

@@ -42,8 +42,9 @@ def under_new_leader(core, now):
     other = decision_machine.Machine(core.scoring, core.config)
     other.handle(events.DrainsRestored(tuple(core.drains)), now)
     for each in core.held:
+        hosts = core.records.of(each.gang.name).hosts
         times = {"ran_s": each.ran_s(now), "waited_s": now - core.records.submitted(each.gang.name, now)}
-        other.handle(events.Adopted(each.gang, each.placement.grants, queued_us=each.number, **times), now)
+        other.handle(events.Adopted(each.gang, each.placement.grants, queued_us=each.number, hosts=hosts, **times), now)
     for each in core.queue.in_order():
         other.handle(events.GangSubmitted(each.gang, now - each.since, each.number), now)
     other.handle(events.QueueAged(), now)

@@ -245,6 +245,7 @@ def adopt(state: machine_state.MachineState, event: events.Adopted, now: float) 
         lacks_retries=event.lacks_retries,
     )
     state.keep(holding, event.confirmed)
+    state.records.set_hosts(gang.name, event.hosts)
     record = state.records.of(gang.name)
     if (
         event.waited_s

@@ -9,7 +9,7 @@ from scheduler.gang import effects, machine_state
 from scheduler.gang.constraints import followed_gangs, spread_placement
 from scheduler.gang.parts import holdings, outboxes, queues, reserved_capacity
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
-from scheduler.gang.queries import placing, refilling
+from scheduler.gang.queries import placing, refilling, resumable_gangs
 from scheduler.gang.reservations import short_gangs
 from scheduler.model import gangs
 from scheduler.placement import placements
@@ -24,6 +24,7 @@ def start(
     if gang.stateful:
         placement = spread_placement.in_turns(state.scoring.topology, gang, placement)
     placement = replace(placement, policy=state.scoring.for_gang(gang).policy.metadata.name)
+    state.records.set_hosts(gang.name, resumable_gangs.hosts_at(state, entry, placement))
     state.queue.remove(gang.name)
     if state.reservations.remove(Purpose.ABSENT, gang.name):
         state.queue.unblock(state.snapshot.free_gpus)

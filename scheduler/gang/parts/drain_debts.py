@@ -41,8 +41,6 @@ class Drain:
         The debt, and the time at which it had that value.
     tenant : str
         Set if it reserves quota. It then has no nodes, and `backfill_until` only says whether it has ended.
-    since : float or None
-        When the reservation began. Earlier releases have not stored it.
     """
 
     number: int
@@ -52,7 +50,6 @@ class Drain:
     debt_gpu_s: float
     at: float
     tenant: str = ""
-    since: float | None = None
 
     @property
     def key(self) -> Key:
@@ -69,8 +66,8 @@ class Drain:
 
     def shifted(self, by_s: float) -> "Drain":
         """Return the record on a clock that is `by_s` ahead."""
-        until, since = (None if time is None else time + by_s for time in (self.backfill_until, self.since))
-        return replace(self, backfill_until=until, at=self.at + by_s, since=since)
+        until = None if self.backfill_until is None else self.backfill_until + by_s
+        return replace(self, backfill_until=until, at=self.at + by_s)
 
 
 @dataclass(slots=True, eq=False)
@@ -96,10 +93,6 @@ class DrainDebts:
         """Return how many of the reservations began before that of a gang's nodes."""
         return next((turn for turn, key in enumerate(self._drains) if key == (number, "")), len(self._drains))
 
-    def begun(self, number: int) -> Drain | None:
-        """Return the record of a gang's reservation of nodes, if that has begun and not ended."""
-        return self._drains[number, ""] if self.has_begun(number) else None
-
     def quota_paid_at(self, tenant: str, percent: float) -> float:
         """Return from when a reservation of a tenant's quota may begin."""
         return max(
@@ -122,10 +115,7 @@ class DrainDebts:
         nodes = tuple(sorted({*before.nodes, *new.nodes}))
         if not self.has_begun(*new.key):
             self._drains.pop(new.key, None)
-        since = new.at if before.since is None or before.backfill_until is None else before.since
-        self._drains[new.key] = replace(
-            new, nodes=nodes, backfill_until=until, debt_gpu_s=before.debt_gpu_s, since=since
-        )
+        self._drains[new.key] = replace(new, nodes=nodes, backfill_until=until, debt_gpu_s=before.debt_gpu_s)
         return until
 
     def charge(self, key: Key, idle_gpus: int, percent: float, now: float) -> None:

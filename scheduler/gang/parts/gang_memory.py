@@ -55,6 +55,8 @@ class Record(NamedTuple):
         See `events.RestartChecked`.
     resumed_s : float
         How long a resumable gang has run before its evictions.
+    hosts : tuple of str
+        The starving gangs on whose reserved nodes a resumable gang has last started.
     """
 
     submitted: float | None = None
@@ -67,13 +69,14 @@ class Record(NamedTuple):
     claimed_share: bool = False
     restarts_on: node_constraints.NodeConstraints | None = None
     resumed_s: float = 0.0
+    hosts: tuple[str, ...] = ()
 
 
 EMPTY = Record()
 
 _POSITIONS = {key: position for position, key in enumerate(Record._fields)}
 
-INDEXED = ("back_off", "hidden", "broken_budgets", "cover", "claimed_share")
+INDEXED = ("back_off", "hidden", "broken_budgets", "cover", "claimed_share", "hosts")
 """The fields that few gangs have. An index finds those gangs without a scan, in the order in which they got a value."""
 
 
@@ -211,6 +214,13 @@ class GangMemory:
 
     def set_restarts_on(self, name: str, nodes: node_constraints.NodeConstraints | None) -> None:
         self._set(name, "restarts_on", nodes)
+
+    @property
+    def hosts(self) -> Mapping[str, tuple[str, ...]]:
+        return self._indexes["hosts"]
+
+    def set_hosts(self, name: str, hosts: tuple[str, ...]) -> None:
+        self._set(name, "hosts", hosts)
 
     def add_run(self, name: str, ran_s: float) -> None:
         self._set(name, "resumed_s", self.of(name).resumed_s + ran_s)

@@ -1,14 +1,12 @@
-"""Which resumable gangs may be restarted, and which of them backfill on the nodes of a starving gang.
-
-Nothing records that a gang backfills. It follows from start times and queue positions, so every leader finds the same.
-"""
+"""Which resumable gangs may be restarted, and which of them backfill on the nodes of a starving gang."""
 
 from scheduler.gang import state_views
 from scheduler.gang.parts import holdings, queues
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.preemption import covered_gangs
-from scheduler.gang.queries import gang_times
+from scheduler.gang.queries import exclusions, gang_times
 from scheduler.model import gangs
+from scheduler.placement import placements
 
 
 def is_resumable(state: state_views.StateView, gang: gangs.Gang) -> bool:
@@ -48,42 +46,39 @@ def hosts(state: state_views.StateView, entry: queues.Waiting) -> list[str]:
     if entry.absent or not survives_restart(state, gang.name) or gang_times.limits(state, gang).min_runtime_s:
         return []
     owners = filter(None, map(state.queue.waiting.get, state.reservations.of(Purpose.STARVING)))
-    able = (each.gang for each in owners if _yields(state, gang, entry.number, each))
+    able = (each.gang for each in owners if _yields(state, gang, each.gang))
     return [each.name for each in able if _leaves_cover(state, gang, each)]
 
 
+def hosts_at(state: state_views.StateView, entry: queues.Waiting, placement: placements.Placement) -> tuple[str, ...]:
+    """Return the starving gangs whose nodes a resumable gang uses if it starts there, even if it is expected to end in time."""
+    if not is_resumable(state, entry.gang):
+        return ()
+    nodes = state.capacity.nodes_of(placement.grants)
+    against = exclusions.against(state, entry.gang, entry.key, lasts_s=0).of(Purpose.STARVING)
+    return tuple(sorted(each.owner.name for each in against if not each.nodes.isdisjoint(nodes)))
+
+
 def backfillers(state: state_views.StateView, name: str) -> frozenset[str]:
-    """Return the resumable gangs that have started on a waiting gang's nodes since its reservation began."""
+    """Return the resumable gangs that have started on a waiting gang's reserved nodes, and that it may evict now."""
     entry = state.queue.waiting.get(name) if state.held.resumable else None
-    if entry is None or entry.first_deadline > state.now:
+    if entry is None:
         return frozenset()
-    drain, reserved = state.drains.begun(entry.number), state.reservations.of(Purpose.STARVING).get(name)
-    nodes = drain.nodes if drain else reserved.nodes if reserved else None
-    row, cover = state.scoring.topology.row, covered_gangs.CoveredGangs(state.held, state.ledger, state.records.hidden)
-    rows = {row.get(node) for node in nodes or row}
+    cover = covered_gangs.CoveredGangs(state.held, state.ledger, state.records.hidden)
 
-    def backfills(holding: holdings.Holding) -> bool:
+    def gives_way(holding: holdings.Holding) -> bool:
         gang = holding.gang
-        by_drain = state.config.rules.by_deadline and gang.priority == entry.gang.priority
-        since = (drain.since if drain else None) if by_drain else entry.first_deadline
-        # Round, because a new leader reads both times from text.
-        if since is None or round(holding.started_at - since, 3) < 0 or rows.isdisjoint(holding.placement.nodes):
-            return False
-        if state.ledger.quotas and gang.tenant != entry.gang.tenant and cover.pods(gang):
-            return False
-        return may_restart(state, holding) and _yields(state, gang, holding.number, entry)
+        is_covered = state.ledger.quotas and gang.tenant != entry.gang.tenant and cover.pods(gang)
+        return not is_covered and may_restart(state, holding) and _yields(state, gang, entry.gang)
 
-    return frozenset(name for name in state.held.resumable if backfills(state.held[name]))
+    there = (other for other, own in state.records.hosts.items() if name in own and other in state.held)
+    return frozenset(other for other in there if gives_way(state.held[other]))
 
 
-def _yields(state: state_views.StateView, gang: gangs.Gang, number: int, owner: queues.Waiting) -> bool:
-    """Return whether a gang would give way to a starving one. Evictions keep this order, so no two gangs take turns."""
-    if state.config.rules.head_blocks or owner.gang.keeps_order or not owner.gang.preempts:
+def _yields(state: state_views.StateView, gang: gangs.Gang, owner: gangs.Gang) -> bool:
+    if state.config.rules.head_blocks or owner.keeps_order or not owner.preempts:
         return False
-    if gang.name in state.records.covers or gang.name in state.records.claimed_share:
-        return False
-    own, theirs = (round(state.deadline(each, state.now)[0], 3) for each in (gang, owner.gang))
-    return (-gang.victim_priority, own, number) > (-owner.gang.priority, theirs, owner.number)
+    return gang.victim_priority <= owner.priority and gang.name not in state.records.covers
 
 
 def _leaves_cover(state: state_views.StateView, gang: gangs.Gang, owner: gangs.Gang) -> bool:
