@@ -75,6 +75,14 @@ def test_a_large_master_gets_the_one_node_that_has_its_cpus() -> None:
     assert [grant.node for grant in placed.grants] == [1, 0, 2]
 
 
+@pytest.mark.parametrize("own", [gangs.TopologyConstraint(required="rack"), gangs.TopologyConstraint(preferred="rack")])
+def test_equal_roles_keep_a_rack_each_if_none_holds_both(own: gangs.TopologyConstraint) -> None:
+    cluster = Cluster((H100, 6), (H100, 5))
+    gang = gangs.Gang("g", tuple(gangs.Role(name, 4, NODE, own) for name in "ab"))
+    racks = [cluster.rack[grant.node] for grant in engine.place(cluster.snapshot, gang, cluster.score).grants]
+    assert len(set(racks[:4])) == len(set(racks[4:])) == 1
+
+
 def test_unequal_roles_are_priced_together() -> None:
     cluster, roles = Cluster((L40S, 4), (L40S, 4), (H100, 8)), ((3, NODE), (1, PodRequest(gpus=4)))
     assert cluster.racks(*roles) == {2}

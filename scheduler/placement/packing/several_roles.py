@@ -48,7 +48,8 @@ def _has_prices(search: searches.Search) -> bool:
 def _of_gang(search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[Part]) -> Iterator[_Candidate]:
     """Yield placements with equal roles merged: at their smallest request, at their largest, and then not merged.
 
-    The first way excludes no node that a member could use. If it succeeds, the others are needed only if it is stricter.
+    The first way excludes no node that a member could use. If it succeeds, the others are needed only if it is stricter,
+    or splits a role that prefers a domain of its own.
     """
     for _, members in itertools.groupby(_joined(parts), lambda part: part.unit):
         group = list(members)
@@ -60,7 +61,7 @@ def _of_gang(search: searches.Search, limit: domain_capacity.Bounds, parts: Sequ
         found = None
         for found in _candidates(search, limit, least):
             yield found
-        if found and not any(part.is_stricter for part in least):
+        if found and not any(part.is_stricter for part in least) and not _split_roles(search, parts, found):
             return
         most = role_parts.merged(search, parts, max)
         if [part.pod.request for part in most] != [part.pod.request for part in least]:
@@ -123,11 +124,12 @@ def _in_tightest(
 def _cheapest(
     search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[Part], found: Sequence[_Candidate]
 ) -> ByRole | None:
-    """Return the first of the cheapest placements, among those at the preferred level if there are any.
+    """Return the first of the cheapest placements, among those that best meet the preferred levels.
 
     Its first role carries the terms and the runners-up of the whole gang.
     """
-    found = [each for each in found if search.tree.level[each.domain] >= limit.preferred] or found
+    missed = [(search.tree.level[each.domain] < limit.preferred, _split_roles(search, parts, each)) for each in found]
+    found = [each for each, own in zip(found, missed, strict=True) if own == min(missed)]
     whole = [part for part in parts if part.pod.kind is requests.RequestKind.WHOLE]
     if not found or not whole or not _has_prices(search):
         return found[0].roles if found else None
@@ -136,6 +138,17 @@ def _cheapest(
     lost = tuple(other for other, _ in others) or (roles[whole[0].row].others if _are_one(roles, whole) else ())
     first = role_choice.Chosen(best.pack, roles[min(roles)].grants, best.price.terms, lost)
     return {row: replace(role, terms=()) for row, role in roles.items()} | {min(roles): first}
+
+
+def _split_roles(search: searches.Search, parts: Sequence[Part], candidate: _Candidate) -> int:
+    """Count the roles that are not in one domain of the level that they prefer."""
+    split = 0
+    for part in parts:
+        nodes = [grant.node for grant in candidate.roles[part.row].grants]
+        split += int(
+            search.tree.level[domain_capacity.common(search.tree, min(nodes), max(nodes))] < part.limit.preferred
+        )
+    return split
 
 
 def _are_one(roles: ByRole, parts: Sequence[Part]) -> bool:
