@@ -4,7 +4,7 @@ from scheduler.placement.score.broken_domains import RADIX
 from simulator.kernel import jit, rows, rules, tree
 
 
-@jit.inner
+@jit.hot
 def improve(scored, nodes, pods, rule, fabric, counts, prices, p, row):  # type: ignore[no-untyped-def]
     """Return the best row for pod p, given the `row` that is best without regard to speeds and racks."""
     if row < 0 or rule.number != rules.OPPORTUNITY or pods.kind[p] == rules.CPU:
@@ -18,9 +18,13 @@ def improve(scored, nodes, pods, rule, fabric, counts, prices, p, row):  # type:
             for n in range(block * rows.BLOCK, min((block + 1) * rows.BLOCK, len(nodes.cpu))):
                 best = _better(scored, nodes, pods, rule, fabric, counts, prices, p, n, best)
     for run in range(0 if differ else racks):
-        if counts.intact[fabric.run_above[run, -1]] and _key(fabric, counts, run) < best[1]:
+        rack = fabric.run_above[run, -1]
+        if not counts.intact[rack] or (rack and counts.free_in[rack] * RADIX > best[1]):  # a bound of its key
+            continue
+        if _key(fabric, counts, run) < best[1]:
             for node in range(fabric.run_first[run], fabric.run_first[run + 1]):
-                best = _better(scored, nodes, pods, rule, fabric, counts, prices, p, fabric.row[node], best)
+                if counts.free[node] >= pods.gpus[p] and scored.opens[fabric.row[node]]:
+                    best = _better(scored, nodes, pods, rule, fabric, counts, prices, p, fabric.row[node], best)
     return best[2]
 
 

@@ -472,7 +472,7 @@ def test_inflation_places_every_pod_alike_with_and_without_compiled_code(
     made = inflation.experiment(source, short, chosen)
     generator = np.random.default_rng(5)
     sequence = generator.choice(work.pods, 500).astype(np.int64)
-    scored = scorings.Scoring(chosen, made.fleet, work.target(), replace(made.tables, seed=5), 5)
+    scored = scorings.Scoring(made.policy, made.fleet, work.target(), replace(made.tables, seed=5), 5)
     fast = inflation._compiled(snapshots.empty(made.fleet), work, [(scored, sequence)])
     slow = inflation._interpreted(snapshots.empty(made.fleet), work, [(scored, sequence)])
     for mine, theirs in zip(fast, slow, strict=True):
