@@ -235,3 +235,10 @@ def test_another_tenant_evicts_a_backfiller_only_while_it_borrows(nominal, victi
     submit(core, guest(tenant="web"), 2000)
     core.handle(events.TenantsChanged((LOANS[0], teams.tenant("web", teams.quota(nominal)))), 2500)
     assert "guest" in core.held and evicted(core.handle(events.GangFinished("blocker"), 3000)) == victims
+
+
+def test_a_borrower_that_could_get_cover_does_not_backfill_for_another_tenant():
+    core = reserved(blocker={"tenant": "web"}, tenants=(LOANS[0], teams.tenant("web", teams.quota(4))))
+    submit(core, guest(tenant="web"), 2000)
+    core.handle(events.QueueAged(), 2001)
+    assert "guest" not in core.held

@@ -85,7 +85,8 @@ def _leaves_cover(state: state_views.StateView, gang: gangs.Gang, owner: gangs.G
     """Return whether a gang can backfill without taking the starving gang's cover, or being evicted despite its own."""
     ledger = state.ledger
     if gang.tenant != owner.tenant:
-        return not (ledger.entitled(gang) or ledger.entitled(owner))
+        # A borrower gets cover when others of its tenant end. A succession of those would never give way.
+        return not (ledger.entitled(owner) or (ledger.quotas and ledger.idle().entitled(gang)))
     if not ledger.entitled(owner):
         return True
     trial = ledger.trial()
