@@ -81,6 +81,8 @@ class Cluster:
                 case effects.Evict(by=by) if by:
                     assert name not in against, f"S15: {name} starts, and is preempted for {by.gang} at once"
                 case effects.Start():
+                    if core.config.preempt:  # A start that was withdrawn has used a number.
+                        book.decisions = max(book.decisions, effect.decision - 1)
                     against[name] = self._against_start(effect)
                     if inherited and name == event.gang.name:
                         against[name] = [_without(each, inherited, self.now) for each in against[name]]
