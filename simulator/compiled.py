@@ -12,10 +12,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import machine_state, queue_config
+from scheduler.gang.constraints import one_model
 from scheduler.gang.tenants import quotas
 from scheduler.model import reasons, requests
 from scheduler.model.gangs import Gang, Role, TopologyConstraint
-from scheduler.placement import awaited_bandwidths, bandwidths, engine, learned_mixes, scorings, searches
+from scheduler.placement import bandwidths, engine, learned_mixes, paces, scorings, searches
 from scheduler.placement.feasibility import domain_capacity, node_capacity
 from scheduler.placement.packing import gang_prices, model_prices
 from scheduler.placement.pricing import targets
@@ -109,6 +110,8 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
         return "it knows no services, resident gangs, time limits and gangs that Kueue admitted"
     if any(each.request.alternatives for each in gang.roles):
         return "it knows no alternative requests, such as Kueue's flavors"
+    if gang.mixes_models or not gang.communicates:
+        return "it knows no jobs that mix GPU models or do not communicate"
     if gang.minimum < gang.size or role.segment or role.spread:
         return "it knows no gangs with a minimum, segments or spread"
     if len(gang.roles) > 1 and not _is_uneven(gang, int(scored.topology.gpus.max())):
@@ -194,7 +197,8 @@ class Compiled:
         self.jobs = _jobs(trace, kind, self.classes)
         self.nodes = arrays.nodes_of(snapshots.empty(fleet))
         self.rule = arrays.rule_of(scored)
-        self.fabric = tree.with_models(tree.tree_of(fleet, scored.policy.spec.gangs, tiers), scored)
+        stated = scored.policy.spec.run_time.crossings
+        self.fabric = tree.with_models(tree.tree_of(fleet, scored.policy.spec.gangs, tiers, stated), scored)
         self.counts = tree.counts_of(fleet)
         changes = 2 * int(self.classes.size[kind].sum()) if len(trace) else 0
         self.rows = rows.new_rows(self.nodes, self.pods, changes)
@@ -246,16 +250,25 @@ class Compiled:
         if self.quick is not None and self.quick[0].least_bandwidth:
             for number, gang in enumerate(self._examples):
                 if gang.gpus > 1 and (moves_pods if gang.size == 1 else moves_gangs):
-                    self.quick[0].best[number] = awaited_bandwidths.of_gang(gang, self.scored, self.tiers)
+                    self._note_best(self.quick[0], number)
+
+    def _note_best(self, rules: "states.Rules", kind: int) -> None:
+        pace = paces.best(self._examples[kind], self.scored, self.tiers)
+        rules.best[kind], rules.best_crossing[kind], rules.best_speed[kind] = pace
 
     def _quick_parts(
         self, queue: queue_config.QueueConfig, examples: list[Gang]
     ) -> tuple["states.Rules", "queues.Queue", "RunTimes", "states.Plans", "drains.Drains"]:
         """Return what only the queues that look ahead need, for classes of which these gangs are examples."""
-        best = [awaited_bandwidths.of_gang(gang, self.scored, self.tiers) for gang in examples]
-        rules, waiting = states.new_rules(queue, examples, best), queues.new_queue(self.jobs.urgency, len(examples))
+        models = one_model.fastest_first(self.scored) if queue.waits_for_better else []
+        rules = states.new_rules(queue, examples, [0] * len(examples))._replace(
+            models=np.array(models if len(models) > 1 else [], dtype=np.int64),
+            states_speeds=bool(self.scored.policy.spec.run_time.speeds),
+        )
+        waiting = queues.new_queue(self.jobs.urgency, len(examples))
         usable = list(map(machine_state.MachineState(self.scored, queue).usable, examples))
         for kind, gang in enumerate(examples):
+            self._note_best(rules, kind)
             waiting.large[kind] = 2 * quotas.least_milli(gang) >= usable[kind].gpus * quotas.WHOLE > 0
         return (
             rules,

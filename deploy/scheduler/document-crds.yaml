@@ -340,9 +340,9 @@ spec:
                     type: object
                     properties:
                       bandwidth:
-                        description: 'Prefers GPUs with fast links between them. Raise it if pods with several GPUs
-                          get slow links. It multiplies the pod''s GPUs, times 3.75, times the fraction of its speed
-                          that it loses against the best links. Default: 400.'
+                        description: 'Prefers fast GPUs with fast links between them. Raise it if pods with several
+                          GPUs get slow links. It multiplies the pod''s GPUs, times 3.75, times the fraction of
+                          its speed that it loses against the best links and GPUs. Default: 400.'
                         type: integer
                         minimum: 0
                         maximum: 1000000
@@ -437,9 +437,10 @@ spec:
                     type: object
                     properties:
                       bandwidth:
-                        description: 'Prefers placements with a high predicted bandwidth. Raise it if training jobs
+                        description: 'Prefers placements on which the gang runs fast. Raise it if training jobs
                           are limited by communication. It multiplies the gang''s GPUs, times the fraction by which
-                          its predicted bandwidth is below the best in the cluster. Default: 400.'
+                          its predicted bandwidth is below the best in the cluster, plus 2.5 times the run time
+                          lost to crossed levels and slower GPUs. Default: 400.'
                         type: integer
                         minimum: 0
                         maximum: 1000000

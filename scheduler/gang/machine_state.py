@@ -38,9 +38,9 @@ from scheduler.gang.tenants import accounts, cluster_models, quotas, tenant_tree
 from scheduler.model import gangs, reasons
 from scheduler.placement import (
     alternatives,
-    awaited_bandwidths,
     bandwidths,
     engine,
+    paces,
     scoring_policies,
     scorings,
     searches,
@@ -49,7 +49,7 @@ from scheduler.placement.feasibility import node_capacity, role_pools
 from scheduler.snapshot import snapshots
 
 KNOWN = 1000
-"""The maximum number of entries in the caches of `best_bandwidth` and `usable`."""
+"""The maximum number of entries in the caches of `best_pace` and `usable`."""
 
 
 @dataclass(slots=True, eq=False)
@@ -98,7 +98,7 @@ class MachineState:
     read_holdings: holding_tables.Memory = field(default_factory=holding_tables.Memory)
     decisions: int = 0
     now: float = 0.0
-    _best: dict[object, int] = field(default_factory=dict)
+    _best: dict[object, paces.Pace] = field(default_factory=dict)
     _usable: dict[object, drain_debts.Usable] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -165,15 +165,13 @@ class MachineState:
         )
         return refused or separate_roles.permanent_rejection(self.search, gang)
 
-    def best_bandwidth(self, gang: gangs.Gang) -> int:
-        """Return the cached `awaited_bandwidths.of_gang` in MB/s, or 0 if unknown."""
-        if gang.label_rules or gang.ties:
-            return 0
+    def best_pace(self, gang: gangs.Gang) -> paces.Pace:
+        """Return the cached `paces.best`."""
         asks = gang.roles, gang.constraint, gang.min_member, gang.within, self.scoring.for_gang(gang)
         if asks not in self._best:
             if len(self._best) >= KNOWN:
                 self._best.clear()
-            self._best[asks] = awaited_bandwidths.of_gang(gang, self.scoring, self.tiers)
+            self._best[asks] = paces.best(gang, self.scoring, self.tiers)
         return self._best[asks]
 
     def usable(self, gang: gangs.Gang) -> drain_debts.Usable:

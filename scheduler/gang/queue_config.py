@@ -167,3 +167,8 @@ class QueueConfig:
     @property
     def rules(self) -> Rules:
         return MODES[self.mode]
+
+    @property
+    def waits_for_better(self) -> bool:
+        """Whether a gang may decline a slow placement. Where the head blocks the queue, all would wait with it."""
+        return bool(self.least_bandwidth) and not self.rules.head_blocks

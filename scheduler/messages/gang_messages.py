@@ -200,6 +200,8 @@ def placed(placement: placements.Placement) -> str:
     gpus += sum(count for grant in placement.grants for _, count in grant.accelerators)
     mb_s, assumed = placement.bandwidth_mb_s, " (links assumed)" if placement.links_assumed else ""
     speed = f", predicted {mb_s / 1000:.0f} GB/s for a collective{assumed}" if mb_s else ""
+    if placement.crossing:
+        speed += f", expected to run {placement.crossing / 10:g} % longer than within one domain"
     return f"{reasons.counted(pods, 'pod')} on {place}, {reasons.counted(gpus, 'device')}{speed}{_served(placement)}"
 
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from scheduler.gang.parts import reserved_capacity, run_times
 from scheduler.messages import calendar_messages, tenant_messages, wording
-from scheduler.model import devices, gangs, levels, node_constraints, requests
+from scheduler.model import devices, gangs, levels, names, node_constraints, requests
 from scheduler.model.causes import Cause
 from scheduler.model.node_constraints import NodeConstraints, Taint
 from scheduler.model.nodes import WITHOUT_IMEX
@@ -67,7 +67,7 @@ def _of_fleet(refusal: Rejection) -> str:
         case Reason.QUEUED:
             words = f"{gang} waits for its turn"
         case Reason.SLOW:
-            words = f"{gang} could start now, but on slow links"
+            words = f"{gang} could start now, but {_slowly(refusal)}"
         case Reason.SEARCH_LIMIT:
             words = f"no placement was found for {gang}, though one may exist"
         case _:
@@ -145,6 +145,14 @@ def _companions(count: int, cpu_milli: int, memory_mib: int, selector: str, rule
             else "; free or add such capacity"
         )
     )
+
+
+def _slowly(refusal: Rejection) -> str:
+    if refusal.fact("OneModel", "models"):
+        return "on different GPU models"
+    if refusal.fact("FasterPlacement", "crosses"):
+        return "split over several topology domains"
+    return "on slower GPUs" if refusal.fact("FasterPlacement", "percent") else "on slow links"
 
 
 def _gpus(milli: int) -> str:
@@ -246,6 +254,14 @@ wording.define(
     BehindQuota=lambda gang, tenant: f"behind {wording.gang(gang)}, for which the quota of tenant {tenant} is reserved",
     NodesReserved=lambda nodes: (
         f"nodes are reserved for it as they become free: {some(nodes, reserved_capacity.NAMED)}"
+    ),
+    OneModel=lambda models: (
+        f"waits until one model has capacity for all its pods; only a mix of {' and '.join(models)} is free now, "
+        f'which {names.MIXED_MODELS}: "true" accepts'
+    ),
+    FasterPlacement=lambda wait_s, percent, crosses: (
+        f"it would run {percent} % longer, and waits up to {run_times.span(wait_s)} "
+        f"for {'a more compact placement' if crosses else 'faster GPUs'}"
     ),
     FasterLinks=lambda wait_s, wanted_mb_s, free_mb_s: (
         f"waits up to {run_times.span(wait_s)} "

@@ -225,7 +225,7 @@ gang nothing, and it waits neither for a faster placement nor for one GPU model.
 Kind: annotation
 Object: workload, pod template or Pod
 Set by: user
-Values: `"true"` or `"false"`. The default is `"true"`, except for a Job whose pods work independently.
+Values: `"true"` or `"false"`. The default is `"true"`, except for a Job whose pods may start one by one.
 """
 
 MIXED_MODELS = "muster.dev/mixed-gpu-models"

@@ -182,10 +182,11 @@ class Reason(Enum):
     """
 
     SLOW = "WaitsForBetterPlace"
-    """The gang could start now, but only on slow links, and a much faster placement is expected to become free soon. It
-    waits no longer than the slow placement would add to its run time.
+    """The gang could start now, but would run longer: on slow links or GPUs, across a costly topology level, or on a mix
+    of GPU models. A better placement is expected to become free.
 
-    Remedy: None is needed. To start gangs at once on whatever is free, set the scheduler's `--least-bandwidth` to 0.
+    Remedy: None is needed. A workload with `muster.dev/communicates: "false"` takes whatever is free. To have all gangs
+        do so, set the scheduler's `--least-bandwidth` to 0.
     """
 
 

@@ -77,7 +77,7 @@ def place(
     if gang.alike:
         ways = alike_devices.ways(snapshot.topology, gang)
         return alike_devices.best(gang, ((words, place(snapshot, way, score, tiers, within)) for words, way in ways))
-    search = searches.Search(snapshot, score.for_gang(gang), tiers, within)
+    search = searches.Search(snapshot, score.for_gang(gang), tiers, within, communicates=gang.communicates)
     return _place_first(search, gang) if alternatives.exist(gang) else _place(search, gang)
 
 

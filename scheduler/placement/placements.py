@@ -51,6 +51,8 @@ class Placement:
         Whether the bandwidth is based on a machine model's links instead of links discovered on the nodes.
     policy : str
         The name of the scoring policy used. Empty for a gang that was adopted with its devices.
+    crossing : int
+        How much longer the gang runs because it spans several domains, in thousandths; see `slowdowns`.
     """
 
     gang: gangs.Gang
@@ -64,6 +66,11 @@ class Placement:
     wish: str = ""
     links_assumed: bool = False
     policy: str = field(default="", compare=False)
+    crossing: int = field(default=0, compare=False)
+
+    def is_as_well_linked(self, other: "Placement") -> bool:
+        """Return whether it has at least the bandwidth of `other`, and crosses no costlier level."""
+        return self.bandwidth_mb_s >= other.bandwidth_mb_s and self.crossing <= other.crossing
 
     def members(self) -> Iterator[tuple[int, gangs.Role, snapshots.Grant]]:
         """Yield ``(rank, role, grant)`` of every placed pod in rank order."""

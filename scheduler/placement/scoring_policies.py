@@ -75,9 +75,9 @@ class Term(NamedTuple):
 
 POD_TERMS = {
     "bandwidth": Term(
-        prefers="GPUs with fast links between them",
+        prefers="fast GPUs with fast links between them",
         raise_if="pods with several GPUs get slow links",
-        measures="the pod's GPUs, times 3.75, times the fraction of its speed that it loses against the best links",
+        measures="the pod's GPUs, times 3.75, times the fraction of its speed that it loses against the best links and GPUs",
     ),
     "left": Term(
         prefers="the node with the tightest fit",
@@ -130,10 +130,10 @@ POD_TERMS = {
 }
 GANG_TERMS = {
     "bandwidth": Term(
-        prefers="placements with a high predicted bandwidth",
+        prefers="placements on which the gang runs fast",
         raise_if="training jobs are limited by communication",
         measures="the gang's GPUs, times the fraction by which its predicted bandwidth is below the best in the "
-        "cluster",
+        "cluster, plus 2.5 times the run time lost to crossed levels and slower GPUs",
     ),
     "nodes": Term(
         prefers="filling nodes that are already in use",
@@ -251,7 +251,7 @@ class RunTime(_Frozen):
     def over(self, other: "RunTime") -> "RunTime":
         """Fill the gaps from `other`. Speeds are not merged, because their units may differ."""
         crossing = other.crossing_percent | self.crossing_percent
-        return RunTime(crossingPercent=crossing, gpuSpeeds=self.gpu_speeds or other.gpu_speeds)
+        return self.model_copy(update={"crossing_percent": crossing, "gpu_speeds": self.gpu_speeds or other.gpu_speeds})
 
 
 class Metadata(_Frozen):

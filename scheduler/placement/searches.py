@@ -24,6 +24,8 @@ class Search:
     thorough : bool
         Whether roles may be rearranged to satisfy a rule on a node label. This is set when a gang starts, but not for
         replacement pods.
+    communicates : bool
+        `Gang.communicates`.
     """
 
     snapshot: snapshots.Snapshot
@@ -31,6 +33,7 @@ class Search:
     tiers: bandwidths.Tiers = bandwidths.DEFAULT
     within: int = ROOT
     thorough: bool = False
+    communicates: bool = True
 
     @property
     def tree(self) -> trees.CompiledTree:

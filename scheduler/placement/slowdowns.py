@@ -9,7 +9,8 @@ from collections.abc import Iterable
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model import levels
+from scheduler.model import gangs, levels
+from scheduler.placement import bandwidths, scorings
 from scheduler.snapshot import fleet_caches, snapshots, topologies, trees
 
 Ints = NDArray[np.int64]
@@ -49,3 +50,23 @@ def of_grants(fleet: topologies.Topology, stated: Stated, grants: Iterable[snaps
     """Return the cost of one placement. Pods without GPUs take no part in collectives."""
     nodes = np.array(sorted({grant.node for grant in grants if grant.mask}), dtype=np.int64)
     return int(of_packs(fleet, stated, nodes, np.zeros(1, dtype=np.int64))[0]) if len(nodes) > 1 else 0
+
+
+def of_gang(score: scorings.Scoring, gang: gangs.Gang, grants: Iterable[snapshots.Grant]) -> int:
+    """Return the cost of a gang's placement under its own policy."""
+    stated = score.for_gang(gang).policy.spec.run_time.crossings
+    return of_grants(score.topology, stated, grants) if gang.communicates and is_any(score.topology, stated) else 0
+
+
+@fleet_caches.per_fleet(16)
+def is_any(fleet: topologies.Topology, stated: Stated) -> bool:
+    """Return whether leaving any domain has a cost."""
+    return bool(table(fleet, stated).any())
+
+
+@fleet_caches.per_fleet(16)
+def unpriced_tiers(fleet: topologies.Topology, stated: Stated, tiers: bandwidths.Tiers) -> bandwidths.Tiers:
+    """Return the oversubscription that counts beside the costs: none above a level whose cost is stated."""
+    tree = fleet.tree
+    finest = max((int(tree.level[domains(tree, level)].max(initial=0)) for level, _ in stated), default=0)
+    return bandwidths.Tiers((*tiers.oversubscription, *((level, 1000) for level in tree.levels[:finest])))

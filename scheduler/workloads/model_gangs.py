@@ -134,7 +134,7 @@ def _described(
         resident=_is_resident(members),
         alike=next(filter(None, (each.alike for each in everyone)), ()),
         separate_gpus=any(each.separate_gpus for each in everyone),
-        communicates=next(stated, outline.cohesion is not outlines.Cohesion.INDEPENDENT),
+        communicates=next(stated, outline.communicates),
         mixes_models=any(each.mixes_models for each in everyone),
         policy=next(filter(None, (each.policy for each in everyone)), ""),
     )

@@ -312,6 +312,7 @@ class GangOutline:
     later: "tuple[GangOutline, ...]" = ()
     leader: observed_gangs.Identity | None = None
     cohesion: Cohesion = Cohesion.DECLARED
+    communicates: bool = True
     first_pod_leads: bool = False
 
     @property

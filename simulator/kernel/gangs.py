@@ -12,7 +12,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.placement.bandwidths import HALF_PACE_MB_S
+from scheduler.placement.bandwidths import EXCHANGE_PERCENT, HALF_PACE_MB_S
 from scheduler.placement.packing import default_rule
 from simulator.kernel import jit, rules, tree
 from simulator.kernel.rows import is_lost, logged
@@ -352,7 +352,7 @@ def mask_of(fabric, nodes, pods, p, node, count):  # type: ignore[no-untyped-def
 def price_of(gangs, fabric, counts, nodes, pods, c, chosen, smaller=-1):  # type: ignore[no-untyped-def]
     """Return price and bandwidth of a gang on these nodes; twin of ``gang_prices.prices``. See also `bandwidth`."""
     p, need = gangs.pod[c], gangs.need[c] + (smaller >= 0)
-    speed = bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller)
+    speed = unpriced_bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller)
     whole = pods.kind[p] == rules.WHOLE
     k = pods.gpus[p] if whole else 0
     fewer = k - pods.gpus[gangs.pod[gangs.last[c]]] if smaller >= 0 else 0
@@ -385,7 +385,17 @@ def price_of(gangs, fabric, counts, nodes, pods, c, chosen, smaller=-1):  # type
     price += fabric.weight[2] * lost_domains + fabric.weight[3] * 1000 * span
     if whole and len(fabric.slower) and (_alone(gangs, c) or gangs.model[c] >= 0):
         price += _models(fabric, counts, need, chosen, k, smaller, fewer, 0 if unknown else speed)
-    return price, speed
+    price += fabric.crossing_weight * (need * k - fewer) * crossing(fabric, chosen, need)
+    return price, bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller)
+
+
+@jit.inner
+def crossing(fabric, chosen, count):  # type: ignore[no-untyped-def]
+    """Return the cost of the domains that a gang on some ascending nodes leaves; twin of ``slowdowns.of_packs``."""
+    level, cost = common_level(fabric, chosen[0], chosen[count - 1]), np.int64(0)
+    for i in range(count):
+        cost = max(cost, fabric.crossing[level, chosen[i]])
+    return cost
 
 
 @jit.inner
@@ -413,6 +423,17 @@ def bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller=-1):  # type: ignor
 
     The node `smaller`, if there is one, is among the chosen ones and has the last pod.
     """
+    return _bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller, fabric.fabric, fabric.factor)
+
+
+@jit.hot
+def unpriced_bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller):  # type: ignore[no-untyped-def]
+    """Return `bandwidth` without the losses that `crossing` accounts for."""
+    return _bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller, fabric.joined, fabric.unpriced_factor)
+
+
+@jit.inner
+def _bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller, numbers, factor):  # type: ignore[no-untyped-def]
     p, need = gangs.pod[c], gangs.need[c] + (smaller >= 0)
     if pods.kind[p] != rules.WHOLE or need * pods.gpus[p] < 2:
         return 0
@@ -421,7 +442,7 @@ def bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller=-1):  # type: ignor
     groups = 0
     lone = NO_LIMIT
     for i in range(need):
-        fabric_id = fabric.fabric[chosen[i]]
+        fabric_id = numbers[chosen[i]]
         if fabric_id >= 0:
             gangs.sums[fabric_id] = -1  # not met yet
     for i in range(need):
@@ -433,7 +454,7 @@ def bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller=-1):  # type: ignor
         if k > 1:
             inside = min(inside, fabric.ring[at])
         link = min(link, fabric.link[shape])
-        fabric_id = fabric.fabric[node]
+        fabric_id = numbers[node]
         if fabric_id < 0:
             groups += 1
             lone = min(lone, fabric.nic[at])
@@ -446,11 +467,13 @@ def bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller=-1):  # type: ignor
         return inside
     if groups == 1:
         return min(inside, link)
+    if groups < need:
+        inside = min(inside, link * EXCHANGE_PERCENT * groups // (100 * (groups - 1)))
     for i in range(need):
-        fabric_id = fabric.fabric[chosen[i]]
+        fabric_id = numbers[chosen[i]]
         if fabric_id >= 0:
             lone = min(lone, gangs.sums[fabric_id])
-    return min(inside, 1000 * lone // fabric.factor[common_level(fabric, chosen[0], chosen[need - 1])])
+    return min(inside, 1000 * lone // factor[common_level(fabric, chosen[0], chosen[need - 1])])
 
 
 @jit.inner

@@ -8,12 +8,12 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.placement import bandwidths, gpu_speeds, scoring_policies, scorings
+from scheduler.placement import bandwidths, gpu_speeds, scoring_policies, scorings, slowdowns
 from scheduler.placement.feasibility import domain_capacity
 from scheduler.placement.packing import gang_prices, model_prices
 from scheduler.placement.pricing import speed_prices
 from scheduler.placement.score import broken_domains
-from scheduler.snapshot import topologies
+from scheduler.snapshot import fabrics, topologies
 from simulator.kernel import arrays, jit
 
 Ints = NDArray[np.int64]
@@ -79,6 +79,10 @@ class Tree(NamedTuple):
     run_above: Ints = arrays.NO_TABLE
     run_gpus: Ints = arrays.NO_TABLE
     run_of: Ints = NOTHING
+    crossing: Ints = arrays.NO_TABLE
+    crossing_weight: int = 0
+    joined: Ints = NOTHING
+    unpriced_factor: Ints = NOTHING
 
 
 class Counts(NamedTuple):
@@ -94,6 +98,7 @@ def tree_of(
     fleet: topologies.Topology,
     gangs: scoring_policies.GangScoring,
     tiers: bandwidths.Tiers,
+    stated: slowdowns.Stated = (),
 ) -> Tree:
     """Flatten the fabric of a fleet and the tables of the gang rules."""
     compiled = fleet.tree
@@ -129,6 +134,10 @@ def tree_of(
         worth_domain=worth.domain,
         worth_start=worth.start,
         factor=tiers.factors(compiled),
+        crossing=slowdowns.table(fleet, stated),
+        crossing_weight=gang_prices.lost_time_weight(gangs),
+        joined=fabrics.joined_numbers(fleet),
+        unpriced_factor=slowdowns.unpriced_tiers(fleet, stated, tiers).factors(compiled),
         weight=np.array([*(weights.get(name, 0) for name in gang_prices.TERMS), *model_prices.multipliers(gangs)]),
         gpus=fleet.total_gpus,
         model=model,

@@ -35,6 +35,8 @@ def test_everything_is_read() -> None:
         names.CHECKPOINT: "2026-12-01T08:30:00Z",
         names.ALIKE: "gpu.muster.dev/rail, driverVersion",
         names.SEPARATE_GPUS: "true",
+        names.COMMUNICATES: "false",
+        names.MIXED_MODELS: "true",
         names.SCORING_POLICY: "fast-links",
         names.TIME_LIMIT: "1h30m",
         names.SOFT_TIME_LIMIT: "45m",

@@ -250,6 +250,17 @@ def test_the_queue_quick_is_the_same_replay(name: str) -> None:
     assert "waits up to" in said and "excluded for it" in said, "gangs should wait for better places, and nodes be kept"
 
 
+@pytest.mark.usefixtures("one_pool")
+def test_stated_costs_are_the_same_replay() -> None:
+    stated = scoring_policies.RunTime(crossingPercent={"rack": 20, "block": 60}, gpuSpeeds={"H100": 3, "L40S": 1})
+    policy, said = scoring_policies.stating(policies.load("muster"), stated), ""
+    for seed in (1, 2):
+        trace = with_owners(with_odd_sizes(talking_trace(seed, 120), seed), seed)
+        scored = scorings.compile_scoring(policy, wired_fleet(seed))
+        said += "".join(same_replay(trace, scored, defaults.INSTALLED, 50))
+    assert "more compact" in said and "one model" in said
+
+
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.usefixtures("one_pool")
 def test_debts_and_jobs_without_an_end_are_the_same_replay(seed: int, monkeypatch) -> None:

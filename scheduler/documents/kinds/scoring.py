@@ -1,10 +1,11 @@
 """``ScoringPolicy``: custom resources, and the file of ``--policy``."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from scheduler import policies
 from scheduler.documents import interfaces
 from scheduler.gang import events
+from scheduler.placement import slowdowns
 from scheduler.policies import scoring_documents
 
 
@@ -21,6 +22,19 @@ def check(_name: str, value: scoring_documents.Scoped, others: Mapping[str, scor
 
 
 def admit(loop: interfaces.Loop, name: str, value: scoring_documents.Scoped) -> list[str]:
+    """Return the warnings for a policy that is being applied."""
+    return [*_about_scope(loop, name, value), *_about_run_time(loop, value)]
+
+
+def _about_run_time(loop: interfaces.Loop, value: scoring_documents.Scoped) -> Iterator[str]:
+    """Warn of stated levels that no node has, since a misspelt one would change nothing."""
+    tree = loop.machine.scoring.topology.tree
+    for level, _ in value.policy.spec.run_time.crossings:
+        if not slowdowns.domains(tree, level)[1:].any():
+            yield f"spec.runTime.crossingPercent: no node has the level {level}; there are {', '.join(tree.levels[1:])}"
+
+
+def _about_scope(loop: interfaces.Loop, name: str, value: scoring_documents.Scoped) -> list[str]:
     """Warn if a policy names an unknown tenant, or is the default for nobody, though it would be as a `--policy` file."""
     if value.cluster or value.tenants:
         defined = {*loop.machine.ledger.quotas, *(each.name for each in loop.machine.config.tenants)}

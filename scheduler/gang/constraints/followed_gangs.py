@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
-from scheduler.placement import bandwidths, engine, placements, scorings
+from scheduler.placement import bandwidths, engine, placements, scorings, slowdowns
 from scheduler.placement.feasibility import domain_capacity, refusals, role_pools
 from scheduler.placement.packing import role_choice
 from scheduler.snapshot import snapshots, topologies, trees
@@ -180,6 +180,7 @@ def leaders(
         bandwidth_mb_s=role_choice.predict(fleet, grants, score.for_gang(gang), tiers),
         choices=tuple(answer.choices[rank] for rank in ranks) if answer.choices else (),
         links_assumed=bandwidths.are_assumed(fleet, grants),
+        crossing=slowdowns.of_gang(score, gang, grants),
     )
 
 

@@ -60,7 +60,7 @@ def is_as_good(
         for each in (other, answer)
     )
     near = all(map(operator.ge, _levels(fleet, answer.gang, other), _levels(fleet, answer.gang, answer)))
-    return own == before and near and other.bandwidth_mb_s >= answer.bandwidth_mb_s
+    return own == before and near and other.is_as_well_linked(answer)
 
 
 def _levels(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> Iterator[int]:

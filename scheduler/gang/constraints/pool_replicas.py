@@ -165,7 +165,7 @@ def improve(
         if (
             isinstance(better, placements.Placement)
             and len(better.grants) == len(answer.grants)
-            and better.bandwidth_mb_s >= answer.bandwidth_mb_s
+            and better.is_as_well_linked(answer)
         ):
             answer = better
             break

@@ -11,7 +11,7 @@ from types import MappingProxyType
 
 from scheduler.gang.constraints import label_values
 from scheduler.model import gangs, reasons
-from scheduler.placement import alike_devices, bandwidths, placements, scorings, searches, transactions
+from scheduler.placement import alike_devices, bandwidths, placements, scorings, searches, slowdowns, transactions
 from scheduler.placement.feasibility import domain_capacity
 from scheduler.placement.packing import assigned_domains, role_choice
 from scheduler.snapshot import snapshots, topologies, trees
@@ -111,7 +111,8 @@ def located(
     level = fleet.tree.levels[int(fleet.tree.level[domain])]
     mb_s = role_choice.predict(fleet, grants, score.for_gang(gang), tiers)
     assumed = bandwidths.are_assumed(fleet, grants)
-    return placements.Placement(gang, grants, fleet.tree.names[domain], level, mb_s, links_assumed=assumed)
+    name, crossing = fleet.tree.names[domain], slowdowns.of_gang(score, gang, grants)
+    return placements.Placement(gang, grants, name, level, mb_s, links_assumed=assumed, crossing=crossing)
 
 
 def hold_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> str:

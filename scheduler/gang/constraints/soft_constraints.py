@@ -97,11 +97,7 @@ def _partly(search: searches.Search, narrower: gangs.Gang, placed: Placed, held:
         for name, nodes in closed.items():
             narrow = gangs.closed_to(narrow, nodes.difference(worse[:count]), name)
         trial = _as_many(search, narrow, answer, held)
-        if (
-            trial
-            and trial[1].bandwidth_mb_s >= answer.bandwidth_mb_s
-            and _level(search, trial[1]) >= _level(search, answer)
-        ):
+        if trial and trial[1].is_as_well_linked(answer) and _level(search, trial[1]) >= _level(search, answer):
             placed, high = trial, count
         else:
             low = count + 1

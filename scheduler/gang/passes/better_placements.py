@@ -1,23 +1,25 @@
-"""Decides whether a gang that fits now should wait for a placement with more bandwidth.
+"""Decides whether a gang that fits now should wait: for one GPU model, or for a placement on which it runs faster.
 
-The wait is limited to the run time that the slow placement would add, and by the gang's starvation deadline. The gang
-waits only if expected run times show that a faster placement becomes free by then. A gang whose own run time is unknown
-starts at once.
+It waits for a faster one only while expected run times show that one becomes free before the slow one would have cost
+as much time. For faster hardware, the time already waited counts, since somebody has to use the slow machines. For a
+crossing it does not, since every split gang wastes GPU time. ADR 18 has the alternatives.
 """
 
+import math
 from dataclasses import dataclass
 
 from scheduler.gang import machine_state
-from scheduler.gang.constraints import separate_roles
+from scheduler.gang.constraints import followed_gangs, one_model, separate_roles
 from scheduler.gang.parts import deadlines, queues
 from scheduler.gang.queries import gang_times, healthy_nodes, placing
+from scheduler.gang.reservations import endless_gangs, node_choice
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
-from scheduler.placement import bandwidths, placements
+from scheduler.placement import paces, placements
 from scheduler.snapshot import bulk
 
-COMMUNICATION = 0.3
-"""Assumed fraction of run time spent on communication: 30 to 50 % in training (Arnold, arXiv 2509.15940)."""
+RECHECK_S = 600.0
+"""How often a gang that waits for one model checks its prospect. A service that ends the prospect frees nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +27,8 @@ class Better:
     """A gang's wait for a faster placement.
 
     The wait began at `since` and ends by `until`. `wanted_mb_s` is the predicted bandwidth of the awaited placement and
-    `free_mb_s` that of the one available now. `assumed` means that the links were assumed, not discovered.
+    `free_mb_s` that of the one available now. `assumed` means that the links were assumed, not discovered. `percent` is
+    how much longer the gang would run now, if that is not only because of its links. `check_at` is when to look again.
     """
 
     since: float
@@ -33,11 +36,16 @@ class Better:
     wanted_mb_s: int
     free_mb_s: int
     assumed: bool = False
+    percent: int = 0
+    crosses: bool = False
+    check_at: float = math.inf
 
     @property
     def cause(self) -> Cause:
         """The cause that explains the wait to users."""
         wait_s = self.until - self.since
+        if self.percent:
+            return Cause.of("FasterPlacement", wait_s=wait_s, percent=self.percent, crosses=self.crosses)
         if self.assumed:
             return Cause.of("FasterAssumedLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
         return Cause.of("FasterLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
@@ -48,30 +56,55 @@ def wait_for(
 ) -> Better | None:
     """Return the faster placement that a gang should wait for, or None if it should start on `placement` now."""
     config, gang = state.config, entry.gang
-    if not config.least_bandwidth or config.rules.head_blocks:
+    if not (config.waits_for_better and gang.communicates) or gang.gpus < 2 or gang.label_rules or gang.ties:
         return None
-    if gang.gpus < 2 or bandwidths.unknown_links(state.scoring.topology)[list(placement.nodes)].any():
+    free = paces.of(placement, state.scoring, state.tiers)
+    by_hardware, by_crossing = _losses(state, gang, free, state.best_pace(gang))
+    if max(by_hardware, by_crossing) <= 0 or (expected_s := state.runs.expected_s(gang)) is None:
         return None
-    best = state.best_bandwidth(gang)
-    if placement.bandwidth_mb_s * 100 >= best * config.least_bandwidth:
+    since, own_s = entry.since, state.runs.own_s(gang)
+    deadline = deadlines.deadline(since, gang, own_s, config)
+    for_hardware = since + by_hardware * expected_s
+    until = min(deadline, max(for_hardware, since + by_crossing * (deadline - since)))
+    horizon = min(until, max(for_hardware, state.now + by_crossing * (own_s or deadlines.equivalent_s(gang))))
+    if horizon <= state.now or (later := _placement_at(state, entry, horizon)) is None:
         return None
-    expected_s = state.runs.expected_s(gang)
-    if expected_s is None:
+    then = paces.of(later, state.scoring, state.tiers)
+    if max(_losses(state, gang, free, then)) <= 0 or free.by_all(then) <= 1:
         return None
-    deadline = deadlines.deadline(entry.since, gang, state.runs.own_s(gang), config)
-    until = min(deadline, entry.since + _longer_s(expected_s, best, placement.bandwidth_mb_s))
-    if until <= state.now:
-        return None
-    later = _placement_at(state, entry, until)
-    if later is None or later.bandwidth_mb_s * config.least_bandwidth <= placement.bandwidth_mb_s * 100:
-        return None
-    assumed = placement.links_assumed or later.links_assumed
-    return Better(entry.since, until, later.bandwidth_mb_s, placement.bandwidth_mb_s, assumed)
+    assumed, crosses = placement.links_assumed or later.links_assumed, free.crossing > then.crossing
+    percent = max(1, round(100 * (free.by_all(then) - 1))) if crosses or not _lacks_links(state, free, then) else 0
+    return Better(since, until, later.bandwidth_mb_s, placement.bandwidth_mb_s, assumed, percent, crosses, horizon)
 
 
-def _longer_s(expected_s: float, best_mb_s: int, free_mb_s: int) -> float:
-    """Estimate the extra run time caused by a bandwidth of `free_mb_s` instead of `best_mb_s`."""
-    return COMMUNICATION * expected_s * (best_mb_s / max(1, free_mb_s) - 1)
+def declined_models(state: machine_state.MachineState, placement: placements.Placement) -> tuple[str, ...]:
+    """Return the GPU models that a placement mixes, if its gang fits on one once the gangs with an end have ended."""
+    if not (models := placing.unwanted_models(state, placement)):
+        return ()
+    gang = state.queue.waiting[placement.gang.name].gang
+    staying = endless_gangs.EndlessGangs(state).staying(gang)
+    freed = [grant for other, grants in node_choice.running(state) if other.name not in staying for grant in grants]
+    search = state.search.on(state.capacity.open_soon(gang, freed))
+    asked = placing.restricted_request(state, state.ledger.startable(gang))
+    ways = one_model.ways(state.scoring, followed_gangs.with_followers(asked, state.scoring.topology))
+    fits = any(isinstance(separate_roles.place(search, way, state.held), placements.Placement) for way in ways)
+    return models if fits else ()
+
+
+def _lacks_links(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:
+    return 0 < own.mb_s * 100 < other.mb_s * state.config.least_bandwidth
+
+
+def _losses(
+    state: machine_state.MachineState, gang: gangs.Gang, own: paces.Pace, other: paces.Pace
+) -> tuple[float, float]:
+    """Return the fractions of run time that slower hardware and crossings add, as far as they justify a wait.
+
+    Small differences of bandwidth, and speeds from data sheets, are too uncertain for that.
+    """
+    links = own.by_links(other) if _lacks_links(state, own, other) else 1.0
+    gpus = own.by_gpus(other) if state.scoring.for_gang(gang).policy.spec.run_time.speeds else 1.0
+    return links * gpus - 1, own.by_crossing(other) - 1
 
 
 def _placement_at(state: machine_state.MachineState, entry: queues.Waiting, time: float) -> placements.Placement | None:
@@ -84,7 +117,7 @@ def _placement_at(state: machine_state.MachineState, entry: queues.Waiting, time
     staying = [holding for holding in state.held if holding.gang.name not in ended]
 
     def place(gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
-        return separate_roles.place(state.search.on(free), gang, staying)
+        return placing.on_one_model(state, gang, lambda way: separate_roles.place(state.search.on(free), way, staying))
 
     request = placing.restricted_request(state, entry.gang, entry.key, gone=ended)
     answer = place(request)

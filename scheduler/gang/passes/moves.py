@@ -7,14 +7,15 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 
 from scheduler.gang import effects, machine_state
-from scheduler.gang.constraints import separate_roles
+from scheduler.gang.constraints import one_model, separate_roles
 from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.parts import holdings, queues
+from scheduler.gang.passes import better_placements
 from scheduler.gang.preemption import eviction_search, move_search, rights
 from scheduler.gang.queries import exclusions, placing, resumable_gangs
 from scheduler.gang.tenants import quotas
 from scheduler.model import gangs, node_constraints
-from scheduler.placement import placements
+from scheduler.placement import placements, slowdowns
 from scheduler.placement.evictions import defragmentation, victim_search
 from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import node_masks
@@ -143,7 +144,13 @@ def move(
     now, asked = state.now, placing.restricted_request(state, entry.gang, entry.key)
     holders = state.eviction_context(now)
     plan = move_search.find_moves(placing.search_for(state, asked), asked, holders, among)
+    if plan is not None and better_placements.declined_models(state, plan.placement):
+        ways = one_model.ways(state.scoring, asked)
+        plans = (move_search.find_moves(placing.search_for(state, asked), way, holders, among) for way in ways)
+        plan = min(filter(None, plans), key=lambda each: sum(own.running.cost for own in each.moves), default=None)
     if plan is None or not exclusions.allow_moves(state, entry, plan.moves):
+        return False
+    if any(_is_slowed(state, each.placement) for each in plan.moves):
         return False
     if separate_roles.is_broken(state.snapshot.topology, entry.gang, plan.placement, state.held):
         return False
@@ -161,6 +168,13 @@ def move(
         return True
     carry_out(state, entry, plan.moves, plan.placement)
     return True
+
+
+def _is_slowed(state: machine_state.MachineState, new: placements.Placement) -> bool:
+    """Return whether a move would spread a gang over a costlier level, or over more GPU models."""
+    old = state.held[new.gang.name].placement
+    mixes_more = len(placing.unwanted_models(state, new)) > len(placing.unwanted_models(state, old))
+    return mixes_more or new.crossing > slowdowns.of_gang(state.scoring, old.gang, old.grants)
 
 
 def carry_out(

@@ -439,11 +439,12 @@ class SchedulingPass:
             other = placing.place(state, entry, gone)
             answer = other if isinstance(other, placements.Placement) else answer
         if isinstance(answer, placements.Placement):
-            slow = None if gone else self._too_slow(entry, answer)
+            mixed = None if gone else self._mixed(answer)
+            slow = None if gone or mixed else self._too_slow(entry, answer)
             entry.shape.declined = answer if slow else None
-            if slow is None:
+            if (refusal := mixed or slow) is None:
                 return answer
-            answer = slow
+            answer = refusal
         if answer.permanent:
             state.drop(entry, answer)
             self.owners_changed = True
@@ -492,12 +493,20 @@ class SchedulingPass:
             self.refused[alike] = answer
         return replace(self.refused[alike], gang=entry.gang.name)
 
+    def _mixed(self, placement: placements.Placement) -> reasons.Rejection | None:
+        """Return a rejection, and schedule a retry, if the gang should wait for one GPU model."""
+        if not (models := better_placements.declined_models(self.state, placement)):
+            return None
+        self.search_again_at = min(self.search_again_at, self.now + better_placements.RECHECK_S)
+        cause = causes.Cause.of("OneModel", models=models)
+        return reasons.Rejection(placement.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
+
     def _too_slow(self, entry: queues.Waiting, placement: placements.Placement) -> reasons.Rejection | None:
-        """Return a rejection, and schedule a retry, if the gang should wait for more bandwidth than `placement` has."""
+        """Return a rejection, and schedule a retry, if the gang should wait for a faster placement."""
         better = better_placements.wait_for(self.state, entry, placement)
         if better is None:
             return None
-        self.search_again_at = min(self.search_again_at, better.until)
+        self.search_again_at = min(self.search_again_at, better.check_at)
         return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(better.cause,))
 
     def _candidate(
@@ -620,7 +629,8 @@ def with_ending_pods(
     state: state_views.StateView, entry: queues.Waiting, refusal: reasons.Rejection
 ) -> reasons.Rejection:
     """Add `causes.PODS_TERMINATING` to a rejection if the gang will fit once the terminating pods are gone."""
-    return refusal.followed_by(causes.PODS_TERMINATING) if starts_soon(state, entry) else refusal
+    is_soon = refusal.reason is not reasons.Reason.SLOW and starts_soon(state, entry)
+    return refusal.followed_by(causes.PODS_TERMINATING) if is_soon else refusal
 
 
 def starts_soon(state: state_views.StateView, entry: queues.Waiting, but: Set[str] = frozenset()) -> bool:

@@ -8,9 +8,10 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from scheduler.gang import effects, machine_state
-from scheduler.gang.constraints import separate_roles
+from scheduler.gang.constraints import one_model, separate_roles
 from scheduler.gang.handlers import gang_starts, notice_periods, withdrawn_starts
 from scheduler.gang.parts import queues
+from scheduler.gang.passes import better_placements
 from scheduler.gang.preemption import candidates, eviction_contexts, eviction_search, partial_victims, rights
 from scheduler.gang.queries import exclusions, placing
 from scheduler.model import gangs, reasons
@@ -161,7 +162,12 @@ class Preemptor:
     # Terminating pods.
 
     def _fits(self, free: snapshots.Snapshot) -> bool:
-        return engine.fits(free, self.gang, self.state.scoring, self.state.tiers)
+        state = self.state
+        fits = engine.fits(free, self.gang, state.scoring, state.tiers)
+        if not (fits and one_model.is_required(state.config, free.topology, self.gang)):
+            return fits
+        answer = placing.on_one_model(state, self.gang, lambda way: engine.place(free, way, state.scoring, state.tiers))
+        return not (isinstance(answer, placements.Placement) and better_placements.declined_models(state, answer))
 
     def fits_once_ended(self) -> bool:
         """Return whether the gang only has to wait for pods and gangs that are terminating."""
@@ -192,7 +198,7 @@ class Preemptor:
         is_restored = self.now < state.notices.takes_ending_until
         if not (is_restored or (state.config.preempt and any(other.priority < self.gang.priority for other in rivals))):
             return False
-        answer = self._place_soon(self.gang)
+        answer = placing.on_one_model(state, self.gang, self._place_soon)
         if isinstance(answer, placements.Placement):
             self._start(answer)
         return isinstance(answer, placements.Placement)
@@ -216,12 +222,21 @@ class Preemptor:
         )
 
     def _choose(self, weaker: Candidates) -> Plan | None:
+        """Choose victims and a placement, on one GPU model if the gang would decline a mix."""
+        plan = self._choose_for(self.gang, weaker)
+        if plan is None or not better_placements.declined_models(self.state, plan.placement):
+            return plan
+        plans = filter(None, (self._choose_for(way, weaker) for way in one_model.ways(self.state.scoring, self.gang)))
+        pure = (each for each in plans if not placing.unwanted_models(self.state, each.placement))
+        return min(pure, key=self._loss, default=None)
+
+    def _choose_for(self, gang: gangs.Gang, weaker: Candidates) -> Plan | None:
         """Choose victims among `weaker` and the gang's placement, or return None if no fair preemption lets it fit.
 
         The search treats everything that victims hold as free. If a plan fails because some of that is tainted or goes
         to non-gang pods, the search is repeated without those nodes.
         """
-        state, gang, holders, excluded = self.state, self.gang, self.holders, set[str]()
+        state, holders, excluded = self.state, self.holders, set[str]()
         for _ in range(CONTESTED_SEARCHES):
             first = self._with_members(gang, weaker) if self.for_members else None
             search = placing.search_for(state, gang) if self.followed else self._search_soon(gang)
@@ -257,7 +272,9 @@ class Preemptor:
         if not (self.holders.held_back and is_smaller) or self.gang.has_pod_rules:
             return plan
         answer = separate_roles.place(placing.search_for(self.state, self.gang), self.gang, self.state.held)
-        return replace(plan, placement=answer) if isinstance(answer, placements.Placement) else plan
+        if isinstance(answer, reasons.Rejection) or placing.unwanted_models(self.state, answer):
+            return plan
+        return replace(plan, placement=answer)
 
     def _search_soon(self, gang: gangs.Gang) -> searches.Search:
         """Return the context for a victim search. Unless the gang already fits, terminating pods count as gone."""
@@ -269,15 +286,12 @@ class Preemptor:
     def _or_opening_nodes(self, weaker: Candidates, plan: Plan | reasons.Rejection) -> Plan | reasons.Rejection:
         """Return the cheaper of `plan` and a preemption of the gangs that block nodes by anti-affinity or spread."""
         state = self.state
-
-        def loss(each: Plan) -> tuple[float, int]:
-            return max(
-                (self.holders.importance(victim.gang.name, self.gang) for victim in each.victims), default=0
-            ), each.cost
-
         search, asked = placing.search_for(state, self.entry.gang), partial(placing.asked_whole, state, self.entry)
         other = eviction_search.open_nodes(search, asked, weaker, self.holders)
-        return plan if other is None or (isinstance(plan, Plan) and loss(plan) <= loss(other)) else other
+        return plan if other is None or (isinstance(plan, Plan) and self._loss(plan) <= self._loss(other)) else other
+
+    def _loss(self, plan: Plan) -> tuple[float, int]:
+        return max((self.holders.importance(each.gang.name, self.gang) for each in plan.victims), default=0), plan.cost
 
     def _is_contested(self, plan: Plan) -> bool:
         """Return whether a preemption may rely on capacity that is tainted, or goes to non-gang pods, after its evictions."""

@@ -58,7 +58,7 @@ def _healthiest(
     def as_good(gang: gangs.Gang) -> placements.Placement | None:
         """Accept no slower placement: most such nodes do not fail, but a lower bandwidth costs for sure."""
         other, answer, levels = as_many(gang), placed[1], fleet.tree.levels
-        if other is None or other.choices != answer.choices or other.bandwidth_mb_s < answer.bandwidth_mb_s:
+        if other is None or other.choices != answer.choices or not other.is_as_well_linked(answer):
             return None
         wanted = min(levels.index(answer.level), fleet.tree.level_index(gang.constraint.preferred) or 0)
         return other if levels.index(other.level) >= wanted else None

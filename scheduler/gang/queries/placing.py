@@ -1,7 +1,7 @@
 """Prepares a gang for the engine, and computes the placement of a waiting gang. Nothing is allocated."""
 
 import math
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import replace
 
 from scheduler.gang import state_views
@@ -9,6 +9,8 @@ from scheduler.gang.constraints import (
     blocking_gangs,
     excluded_domains,
     followed_gangs,
+    label_values,
+    one_model,
     plain_gpus,
     separate_roles,
     soft_constraints,
@@ -118,6 +120,29 @@ def place(
 
 
 def _place(
+    state: state_views.StateView, entry: queues.Waiting, gang: gangs.Gang
+) -> placements.Placement | reasons.Rejection:
+    return on_one_model(state, gang, lambda way: _with_preferences(state, entry, way))
+
+
+def on_one_model(
+    state: state_views.StateView, gang: gangs.Gang, place: Callable[[gangs.Gang], label_values.Answer]
+) -> label_values.Answer:
+    """Place a gang, and place it again if that mixes GPU models although one model has capacity."""
+    answer = place(gang)
+    if isinstance(answer, reasons.Rejection) or not unwanted_models(state, answer):
+        return answer
+    others = map(place, one_model.ways(state.scoring, gang))
+    return next((each for each in others if isinstance(each, placements.Placement)), answer)
+
+
+def unwanted_models(state: state_views.StateView, placement: placements.Placement) -> tuple[str, ...]:
+    """Return the GPU models that a placement mixes, if its gang should have one."""
+    is_required = one_model.is_required(state.config, state.scoring.topology, placement.gang)
+    return one_model.mixed(state.scoring, placement) if is_required else ()
+
+
+def _with_preferences(
     state: state_views.StateView, entry: queues.Waiting, gang: gangs.Gang
 ) -> placements.Placement | reasons.Rejection:
     search = search_for(state, entry.gang)

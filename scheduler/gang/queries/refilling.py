@@ -12,6 +12,7 @@ from scheduler.gang.constraints import (
     followed_gangs,
     joining_pods,
     label_values,
+    one_model,
     plain_gpus,
     replacements,
     separate_roles,
@@ -314,6 +315,12 @@ def fill(
     if not kept:
         return separate_roles.place(state.search.on(available), asked, others)
     first = replacements.fill(available, asked, kept, state.scoring, state.tiers, chosen)
+    wants_one = one_model.is_wanted(state.config, available.topology, asked)
+    if wants_one and isinstance(first, placements.Placement) and one_model.mixed(state.scoring, first):
+        way = one_model.beside(state.scoring, asked, kept)
+        other = replacements.fill(available, way, kept, state.scoring, state.tiers, chosen)
+        if isinstance(other, placements.Placement) and len(other.grants) == len(first.grants):
+            first = replace(other, gang=first.gang)
     if isinstance(first, reasons.Rejection) or not asked.balances:
         return first
     return spread_replacements.rebalance(state.search.on(available), asked, kept, first, list(others))

@@ -15,7 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import state_views
-from scheduler.gang.constraints import separate_roles
+from scheduler.gang.constraints import one_model, separate_roles
 from scheduler.gang.parts import deadlines, holdings
 from scheduler.gang.queries import backfill, gang_times
 from scheduler.gang.tenants import quotas
@@ -104,6 +104,14 @@ class NearestNodes:
                 self._free[access] = self._free_by_stage(gang, staying)
             self._rankings[alike] = self._rank(gang, self._free[access])
         return self._rankings[alike]
+
+    def rank_on_one_model(self, gang: gangs.Gang, staying: frozenset[str]) -> Ranking | None:
+        """Like `rank`, but for the GPU model that the gang can have soonest, if it would decline a mix."""
+        if (first := self.rank(gang, staying)) is None:
+            return None
+        ways = one_model.instead_of(self.state.config, self.state.scoring, gang, np.flatnonzero(first.best))
+        others = filter(None, (self.rank(way, staying) for way in ways))
+        return min(others, key=lambda each: (not each.is_at_hand, each.start), default=first)
 
     def take(self, ranking: Ranking, copies: int) -> frozenset[str]:
         """Return the nodes for some identical gangs: the best ones, and further ones as far as others have those."""

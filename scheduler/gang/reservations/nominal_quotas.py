@@ -78,7 +78,8 @@ def _needed(state: state_views.StateView) -> Iterator[Reservation]:
             continue
         least = ledger.restricted(quotas.minimum(entry.gang), own=True)
         whole = followed_gangs.with_followers(placing.restricted_request(state, least), state.scoring.topology)
-        if (ranking := nearest.rank(whole, frozenset() if entry in blocked else endless.staying(entry.gang))) is None:
+        staying = frozenset() if entry in blocked else endless.staying(entry.gang)
+        if (ranking := nearest.rank_on_one_model(whole, staying)) is None:
             continue
         shared = [key for key in ledger.tree.bounds(least.tenant) if key[0] not in (least.tenant, FILE)]
         before, copies = {key: ledger.use.load_of(key) for key in shared}, 0

@@ -20,7 +20,7 @@ import math
 from collections.abc import Container, Iterable, Iterator, Sequence
 
 from scheduler.gang import machine_state, state_views
-from scheduler.gang.constraints import followed_gangs
+from scheduler.gang.constraints import followed_gangs, one_model
 from scheduler.gang.parts import queues
 from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose, Reservation
 from scheduler.gang.queries import exclusions, gang_times, node_pools, placing, queue_order, resumable_gangs
@@ -54,7 +54,7 @@ def _reserve_next(
             return own
         # Its pods without GPUs, and those that come later, may fit in other pools too.
         gang = gangs.closed_to(_whole(state, entry), {node for each in ahead for node in each.nodes})
-        nodes, start = _choose(state, gang, endless.staying(entry.gang), now)
+        nodes, start = _choose_on_one_model(state, gang, endless.staying(entry.gang), now)
         if nodes:
             _release(state, [each for each in state.reservations.starving if each.is_for(entry.gang)])
             return _reserve(state, entry, nodes, start, endless)
@@ -341,6 +341,17 @@ def _whole(state: state_views.StateView, entry: queues.Waiting) -> gangs.Gang:
     )
     whole = entry.gang.minimum == entry.gang.size
     return followed_gangs.with_followers(asked, state.scoring.topology) if whole else asked
+
+
+def _choose_on_one_model(
+    state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], now: float
+) -> tuple[frozenset[str], float]:
+    first = _choose(state, gang, staying, now)
+    rows = (state.scoring.topology.row[node] for node in first[0])
+    others = (
+        _choose(state, way, staying, now) for way in one_model.instead_of(state.config, state.scoring, gang, rows)
+    )
+    return min((each for each in others if each[0]), key=lambda each: each[1], default=first)
 
 
 def _choose(

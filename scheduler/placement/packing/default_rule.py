@@ -68,7 +68,7 @@ def by_price(search: searches.Search, pod: demands.Demand, candidates: Sequence[
     """Price distributions of equally many pods over nodes, and return them cheapest first."""
     if not candidates:
         return []
-    priced = gang_prices.prices(search.snapshot, pod, candidates, search.score.policy.spec.gangs, search.tiers)
+    priced = gang_prices.with_crossings(search, pod, candidates)
     if any(model_prices.weights(search, pod)):
         priced = model_prices.added(search, pod, candidates, priced)
     order = sorted(range(len(candidates)), key=lambda turn: (priced[turn].total, turn))

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from scheduler.model import requests
 from scheduler.model.nodes import Links
-from scheduler.placement import bandwidths, placements, scoring_policies
+from scheduler.placement import bandwidths, placements, scoring_policies, searches, slowdowns
 from scheduler.placement.packing import packs
 from scheduler.snapshot import demands, fleet_caches, snapshots, topologies
 
@@ -21,6 +21,9 @@ Ints = NDArray[np.int64]
 
 TERMS = ("bandwidth", "nodes", "domains", "span")
 """Terms of the price, integers in milli-GPU; the policy's weight of the same name multiplies each."""
+
+LOST_TIME_SCALE = 2.5
+"""Turns the weight `bandwidth` into that of lost run time. By default, a wasted GPU then costs one GPU."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +109,7 @@ def prices(
     The terms, all milli-GPU, summed over the nodes and domains that the pack touches:
 
     * ``bandwidth``: GPUs of the pack times the per mille by which its predicted bandwidth falls short of
-      `best_possible`.
+      `best_possible`. Leaving an NVLink domain is left to `with_crossings`.
     * ``nodes``: loss of `FreePrices.node`, from the free GPUs before to those after.
     * ``domains``: for every domain strictly between root and node, loss of `FreePrices.domain`, from its untouched
       nodes
@@ -121,7 +124,7 @@ def prices(
     gpus = pods * (pod.gpus if whole else 0)
     eligible = pod.eligible if whole else np.zeros_like(pod.eligible)
     masks = bandwidths.unions(snapshot, gangs.devices, eligible, nodes, gpus)
-    speed = bandwidths.predict(fleet, gangs.devices, tiers, nodes, masks, starts)
+    speed = bandwidths.predict(fleet, gangs.devices, tiers, nodes, masks, starts, joined=True)
     total = np.add.reduceat(gpus, starts)
     terms = np.zeros((len(TERMS), len(packs)), dtype=np.int64)
     unknown = np.logical_or.reduceat(bandwidths.unknown_links(fleet)[nodes], starts)
@@ -133,6 +136,23 @@ def prices(
     totals = np.array([weights[name] for name in TERMS], dtype=np.int64) @ terms
     columns = zip(totals.tolist(), terms.T.tolist(), speed.tolist(), strict=True)
     return [Price(cost, tuple(zip(TERMS, column, strict=True)), mb_s) for cost, column, mb_s in columns]
+
+
+def with_crossings(search: searches.Search, pod: demands.Demand, candidates: Sequence[packs.Pack]) -> list[Price]:
+    """Return `prices` with the term ``crossing``: the pack's GPUs times its `slowdowns`."""
+    fleet, spec = search.score.topology, search.score.policy.spec
+    stated = spec.run_time.crossings
+    priced = prices(search.snapshot, pod, candidates, spec.gangs, slowdowns.unpriced_tiers(fleet, stated, search.tiers))
+    if not (search.communicates and pod.kind is requests.RequestKind.WHOLE and slowdowns.is_any(fleet, stated)):
+        return priced
+    nodes, pods, starts = _flat(candidates)
+    lost = np.add.reduceat(pods, starts) * pod.gpus * slowdowns.of_packs(fleet, stated, nodes, starts)
+    weight = [lost_time_weight(spec.gangs)]
+    return [with_terms(price, (("crossing", own),), weight) for price, own in zip(priced, lost.tolist(), strict=True)]
+
+
+def lost_time_weight(gangs: scoring_policies.GangScoring) -> int:
+    return round(LOST_TIME_SCALE * scoring_policies.gang_weights(gangs).get("bandwidth", 0))
 
 
 def with_terms(price: Price, more: placements.Terms, weights: Sequence[int]) -> Price:

@@ -20,14 +20,11 @@ Ints = NDArray[np.int64]
 TERMS = ("pressure", "mixed", "speed")
 """Terms of the price, integers in milli-GPU."""
 
-SPEED_SCALE = 2.5
-"""Turns the weight `bandwidth` into that of lost time. By default, a wasted GPU then costs one GPU."""
-
 
 def multipliers(gangs: scoring_policies.GangScoring) -> tuple[int, ...]:
     """Return a policy's weight for each of `TERMS`."""
     known = scoring_policies.gang_weights(gangs)
-    return known.get("pressure", 0), known.get("mixed", 0), round(SPEED_SCALE * known.get("bandwidth", 0))
+    return known.get("pressure", 0), known.get("mixed", 0), gang_prices.lost_time_weight(gangs)
 
 
 def weights(search: searches.Search, pod: demands.Demand) -> tuple[int, ...]:
@@ -59,7 +56,7 @@ def added(
         gpus, speed = pack.pods * pod.gpus, speeds[pack.nodes]
         mixed = np.maximum(1000 - 1000 * speed[speed > 0].min(initial=1000) // np.maximum(speed, 1), 0)
         lead = (slowest - score.slower[pack.nodes].max()) * min(price.bandwidth_mb_s or enough, enough) // enough
-        values = gpus @ pressure[pack.nodes], gpus @ mixed, gpus.sum() * (slowest - lead)
+        values = gpus @ pressure[pack.nodes], gpus @ mixed * search.communicates, gpus.sum() * (slowest - lead)
         result.append(gang_prices.with_terms(price, tuple(zip(TERMS, map(int, values), strict=True)), weight))
     return result
 

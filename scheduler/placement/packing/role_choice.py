@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from scheduler.model import gangs
-from scheduler.placement import bandwidths, device_choice, placements, scorings, searches
+from scheduler.placement import bandwidths, device_choice, placements, scorings, searches, slowdowns
 from scheduler.placement.feasibility import domain_capacity, node_capacity
 from scheduler.placement.packing import default_rule, kueue_rules, packs
 from scheduler.snapshot import demands, snapshots, topologies
@@ -112,6 +112,7 @@ def answer(
         terms=_sum_terms(chosen),
         runners_up=_runners_up(fleet, chosen[0]),
         links_assumed=bandwidths.are_assumed(fleet, grants),
+        crossing=slowdowns.of_gang(score, gang, grants),
     )
 
 
@@ -135,7 +136,11 @@ def predict(
 
 
 def link_bandwidth(
-    fleet: topologies.Topology, grants: Sequence[snapshots.Grant], score: scorings.Scoring, tiers: bandwidths.Tiers
+    fleet: topologies.Topology,
+    grants: Sequence[snapshots.Grant],
+    score: scorings.Scoring,
+    tiers: bandwidths.Tiers,
+    joined: bool = False,
 ) -> int:
     """Return what `predict` would give if the pods on each node could use the links between their GPUs."""
     if any(grant.mask and grant.milli != snapshots.FULL for grant in grants):
@@ -148,7 +153,7 @@ def link_bandwidth(
     if bandwidths.unknown_links(fleet)[nodes[used > 0]].any():
         return 0
     start = np.zeros(1, dtype=np.int64)
-    return int(bandwidths.predict(fleet, score.policy.spec.gangs.devices, tiers, nodes, used, start)[0])
+    return int(bandwidths.predict(fleet, score.policy.spec.gangs.devices, tiers, nodes, used, start, joined)[0])
 
 
 def _runners_up(fleet: topologies.Topology, chosen: Chosen) -> tuple[placements.Candidate, ...]:

@@ -174,7 +174,7 @@ class Job(interfaces.WorkloadOperator):
         scheduling = spec.get("scheduling") or {}
         gang = (scheduling.get("schedulingPolicy") or {}).get("gang") or {}
         least = outlines.amount(gang.get("minCount"), 0, where, "spec.scheduling.schedulingPolicy.gang.minCount")
-        if independent_pods.start_alone(item, *(pod.annotations for pod in own)):
+        if alone := independent_pods.start_alone(item, *(pod.annotations for pod in own)):
             least = 1
         if least and disruptions.only_whole(scheduling):
             least = max(least, disruptions.running(indexed.pod for indexed in left.indexed_pods))
@@ -194,6 +194,7 @@ class Job(interfaces.WorkloadOperator):
                 required=outlines.topology(scheduling, where),
                 min_member=min(least, len(left.slots)) or minimum_of_rest(together, (part,)),
                 cohesion=together,
+                communicates=not alone,
                 first_pod_leads=launch_commands.meets_at_first_pod(spec.get("template") or {}),
                 suspended=bool(spec.get("suspend")),
             ),

@@ -1,9 +1,9 @@
-"""The compiled replay of the queue ``quick``: twin of ``scheduling_pass`` and ``better_placements``."""
+"""The compiled replay of the queue ``quick``: twin of ``scheduling_pass``."""
 
 import numpy as np
 
 from simulator.kernel import jit, references, replay
-from simulator.kernel.quick import drains, queues, reservations, run_times, states
+from simulator.kernel.quick import better_placements, drains, queues, reservations, run_times, states
 from simulator.kernel.quick.states import AGAINST_LOWER, ENDLESS_AT, IDLE_GPU_S, JOB, SEARCH_AT, WAKES_AT
 from simulator.kernel.replay import NO_ROOM, NOBODY, NOW
 
@@ -92,10 +92,11 @@ def _serve(s):  # type: ignore[no-untyped-def]
 @jit.inner
 def _try(s, job):  # type: ignore[no-untyped-def]
     """Start a job, or block its shape."""
-    speed = states.find_allowed(s, job)
-    if speed > 0 and speed * 100 < s.rules.best[s.jobs.kind[job]] * s.rules.least_bandwidth:
-        # The lookahead overwrites the job's slots, so its placement has to be found again.
-        speed = NO_ROOM if _waits_for_better(s, job, speed) else states.find_allowed(s, job)
+    speed = better_placements.place(s, job)
+    if speed != NO_ROOM and s.rules.least_bandwidth:
+        until = better_placements.waits_until(s, job, speed)
+        if until:
+            speed, s.plans.time[SEARCH_AT] = NO_ROOM, min(s.plans.time[SEARCH_AT], until)
     if speed == NO_ROOM:
         s.queue.refused[s.queue.shape[job]] = True
         s.queue.blocked[s.queue.shape[job]] = True
@@ -103,29 +104,3 @@ def _try(s, job):  # type: ignore[no-untyped-def]
     queues.remove(s.queue, job)
     replay.start(s.run, s.jobs, s.classes, s.nodes, s.pods, s.rule, s.scored, s.fabric, s.counts, job, speed)
     s.plans.time[ENDLESS_AT] = min(s.plans.time[ENDLESS_AT], run_times.endless_at(s.known, s.jobs, job))
-
-
-@jit.inner
-def _waits_for_better(s, job, speed):  # type: ignore[no-untyped-def]
-    """Return whether a job should wait for more bandwidth than `speed`, and if so schedule a wake-up."""
-    lasts_s = run_times.expected_s(s.known, job, 0.0)
-    if lasts_s == run_times.UNKNOWN:
-        return False
-    longer_s = s.rules.communication * lasts_s * (s.rules.best[s.jobs.kind[job]] / max(1, speed) - 1)
-    deadline = states.deadline_for(s.rules, s.jobs, job, run_times.own_s(s.known, job))
-    until = min(deadline, s.jobs.submit[job] + longer_s)
-    if until <= s.run.time[NOW]:
-        return False
-    ended = np.int64(0)
-    for turn in range(states.list_running(s)):
-        other = states.running(s, turn)
-        if s.plans.ends[other] <= until and run_times.expected_s(s.known, other, 0.0) != run_times.UNKNOWN:
-            states.hold(s, other, False)
-            s.plans.running[ended] = s.plans.running[turn]
-            ended += 1
-    better = states.find_allowed(s, job)
-    states.hold_again(s, ended)
-    if better * s.rules.least_bandwidth <= speed * 100:
-        return False
-    s.plans.time[SEARCH_AT] = min(s.plans.time[SEARCH_AT], until)
-    return True

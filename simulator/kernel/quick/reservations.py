@@ -3,7 +3,7 @@
 import numpy as np
 
 from simulator.kernel import jit, replay
-from simulator.kernel.quick import drains, queues, run_times, states
+from simulator.kernel.quick import better_placements, drains, queues, run_times, states
 from simulator.kernel.quick.states import AGAINST_LOWER, ENDLESS_AT, JOB, REVIEW_AT, ROWS, UNTIL
 from simulator.kernel.replay import NO_ROOM, NOBODY, NOW
 
@@ -38,7 +38,7 @@ def update(s):  # type: ignore[no-untyped-def]
     plans.kept[AGAINST_LOWER] = against_lower
     if job == NOBODY:
         return
-    start, size = _earliest(s, job), s.classes.size[s.jobs.kind[job]]
+    start, size = _earliest_on_one_model(s, job), s.classes.size[s.jobs.kind[job]]
     plans.kept[ROWS] = size
     for i in range(size):
         plans.kept_rows[i] = s.run.slot_row[s.jobs.slot[job] + i]
@@ -119,6 +119,23 @@ def _doubtful_front(debts, queue, jobs):  # type: ignore[no-untyped-def]
         if job != NOBODY and queues.is_at_front(queue, job) and queue.outlook[jobs.kind[job]] != queues.PROSPECT:
             return job
     return NOBODY
+
+
+@jit.inner
+def _earliest_on_one_model(s, job):  # type: ignore[no-untyped-def]
+    start = _earliest(s, job)
+    if not better_placements.is_mixed(s, job):
+        return start
+    start, model = np.inf, better_placements.EVERY_MODEL
+    for i in range(len(s.rules.models)):
+        better_placements.only_model(s, s.rules.models[i])
+        there = _earliest(s, job)
+        if there < start:
+            start, model = there, s.rules.models[i]
+    better_placements.only_model(s, model)
+    start = _earliest(s, job)
+    better_placements.only_model(s, better_placements.EVERY_MODEL)
+    return start
 
 
 @jit.inner

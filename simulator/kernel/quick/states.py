@@ -11,6 +11,7 @@ from scheduler.gang.parts import deadlines
 from scheduler.gang.passes import better_placements
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.model.gangs import Gang
+from scheduler.placement import paces
 from simulator.kernel import arrays, gangs, jit, replay, rows, rules, tree
 from simulator.kernel.quick import queues, run_times
 from simulator.kernel.quick.drains import Drains
@@ -40,7 +41,8 @@ class Rules(NamedTuple):
 
     By class, `best` is the bandwidth on an empty cluster, and `undeclared_s` the time until the deadline of a job that
     declares no run time. `earlier` only keeps its released position. Constants of the decision machine are passed too:
-    numba would keep code with their old values.
+    numba would keep code with their old values. `best_*` are the rest of ``paces.best``. `models` are the GPU models,
+    fastest first, if gangs wait for one.
     """
 
     stretch: float
@@ -52,6 +54,12 @@ class Rules(NamedTuple):
     best: Ints
     undeclared_s: Floats = np.zeros(0)
     priority_stretch: float = deadlines.PRIORITY_STRETCH
+    best_crossing: Ints = tree.NOTHING
+    best_speed: Ints = tree.NOTHING
+    equivalent_s: Floats = np.zeros(0)
+    models: Ints = tree.NOTHING
+    states_speeds: bool = False
+    recheck_s: float = better_placements.RECHECK_S
 
 
 class Plans(NamedTuple):
@@ -98,10 +106,13 @@ def new_rules(config: queue_config.QueueConfig, examples: Sequence[Gang], best: 
         stretch=bounds.stretch,
         longest_s=float(bounds.longest_s),
         least_bandwidth=config.least_bandwidth,
-        communication=better_placements.COMMUNICATION,
+        communication=paces.COMMUNICATION,
         rest_s=reserved_nodes.REST_S,
         earlier=np.zeros(0),
         best=np.array(best, dtype=np.int64),
+        best_crossing=np.zeros(len(best), dtype=np.int64),
+        best_speed=np.zeros(len(best), dtype=np.int64),
+        equivalent_s=np.array(list(map(deadlines.equivalent_s, examples)), dtype=np.float64),
         undeclared_s=np.array([deadlines.deadline(0.0, gang, None, config) for gang in examples], dtype=np.float64),
     )
 

@@ -1,0 +1,109 @@
+"""Keeps the pods of a role on one GPU model, since a gang that works in step runs at the pace of its slowest GPU.
+
+Roles that can use the same models count as one, like a master and its workers. Every search first runs unrestricted,
+and is repeated for each of the `ways` only if its result mixes models. That is rare, so the rule costs little.
+"""
+
+import itertools
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.gang import queue_config
+from scheduler.model import gangs, requests
+from scheduler.placement import gpu_speeds, placements, scorings
+from scheduler.placement.feasibility import node_capacity, refusals
+from scheduler.placement.packing import model_prices
+from scheduler.placement.pricing import speed_prices
+from scheduler.snapshot import fleet_caches, snapshots, topologies
+
+WAYS = 16
+"""The maximum number of combinations of models to try."""
+
+
+def is_wanted(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
+    """Return whether a gang prefers one model. A replica's start matters more than its speed."""
+    is_exempt = gang.mixes_models or gang.serves or not gang.communicates
+    return config.waits_for_better and not is_exempt and len(model_prices.names(fleet)) > 1
+
+
+def is_required(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
+    """Return whether a gang waits for one model. Kueue chooses flavors itself, and an elastic gang takes what is free."""
+    return gang.minimum == gang.size > 1 and not gang.keeps_order and is_wanted(config, fleet, gang)
+
+
+def mixed(score: scorings.Scoring, placement: placements.Placement) -> tuple[str, ...]:
+    """Return the models of the first role that has several, or () if none has."""
+    fleet, model = score.topology, _numbers(score.topology)
+    if len({model[grant.node] for grant in placement.grants if grant.mask}) < 2:
+        return ()
+    for roles in _groups(score, placement.gang).values():
+        own = (fleet.nodes[grant.node] for _, role, grant in placement.members() if role.name in roles)
+        if len(used := {node.gpus[0].model.name for node in own}) > 1:
+            return tuple(sorted(used))
+    return ()
+
+
+def instead_of(
+    config: queue_config.QueueConfig, score: scorings.Scoring, gang: gangs.Gang, nodes: Iterable[int]
+) -> list[gangs.Gang]:
+    """Return the `ways` to try instead of reserving these nodes, or none if the gang would accept them."""
+    fleet = score.topology
+    declines = is_required(config, fleet, gang) and len({*_numbers(fleet)[list(nodes)].tolist()} - {-1}) > 1
+    return list(ways(score, gang)) if declines else []
+
+
+def ways(score: scorings.Scoring, gang: gangs.Gang) -> Iterator[gangs.Gang]:
+    """Yield the gang with each role restricted to one model, the fastest models first."""
+    groups, order = _groups(score, gang), fastest_first(score.for_gang(gang))
+    choices = ([model for model in order if model in usable] for usable in groups)
+    for models in itertools.islice(itertools.product(*choices), WAYS):
+        way = gang
+        for model, roles in zip(models, groups.values(), strict=True):
+            for role in roles:
+                way = gangs.closed_to(way, _others(score.topology, model), role)
+        yield way
+
+
+def beside(score: scorings.Scoring, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant]) -> gangs.Gang:
+    """Restrict each role of a running gang to the model of its `kept` pods, if those have only one."""
+    model, way = _numbers(score.topology), gang
+    for roles in _groups(score, gang).values():
+        used = {int(model[kept[rank].node]) for rank, role, _ in gang.ranks() if rank in kept and role.name in roles}
+        for role in roles if len(used) == 1 else ():
+            way = gangs.closed_to(way, _others(score.topology, *used), role)
+    return way
+
+
+def fastest_first(score: scorings.Scoring) -> list[int]:
+    """Return the numbers of the cluster's models, by falling speed."""
+    speed = gpu_speeds.of_nodes(score.topology, score.policy.spec.run_time.speeds)
+    models, nodes = np.unique(_numbers(score.topology), return_index=True)
+    return [model for model in models[np.argsort(-speed[nodes], kind="stable")].tolist() if model >= 0]
+
+
+def _groups(score: scorings.Scoring, gang: gangs.Gang) -> dict[frozenset[int], list[str]]:
+    """Group the roles that have a choice by the models that they can use. Alternative requests ask for a mix."""
+    empty, model = node_capacity.empty_fleet(score.topology), _numbers(score.topology)
+    groups = defaultdict[frozenset[int], list[str]](list)
+    for role in refusals.lasting(gang).roles:
+        if role.request.kind is requests.RequestKind.WHOLE and not role.request.alternatives:
+            usable = frozenset(model[node_capacity.pods_at_most(empty, role.request, score.demand) > 0].tolist())
+            if len(usable) > 1:
+                groups[usable].append(role.name)
+    return groups
+
+
+@fleet_caches.per_fleet(WAYS)
+def _others(fleet: topologies.Topology, model: int) -> frozenset[str]:
+    """Return the nodes with other GPU models."""
+    numbers = _numbers(fleet)
+    return frozenset(fleet.nodes[row].name for row in np.flatnonzero((numbers != model) & (numbers >= 0)).tolist())
+
+
+@fleet_caches.per_fleet(1)
+def _numbers(fleet: topologies.Topology) -> NDArray[np.int64]:
+    """Return the number of each node's GPU model, or -1 if it has no GPUs."""
+    return np.where(fleet.gpus > 0, speed_prices.models(fleet)[0], -1)
