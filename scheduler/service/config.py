@@ -199,7 +199,8 @@ class Config(pydantic.BaseModel):
         60,
         description=(
             "Minimum predicted bandwidth, in percent of the best that a gang could get. Below it, the gang waits if "
-            "a better placement is expected soon. 0 disables this wait, and so do queues other than quick and skip."
+            "a better placement is expected soon. 0 disables this wait and those for a compact placement or one GPU "
+            "model, and so do queues other than quick and skip."
         ),
     )
     reservation_s: Annotated[float, pydantic.Field(gt=0, le=86_400)] = pydantic.Field(

@@ -67,6 +67,8 @@ def test_everything_is_read() -> None:
         soft_limit_s=2700,
         notice_s=300.0,
         resumable=True,
+        communicates=False,
+        mixes_models=True,
     )
 
 

@@ -56,7 +56,8 @@ def wait_for(
 ) -> Better | None:
     """Return the faster placement that a gang should wait for, or None if it should start on `placement` now."""
     config, gang = state.config, entry.gang
-    if not (config.waits_for_better and gang.communicates) or gang.gpus < 2 or gang.label_rules or gang.ties:
+    is_exempt = gang.serves or not gang.communicates or gang.gpus < 2
+    if is_exempt or not config.waits_for_better or gang.label_rules or gang.ties:  # `paces.best` ignores such rules.
         return None
     free = paces.of(placement, state.scoring, state.tiers)
     by_hardware, by_crossing = _losses(state, gang, free, state.best_pace(gang))

@@ -1,0 +1,182 @@
+"""Gangs wait for one rack or one GPU model if that pays, and only while they have a prospect."""
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from scheduler import policies
+from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.messages import gang_messages, refusal_messages
+from scheduler.model import fabrics, gangs, reasons, requests
+from scheduler.model.machine_models import catalog
+from scheduler.placement import scoring_policies, scorings, slowdowns
+from scheduler.snapshot import snapshots, topologies
+from simulator.fleet import build
+
+DAY = 86_400.0
+LEAVES, TRAYS, MODELS = ("hgx-h100",) * 2, ("gb200-nvl72",) * 2, ("hgx-b200", "hgx-h100")
+QUEUE = queue_config.QueueConfig("quick", least_bandwidth=60)
+
+
+def cluster(kinds, queue=QUEUE, **stated):
+    """Return a machine with the racks a and b, of four nodes each."""
+    nodes = {
+        f"{rack}{n}": catalog.build(kind, f"{rack}{n}")
+        for rack, kind in zip("ab", kinds, strict=True)
+        for n in range(4)
+    }
+    if kinds == TRAYS:
+        nodes = {name: build.in_nvlink_domain(node, name[0]) for name, node in nodes.items()}
+    fleet = topologies.compile_topology(fabrics.from_paths(nodes, {name: (name[0],) for name in nodes}, ("rack",)))
+    policy = scoring_policies.stating(policies.load("muster"), scoring_policies.RunTime(**stated))
+    return decision_machine.Machine(scorings.compile_scoring(policy, fleet), queue)
+
+
+def submit(machine, name, *counts, expected_s=DAY, waited_s=0.0, **fields):
+    pod = requests.PodRequest(gpus=machine.scoring.topology.width)
+    roles = tuple(gangs.Role(f"role-{n}", count, pod) for n, count in enumerate(counts))
+    gang = gangs.Gang(name, roles, expected_s=expected_s, **fields)
+    return machine.handle(events.GangSubmitted(gang, waited_s), max(0.0, machine.now))
+
+
+def crowded(machine, expected_s=600.0, **fields):
+    """Leave one node free in each rack."""
+    for rack in "ab":
+        submit(machine, rack, 3, within=rack, expected_s=expected_s, **fields)
+    return machine
+
+
+def racks(machine, name="train"):
+    nodes = machine.capacity.nodes_of(machine.held[name].placement.grants) if name in machine.held else ()
+    return "".join(sorted({node[0] for node in nodes}))
+
+
+@pytest.mark.parametrize("counts", [(2,), (1, 1)])
+@pytest.mark.parametrize(
+    ("kinds", "percent", "words"),
+    [
+        (LEAVES, {"rack": 10}, "10 % longer, and waits up to 17 h"),
+        (LEAVES, {"example.com/rack": 10}, "10 % longer"),
+        (TRAYS, {}, "30 % longer"),
+        (TRAYS, {"nvidia.com/gpu.clique": 50}, "50 % longer"),
+        (MODELS, {}, "on different GPU models"),
+    ],
+)
+def test_a_day_long_gang_waits_ten_minutes(kinds, percent, words, counts):
+    machine = crowded(cluster(kinds, crossingPercent=percent))
+    [wait] = submit(machine, "train", *counts)
+    assert words in refusal_messages.text(wait.rejection)
+    machine.handle(events.GangFinished("b"), 600)
+    assert racks(machine) == "b"
+
+
+@pytest.mark.parametrize(
+    ("kinds", "percent", "own", "others"),
+    [
+        (LEAVES, {}, {}, {}),
+        (TRAYS, {"rack": 0}, {}, {}),
+        (TRAYS, {}, {"communicates": False}, {}),
+        (TRAYS, {}, {"expected_s": 1800.0}, {}),
+        (TRAYS, {}, {"waited_s": 3 * DAY}, {}),
+        (TRAYS, {}, {}, {"serves": True}),
+        (TRAYS, {}, {"serves": True}, {}),
+        (MODELS, {}, {"communicates": False}, {}),
+        (MODELS, {}, {"mixes_models": True}, {}),
+        (MODELS, {}, {"serves": True}, {}),
+        (MODELS, {}, {"keeps_order": True}, {}),
+        (MODELS, {}, {}, {"serves": True}),
+    ],
+)
+def test_it_starts_at_once_if_waiting_does_not_pay(kinds, percent, own, others):
+    machine = crowded(cluster(kinds, crossingPercent=percent), **others)
+    submit(machine, "train", 2, **own)
+    assert racks(machine) == "ab"
+
+
+def test_a_false_declaration_costs_a_gang_at_most_twice_the_split():
+    machine = crowded(cluster(LEAVES, crossingPercent={"rack": 10}))
+    submit(machine, "train", 2)
+    while not racks(machine):
+        machine.handle(events.Tick(), machine.next_tick())
+    assert 0 < round(machine.now) <= 0.2 * DAY
+    assert "10 % longer" in gang_messages.placed(machine.held["train"].placement)
+
+
+@pytest.mark.parametrize(("speeds", "rack"), [({}, "b"), ({"B200": 2, "H100": 1}, "")])
+def test_only_stated_speeds_make_a_gang_wait(speeds, rack):
+    machine = cluster(MODELS, gpuSpeeds=speeds)
+    submit(machine, "brief", 4, within="a", expected_s=600.0)
+    submit(machine, "train", 2)
+    assert racks(machine) == rack
+
+
+def test_a_preemptor_takes_one_model_and_no_other_victim():
+    machine = cluster(MODELS, replace(QUEUE, preempt=True))
+    submit(machine, "fixed", 3, within="a", preemptible=False)
+    submit(machine, "cheap", 1, within="a", priority=-1)
+    for n in range(3):
+        submit(machine, f"b{n}", 1, within="b")
+    evicted = [each.gang.name for each in submit(machine, "train", 2, priority=1) if isinstance(each, effects.Evict)]
+    assert racks(machine) == "b" and [name[0] for name in evicted] == ["b"]
+
+
+def test_a_starving_gang_reserves_the_model_that_is_free_first():
+    machine = cluster(MODELS)
+    submit(machine, "a", 3, within="a")
+    submit(machine, "b", 3, within="b", expected_s=3600.0)
+    submit(machine, "train", 2, waited_s=8 * DAY)
+    machine.handle(events.Tick(), machine.next_tick())
+    [reserved] = machine.reservations.starving
+    assert {node[0] for node in reserved.nodes} == {"b"}
+
+
+def test_a_new_pod_gets_the_model_of_its_gang():
+    machine = cluster(MODELS)
+    submit(machine, "brief", 4, within="a")
+    submit(machine, "train", 2)
+    machine.handle(events.GangFinished("brief"), 1)
+    gang = machine.held["train"].gang
+    machine.handle(events.GangChanged(replace(gang, roles=(replace(gang.roles[0], count=3),)), (0, 1, -1)), 2)
+    assert racks(machine) == "b" and len(machine.held["train"].placement.grants) == 3
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_a_gang_mixes_models_exactly_if_it_has_no_prospect_on_one(seed):
+    """The model counts nodes, among services, missing nodes and jobs that declare anything."""
+    dice, machine, down = random.Random(seed), cluster(MODELS, replace(QUEUE, mode="skip")), set()
+
+    def prospect():
+        served = [grant for each in machine.held if each.gang.serves for grant in each.placement.grants]
+        lost = {*down, *machine.capacity.nodes_of(served)}
+        return max(4 - sum(node[0] == rack for node in lost) for rack in "ab")
+
+    for step in range(40):
+        node, kind = dice.choice(list(machine.scoring.topology.row)), dice.random()
+        if kind < 0.1:
+            down ^= {node}
+            done = machine.handle((events.NodeCordoned if node in down else events.NodeUncordoned)(node), 600 * step)
+        elif kind < 0.55 and (running := list(machine.held)):
+            done = machine.handle(events.GangFinished(dice.choice(running).gang.name), 600 * step)
+        else:
+            size = dice.randint(1, 4)
+            done = submit(machine, f"g{step}", size, serves=size == 1, expected_s=dice.choice([0.0, 60.0, DAY]))
+        for start in (*done, *machine.handle(events.Tick(), 600 * (step + 1))):
+            if isinstance(start, effects.Start) and racks(machine, start.gang.name) == "ab":
+                assert start.gang.size > prospect()
+        for name, entry in machine.queue.waiting.items():
+            if 8 * entry.gang.size <= machine.snapshot.free_gpus:
+                assert entry.gang.size <= prospect() and machine.why(name).reason is reasons.Reason.SLOW
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_gang_pays_for_the_costliest_domain_that_it_leaves(seed):
+    dice = random.Random(seed)
+    paths = {f"n{n}": (dice.choice(["b0", "b1", ""]), dice.choice(["r0", "r1", ""])) for n in range(8)}
+    fabric = fabrics.from_paths({name: catalog.build("hgx-h100", name) for name in paths}, paths, ("block", "rack"))
+    fleet, cost = topologies.compile_topology(fabric), {level: dice.randrange(500) for level in fabric.levels}
+    names = dice.sample(sorted(paths), dice.randint(1, 3))
+    above = [set(fabric.path(name)) for name in names]
+    right = max((cost[fabric.level(each)] for each in set.union(*above) - set.intersection(*above)), default=0)
+    grants = [snapshots.Grant(fleet.row[name], 1, snapshots.FULL) for name in names]
+    assert slowdowns.of_grants(fleet, tuple(cost.items()), grants) == right
