@@ -85,14 +85,20 @@ def fastest_first(score: scorings.Scoring) -> list[int]:
 
 
 def _groups(score: scorings.Scoring, gang: gangs.Gang) -> dict[frozenset[int], list[str]]:
-    """Group the roles that have a choice by the models that they can use. Alternative requests ask for a mix."""
+    """Group the roles by the models that they can use. Those with alternative requests have asked for a mix.
+
+    A single pod, such as a smaller master, joins the roles that can use only some of its models.
+    """
     empty, model = node_capacity.empty_fleet(score.topology), _numbers(score.topology)
+    usable = {
+        role: frozenset(model[node_capacity.pods_at_most(empty, role.request, score.demand) > 0].tolist())
+        for role in refusals.lasting(gang).roles
+        if role.request.kind is requests.RequestKind.WHOLE and not role.request.alternatives
+    }
     groups = defaultdict[frozenset[int], list[str]](list)
-    for role in refusals.lasting(gang).roles:
-        if role.request.kind is requests.RequestKind.WHOLE and not role.request.alternatives:
-            usable = frozenset(model[node_capacity.pods_at_most(empty, role.request, score.demand) > 0].tolist())
-            if len(usable) > 1:
-                groups[usable].append(role.name)
+    for role, own in usable.items():
+        narrowest = min((other for other in usable.values() if other <= own), key=len)
+        groups[narrowest if role.count == 1 else own].append(role.name)
     return groups
 
 
