@@ -11,7 +11,7 @@ from scheduler.objects import pods
 
 @dataclass(frozen=True, slots=True)
 class ServiceSpec:
-    """The desired state of a service. It has nothing of the status, so most updates of the object change nothing.
+    """The desired state of a service. Only `settled` is from the status, so most updates of the object change nothing.
 
     Attributes
     ----------
@@ -35,6 +35,9 @@ class ServiceSpec:
         The object's creation time in seconds since 1970.
     template : JsonObject or None
         The whole ``spec.template``, if it requests devices.
+    settled : bool
+        False while the controller of a Deployment or StatefulSet reports outdated or unavailable replicas. Pods show
+        neither ``minReadySeconds`` nor a new template from which none has been created yet.
     """
 
     api_version: str
@@ -50,6 +53,7 @@ class ServiceSpec:
     templates: tuple[tuple[int, pods.Pod], ...] = ()
     created: float = 0.0
     template: JsonObject | None = None
+    settled: bool = True
 
     @property
     def enough(self) -> int:
@@ -79,6 +83,15 @@ def read(item: JsonObject) -> ServiceSpec:
     )
 
 
+def _read_with_status(item: JsonObject) -> ServiceSpec:
+    found, status = read(item), item.get("status") or {}
+    if "observedGeneration" not in status:
+        return found
+    is_current = status["observedGeneration"] == item["metadata"].get("generation")
+    has_all = status.get("updatedReplicas", 0) == status.get("availableReplicas", 0) == found.wanted
+    return replace(found, settled=is_current and has_all)
+
+
 def with_devices(item: JsonObject, template: JsonObject | None, count: int = 1) -> tuple[tuple[int, pods.Pod], ...]:
     """Parse a pod template of `item` for `ServiceSpec.templates`. An invalid one is reported when it has pods."""
     spec = (template or {}).get("spec") or {}
@@ -94,16 +107,16 @@ def with_devices(item: JsonObject, template: JsonObject | None, count: int = 1) 
 def read_deployment(item: JsonObject) -> ServiceSpec:
     strategy = (item.get("spec") or {}).get("strategy") or {}
     if strategy.get("type") == "Recreate":
-        return read(item)
+        return _read_with_status(item)
     limits = {"maxSurge": "25%", "maxUnavailable": "25%", **(strategy.get("rollingUpdate") or {})}
-    found = rolling(read(item), limits, "spec.strategy.rollingUpdate")
+    found = rolling(_read_with_status(item), limits, "spec.strategy.rollingUpdate")
     return replace(found, exempt=found.wanted) if (item.get("spec") or {}).get("paused") else found
 
 
 def read_stateful_set(item: JsonObject) -> ServiceSpec:
     spec = item.get("spec") or {}
     first = (spec.get("ordinals") or {}).get("start") or 0
-    found, strategy = read(item), spec.get("updateStrategy") or {}
+    found, strategy = _read_with_status(item), spec.get("updateStrategy") or {}
     partition = (strategy.get("rollingUpdate") or {}).get("partition") or 0
     exempt = found.wanted if strategy.get("type") == "OnDelete" else partition
     return replace(found, first_ordinal=first, in_order=spec.get("podManagementPolicy") != "Parallel", exempt=exempt)

@@ -26,10 +26,12 @@ def check(ctx: Context, service: services.Service) -> Step[None]:
 
 
 def _is_steady(ctx: Context, service: services.Service) -> bool:
-    """Return whether a service has just the replicas that it wants, at least two, all ready and of one revision."""
+    """Return whether a service has just the replicas that it wants, at least two, all available and up to date."""
     if service.spec is None or service.terminating or not 1 < len(service.replicas) == service.spec.wanted:
         return False
-    if not all(each.ready and each.revision == service.revision for each in service.replicas):
+    if not (
+        service.spec.settled and all(each.ready and each.revision == service.revision for each in service.replicas)
+    ):
         return False
     every = (pod for each in service.replicas for pod in each.members)
     return not any(pod.uid in ctx.victims or vacancies.needs_admission(pod) for pod in every)

@@ -118,6 +118,42 @@ def test_a_move_waits_for_the_disruption_budget():
     run(play, 3, speech=8, serving=16)
 
 
+def test_no_replica_with_two_budgets_is_chosen_since_its_eviction_would_be_refused():
+    async def play(teams):
+        await custom_resources.install(teams.cluster.home, "policy/v1", "PodDisruptionBudget")
+        await teams.cluster.restart()
+        chat = await scatter(teams, "012")
+        for name in ("chat", "all"):
+            budget = disruption_budgets.budget(name, 1)
+            budget["spec"]["selector"] = {"matchLabels": {"gang": "chat"}}
+            teams.cluster.create(disruption_budgets.BUDGETS, dict(budget))
+            teams.cluster.patch(disruption_budgets.BUDGETS, name, {"status": budget["status"]}, "status")
+        assert await moves_for(teams, 1, [chat]) == 0 and not teams.site.events("GangEvicted")
+        teams.cluster.delete(disruption_budgets.BUDGETS, "all")
+        await teams.site.wait(40)
+        assert teams.running("finetune", "chat") == [1, 3]
+
+    run(play, 3, speech=8, serving=16)
+
+
+@pytest.mark.parametrize(
+    ("strategy", "lagging"),
+    [(ROLLING, "availableReplicas"), (STATEFUL, "updatedReplicas"), (ROLLING, "observedGeneration")],
+)
+def test_a_move_waits_until_the_controller_reports_all_replicas_available_and_updated(strategy, lagging):
+    async def play(teams):
+        chat = await scatter(teams, "012", strategy=strategy)
+        [item] = teams.cluster.of(chat.storage)
+        status = {"observedGeneration": item["metadata"]["generation"], "availableReplicas": 3, "updatedReplicas": 3}
+        teams.cluster.patch(chat.storage, "chat", {"status": status | {lagging: status[lagging] - 1}}, "status")
+        assert await moves_for(teams, 1, [chat]) == 0
+        teams.cluster.patch(chat.storage, "chat", {"status": status}, "status")
+        await teams.site.wait(60)
+        assert teams.running("finetune", "chat") == [1, 3]
+
+    run(play, 3, speech=8, serving=16)
+
+
 @pytest.mark.parametrize(
     "case", ["borrower", "no preemption", "unready", "only replicas", "one node left", "missing node", "no capacity"]
 )

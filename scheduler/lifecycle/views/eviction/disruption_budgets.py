@@ -11,9 +11,14 @@ from scheduler.workloads import consolidation, operators, well_known
 
 
 def broken(budgets: Iterable[JsonObject], members: Iterable[pods.Pod]) -> int:
-    """Count the budgets that evicting all `members` would violate, plus one if any member opts out of eviction."""
-    several = list(members)
-    return sum(counted(budget, several) > allowed(budget) for budget in budgets) + any(map(asks_to_stay, several))
+    """Count the budgets that evicting all `members` would violate, plus one if any member opts out of eviction.
+
+    The Eviction API refuses a pod that several budgets select, whatever they allow, so that counts as a violation.
+    """
+    several, every = list(members), list(budgets)
+    selected = [pod.name for budget in every for pod in _covered(budget, several) if not pod.gone]
+    violated = sum(counted(budget, several) > allowed(budget) for budget in every)
+    return max(violated, len(set(selected)) < len(selected)) + any(map(asks_to_stay, several))
 
 
 def forbidding(budgets: Mapping[tuple[str, str], JsonObject], members: Sequence[pods.Pod]) -> list[str]:
