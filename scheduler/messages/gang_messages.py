@@ -511,7 +511,10 @@ def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> 
     """Describe an eviction reason. If work was lost, add how much, and why this victim was chosen."""
     if not lost_gpu_s:
         return reason.rule.why
-    return f"{reason.rule.why}, and {SPARED[spared]}: {work(lost_gpu_s)} since its last checkpoint or start"
+    since = f"{work(lost_gpu_s)} since its last checkpoint or start"
+    if reason in (effects.Eviction.MOVED, effects.Eviction.BACKFILL):  # Cheaper gangs may not have been candidates.
+        return f"{reason.rule.why}; it has used {since}"
+    return f"{reason.rule.why}, and {SPARED[spared]}: {since}"
 
 
 def asks(request: requests.PodRequest) -> str:

@@ -406,6 +406,10 @@ class WorkloadOperator(GangOperator):
         """Return the fields that must be added to a controller's spec for it to survive the eviction of its pods."""
         return ()
 
+    def has_deadline(self, item: JsonObject) -> bool:
+        """Return whether an owner fails at a fixed time, which a restart does not postpone."""
+        return bool((item.get("spec") or {}).get("activeDeadlineSeconds"))
+
     def fails_by_eviction(
         self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
     ) -> bool:

@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 from scheduler.model.causes import Cause
 from scheduler.objects import pods
@@ -75,6 +76,17 @@ def retry_limit(evicted: Iterable[pods.Pod], objects: outlines.Objects, spare: i
         if objects.get(owner.kind, own[0].namespace, owner.name) and not _survives(operator, own, objects, spare):
             return Cause.of("TooFewRetries", kind=owner.kind, name=owner.name, advice=operator.retry_advice)
     return None
+
+
+def can_afford_restart(members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+    """Return whether a gang's owners have no deadline, and after an eviction still have the retries for one crash."""
+    for pod in {pod.owner: pod for pod in members}.values():
+        for each in operators.owning(pod):
+            if each.has_deadline(each.described(each.identity(pod.namespace, each.owner_name(pod)), objects)):
+                return False
+    # One rank's crash fails all the others, and a Job's backoffLimit counts each of them.
+    recreated = (replace(pod, uid=f"{pod.uid}-recreated") for pod in members)
+    return not (retry_limit(members, objects, spare=1) or retry_limit((*members, *recreated), objects, spare=0))
 
 
 def _survives(

@@ -29,7 +29,7 @@ def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def _survives(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether all pods would come back as the same gang, and leave their job a retry for its own next failure."""
+    """Return whether all pods would come back as the same gang, and their job could afford that."""
     workload = gang.workload
     if not workload.complete or gang.has_old_pods or workload.share or replacements.is_renamed(workload):
         return False
@@ -38,8 +38,8 @@ def _survives(ctx: Context, gang: TrackedGang) -> bool:
         return False
     if gang.plan is None and _may_be_protected(ctx, members):
         return False
-    as_running = (pod if pod.node else replace(pod, node="any") for pod in members)
-    return replacements.retry_limit(as_running, ctx.objects, spare=1) is None
+    as_running = [pod if pod.node else replace(pod, node="any") for pod in members]
+    return replacements.can_afford_restart(as_running, ctx.objects)
 
 
 def _may_be_protected(ctx: Context, members: list[pods.Pod]) -> bool:

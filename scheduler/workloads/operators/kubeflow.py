@@ -80,6 +80,9 @@ class TrainingJob(custom_workloads.CustomWorkload):
         policies = (each.get("restartPolicy") or self.restart_policy for each in self._replica_types(item).values())
         return "Never" not in policies
 
+    def has_deadline(self, item: JsonObject) -> bool:
+        return bool(((item.get("spec") or {}).get("runPolicy") or {}).get("activeDeadlineSeconds"))
+
     def fails_by_eviction(
         self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
     ) -> bool:

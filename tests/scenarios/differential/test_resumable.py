@@ -38,13 +38,13 @@ async def move(site, prepare=lambda _: None, restart_s=None, **fields):
     return bool(large.running()), sorted(set(site.events("GangEvicted")))
 
 
-async def backfill(site, prepare=lambda _: None, restart_s=None, **fields):
+async def backfill(site, prepare=lambda _: None, restart_s=None, pods=1, **fields):
     """Submit a long job beside a reservation. Return whether it starts early, and the Events of evictions."""
     blocker = await site.train("blocker", 1, 8, annotations={names.RESUMABLE: "false", names.EXPECTED_S: "600"})
     large = await site.train("large", 2, 8)
     prepare(site)
     await site.wait(70)
-    small = await site.train("small", 1, 8, **{"annotations": OPT_IN} | fields)
+    small = await site.train("small", pods, 8 // pods, **{"annotations": OPT_IN} | fields)
     is_early = bool(small.running())
     blocker.delete()
     await wait(site, 70, restart_s)
@@ -73,10 +73,27 @@ def with_budget(site):
     site.cluster.create(disruption_budgets.BUDGETS, {"metadata": {"name": "small"}, "spec": spec})
 
 
+def with_deadline(site):
+    site.cluster.patch("jobs.batch", "small", {"spec": {"activeDeadlineSeconds": 90_000}})
+
+
+@pytest.mark.slow
+def test_a_job_with_a_deadline_is_not_moved():
+    assert play(move, prepare=with_deadline) == (False, [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("retries", "ignores", "takes_part"), [(3, False, False), (4, False, True), (0, True, True)])
+def test_a_job_keeps_the_retries_for_a_crash_of_all_its_pods(retries, ignores, takes_part):
+    is_early, evictions = play(backfill, pods=2, retries=retries, ignores_disruptions=ignores)
+    assert is_early == bool(evictions) == takes_part
+
+
 @pytest.mark.proof
 def test_the_event_of_a_move_says_why_and_where():
     started, [message] = play(move)
     assert started and "it is moved so that another gang fits" in message
+    assert "cheapest" not in message, "the job that has not opted in is smaller and younger"
     assert message.endswith("; it restarts on a1; evicted for gang default/job-large of tenant default")
 
 
