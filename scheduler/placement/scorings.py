@@ -203,8 +203,12 @@ class Scoring:
         """Return by term what the speeds of GPUs add to the cost of a milli-GPU on each node, at some steps of use."""
         speed, pressure = (self.tables.weights.get(name, 0) for name in ("bandwidth", "pressure"))
         constant = self.tables.prices.pod_pressure
-        current = speed_prices.pressure_at(steps, constant, self.slower, speed, pressure)
+        current = speed_prices.pressure_at(self.protected(steps), constant, self.slower, speed, pressure)
         return {"speed": speed * self.slower, "pressure": pressure * (current - constant)}
+
+    def protected(self, steps: NDArray[np.int64]) -> NDArray[np.int64]:
+        """Return the steps of use by which fast GPUs are spared. Listed pods are still to come, so their models count as full."""
+        return np.full_like(steps, 2 * speed_prices.STEPS) if self.policy.spec.expected else steps
 
     def ranking(
         self, snapshot: snapshots.Snapshot, wanted: demands.Demand, low: int, high: int, most: int

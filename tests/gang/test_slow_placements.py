@@ -131,6 +131,17 @@ def test_a_starving_gang_reserves_the_model_that_is_free_first():
     assert {node[0] for node in reserved.nodes} == {"b"}
 
 
+@pytest.mark.parametrize(("speeds", "is_moved"), [({"B200": 1, "H100": 1}, True), ({}, False)])
+def test_no_job_is_moved_to_slower_gpus(speeds, is_moved):
+    machine, one = cluster(MODELS, gpuSpeeds=speeds), requests.PodRequest(gpus=1)
+    submit(machine, "a", 3, within="a")
+    submit(machine, "brief", 4, within="b")
+    machine.handle(events.GangSubmitted(gangs.single("small", one, resumable=True)), 0)
+    machine.handle(events.GangFinished("brief"), 600)
+    submit(machine, "train", 1, within="a")
+    assert (racks(machine), racks(machine, "small")) == (("a", "b") if is_moved else ("", "a"))
+
+
 def test_a_new_pod_gets_the_model_of_its_gang():
     machine = cluster(MODELS)
     submit(machine, "brief", 4, within="a")

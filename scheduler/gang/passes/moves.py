@@ -15,7 +15,7 @@ from scheduler.gang.preemption import eviction_search, move_search, rights
 from scheduler.gang.queries import exclusions, placing, resumable_gangs
 from scheduler.gang.tenants import quotas
 from scheduler.model import gangs, node_constraints
-from scheduler.placement import placements, slowdowns
+from scheduler.placement import gpu_speeds, placements, slowdowns
 from scheduler.placement.evictions import defragmentation, victim_search
 from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import node_masks
@@ -127,9 +127,12 @@ def describe(
     closed: frozenset[str],
     ties: node_constraints.NodeConstraints | None,
 ) -> victim_search.Running:
-    """Describe for the search a gang that loses no work by a move. Its cost is its size, until it has notice."""
+    """Describe for the search a gang that loses no work or speed by a move. Its cost is its size, until it has notice."""
     name, fleet = holding.gang.name, state.scoring.topology
     closed |= exclusions.against(state, replace(holding.gang, name="")).nodes
+    speed = gpu_speeds.of_nodes(fleet, state.scoring.for_gang(holding.gang).policy.spec.run_time.speeds)
+    own = min((speed[grant.node] for grant in holding.placement.grants if grant.mask), default=0)
+    closed |= {fleet.nodes[row].name for row in np.flatnonzero((speed < own) & (fleet.gpus > 0))}
     if ties is not None:
         closed |= {fleet.nodes[row].name for row in np.flatnonzero(~node_masks.admitted(fleet, ties).both)}
     gang = gangs.closed_to(state.ledger.on_same_models(holding.counted()), closed)

@@ -36,7 +36,7 @@ def weights(search: searches.Search, pod: demands.Demand) -> tuple[int, ...]:
 def pressure_at(score: scorings.Scoring, steps: Ints) -> Ints:
     """Return the pressure that gangs pay on each node, at some steps of its model's use."""
     pressure, _, speed = multipliers(score.policy.spec.gangs)
-    return speed_prices.pressure_at(steps, score.tables.prices.pressure, score.slower, speed, pressure)
+    return speed_prices.pressure_at(score.protected(steps), score.tables.prices.pressure, score.slower, speed, pressure)
 
 
 def added(

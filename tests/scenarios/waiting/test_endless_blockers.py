@@ -70,7 +70,7 @@ def test_a_service_scales_up_beside_a_starving_job_that_services_block(tmp_path,
     async def play(cluster):
         await scale_up(cluster, "embed", 3)
         await scale_up(cluster, "chat", 3)
-        assert list(used(cluster).values()) == [2, 2, 2]
+        assert len(used(cluster)) == 2, "only one node is idle"
         cluster.submit(gang("train", "job", 2))
         cluster.patch("jobs.batch", "train", {"metadata": {"annotations": {names.EXPECTED_S: "2"}}})
         await asyncio.sleep(150)

@@ -62,7 +62,8 @@ def test_gpus_by_state_are_what_counting_one_by_one_gives(seed: int) -> None:
     for i in range(12):
         more = draw.choice(({"gpus": 1, "gpu_milli": 300}, {"gpus": 1}, {"gpus": 4}, {"gpus": 1, "mig": "1g.10gb"}))
         machine.handle(events.GangSubmitted(gang(f"g{i}", **more)), float(i))
-    machine.handle(events.NodeCordoned("n1"), 20.0)
+    last_with_free = machine.snapshot.free_mask.nonzero()[0][-1]
+    machine.handle(events.NodeCordoned(machine.snapshot.topology.nodes[last_with_free].name), 20.0)
     machine.handle(events.DeviceFailed("n0", 7), 21.0)
     exported, counted = fleet_of(machine), slowly(machine.snapshot)
     models = {model for model, _ in counted}
