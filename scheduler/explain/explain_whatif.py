@@ -19,10 +19,11 @@ from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.diagnosis import preemptible_gangs
 from scheduler.gang.handlers import gang_starts
 from scheduler.gang.parts import reserved_capacity
+from scheduler.gang.passes import better_placements
 from scheduler.gang.preemption import eviction_contexts, eviction_search, partial_victims
 from scheduler.gang.queries import placing
 from scheduler.gang.reservations import reserved_nodes
-from scheduler.messages import gang_messages, refusal_messages
+from scheduler.messages import gang_messages, refusal_messages, wording
 from scheduler.model import gangs, node_constraints, reasons
 from scheduler.node_rules import assigned_domains
 from scheduler.placement import explanations, placements, scorings
@@ -49,12 +50,13 @@ class FleetChanged(problems.Busy):
 class Search:
     """The what-if result for one gang: its placement or rejection, and a preemption that would let it fit.
 
-    `evicts` is true if the leader would really perform that preemption.
+    `evicts` is true if the leader would really perform that preemption. `better` is set if the gang fits, but would wait.
     """
 
     story: explanations.Explanation
     clearing: preemption.Preemption | None = None
     evicts: bool = False
+    better: better_placements.Better | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -122,14 +124,15 @@ class Trial:
                 gang = replace(gang, name=name, parents=tuple(parents))
             refused = machine.ledger.refusal(gang) or without_leader
             self.refusals.append(refused)
-            story = _tried(machine, gang, starts=refused is None)
+            tried = _tried(machine, gang, starts=refused is None)
+            story = tried.story
             waits = _is_temporary(refused or story.decision) and not without_leader
             if waits and time.monotonic() < end and (evicted := _evicted(machine, gang)):
                 self.searches.append(Search(story, evicted, evicts=True))
             elif _is_temporary(story.decision) and time.monotonic() < end:
-                self.searches.append(Search(story, self._opened(machine, machine.ledger.startable(gang))))
+                self.searches.append(Search(story, self._in_the_way(machine, gang, story.decision)))
             else:
-                self.searches.append(Search(story))
+                self.searches.append(tried)
 
     def _beside_leader(self, asked: manifest.ManifestGang) -> tuple[gangs.Gang, reasons.Rejection | None]:
         """Confine a gang that must run near a leader pod of another gang to the domain in which this dry run placed that pod.
@@ -152,6 +155,16 @@ class Trial:
                         )
                         return bound.gang or gang_of(asked), None
         return gang_of(asked), None
+
+    def _in_the_way(
+        self, machine: decision_machine.Machine, gang: gangs.Gang, decision: placements.Placement | reasons.Rejection
+    ) -> preemption.Preemption | None:
+        """Find the gangs that would have to end, preferably so that a gang which wants one GPU model gets one."""
+        gang, find = machine.ledger.startable(gang), partial(self._opened, machine)
+        plan, declines = find(gang), isinstance(decision, reasons.Rejection) and decision.reason is reasons.Reason.SLOW
+        if not (declines or (plan and placing.unwanted_models(machine, plan.placement))):
+            return plan
+        return min(better_placements.plans_on_one_model(machine, gang, find), key=lambda each: each.cost, default=plan)
 
     def _opened(self, machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:
         """Find the cheapest preemption that lets a gang fit: among lower-priority gangs first, then among all gangs."""
@@ -210,7 +223,7 @@ class Trial:
             domain=place.domain if place else "",
             bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
             links_assumed=bool(place and place.links_assumed),
-            text=_outcome_text(place, why),
+            text=_outcome_text(place, why, search.better),
             roles=explain_gangs.roles(gang),
             members=names.members(asked, place) if place else [],
             compared=[explain_gangs.candidate(each) for each in story.compared] if place else [],
@@ -226,9 +239,13 @@ def _is_temporary(decision: placements.Placement | reasons.Rejection) -> bool:
     return isinstance(decision, reasons.Rejection) and not decision.permanent
 
 
-def _outcome_text(placement: placements.Placement | None, rejection: reasons.Rejection | None) -> str:
+def _outcome_text(
+    placement: placements.Placement | None, rejection: reasons.Rejection | None, better: better_placements.Better | None
+) -> str:
     if placement:
-        return gang_messages.placed(placement)
+        return gang_messages.placed(placement) + (
+            f"; it would not start yet: {wording.describe([better.cause])}" if better else ""
+        )
     return refusal_messages.text(rejection) if rejection else ""
 
 
@@ -279,7 +296,7 @@ def _lost_gpus(victim: victim_search.Running) -> int:
     return had.gpus - (gangs.subset(had, victim.keeps).gpus if victim.keeps else 0)
 
 
-def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) -> explanations.Explanation:
+def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) -> Search:
     """Try to place a gang as if it had just been queued, and explain the result.
 
     If `starts` is true and the gang fits, its devices stay allocated in `machine`.
@@ -296,6 +313,11 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
     ):
         assumed = placing.place(machine, entry)
         decision = assumed if isinstance(assumed, placements.Placement) else decision
+    if isinstance(decision, placements.Placement):
+        decision = better_placements.refusal_to_mix(machine, decision) or decision
+    better = (
+        better_placements.wait_for(machine, entry, decision) if isinstance(decision, placements.Placement) else None
+    )
     story = explanations.explain(
         machine.capacity.open_to(gang), placing.asked_whole(machine, entry), machine.scoring, machine.tiers
     )
@@ -308,7 +330,7 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
         gang_starts.start(machine, entry, decision, machine.now)
     else:
         machine.queue.remove(gang.name)
-    return replace(story, decision=decision)
+    return Search(replace(story, decision=decision), better=better)
 
 
 def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: int) -> Trial:

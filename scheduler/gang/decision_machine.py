@@ -10,7 +10,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 from typing import Protocol, assert_never
 
-from scheduler.gang import effects, events, machine_state, state_views
+from scheduler.gang import effects, events, machine_state, queue_config, state_views
 from scheduler.gang.handlers import (
     cluster_events,
     gang_events,
@@ -21,7 +21,7 @@ from scheduler.gang.handlers import (
 )
 from scheduler.gang.parts import handovers, outboxes
 from scheduler.gang.parts.reserved_capacity import Purpose
-from scheduler.gang.passes import scheduling_pass
+from scheduler.gang.passes import better_placements, scheduling_pass
 from scheduler.gang.preemption import eviction_offers
 from scheduler.gang.queries import exclusions, placing, share_claims
 from scheduler.gang.reservations import calendars, idle_budget, nominal_quotas
@@ -86,8 +86,8 @@ class Machine(machine_state.MachineState):
             current_pass.run()
             self._served_version, self._move_at = self.snapshot.version, current_pass.mover.again_at
             self._search_at = min(self._search_at, current_pass.search_again_at)
-            if self._search_at == math.inf:
-                self._search_at = share_claims.next_review(self)
+            if self._search_at > now + self.config.fair_share_after_s / share_claims.REVIEWS:
+                self._search_at = min(self._search_at, share_claims.next_review(self))
             if notice_periods.may_block_preemptors(self):
                 notice_periods.postpone_next(self, self.copy().skip_notices())
         notice_periods.after_event(self)
@@ -147,8 +147,14 @@ class Machine(machine_state.MachineState):
 
         gang = asked(())
         search = placing.search_for(self, gang)
-        shrink = self.config.shrink
-        offers = (eviction_offers.find_offer(search, gang, holders, way, asked, shrink) for way in self.config.offers)
+
+        def cheapest(way: queue_config.Way) -> eviction_offers.Offer | None:
+            found = better_placements.accepted_plans(
+                self, gang, lambda own: eviction_offers.find_offer(search, own, holders, way, asked, self.config.shrink)
+            )
+            return min(found, key=lambda each: sum(each.lost_gpu_s), default=None)
+
+        offers = map(cheapest, self.config.offers)
         return next((each for each in offers if each and exclusions.allow_moves(self, entry, each.moves)), None)
 
     # Each event goes to its handler, which returns whether capacity may have been freed.

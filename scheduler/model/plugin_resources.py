@@ -154,7 +154,13 @@ def product(labels: Labels) -> devices.GpuModel:
     if by_type := next((model for pattern, model in INSTANCE_TYPES if re.fullmatch(pattern, instance)), None):
         return by_type
     named = next(filter(None, map(labels.get, PRODUCT_LABELS)), UNKNOWN)
-    return gpu_products.model(named) or devices.GpuModel(named, "Unknown", 0)
+    return gpu_products.model(named) or devices.GpuModel(named, "Unknown", 0, compute_capability=_capability(labels))
+
+
+def _capability(labels: Labels) -> str:
+    """Return the compute capability that GPU feature discovery reports, or ""."""
+    major, minor = (labels.get(f"nvidia.com/gpu.compute.{part}", "") for part in ("major", "minor"))
+    return f"{major}.{minor}.0" if major.isdecimal() and minor.isdecimal() else ""
 
 
 def machine(name: str, labels: Labels, gpus: int) -> nodes.NodeTopology:

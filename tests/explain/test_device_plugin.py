@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 import yaml
 
 from scheduler.record import journals, replays
@@ -49,3 +50,29 @@ async def test_top_what_if_capacity_console_metrics_and_log(tmp_path: Path) -> N
     (term,) = journals.terms(audit)
     replayed = replays.replay(audit, term)
     assert replayed.difference is None and replayed.starts == 1
+
+
+@pytest.mark.parametrize(
+    ("fleet", "gpus", "fits", "words"),
+    [
+        ("hgx-h100=3,dgx-a100=3", 8, False, "a mix of A100-SXM4-80GB and H100-SXM5-80GB"),
+        ("gb200-nvl72=3,gb200-nvl72=3", 4, True, "it would not start yet: it would run"),
+    ],
+)
+async def test_what_if_knows_that_a_gang_would_wait(tmp_path: Path, fleet, gpus, fits, words) -> None:
+    async with live.cluster(tmp_path, f"{fleet}@device-plugin") as home:
+        asker = questions.Asker(questions.free_port())
+        await home.start(port=asker.port)
+        for name in "ab":
+            pods = [live.on_plugin(live.pod(f"{name}-{rank}", name, 2), gpus) for rank in range(2)]
+            for pod in pods:
+                pod["metadata"]["annotations"]["muster.dev/expected-seconds"] = "600"
+            await home.create(*pods)
+            await home.bound(f"{name}-0", f"{name}-1")
+        job = jobs.job("next", 2)
+        job["metadata"]["annotations"] = {"muster.dev/expected-seconds": "86400", "muster.dev/communicates": "true"}
+        job["spec"]["template"]["spec"]["containers"][0]["resources"] = {}
+        live.on_plugin(job["spec"]["template"], gpus)
+        [asked] = (await asker.ask("/explain/whatif", yaml.safe_dump(job).encode()))["gangs"]
+        assert asked["fits"] == fits and words in asked["text"]
+        assert fits or len(asked["needsToGo"]["gangs"]) == 1

@@ -8,11 +8,12 @@ import pytest
 from scheduler import policies
 from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.messages import gang_messages, refusal_messages
-from scheduler.model import fabrics, gangs, reasons, requests
+from scheduler.model import fabrics, gangs, node_constraints, reasons, requests
 from scheduler.model.machine_models import catalog
 from scheduler.placement import scoring_policies, scorings, slowdowns
 from scheduler.snapshot import snapshots, topologies
 from simulator.fleet import build
+from tests.gang.tenants import teams
 
 DAY = 86_400.0
 LEAVES, TRAYS, MODELS = ("hgx-h100",) * 2, ("gb200-nvl72",) * 2, ("hgx-b200", "hgx-h100")
@@ -140,6 +141,113 @@ def test_no_job_is_moved_to_slower_gpus(speeds, is_moved):
     machine.handle(events.GangFinished("brief"), 600)
     submit(machine, "train", 1, within="a")
     assert (racks(machine), racks(machine, "small")) == (("a", "b") if is_moved else ("", "a"))
+
+
+def shared(**config):
+    """Return a cluster of two models, in which the tenants ours and theirs each own four nodes."""
+    tenants = tuple(teams.tenant(name, teams.quota(32)) for name in ("ours", "theirs"))
+    return cluster(MODELS, replace(QUEUE, tenants=tenants, **config))
+
+
+@pytest.mark.parametrize("mode", ["quick", "skip"])
+@pytest.mark.parametrize("lent", [False, True])
+@pytest.mark.parametrize(("declared_s", "waits"), [(30 * DAY, False), (600.0, True), (0.0, True)])
+def test_jobs_on_every_model_do_not_keep_a_gang_from_its_quota(declared_s, waits, lent, mode):
+    machine = shared(preempt=True, mode=mode)
+    for rack in "ab":
+        submit(machine, rack, 2, within=rack, tenant="theirs", expected_s=declared_s)
+    if lent:
+        submit(machine, "borrower", 3, tenant="theirs", communicates=False, priority=-1, expected_s=declared_s)
+    submit(machine, "train", 4, tenant="ours", expected_s=1000.0)
+    assert racks(machine) == ("" if waits else "ab")
+    while machine.next_tick() <= 4000:
+        machine.handle(events.Tick(), machine.next_tick())
+    assert racks(machine) == "ab" and {each.gang.name for each in machine.held} == {"a", "b", "train"}
+
+
+def test_a_mix_is_withheld_for_an_owner_that_will_take_it():
+    machine = shared()
+    for rack in "ab":
+        submit(machine, rack, 2, within=rack, tenant="theirs", expected_s=30 * DAY)
+    submit(machine, "brief", 1, tenant="theirs", expected_s=600.0)
+    submit(machine, "train", 4, tenant="ours", expected_s=3600.0)
+    submit(machine, "borrower", 1, tenant="theirs")
+    machine.handle(events.GangFinished("brief"), 600)
+    assert racks(machine) == "ab"
+
+
+def test_an_owner_reclaims_one_model_from_a_long_borrower():
+    machine = shared(preempt=True)
+    for rack in "ab":
+        submit(machine, rack, 3, within=rack, tenant="theirs", expected_s=30 * DAY)
+    submit(machine, "train", 2, tenant="ours")
+    assert racks(machine) == "b"
+
+
+@pytest.mark.parametrize("pods", [2, 3])
+def test_an_offer_names_victims_whose_end_starts_the_gang(pods):
+    machine = cluster(MODELS, replace(QUEUE, offers=("preempt",)))
+    submit(machine, "fixed", 2, within="a", preemptible=False)
+    submit(machine, "cheap", 1, within="a", priority=-1)
+    submit(machine, "b", 3, within="b")
+    submit(machine, "train", pods, priority=1)
+    for each in machine.offer("train", 0).gone:
+        machine.handle(events.GangCancelled(each.gang.name), 1)
+    assert len(racks(machine)) == 1
+
+
+def test_a_resumable_gang_does_not_backfill_on_a_mix():
+    machine = crowded(cluster(MODELS))
+    submit(machine, "starving", 4, waited_s=8 * DAY)
+    machine.handle(events.QueueAged(), 1)
+    assert machine.reservations.starving
+    submit(machine, "train", 2, resumable=True)
+    assert not racks(machine)
+    submit(machine, "willing", 2, resumable=True, mixes_models=True)
+    assert racks(machine, "willing") == "ab"
+
+
+def test_replicas_move_for_one_model():
+    machine = shared(preempt=True)
+    submit(machine, "a", 3, within="a", tenant="theirs", expected_s=600.0)
+    submit(machine, "b", 1, within="b", tenant="ours", expected_s=600.0)
+    for name, gpus in zip("xyz", (1, 1, 2), strict=True):
+        service, role = (
+            gangs.ServiceName("ml", "Deployment", name),
+            gangs.Role("pod", 1, requests.PodRequest(gpus=gpus)),
+        )
+        gang = gangs.Gang(name, (role,), "theirs", within="b", serves=True, replica=gangs.Replica("", service=service))
+        machine.handle(events.GangSubmitted(gang), 0)
+        machine.handle(events.ServiceChecked(service, ((name, node_constraints.NodeConstraints()),)), 0)
+        machine.handle(events.NodeCordoned(*machine.capacity.nodes_of(machine.held[name].placement.grants)), 0)
+    for node in machine.scoring.topology.row:
+        machine.handle(events.NodeUncordoned(node), 1)
+    submit(machine, "train", 2, tenant="ours")
+    assert racks(machine) == "b"
+
+
+def test_a_gang_waits_though_its_launcher_avoids_the_workers():
+    machine = crowded(cluster(TRAYS))
+    apart = gangs.Tie("apart", "launcher", "kubernetes.io/hostname", ("role-0",))
+    submit(
+        machine, "train", 2, companions=gangs.Companions((gangs.Role("launcher", 1, requests.PodRequest()),), (apart,))
+    )
+    assert machine.why("train").reason is reasons.Reason.SLOW
+    machine.handle(events.GangFinished("b"), 600)
+    assert racks(machine) == "b"
+
+
+def test_a_wait_for_a_rack_does_not_delay_another_tenants_fair_share():
+    tenants = tuple(map(teams.tenant, ("rich", "poor", "patient")))
+    machine = crowded(
+        cluster(TRAYS, replace(QUEUE, tenants=tenants, preempt=True, fair_share_after_s=600.0)), 14_400.0, tenant="rich"
+    )
+    submit(machine, "train", 2, tenant="patient", preempts=False)
+    submit(machine, "claimant", 2, tenant="poor", within="a")
+    assert machine.why("train").reason is reasons.Reason.SLOW and not racks(machine, "claimant")
+    while machine.next_tick() <= 7200:
+        machine.handle(events.Tick(), machine.next_tick())
+    assert racks(machine, "claimant") == "a"
 
 
 def test_a_new_pod_gets_the_model_of_its_gang():

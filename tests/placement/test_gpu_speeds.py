@@ -2,7 +2,7 @@
 
 import pytest
 
-from scheduler.model import devices
+from scheduler.model import devices, plugin_resources
 from scheduler.model.machine_models import gpu_models
 from scheduler.placement import gpu_speeds
 from tests.placement import fleets
@@ -39,3 +39,10 @@ def test_models_that_are_not_stated_keep_their_place_among_the_others() -> None:
     assert a100 < pcie < h100 < h200
     assert speeds(A100, "Novel", H100=1, Novel=2) == [219, 1000]
     assert speeds(A100, "Novel", Novel=2) == [0, 1000]
+
+
+@pytest.mark.parametrize(("minor", "speed"), [("6", gpu_speeds.PUBLISHED["A40"]), ("", 0), ("x", 0)])
+def test_a_device_plugins_unlisted_product_has_the_speed_of_its_generation(minor, speed):
+    labels = {"product": "NVIDIA-A10G", "compute.major": "8", "compute.minor": minor}
+    model = plugin_resources.product({f"nvidia.com/gpu.{key}": value for key, value in labels.items()})
+    assert gpu_speeds.of_models([model], {}) == {"NVIDIA-A10G": speed}

@@ -5,7 +5,10 @@ from collections.abc import Iterator, Mapping
 from scheduler import policies
 from scheduler.documents import interfaces
 from scheduler.gang import events
+from scheduler.gang.tenants import cluster_models
+from scheduler.model.machine_models import gpu_products
 from scheduler.placement import slowdowns
+from scheduler.placement.packing import model_prices
 from scheduler.policies import scoring_documents
 
 
@@ -27,11 +30,16 @@ def admit(loop: interfaces.Loop, name: str, value: scoring_documents.Scoped) -> 
 
 
 def _about_run_time(loop: interfaces.Loop, value: scoring_documents.Scoped) -> Iterator[str]:
-    """Warn of stated levels that no node has, since a misspelt one would change nothing."""
+    """Warn of stated levels and GPU models that no node has, since a misspelt one would change nothing."""
     tree = loop.machine.scoring.topology.tree
     for level, _ in value.policy.spec.run_time.crossings:
         if not slowdowns.domains(tree, level)[1:].any():
             yield f"spec.runTime.crossingPercent: no node has the level {level}; there are {', '.join(tree.levels[1:])}"
+    models = model_prices.names(loop.machine.scoring.topology)
+    for name, _ in value.policy.spec.run_time.speeds:
+        if not any(gpu_products.best_match(model, [name]) for model in models):
+            known = ", ".join(sorted(set(map(cluster_models.product, models)))) or "none"
+            yield f"spec.runTime.gpuSpeeds: no node has the GPU model {name}; there are {known}"
 
 
 def _about_scope(loop: interfaces.Loop, name: str, value: scoring_documents.Scoped) -> list[str]:

@@ -6,13 +6,16 @@ crossing it does not, since every split gang wastes GPU time. ADR 18 has the alt
 """
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Protocol, TypeVar
 
 from scheduler.gang import machine_state
 from scheduler.gang.constraints import followed_gangs, one_model, separate_roles
 from scheduler.gang.parts import deadlines, queues
 from scheduler.gang.queries import gang_times, healthy_nodes, placing
 from scheduler.gang.reservations import endless_gangs, node_choice
+from scheduler.gang.tenants import cluster_models
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement import paces, placements
@@ -20,6 +23,14 @@ from scheduler.snapshot import bulk
 
 RECHECK_S = 600.0
 """How often a gang that waits for one model checks its prospect. A service that ends the prospect frees nothing."""
+
+
+class _Plan(Protocol):
+    @property
+    def placement(self) -> placements.Placement: ...
+
+
+Plan = TypeVar("Plan", bound=_Plan)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +68,7 @@ def wait_for(
     """Return the faster placement that a gang should wait for, or None if it should start on `placement` now."""
     config, gang = state.config, entry.gang
     is_exempt = gang.serves or not gang.communicates or gang.gpus < 2
-    if is_exempt or not config.waits_for_better or gang.label_rules or gang.ties:  # `paces.best` ignores such rules.
+    if is_exempt or not config.waits_for_better:
         return None
     free = paces.of(placement, state.scoring, state.tiers)
     by_hardware, by_crossing = _losses(state, gang, free, state.best_pace(gang))
@@ -79,17 +90,44 @@ def wait_for(
 
 
 def declined_models(state: machine_state.MachineState, placement: placements.Placement) -> tuple[str, ...]:
-    """Return the GPU models that a placement mixes, if its gang fits on one once the gangs with an end have ended."""
+    """Return the GPU models that a placement mixes, if its gang fits on one once the gangs that end in time are gone."""
     if not (models := placing.unwanted_models(state, placement)):
         return ()
-    gang = state.queue.waiting[placement.gang.name].gang
-    staying = endless_gangs.EndlessGangs(state).staying(gang)
+    entry = state.queue.waiting[placement.gang.name]
+    gang, staying = entry.gang, endless_gangs.outlasting(state, entry)
     freed = [grant for other, grants in node_choice.running(state) if other.name not in staying for grant in grants]
     search = state.search.on(state.capacity.open_soon(gang, freed))
     asked = placing.restricted_request(state, state.ledger.startable(gang))
     ways = one_model.ways(state.scoring, followed_gangs.with_followers(asked, state.scoring.topology))
     fits = any(isinstance(separate_roles.place(search, way, state.held), placements.Placement) for way in ways)
     return models if fits else ()
+
+
+def refusal_to_mix(state: machine_state.MachineState, placement: placements.Placement) -> reasons.Rejection | None:
+    """Return a rejection if a gang should wait for one GPU model instead of taking this placement."""
+    if not (models := declined_models(state, placement)):
+        return None
+    cause = Cause.of("OneModel", models=tuple(map(cluster_models.product, models)))
+    return reasons.Rejection(placement.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
+
+
+def accepted_plans(
+    state: machine_state.MachineState, gang: gangs.Gang, find: Callable[[gangs.Gang], Plan | None]
+) -> list[Plan]:
+    """Find a plan of evictions for a waiting gang, or one for each GPU model if it declines a mix."""
+    plan, refusal = find(gang), state.queue.waiting[gang.name].shape.refusal
+    # While a mix is free, a search for any models sees no need for a plan.
+    if declined_models(state, plan.placement) if plan else refusal and refusal.fact("OneModel", "models"):
+        return plans_on_one_model(state, gang, find)
+    return [plan] if plan else []
+
+
+def plans_on_one_model(
+    state: machine_state.MachineState, gang: gangs.Gang, find: Callable[[gangs.Gang], Plan | None]
+) -> list[Plan]:
+    """Find a plan of evictions on each GPU model that has one."""
+    plans = map(find, one_model.ways(state.scoring, gang))
+    return [each for each in plans if each and not placing.unwanted_models(state, each.placement)]
 
 
 def _lacks_links(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:

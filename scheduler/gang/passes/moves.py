@@ -1,13 +1,13 @@
 """Moves running gangs so that a waiting one fits: resumable gangs always, and others with `QueueConfig.defragment`."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
 
 from scheduler.gang import effects, machine_state
-from scheduler.gang.constraints import one_model, separate_roles
+from scheduler.gang.constraints import separate_roles
 from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.parts import holdings, queues
 from scheduler.gang.passes import better_placements
@@ -146,11 +146,8 @@ def move(
     """Search for moves, by default among all gangs that may move, and carry them out; return whether there are any."""
     now, asked = state.now, placing.restricted_request(state, entry.gang, entry.key)
     holders = state.eviction_context(now)
-    plan = move_search.find_moves(placing.search_for(state, asked), asked, holders, among)
-    if plan is not None and better_placements.declined_models(state, plan.placement):
-        ways = one_model.ways(state.scoring, asked)
-        plans = (move_search.find_moves(placing.search_for(state, asked), way, holders, among) for way in ways)
-        plan = min(filter(None, plans), key=lambda each: sum(own.running.cost for own in each.moves), default=None)
+    search = placing.search_for(state, asked)
+    plan = cheapest(state, asked, lambda way: move_search.find_moves(search, way, holders, among))
     if plan is None or not exclusions.allow_moves(state, entry, plan.moves):
         return False
     if any(_is_slowed(state, each.placement) for each in plan.moves):
@@ -171,6 +168,16 @@ def move(
         return True
     carry_out(state, entry, plan.moves, plan.placement)
     return True
+
+
+def cheapest(
+    state: machine_state.MachineState,
+    gang: gangs.Gang,
+    find: Callable[[gangs.Gang], defragmentation.Defragmentation | None],
+) -> defragmentation.Defragmentation | None:
+    """Find the cheapest moves that give a waiting gang a placement which it accepts."""
+    plans = better_placements.accepted_plans(state, gang, find)
+    return min(plans, key=lambda each: sum(own.running.cost for own in each.moves), default=None)
 
 
 def _is_slowed(state: machine_state.MachineState, new: placements.Placement) -> bool:

@@ -100,7 +100,8 @@ def _search(mover: moves.Mover, preemptor: victims.Preemptor) -> defragmentation
     entry.replicas_sought, entry.replicas_sought_at = question, state.now
     planned = [each for each in able if each.gang.name in entry.planned_moves]
     ways = itertools.product(filter(None, (planned, able)), [[], weaker] if weaker else [[]])
-    plan = next(filter(None, (_plan(preemptor, some, gone) for some, gone in ways)), None)
+    plans = (moves.cheapest(state, preemptor.gang, functools.partial(_plan, preemptor, *way)) for way in ways)
+    plan = next(filter(None, plans), None)
     mover.searches += plan is None
     return plan
 
@@ -117,10 +118,10 @@ def _candidates(mover: moves.Mover, own: rights.Rights) -> list[holdings.Holding
 
 
 def _plan(
-    preemptor: victims.Preemptor, able: Sequence[holdings.Holding], gone: Sequence[holdings.Holding]
+    preemptor: victims.Preemptor, able: Sequence[holdings.Holding], gone: Sequence[holdings.Holding], gang: gangs.Gang
 ) -> defragmentation.Defragmentation | None:
     """Plan the moves with which a gang fits once it has preempted `gone`. No replacement counts on their nodes."""
-    state, entry, gang = preemptor.state, preemptor.entry, preemptor.gang
+    state, entry = preemptor.state, preemptor.entry
     freed, ledger = [grant for each in gone for grant in each.placement.grants], state.ledger.trial()
     for each in gone:
         ledger.charge(each.counted(), -1)

@@ -26,7 +26,7 @@ from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose
 from scheduler.gang.passes import better_placements, moves, queue_walks, replica_moves, timetables, victims
 from scheduler.gang.preemption import move_search, partial_victims, prospects, rights
 from scheduler.gang.queries import backfill, exclusions, lending, node_pools, placing, queue_order, resumable_gangs
-from scheduler.gang.reservations import absent_gangs, nominal_quotas, reserved_nodes, reserved_quotas
+from scheduler.gang.reservations import absent_gangs, endless_gangs, nominal_quotas, reserved_nodes, reserved_quotas
 from scheduler.model import causes, gangs, reasons
 from scheduler.placement import engine, placements
 from scheduler.snapshot import bulk
@@ -251,7 +251,8 @@ class SchedulingPass:
             state.capacity.assumed.end()
             asked = placing.asked_whole(state, entry, hosts=hosts)
             fits = engine.fits(state.capacity.open_to(entry.gang), asked, state.scoring, state.tiers)
-            if fits and isinstance(answer := placing.place(state, entry, hosts=hosts), placements.Placement):
+            answer = placing.place(state, entry, hosts=hosts) if fits else None
+            if isinstance(answer, placements.Placement) and not self._mixed(answer):
                 self._start(entry, answer)
             else:
                 failed.add(same)
@@ -495,11 +496,15 @@ class SchedulingPass:
 
     def _mixed(self, placement: placements.Placement) -> reasons.Rejection | None:
         """Return a rejection, and schedule a retry, if the gang should wait for one GPU model."""
-        if not (models := better_placements.declined_models(self.state, placement)):
-            return None
-        self.search_again_at = min(self.search_again_at, self.now + better_placements.RECHECK_S)
-        cause = causes.Cause.of("OneModel", models=models)
-        return reasons.Rejection(placement.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
+        if refusal := better_placements.refusal_to_mix(self.state, placement):
+            self.search_again_at = min(self.search_again_at, self.now + better_placements.RECHECK_S)
+            self._retry_with_any_model(self.state.queue.waiting[placement.gang.name])
+        return refusal
+
+    def _retry_with_any_model(self, entry: queues.Waiting) -> None:
+        """Schedule a pass for when a gang stops insisting on one GPU model."""
+        if (until := endless_gangs.one_model_until(self.state, entry)) > self.now:
+            self.search_again_at = min(self.search_again_at, until)
 
     def _too_slow(self, entry: queues.Waiting, placement: placements.Placement) -> reasons.Rejection | None:
         """Return a rejection, and schedule a retry, if the gang should wait for a faster placement."""
@@ -548,6 +553,7 @@ class SchedulingPass:
             and self.mover.move_resumable(entry)
         ):
             return True
+        self._retry_with_any_model(entry)
         question = search.question()
         if question not in self._in_vain and (started := search.preempt()) is not None:
             self.preemptors += started and not again

@@ -14,6 +14,7 @@ from scheduler.gang.parts import queues
 from scheduler.gang.passes import better_placements
 from scheduler.gang.preemption import candidates, eviction_contexts, eviction_search, partial_victims, rights
 from scheduler.gang.queries import exclusions, placing
+from scheduler.gang.reservations import endless_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import preemption, victim_search
@@ -74,8 +75,9 @@ class Preemptor:
         rights = gang.tenant, gang.priority, gang.kube_priority, for_share, by_workload, self.holders.backfillers
         against = exclusions.against(state, self.entry.gang, self.entry.key)
         reserved = tuple((each.purpose, each.owner.name) for each in against.reservations)
+        insists_until = max(self.now, endless_gangs.one_model_until(state, self.entry))
         version = state.decisions, state.held.removed, tuple(state.notices.victims())
-        return self.entry.shape.key[:-1], gang.roles, gang.policy, rights, reserved, version
+        return self.entry.shape.key[:-1], gang.roles, gang.policy, rights, reserved, version, insists_until
 
     def preempt(self, assuming: bool = False) -> bool | None:
         """Choose and evict victims, then start the gang; return whether it started, or None if no victims would help.
@@ -223,12 +225,8 @@ class Preemptor:
 
     def _choose(self, weaker: Candidates) -> Plan | None:
         """Choose victims and a placement, on one GPU model if the gang would decline a mix."""
-        plan = self._choose_for(self.gang, weaker)
-        if plan is None or not better_placements.declined_models(self.state, plan.placement):
-            return plan
-        plans = filter(None, (self._choose_for(way, weaker) for way in one_model.ways(self.state.scoring, self.gang)))
-        pure = (each for each in plans if not placing.unwanted_models(self.state, each.placement))
-        return min(pure, key=self._loss, default=None)
+        plans = better_placements.accepted_plans(self.state, self.gang, lambda way: self._choose_for(way, weaker))
+        return min(plans, key=self._loss, default=None)
 
     def _choose_for(self, gang: gangs.Gang, weaker: Candidates) -> Plan | None:
         """Choose victims among `weaker` and the gang's placement, or return None if no fair preemption lets it fit.

@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from scheduler.gang import state_views
-from scheduler.gang.constraints import followed_gangs
-from scheduler.gang.parts import holdings, queues, run_limits
+from scheduler.gang.constraints import followed_gangs, one_model
+from scheduler.gang.parts import deadlines, holdings, queues, run_limits
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.preemption import eviction_contexts, rights
 from scheduler.gang.preemption.rights import Ground
@@ -33,15 +33,31 @@ def first_active(state: state_views.StateView, shape: queues.Shape) -> queues.Wa
     return next((each for _, _, each in sorted(shape.heap) if not (each.gone or was_idle(state, each.gang))), None)
 
 
+def one_model_until(state: state_views.StateView, entry: queues.Waiting) -> float:
+    """Return until when a gang may wait for one GPU model. Other tenants' long jobs must not keep it from its quota."""
+    if not (
+        one_model.is_required(state.config, state.scoring.topology, entry.gang) and state.ledger.entitled(entry.gang)
+    ):
+        return math.inf
+    return deadlines.priority_deadline(entry.since, entry.gang, state.config, state.runs.own_s(entry.gang))
+
+
+def outlasting(state: state_views.StateView, entry: queues.Waiting) -> frozenset[str]:
+    """Return the running gangs that will still be there when a gang stops waiting for one GPU model."""
+    return EndlessGangs(state, until=one_model_until(state, entry)).staying(entry.gang)
+
+
 @dataclass(eq=False)
 class EndlessGangs:
     """The running gangs without an end, valid while the state does not change.
 
     Only a scheduling pass `remembers` its answers, because a question from outside must not affect decisions.
+    An end that is expected after `until` counts as none.
     """
 
     state: state_views.StateView
     remembers: bool = False
+    until: float = math.inf
 
     @cached_property
     def next_at(self) -> float:
@@ -84,7 +100,8 @@ class EndlessGangs:
     def _held(self) -> list[holdings.Holding]:
         state, before = self.state, self.state.now - gang_times.ENDLESS_S + 1
         old = (each for each in state.held if each.gang.serves or each.gang.resident or each.started_at <= before)
-        return [each for each in old if not each.ending and self._is_endless(each.gang, each.started_at)]
+        asked = old if self.until == math.inf else state.held
+        return [each for each in asked if not each.ending and self._is_endless(each.gang, each.started_at)]
 
     @cached_property
     def _hidden(self) -> frozenset[str]:
@@ -113,6 +130,8 @@ class EndlessGangs:
 
     def _is_endless(self, gang: gangs.Gang, started_at: float) -> bool:
         state = self.state
+        if self.until < math.inf:
+            return state.now + gang_times.left_s(state, gang, state.now - started_at) > self.until
         return (
             started_at + gang_times.endless_after_s(gang) <= state.now
             and gang_times.limits(state, gang).limit_s == math.inf

@@ -16,8 +16,9 @@ from numpy.typing import NDArray
 
 from scheduler.gang import state_views
 from scheduler.gang.constraints import one_model, separate_roles
-from scheduler.gang.parts import deadlines, holdings
+from scheduler.gang.parts import deadlines, holdings, queues
 from scheduler.gang.queries import backfill, gang_times
+from scheduler.gang.reservations import endless_gangs
 from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 from scheduler.placement import engine, placements
@@ -105,11 +106,12 @@ class NearestNodes:
             self._rankings[alike] = self._rank(gang, self._free[access])
         return self._rankings[alike]
 
-    def rank_on_one_model(self, gang: gangs.Gang, staying: frozenset[str]) -> Ranking | None:
+    def rank_on_one_model(self, entry: queues.Waiting, gang: gangs.Gang, staying: frozenset[str]) -> Ranking | None:
         """Like `rank`, but for the GPU model that the gang can have soonest, if it would decline a mix."""
         if (first := self.rank(gang, staying)) is None:
             return None
         ways = one_model.instead_of(self.state.config, self.state.scoring, gang, np.flatnonzero(first.best))
+        staying = endless_gangs.outlasting(self.state, entry) if ways else staying
         others = filter(None, (self.rank(way, staying) for way in ways))
         return min(others, key=lambda each: (not each.is_at_hand, each.start), default=first)
 

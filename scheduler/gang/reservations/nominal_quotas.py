@@ -79,7 +79,7 @@ def _needed(state: state_views.StateView) -> Iterator[Reservation]:
         least = ledger.restricted(quotas.minimum(entry.gang), own=True)
         whole = followed_gangs.with_followers(placing.restricted_request(state, least), state.scoring.topology)
         staying = frozenset() if entry in blocked else endless.staying(entry.gang)
-        if (ranking := nearest.rank_on_one_model(whole, staying)) is None:
+        if (ranking := nearest.rank_on_one_model(entry, whole, staying)) is None:
             continue
         shared = [key for key in ledger.tree.bounds(least.tenant) if key[0] not in (least.tenant, FILE)]
         before, copies = {key: ledger.use.load_of(key) for key in shared}, 0

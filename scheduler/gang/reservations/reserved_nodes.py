@@ -348,9 +348,9 @@ def _choose_on_one_model(
 ) -> tuple[frozenset[str], float]:
     first = _choose(state, gang, staying, now)
     rows = (state.scoring.topology.row[node] for node in first[0])
-    others = (
-        _choose(state, way, staying, now) for way in one_model.instead_of(state.config, state.scoring, gang, rows)
-    )
+    ways = one_model.instead_of(state.config, state.scoring, gang, rows)
+    staying = endless_gangs.outlasting(state, state.queue.waiting[gang.name]) if ways else staying
+    others = (_choose(state, way, staying, now) for way in ways)
     return min((each for each in others if each[0]), key=lambda each: each[1], default=first)
 
 
