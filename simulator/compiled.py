@@ -198,7 +198,7 @@ class Compiled:
         self.nodes = arrays.nodes_of(snapshots.empty(fleet))
         self.rule = arrays.rule_of(scored)
         stated = scored.policy.spec.run_time.crossings
-        self.fabric = tree.with_models(tree.tree_of(fleet, scored.policy.spec.gangs, tiers, stated), scored)
+        self.fabric = tree.with_models(tree.tree_of(fleet, scored.policy.spec.gangs, tiers, stated=stated), scored)
         self.counts = tree.counts_of(fleet)
         changes = 2 * int(self.classes.size[kind].sum()) if len(trace) else 0
         self.rows = rows.new_rows(self.nodes, self.pods, changes)

@@ -86,6 +86,10 @@ def expected_s(self: State, gang: gangs.Gang) -> float:
     return self.runs.own_s(gang)
 
 
+def best_bandwidth(self: State, gang: gangs.Gang) -> int:
+    return 0 if gang.label_rules or gang.ties else self.best_pace(gang).mb_s
+
+
 def press(self: State, gang: gangs.Gang, everywhere: bool = False) -> bool:
     return self.capacity.assume_preemption(gang, self.held, everywhere)
 

@@ -1,6 +1,6 @@
 """The context that is passed to every step of a placement search."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from scheduler.placement import bandwidths, scorings
 from scheduler.snapshot import snapshots, trees
@@ -33,7 +33,7 @@ class Search:
     tiers: bandwidths.Tiers = bandwidths.DEFAULT
     within: int = ROOT
     thorough: bool = False
-    communicates: bool = True
+    communicates: bool = field(default=True, kw_only=True)
 
     @property
     def tree(self) -> trees.CompiledTree:

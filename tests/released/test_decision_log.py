@@ -4,15 +4,17 @@ import json
 import shutil
 import zlib
 from pathlib import Path
-from unittest import mock
 
 import pytest
 
 from scheduler.gang import effects
+from scheduler.gang.constraints import one_model
+from scheduler.gang.queries import node_pools
 from scheduler.messages import refusal_messages
 from scheduler.model import mig_modes
+from scheduler.placement.packing import several_roles
 from scheduler.record import gang_records, journals, ledger, lines, logs, replays
-from tests.released import stored
+from tests.released import former_rules, stored
 
 FIRST, SECOND, THIRD, FOURTH, FIFTH = (release / "decisions" for release in stored.RELEASES)
 WRITERS = {FIRST: lines.FIRST_RELEASE, SECOND: lines.SECOND_RELEASE, THIRD: "0.2.0", FOURTH: "0.3.0", FIFTH: "0.4.0"}
@@ -49,7 +51,8 @@ def test_a_log_opens_whole_and_keeps_the_invariants(folder: Path, term: str) -> 
 
 CHANGED_FOR_ALL = {
     # The starving g31 keeps its reservation of n01 when the topology changes, so g69 does not start there.
-    "events-bandwidth4": (76, "nothing", 11),
+    # At event 89, the elastic g88 starts on a single GPU, which no longer counts as a slow link.
+    "events-bandwidth4": (76, "nothing", 12),
     # The start of the head g12 is no longer predicted on nodes that are booked then, and g82 does not delay it.
     "events-backfill": (94, "Start g82 on n30[0,1]", 7),
     # Each restarted pod costs something, so a gang with fewer pods moves.
@@ -100,10 +103,25 @@ CHANGED_SINCE_FIFTH: dict[str, tuple[int, str, int]] = {
 """The same for the logs of 0.4.0."""
 
 
+def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
+    """Undo intended changes, since the first difference in a log hides later ones."""
+    former_rules.use_former_links(monkeypatch)
+    former_rules.use_former_ties(monkeypatch)
+    # A gang with several roles took the tightest domain, not the cheapest (g7 in events-idle).
+    monkeypatch.setattr(several_roles, "_has_prices", lambda _: False)
+    if folder == FIFTH:
+        # All node pools shared one reservation, so g26 in events-bandwidth4 had none.
+        monkeypatch.setattr(node_pools, "usable", lambda *_: node_pools.ALL)
+    else:
+        # A role did not wait for one GPU model (g31 in events-bandwidth4).
+        monkeypatch.setattr(one_model, "is_wanted", lambda *_: False)
+        # Pods with several GPUs got some in MIG mode.
+        monkeypatch.setattr(mig_modes, "is_excluded_for", lambda _: False)
+
+
 def check_decisions(folder: Path, term: str) -> None:
-    """Before 0.4.0, pods with several GPUs got some in MIG mode. That is restored, or it would hide all other changes."""
-    is_excluded = mig_modes.is_excluded_for if folder == FIFTH else lambda _: False
-    with mock.patch.object(mig_modes, "is_excluded_for", is_excluded):
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        use_former_rules(monkeypatch, folder)
         replayed = replays.replay(folder, term)
     changed = {SECOND: CHANGED_SINCE_SECOND, FOURTH: CHANGED_SINCE_FOURTH, FIFTH: CHANGED_SINCE_FIFTH}.get(
         folder, CHANGED

@@ -42,3 +42,4 @@ def test_former_methods_work() -> None:
     placement = machine.fill(room=machine.open_to(wanted), asked=machine.asked(wanted), kept={})
     machine.start(machine.queue.waiting["a"], placement, 0)
     assert machine.snapshot.free_gpus == free - 5
+    assert machine.best_bandwidth(wanted) == placement.bandwidth_mb_s > 0

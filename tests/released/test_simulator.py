@@ -6,15 +6,17 @@ import json
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import polars as pl
 import pytest
 
-from scheduler.model import mig_modes
-from scheduler.placement.pricing import machine_demand
+from scheduler.model import fabrics, mig_modes
+from scheduler.placement import gpu_speeds
+from scheduler.placement.pricing import machine_demand, speed_prices
 from scheduler.placement.score import rings, tables
 from simulator import cli, settings
 from simulator.trace import traces
-from tests.released import stored
+from tests.released import former_rules, stored
 
 OPTIONS = ("--load", "40", "--queue", "easy", "--preempt")
 SENTENCES = ("says", "because", "waited_for_words", "blocked_by_words")
@@ -57,6 +59,13 @@ def use_former_prices(monkeypatch: pytest.MonkeyPatch, tray: int) -> None:
     monkeypatch.setattr(machine_demand, "for_size_and_links", lambda fleet, _: tray * machine_demand._on_fabric(fleet))
 
 
+def use_former_run_times(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Undo intended changes: slow GPUs and leaving an NVLink domain were free, and a mix was priced by peak TFLOPS."""
+    monkeypatch.setattr(speed_prices, "slower", lambda fleet, _: np.zeros(len(fleet.nodes), dtype=np.int64))
+    monkeypatch.setattr(fabrics, "NVLINK_CROSSING", 0)
+    monkeypatch.setattr(gpu_speeds, "PUBLISHED", {name: each[0] for name, each in gpu_speeds.DATA_SHEETS.items()})
+
+
 @pytest.mark.parametrize(
     "release",
     [*(pytest.param(each, marks=pytest.mark.long) for each in stored.RELEASES[:-1]), stored.RELEASES[-1]],
@@ -65,6 +74,9 @@ def use_former_prices(monkeypatch: pytest.MonkeyPatch, tray: int) -> None:
 def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules and measures were corrected after 0.1.0, so its results keep their form, and those of later ones their values."""
     options = list(OPTIONS)
+    former_rules.use_former_links(monkeypatch)
+    former_rules.use_former_ties(monkeypatch)
+    use_former_run_times(monkeypatch)
     if release in stored.RELEASES[:4]:  # Pods with several GPUs got those in MIG mode.
         monkeypatch.setattr(mig_modes, "is_excluded_for", lambda _: False)
     if release in stored.RELEASES[:3]:
