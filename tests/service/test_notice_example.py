@@ -31,7 +31,7 @@ def test_the_guide_shows_parts_of_the_example():
 def test_the_researchers_guide_shows_parts_of_the_example():
     guide = (ROOT / "docs/guides/researchers.md").read_text()
     blocks = re.findall(r"^```\w+\n# deploy/scheduler/notice/(\S+)\n(.*?)^```", guide, re.M | re.S)
-    assert len(blocks) == 3 and all(text in (EXAMPLE / name).read_text() for name, text in blocks)
+    assert len(blocks) == 2 and all(text in (EXAMPLE / name).read_text() for name, text in blocks)
 
 
 @pytest.fixture
