@@ -255,8 +255,9 @@ wording.define(
     NodesReserved=lambda nodes: (
         f"nodes are reserved for it as they become free: {some(nodes, reserved_capacity.NAMED)}"
     ),
-    OneModel=lambda models: (
-        f"waits until one model has capacity for all its pods; only a mix of {' and '.join(models)} is free now, "
+    OneModel=lambda wait_s, models: (
+        f"waits up to {run_times.span(wait_s)} until one model has capacity for all its pods; "
+        f"only a mix of {' and '.join(models)} is free now, "
         f'which {names.MIXED_MODELS}: "true" accepts'
     ),
     FasterPlacement=lambda wait_s, percent, crosses: (

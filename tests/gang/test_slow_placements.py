@@ -126,7 +126,8 @@ def test_a_starving_gang_reserves_the_model_that_is_free_first():
     machine = cluster(MODELS)
     submit(machine, "a", 3, within="a")
     submit(machine, "b", 3, within="b", expected_s=3600.0)
-    submit(machine, "train", 2, waited_s=8 * DAY)
+    submit(machine, "train", 2, waited_s=5 * 3600.0, expected_s=0.0, priority=1)
+    submit(machine, "lower", 4)
     machine.handle(events.Tick(), machine.next_tick())
     [reserved] = machine.reservations.starving
     assert {node[0] for node in reserved.nodes} == {"b"}
@@ -250,6 +251,15 @@ def test_a_wait_for_a_rack_does_not_delay_another_tenants_fair_share():
     assert racks(machine, "claimant") == "a"
 
 
+@pytest.mark.parametrize(("expected_s", "most_s"), [(600.0, 2400), (0.0, 16 * 3600)])
+def test_jobs_that_never_end_keep_a_gang_from_a_mix_only_for_a_while(expected_s, most_s):
+    machine = crowded(cluster(MODELS))
+    submit(machine, "train", 2, expected_s=expected_s)
+    while not racks(machine):
+        machine.handle(events.Tick(), machine.next_tick())
+    assert 0 < machine.now <= most_s
+
+
 def test_a_new_pod_gets_the_model_of_its_gang():
     machine = cluster(MODELS)
     submit(machine, "brief", 4, within="a")
@@ -262,7 +272,7 @@ def test_a_new_pod_gets_the_model_of_its_gang():
 
 @pytest.mark.parametrize("seed", range(12))
 def test_a_gang_mixes_models_exactly_if_it_has_no_prospect_on_one(seed):
-    """The model counts nodes, among services, missing nodes and jobs that declare anything."""
+    """The model counts nodes, among services, missing nodes and jobs with and without run times."""
     dice, machine, down = random.Random(seed), cluster(MODELS, replace(QUEUE, mode="skip")), set()
 
     def prospect():
@@ -279,7 +289,7 @@ def test_a_gang_mixes_models_exactly_if_it_has_no_prospect_on_one(seed):
             done = machine.handle(events.GangFinished(dice.choice(running).gang.name), 600 * step)
         else:
             size = dice.randint(1, 4)
-            done = submit(machine, f"g{step}", size, serves=size == 1, expected_s=dice.choice([0.0, 60.0, DAY]))
+            done = submit(machine, f"g{step}", size, serves=size == 1, expected_s=dice.choice([0.0, DAY / 4]))
         for start in (*done, *machine.handle(events.Tick(), 600 * (step + 1))):
             if isinstance(start, effects.Start) and racks(machine, start.gang.name) == "ab":
                 assert start.gang.size > prospect()

@@ -94,6 +94,8 @@ def declined_models(state: machine_state.MachineState, placement: placements.Pla
     if not (models := placing.unwanted_models(state, placement)):
         return ()
     entry = state.queue.waiting[placement.gang.name]
+    if endless_gangs.one_model_until(state, entry) <= state.now:
+        return ()
     gang, staying = entry.gang, endless_gangs.outlasting(state, entry)
     freed = [grant for other, grants in node_choice.running(state) if other.name not in staying for grant in grants]
     search = state.search.on(state.capacity.open_soon(gang, freed))
@@ -107,7 +109,9 @@ def refusal_to_mix(state: machine_state.MachineState, placement: placements.Plac
     """Return a rejection if a gang should wait for one GPU model instead of taking this placement."""
     if not (models := declined_models(state, placement)):
         return None
-    cause = Cause.of("OneModel", models=tuple(map(cluster_models.product, models)))
+    entry = state.queue.waiting[placement.gang.name]
+    wait_s = endless_gangs.one_model_until(state, entry) - entry.since
+    cause = Cause.of("OneModel", wait_s=wait_s, models=tuple(map(cluster_models.product, models)))
     return reasons.Rejection(placement.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
 
 

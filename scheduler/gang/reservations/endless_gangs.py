@@ -34,12 +34,16 @@ def first_active(state: state_views.StateView, shape: queues.Shape) -> queues.Wa
 
 
 def one_model_until(state: state_views.StateView, entry: queues.Waiting) -> float:
-    """Return until when a gang may wait for one GPU model. Other tenants' long jobs must not keep it from its quota."""
-    if not (
-        one_model.is_required(state.config, state.scoring.topology, entry.gang) and state.ledger.entitled(entry.gang)
-    ):
+    """Return until when a gang may wait for one GPU model: for a few times its run time, so that no notebook strands it.
+
+    Without a run time its size decides, but not for an owner, which other tenants' jobs must not keep from its quota.
+    """
+    gang = entry.gang
+    if not one_model.is_required(state.config, state.scoring.topology, gang):
         return math.inf
-    return deadlines.priority_deadline(entry.since, entry.gang, state.config, state.runs.own_s(entry.gang))
+    if (own_s := state.runs.own_s(gang)) or state.ledger.entitled(gang):
+        return deadlines.priority_deadline(entry.since, gang, state.config, own_s)
+    return min(deadlines.deadline(entry.since, gang, None, state.config), entry.since + deadlines.equivalent_s(gang))
 
 
 def outlasting(state: state_views.StateView, entry: queues.Waiting) -> frozenset[str]:

@@ -46,9 +46,9 @@ def place(s, job):  # type: ignore[no-untyped-def]
 def waits_until(s, job, speed):  # type: ignore[no-untyped-def]
     """Return when to look again at a job that declines the placement in its slots, or 0 if it starts there."""
     now, kind, rules = s.run.time[NOW], s.jobs.kind[job], s.rules
-    if is_mixed(s, job):
+    if is_mixed(s, job) and now < one_model_until(s, job):
         if _has_prospect_on_one(s, job):
-            return now + rules.recheck_s
+            return min(now + rules.recheck_s, one_model_until(s, job))
         place(s, job)
     free, best = _pace(s, job, speed), (rules.best[kind], rules.best_crossing[kind], rules.best_speed[kind])
     by_hardware, by_crossing = _losses(rules, free, best)
@@ -78,12 +78,16 @@ def waits_until(s, job, speed):  # type: ignore[no-untyped-def]
 
 
 @jit.inner
+def one_model_until(s, job):  # type: ignore[no-untyped-def]
+    """Return until when a job may wait for one GPU model."""
+    own_s = run_times.own_s(s.known, job)
+    wait_s = s.rules.priority_stretch * own_s or s.rules.equivalent_s[s.jobs.kind[job]]
+    return min(states.deadline_for(s.rules, s.jobs, job, own_s), s.jobs.submit[job] + wait_s)
+
+
+@jit.inner
 def _has_prospect_on_one(s, job):  # type: ignore[no-untyped-def]
-    count, fits = states.list_running(s), False
-    for turn in range(count):
-        other = states.running(s, turn)
-        s.plans.ends[other] = np.inf if run_times.endless_at(s.known, s.jobs, other) <= s.run.time[NOW] else 0.0
-    ended = _end_by(s, 0.0, count)
+    ended, fits = _end_by(s, one_model_until(s, job), states.list_running(s)), False
     for i in range(len(s.rules.models)):
         only_model(s, s.rules.models[i])
         fits = fits or states.find(s, job) != NO_ROOM

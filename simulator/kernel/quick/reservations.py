@@ -130,7 +130,7 @@ def _earliest_on_one_model(s, job):  # type: ignore[no-untyped-def]
     for i in range(len(s.rules.models)):
         better_placements.only_model(s, s.rules.models[i])
         there = _earliest(s, job)
-        if there < start:
+        if there < start and there <= max(s.run.time[NOW], better_placements.one_model_until(s, job)):
             start, model = there, s.rules.models[i]
     better_placements.only_model(s, model)
     start = _earliest(s, job)
