@@ -59,6 +59,7 @@ def replayed(folder, preset):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(gang_starts, "start", noted)
         options = ("--fleet", folder / "fleet.yaml", "--target", "none", "--runtime", "none", "--json")
+        options += ("--least-bandwidth", "0")  # Waits would give each preset other starts to compare.
         code, _, err = command_line.call("replay", folder / "workload.yaml", *options, "--policy", policy)
     assert code == 0, err
     return np.mean(speeds), np.mean(free), np.mean(replicas)

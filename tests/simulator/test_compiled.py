@@ -220,18 +220,18 @@ def test_priorities_without_run_times_and_many_tenants_are_the_same_replay(seed:
     assert "excluded for it" in "".join(same_replay(trace, scored, queue_config.QueueConfig("quick"), 50))
 
 
-@pytest.mark.parametrize("seed", [0, 3, 4, 5])
+@pytest.mark.parametrize("seed", [0, 3, 4, 7])
 @pytest.mark.usefixtures("one_pool")
 def test_templates_are_the_same_replay(seed: int, monkeypatch) -> None:
     monkeypatch.setattr(run_times, "KINDS", 25 if seed % 2 else 2000)
     fleet, trace = (
         (wired_fleet(seed), talking_trace(seed, 200)) if seed % 3 else (mixed_fleet(), plain_trace(seed, 200))
     )
-    trace = replace(with_owners(trace, seed), submit_s=trace.submit_s * 2)
+    trace = with_owners(trace, seed)
     names = np.array(["", "Job/a", "Job/b", *(f"Pod/{number}" for number in range(4))], dtype=trace.names.dtype)
     named = replace(trace, templates=np.random.default_rng(seed).choice(names, len(trace)))
     scored = scorings.compile_scoring(policies.load("muster"), fleet)
-    queue = queue_config.QueueConfig("quick", least_bandwidth=60, patience_s=200.0 * (seed % 2))
+    queue = queue_config.QueueConfig("quick", least_bandwidth=60, patience_s=2000.0 * (seed % 2))
     same_replay(named, scored, queue, 50)
     waits_s = [compiled.Compiled(each, scored, queue).finish().jobs.wait_s.tolist() for each in (trace, named)]
     assert waits_s[0] != waits_s[1], "templates should matter"

@@ -136,8 +136,8 @@ async def test_the_links_under_nvidias_driver_are_those_of_the_machine_model(tmp
         assert (running["bandwidth"], running["links"]) == (gb_s, "assumed")
 
 
-@pytest.mark.parametrize(("product", "waits"), [("NVIDIA GB200", True), ("NVIDIA GB300", False)])
-async def test_a_long_job_waits_for_one_clique_unless_the_links_are_unknown(tmp_path, product, waits):
+@pytest.mark.parametrize("product", ["NVIDIA GB200", "NVIDIA GB300"])
+async def test_a_long_job_waits_for_one_clique_even_if_the_links_are_unknown(tmp_path, product):
     async with cluster(tmp_path, NVIDIA) as home:
         for name in ("a0", "a1", "b0", "b1"):
             gpus = vendor_slices.nvidia(catalog.build("gb200-nvl72", name))
@@ -152,11 +152,9 @@ async def test_a_long_job_waits_for_one_clique_unless_the_links_are_unknown(tmp_
             await home.create(short)
         await home.bound("short-a0", "short-b0")
         await home.create(*gang("long", 2, "tray", expected_seconds="86400"))
-        if waits:
-            waiting = await status(home, "long", "Waiting")
-            assert "for 956 GB/s; 192 GB/s is free now (links assumed)" in waiting["message"]
-            await delete(home, "short-a0")
-        assert set((await home.bound("long-0", "long-1")).values()) == ({"a0", "a1"} if waits else {"a1", "b1"})
+        assert "it would run 30 % longer" in (await status(home, "long", "Waiting"))["message"]
+        await delete(home, "short-a0")
+        assert set((await home.bound("long-0", "long-1")).values()) == {"a0", "a1"}
 
 
 async def test_each_vendor_serves_its_own_class_by_its_numa_attribute_and_an_integrated_gpu_hides_nothing(tmp_path):

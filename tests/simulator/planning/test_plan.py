@@ -105,7 +105,8 @@ def test_plan_waits_for_a_better_place_as_a_live_queue_does(files: Path) -> None
     (files / "fleet.yaml").write_text(BLOCKS)
     rows = "a,0,600,600,1\nb,0,900,900,1\nc,0,600,600,1\nd,0,900,900,1\npair,100,6000,6000,2\n"
     (files / "jobs.csv").write_text("name,submit_s,duration_s,expected_s,pods,gpus\n" + rows.replace("\n", ",8\n"))
-    queue = ("--queue", "quick", "--least-bandwidth", 60, "--draws", 0)
+    (files / "costs.yaml").write_text("metadata: {name: costs}\nspec: {runTime: {crossingPercent: {block: 30}}}")
+    queue = ("--queue", "quick", "--least-bandwidth", 60, "--draws", 0, "--policy", files / "costs.yaml")
     got = planned(files, *queue, "--least-bandwidth", 0, "--patience", 0, "--patience", 650)
     waits = {name: case["wait, mean"] * 5 for name, case in got.items() if name != "answers"}
     assert waits == {"today": 800, "bandwidth 0 %": 500, "patience 650 s": 500}
