@@ -119,15 +119,19 @@ async def ray_cluster(site: sites.Site, *groups: Item, of: str = "RayService", *
     return owner
 
 
-async def pod_gang(site: sites.Site, gpus: int, across: bool = False) -> Owner:
-    """Create a frontend, two prefill and two decode workers, each with a minimum of one. `across` mixes them on two nodes."""
+async def pod_gang(site: sites.Site, gpus: int, across: bool = False, unequal: bool = False) -> Owner:
+    """Create a frontend, two prefill and two decode workers, each with a minimum of one.
+
+    `across` mixes them on two nodes. `unequal` gives each role a toleration of its own, so that they are placed apart.
+    """
     cliques, owner = {"frontend": (1, 0), "prefill": (2, gpus), "decode": (2, gpus)}, Owner(site)
     item = {"metadata": {"name": "low"}, "spec": {"podgroups": [{"name": name, "minReplicas": 1} for name in cliques]}}
     made = await _custom(site, grove.POD_GANGS.api_version, grove.KIND, item)
     for name, (pods, each) in cliques.items():
         for index in range(pods):
             labels = {grove.POD_GANG: "low", grove.CLIQUE: name}
-            pod = template(each, nodeSelector={levels.HOSTNAME: f"a{index}"} if across and each else {})
+            own = {"tolerations": [{"key": name, "operator": "Exists"}]} if unequal else {}
+            pod = template(each, nodeSelector={levels.HOSTNAME: f"a{index}"} if across and each else {}, **own)
             owner.add(
                 f"{name}{index}",
                 pod,

@@ -163,7 +163,7 @@ def test_cpu_workers_are_left_to_kube_scheduler_and_the_gpu_workers_stay():
 @pytest.mark.slow
 def test_a_pod_gang_that_loses_a_whole_role_serves_again_on_the_other_node():
     async def play(site):
-        low = await pod_gang(site, 4)
+        low = await pod_gang(site, 4, unequal=True)
         await site.wait(10)
         assert low.nodes()["decode0"] == low.nodes()["decode1"]
         high = urgent(site, 8)
