@@ -567,6 +567,10 @@ class Fleet:
         """Return whether a node label names a level, as of the last compilation."""
         return label == levels.HOSTNAME or label in levels.spellings(self._places.named)
 
+    def has_label(self, label: str) -> bool:
+        """Return whether any node has a label, also one that `look_for` does not track."""
+        return any(key == label for node in self._facts.nodes.values() for key, _ in node.labels)
+
     @property
     def level_labels(self) -> tuple[str, ...]:
         """Return the labels that are levels as soon as a node has them, as of the last compilation."""

@@ -20,21 +20,16 @@ def needed(live: fleet.Fleet, workload: observed_gangs.ObservedGang) -> Iterator
             )
     apart = {term.topology for member in workload.members for term in member.pod.affinity if term.apart}
     for label in sorted(apart - {levels.HOSTNAME}):
-        if any(True for _ in live.machines()) and not _is_on_a_node(live, label):
+        if any(True for _ in live.machines()) and not live.has_label(label):
             yield (
                 f"no node has the label {label} now, so the podAntiAffinity with this topologyKey keeps no pods "
                 f"apart: label the nodes, or use {levels.HOSTNAME} to keep pods on different nodes"
             )
     members = workload.members if len(workload.members) > 1 and workload.identity.kind != "Pod" else ()
     for label in sorted({rule.level for member in members for rule in member.pod.shared_rules if rule.soft}):
-        if not live.is_level(label) and _is_on_a_node(live, label):
+        if not live.is_level(label) and live.has_label(label):
             yield (
                 f"topologyKey {label} is not a topology level, so the preference to keep the pods of this gang apart "
                 f"or spread over it has no effect: make the rule a required one, or list {label} with all other levels "
                 "in --level-labels of the scheduler"
             )
-
-
-def _is_on_a_node(live: fleet.Fleet, label: str) -> bool:
-    nodes = (live.node(machine.topology.name) for machine in live.machines())
-    return any(node is not None and label in dict(node.labels) for node in nodes)

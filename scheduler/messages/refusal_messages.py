@@ -126,9 +126,13 @@ def _label_rule(label: str, rule: gangs.LabelRule) -> str:
         return f"its pods, including running ones, must be spread evenly over {label}: maxSkew {rule.skew}{few}"
     if rule.kind == "together":
         return (
-            f"its pods must fit on nodes with the same value of {label}, because of their podAffinity or what they "
-            "share"
+            f"its pods must fit on nodes with the same value of {label}, because of their required topology, "
+            "podAffinity or what they share"
         )
+    if rule.kind == "segments":
+        return f"each group of {counted(rule.size, 'pod')} must fit on nodes with the same value of {label}"
+    if rule.size > 1:
+        return f"at most {rule.size} of its pods may share a value of {label}, and too few values have capacity"
     who = f"roles {' and '.join(rule.roles)}" if len(rule.roles) > 1 else "pods"
     return f"the podAntiAffinity of its {who} needs capacity on nodes with more values of {label}"
 

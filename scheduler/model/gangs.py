@@ -152,18 +152,25 @@ class LabelRule:
     kind : str
         ``apart``: no two pods of the single role, or no pods of the two different roles, share a label value.
         ``together``: all pods share one value. ``even``: topology spread with a ``maxSkew`` of `skew`.
+        ``segments``: each run of `size` consecutive pods of the single role shares one value.
     there : tuple of (str, int)
         For ``even``, all eligible values, sorted, each with its number of matching pods outside the gang.
     wanted : int
         ``minDomains``.
+    size : int
+        The pods of a segment. For ``apart`` within one role, how many pods may share a value.
+    values : tuple of str
+        For ``segments``, the value of each, or () if they are not fixed.
     """
 
     label: str
-    kind: Literal["apart", "together", "even"]
+    kind: Literal["apart", "together", "even", "segments"]
     roles: tuple[str, ...]
     skew: int = 0
     there: tuple[tuple[str, int], ...] = ()
     wanted: int = 0
+    size: int = 1
+    values: tuple[str, ...] = ()
 
 
 class ServiceName(NamedTuple):

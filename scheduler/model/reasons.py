@@ -47,10 +47,10 @@ class Reason(Enum):
     """
 
     NO_SUCH_LEVEL = "NoSuchLevel"
-    """The gang names a topology level that the cluster does not have. The message lists the levels that exist.
+    """The gang names neither a topology level nor a label of any node. The message lists the levels that exist.
 
-    Remedy: Use one of those levels, or label the nodes and set the scheduler's `--level-labels` to the labels of all
-        levels, because that flag replaces the defaults. `kubectl muster topology` shows the levels.
+    Remedy: Use one of those levels or the full key of a node label, or label the nodes. `kubectl muster topology` shows
+        the levels.
     """
 
     NO_SUCH_NODE = "NoNodeMatchesSelector"

@@ -39,11 +39,17 @@ def confined(
         return observed
     if _names_labels(observed.gang):
         observed = replace(observed, gang=_capped(observed.gang, fleet, spellings))
-    if not observed.within or observed.gang is None:
+    # `label_domains` confines the pods that share a plain label's value with their leader.
+    within = [
+        each
+        for each in observed.within
+        if each.domain or not node_masks.is_label(fleet, level_of(each.level, spellings))
+    ]
+    if not within or observed.gang is None:
         return observed
-    named = [(assigned, _domain(assigned, fleet, spellings)) for assigned in observed.within]
+    named = [(assigned, _domain(assigned, fleet, spellings)) for assigned in within]
     domains = {domain for _, domain in named}
-    bound = {assigned.role for assigned in observed.within}
+    bound = {assigned.role for assigned in within}
     if len(domains) == 1 and bound == {role.name for role in observed.gang.roles}:
         return replace(observed, gang=replace(observed.gang, within=domains.pop()))
     roles = []
@@ -96,7 +102,11 @@ def _names_labels(gang: gangs.Gang) -> bool:
 def _capped(gang: gangs.Gang, fleet: topologies.Topology, spellings: Mapping[str, str]) -> gangs.Gang:
     """Convert the node labels in the gang's spread and anti-affinity rules to levels, dropping rules that have no level."""
     apart = gang.apart and replace(gang.apart, level=level_of(gang.apart.level, spellings))
-    if apart is not None and fleet.tree.level_index(apart.level) is None:
+    if (
+        apart is not None
+        and fleet.tree.level_index(apart.level) is None
+        and not node_masks.is_label(fleet, apart.level)
+    ):
         apart = None
     levelled = (replace(rule, level=level_of(rule.level, spellings)) for rule in gang.balances)
     balances = tuple(sorted(rule for rule in levelled if fleet.tree.level_index(rule.level) is not None))

@@ -14,6 +14,7 @@ from scheduler.node_rules import (
     imex,
     inter_pod_affinity,
     job_rules,
+    label_domains,
     label_rules,
     local_disks,
     member_affinity,
@@ -39,6 +40,7 @@ RULES: tuple[framework.NodeRule, ...] = (
     device_ownership.DeviceOwnership(),
     node_declared_features.NodeDeclaredFeatures(),
     inter_pod_affinity.InterPodAffinity(),
+    label_domains.LabelDomains(),
     label_rules.LabelRules(),
     pod_topology_spread.PodTopologySpread(),
     # A gang's caps and balances refer to node labels before this rule, and to levels after it.

@@ -140,7 +140,6 @@ def _fields(gang: gangs.Gang, level: str) -> list[str]:
         "segment level": [segment.level for role in gang.roles for segment in role.segments],
         "spread level": [role.spread.level for role in gang.roles if role.spread],
         "level of a cap": [level for role in gang.roles for level in _capped(role)],
-        "level that gangs do not share": [gang.apart.level] if gang.apart else [],
     }
     return [field for field, used in named.items() if level in used]
 
@@ -158,7 +157,6 @@ def levels(gang: gangs.Gang) -> list[str]:
     names = [constraint.required for constraint in constraints]
     names += [part.level for role in gang.roles for part in (*role.segments, role.spread) if part]
     names += [level for role in gang.roles for level in _capped(role)]
-    names += [gang.apart.level] if gang.apart else []
     return [name for name in names if name]
 
 

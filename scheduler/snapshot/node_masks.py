@@ -121,6 +121,30 @@ def labelled(fleet: topologies.Topology, key: str) -> Column[str | None]:
     return _column(dict(node.labels).get(key) for node in fleet.nodes)
 
 
+def is_label(fleet: topologies.Topology, key: str) -> bool:
+    """Return whether `key` is not the name of a topology level, but a label that some node has."""
+    return fleet.tree.level_index(key) is None and any(value is not None for value in labelled(fleet, key).values)
+
+
+def domain_of(fleet: topologies.Topology, key: str, node: int) -> str | None:
+    """Return a node's domain at the level `key`, or else its value of the label `key`; None if it has neither."""
+    if (level := fleet.tree.level_index(key)) is None:
+        column = labelled(fleet, key)
+        return column.values[int(column.code[node])]
+    vertex = int(fleet.tree.ancestor[level][node])
+    return fleet.tree.names[vertex] if vertex >= 0 else None
+
+
+def around(fleet: topologies.Topology, key: str, nodes: Iterable[int]) -> list[str]:
+    """Return the domains of `nodes` at the level `key`, or else all nodes that share a value of the label `key` with them."""
+    domains = {domain for node in nodes if (domain := domain_of(fleet, key, node)) is not None}
+    if fleet.tree.level_index(key) is not None:
+        return sorted(domains)
+    column = labelled(fleet, key)
+    inside = np.array([value in domains for value in column.values], dtype=np.bool_)[column.code]
+    return [fleet.nodes[row].name for row in np.flatnonzero(inside)]
+
+
 def compared(fleet: topologies.Topology, key: str) -> Column[str | None]:
     """Return each node's value of an inter-pod topology key. For the hostname key, the node name is used."""
     if key == levels.IMEX_REACH:

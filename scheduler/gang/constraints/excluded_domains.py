@@ -6,10 +6,10 @@ from dataclasses import replace
 from scheduler.gang.constraints import domain_counts
 from scheduler.gang.parts import holdings
 from scheduler.model import gangs
-from scheduler.snapshot import topologies, trees
+from scheduler.snapshot import node_masks, topologies
 
 
-def of_others(gang: gangs.Gang, held: Iterable[holdings.Holding], tree: trees.CompiledTree) -> Iterator[str]:
+def occupied(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology) -> Iterator[str]:
     """Yield the names of the domains occupied by other gangs of the same anti-affinity group (`Gang.apart`)."""
     if gang.apart is None:
         return
@@ -18,10 +18,7 @@ def of_others(gang: gangs.Gang, held: Iterable[holdings.Holding], tree: trees.Co
         if other.apart is None or other.apart.group != gang.apart.group or other.name == gang.name:
             continue
         for level in {gang.apart.level, other.apart.level}:
-            index = tree.level_index(level)
-            if index is not None:
-                above = {int(tree.ancestor[index][node]) for node in holding.placement.nodes}
-                yield from (tree.names[vertex] for vertex in above if vertex >= 0)
+            yield from node_masks.around(fleet, level, holding.placement.nodes)
 
 
 def overfull(

@@ -8,12 +8,13 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from scheduler.gang.constraints import label_values
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
-from scheduler.placement import bandwidths, engine, placements, scorings, slowdowns
+from scheduler.placement import bandwidths, placements, scorings, searches, slowdowns
 from scheduler.placement.feasibility import domain_capacity, refusals, role_pools
 from scheduler.placement.packing import role_choice
-from scheduler.snapshot import snapshots, topologies, trees
+from scheduler.snapshot import node_masks, snapshots, topologies
 
 
 def with_followers(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
@@ -29,11 +30,13 @@ def beside_leaders(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
-    if gang.minimum < gang.size or not any(_follows(role, fleet.tree) for role in gang.roles):
+    if gang.minimum < gang.size or not any(_follows(role, fleet) for role in gang.roles):
         return gang
     if any(role.followers and role.followers.asks for role in gang.roles):
         return _with_unlike(gang, fleet) if gang.size == 1 else gang
-    return replace(gang, roles=tuple(_whole(role) if _follows(role, fleet.tree) else role for role in gang.roles))
+    for role in (role for role in gang.roles if _follows(role, fleet)):
+        gang = _enlarged(gang, role, fleet)
+    return gang
 
 
 def permanent_rejection(gang: gangs.Gang, fleet: topologies.Topology) -> reasons.Rejection | None:
@@ -67,53 +70,53 @@ def bound(
     new = [rank for rank in range(gang.size) if rank not in kept]
     if not new or beside_leaders(gang, fleet) is gang:
         return gang
-    part = _part(gang, new, kept, fleet.tree)
+    part, search = _part(gang, new, kept, fleet), searches.Search(free, score, tiers)
     grants = [before[rank] for rank in new] if len(before) == gang.size else []
-    if not grants or not engine.fits(free, beside_leaders(_bound_to(part, grants, fleet.tree), fleet), score, tiers):
-        answer = engine.place(free, beside_leaders(part, fleet), score, tiers)
+    again = label_values.place(search, beside_leaders(_bound_to(part, grants, fleet), fleet)) if grants else None
+    if not isinstance(again, placements.Placement):
+        answer = label_values.place(search, beside_leaders(part, fleet))
         if isinstance(answer, reasons.Rejection):
             return answer
         grants = [*leaders(part, answer, score, tiers).grants]
     every = {**kept, **dict(zip(new, grants, strict=True))}
-    return _bound_to(gang, [every[rank] for rank in range(gang.size)], fleet.tree)
+    return _bound_to(gang, [every[rank] for rank in range(gang.size)], fleet)
 
 
 def _part(
-    gang: gangs.Gang, ranks: Sequence[int], others: Mapping[int, snapshots.Grant], tree: trees.CompiledTree
+    gang: gangs.Gang, ranks: Sequence[int], others: Mapping[int, snapshots.Grant], fleet: topologies.Topology
 ) -> gangs.Gang:
     """Return a gang of only the leaders in `ranks`, excluded from the domains of the leaders in `others`."""
     counts = Counter(role.name for rank, role, _ in gang.ranks() if rank in ranks)
     roles = tuple(replace(role, count=counts[role.name], places=()) for role in gang.roles if counts[role.name])
     part = replace(gang, roles=roles, min_member=0) if others else gang
     for rank, role, _ in gang.ranks():
-        domain = _domain(role, others[rank], tree) if rank in others else -1
-        part = gangs.closed_to(part, [tree.names[domain]], role.name) if domain >= 0 else part
+        if rank in others and role.followers:
+            part = gangs.closed_to(part, node_masks.around(fleet, role.followers.level, [others[rank].node]), role.name)
     return part
 
 
-def _bound_to(gang: gangs.Gang, grants: Sequence[snapshots.Grant], tree: trees.CompiledTree) -> gangs.Gang:
+def _bound_to(gang: gangs.Gang, grants: Sequence[snapshots.Grant], fleet: topologies.Topology) -> gangs.Gang:
     """Return `gang` with each leader pod confined to the domain of its allocated node, in which its followers must run.
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
-    roles, first = [], 0
+    roles, rules, first = [], set(gang.label_rules), 0
     for role in gang.roles:
         own = grants[first : first + role.count]
         first += role.count
-        domains = [_domain(role, grant, tree) for grant in own] if _follows(role, tree) else [-1]
-        if min(domains) >= 0 and not role.places:
-            role = replace(role, places=gangs.in_runs(tree.names[domain] for domain in domains))
+        domains = tuple(domain for grant in own if (domain := _domain(role, grant, fleet)) is not None)
+        if role.followers and _follows(role, fleet) and len(domains) == role.count and not role.places:
+            if node_masks.is_label(fleet, role.followers.level):
+                rules.add(gangs.LabelRule(role.followers.level, "segments", (role.name,), values=domains))
+            else:
+                role = replace(role, places=gangs.in_runs(domains))
         roles.append(role)
-    return replace(gang, roles=tuple(roles))
+    return replace(gang, roles=tuple(roles), label_rules=tuple(sorted(rules)))
 
 
-def _domain(role: gangs.Role, leader: snapshots.Grant, tree: trees.CompiledTree) -> int:
-    """Return the domain in which a leader's followers must run, or -1 if they are unconstrained.
-
-    Followers are pods that a controller creates only after their leader pod is placed.
-    """
-    level = tree.level_index(role.followers.level) if role.followers is not None else None
-    return -1 if level is None else int(tree.ancestor[level][leader.node])
+def _domain(role: gangs.Role, grant: snapshots.Grant, fleet: topologies.Topology) -> str | None:
+    """Return a grant's domain at the level that a role's leaders share with their followers, or None if there is none."""
+    return node_masks.domain_of(fleet, role.followers.level, grant.node) if role.followers else None
 
 
 def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
@@ -131,8 +134,13 @@ def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     if leader.places:
         places = (replace(leader.places[0], count=followers.count),)
         return replace(gang, roles=(leader, replace(later, places=places)), min_member=0)
-    shared = gangs.TopologyConstraint(followers.level, together=leader.name)
-    whole = replace(gang, roles=tuple(replace(role, constraint=shared) for role in (leader, later)), min_member=0)
+    whole = replace(gang, roles=(leader, later), min_member=0)
+    if node_masks.is_label(fleet, followers.level):
+        rule = gangs.LabelRule(followers.level, "together", (leader.name, later.name))
+        whole = replace(whole, label_rules=(*gang.label_rules, rule))
+    else:
+        shared = gangs.TopologyConstraint(followers.level, together=leader.name)
+        whole = replace(whole, roles=tuple(replace(role, constraint=shared) for role in whole.roles))
     return gang if refusals.permanent_rejection(fleet, whole) else whole
 
 
@@ -196,35 +204,54 @@ def stays(gang: gangs.Gang, whole: gangs.Gang) -> tuple[int, ...]:
     return (*ranks, *[-1] * (whole.size - len(ranks)))
 
 
-def grants_by_rank(
+def existing_grants(
     gang: gangs.Gang,
     whole: gangs.Gang,
     grants: Sequence[snapshots.Grant],
     held: Sequence[snapshots.Grant],
-    tree: trees.CompiledTree,
+    fleet: topologies.Topology,
 ) -> dict[int, snapshots.Grant]:
     """Map the ranks of `whole`, the gang including followers, to the grants that already exist.
 
     Followers are pods that a controller creates only after their leader pod is placed. Leaders get their `grants`.
     Followers get grants from `held` that lie in their leader's domain.
     """
-    by_rank, left, domain = {}, list(held), -1
+    by_rank, left, role, domain = {}, list(held), gang.roles[0], None
     roles = [role for _, role, _ in gang.ranks()]
     for rank, leader in enumerate(stays(gang, whole)):
         if leader >= 0:
-            by_rank[rank], domain = grants[leader], _domain(roles[leader], grants[leader], tree)
+            by_rank[rank], role = grants[leader], roles[leader]
+            domain = _domain(role, grants[leader], fleet)
             continue
-        beside = (grant for grant in left if tree.first_node[domain] <= grant.node < tree.last_node[domain])
-        own = next(beside, None) if domain >= 0 else None
+        beside = (grant for grant in left if _domain(role, grant, fleet) == domain)
+        own = None if domain is None else next(beside, None)
         if own is not None:
             by_rank[rank] = own
             left.remove(own)
     return by_rank
 
 
-def _follows(role: gangs.Role, tree: trees.CompiledTree) -> bool:
-    followers = role.followers
-    return followers is not None and tree.level_index(followers.level) is not None and not role.request.alternatives
+def _follows(role: gangs.Role, fleet: topologies.Topology) -> bool:
+    if role.followers is None or role.request.alternatives:
+        return False
+    return fleet.tree.level_index(role.followers.level) is not None or node_masks.is_label(fleet, role.followers.level)
+
+
+def _enlarged(gang: gangs.Gang, role: gangs.Role, fleet: topologies.Topology) -> gangs.Gang:
+    """Return `gang` with `_whole` in the place of a role. Over a plain label, rules take over its segments and spread."""
+    assert role.followers is not None
+    whole, rules = _whole(role), gang.label_rules
+    label, size, own = role.followers.level, role.followers.count + 1, (role.name,)
+    if node_masks.is_label(fleet, label):
+        former = [rule for rule in rules if (rule.label, rule.roles) == (label, own)]
+        values = next((rule.values for rule in former if rule.values), ())
+        whole = replace(whole, segment=None, spread=None)
+        rules = (
+            *(rule for rule in rules if rule not in former or rule.kind == "together"),
+            gangs.LabelRule(label, "segments", own, size=size, values=values),
+            gangs.LabelRule(label, "apart", own, size=size),
+        )
+    return replace(gang, roles=tuple(whole if each is role else each for each in gang.roles), label_rules=rules)
 
 
 def _whole(role: gangs.Role) -> gangs.Role:

@@ -10,13 +10,17 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
+from scheduler.gang.constraints import label_segments
 from scheduler.model import gangs, reasons, requests, topology_spread
 from scheduler.model.causes import Cause
 from scheduler.placement import engine, placements, searches
+from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import node_masks, snapshots, topologies
 
 TRIES = 64
 """The base limit on engine calls for one gang. Each pod of the gang adds one."""
+
+KINDS = ("together", "segments", "apart", "even")
 
 Answer = placements.Placement | reasons.Rejection
 Ask = Callable[[searches.Search, gangs.Gang], Answer]
@@ -39,6 +43,7 @@ def place(search: searches.Search, gang: gangs.Gang, ask: Ask = _ask_engine, run
     if not gang.label_rules or isinstance(first, reasons.Rejection):
         return first
     rules = _Rules(search.snapshot.topology, gang, running)
+    first = label_segments.ordered(rules.fleet, gang, first)
     broken = rules.broken(first)
     if broken is None:
         return first
@@ -60,7 +65,7 @@ def _search(
 ) -> placements.Placement | None:
     """Retry with tighter restrictions after `first` violated `broken`; return the largest valid placement found, or None."""
     gang = rules.gang
-    best, open_ways = None, [rules.narrower(_Way(gang), first, broken, search.snapshot)]
+    best, open_ways = None, [rules.narrower(_Way(gang), first, broken, search)]
     for _ in range(TRIES + gang.size):
         way = _next(open_ways)
         if way is None:
@@ -68,8 +73,9 @@ def _search(
         answer = way.place(search, ask)
         if isinstance(answer, reasons.Rejection) or (best is not None and len(answer.grants) <= len(best.grants)):
             continue
+        answer = label_segments.ordered(rules.fleet, gang, answer)
         if (rule := rules.broken(answer)) is not None:
-            open_ways.append(rules.narrower(way, answer, rule, search.snapshot))
+            open_ways.append(rules.narrower(way, answer, rule, search))
             continue
         best = replace(answer, gang=gang)
         if len(best.grants) == len(first.grants):
@@ -80,6 +86,17 @@ def _search(
 def is_broken(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> bool:
     """Return whether a placement violates a pod (anti-)affinity or spread rule whose key is not a topology level."""
     return _Rules(fleet, gang).broken(answer) is not None
+
+
+def on_each_value(fleet: topologies.Topology, gang: gangs.Gang) -> list[gangs.Gang]:
+    """If some of a gang's pods must share a label value, return the gang confined to each value in turn."""
+    rule, rules = next((rule for rule in gang.label_rules if rule.kind == "together"), None), _Rules(fleet, gang)
+    if rule is None:
+        return []
+    column = node_masks.compared(fleet, rule.label)
+    usable = (column.values[code] for code in np.unique(column.code[node_masks.of_any_pod(fleet, gang).lasting]))
+    values = sorted(value for value in usable if value is not None)
+    return [rules.confined(_Way(gang), rule, value).gang for value in values[:TRIES]]
 
 
 def _next(open_ways: list[Iterator["_Way"]]) -> "_Way | None":
@@ -144,24 +161,32 @@ class _Rules:
     def broken(self, answer: placements.Placement) -> gangs.LabelRule | None:
         """Return the first label rule that the placement violates, or None. kube-scheduler would not bind such pods."""
         new = self._pods(answer)
-        return next((rule for rule in self.gang.label_rules if self._wrong(rule, new)), None)
+        # Segments fix a role's nodes, so a shared value has to be chosen before, and they settle the limits too.
+        has_segments = any(rule.kind == "segments" for rule in self.gang.label_rules)
+        rules = sorted(self.gang.label_rules, key=lambda rule: has_segments and KINDS.index(rule.kind))
+        return next((rule for rule in rules if self._wrong(rule, new)), None)
 
     def narrower(
-        self, way: _Way, answer: placements.Placement, rule: gangs.LabelRule, free: snapshots.Snapshot
+        self, way: _Way, answer: placements.Placement, rule: gangs.LabelRule, search: searches.Search
     ) -> Iterator[_Way]:
         """Yield more restricted attempts after a placement has violated `rule`, the most promising first."""
         new = self._pods(answer)
         if domains := self._in_or_out(way, new, rule):
             yield from domains
         elif rule.kind == "together":
-            for value in self._shared_values(rule, new, free):
-                yield self._excluding(way, ~self._having(rule, {value}), rule.roles)
+            for value in self._shared_values(rule, new, search.snapshot):
+                yield self.confined(way, rule, value)
         elif rule.kind == "apart" and len(rule.roles) > 1:
             yield from self._parted(way, new, rule)
+        elif segments := self._segments_of(rule):
+            yield from self._in_segments(way, new, segments, search)
         elif self.by_role:
             yield from self._limited_by_role(way, new, rule)
         else:
             yield self._limited(way, new, rule)
+
+    def confined(self, way: _Way, rule: gangs.LabelRule, value: str) -> _Way:
+        return self._excluding(way, ~self._having(rule, {value}), rule.roles)
 
     def _pods(self, answer: placements.Placement) -> Pods:
         ranks = zip(self.gang.ranks(), answer.grants, strict=False)
@@ -177,11 +202,13 @@ class _Rules:
         """Return the rule's spread counter before the new pods are added. For anti-affinity it covers only `used` values."""
         before = self._counts(rule, self.running)
         if rule.kind == "apart":
-            return topology_spread.SpreadCounter({value: before[value] for value in used}, max_pods=1)
+            return topology_spread.SpreadCounter({value: before[value] for value in used}, max_pods=rule.size)
         return topology_spread.SpreadCounter(dict(rule.there), rule.skew, rule.wanted).plus(before)
 
     def _wrong(self, rule: gangs.LabelRule, new: Pods) -> list[str]:
         """Return the label values at which the new pods violate `rule`."""
+        if rule.kind == "segments":
+            return label_segments.misplaced(self.fleet, rule, [node for role, node in new if role in rule.roles])
         added, before = self._counts(rule, new), self._counts(rule, self.running)
         if rule.kind == "together":
             return [value for value in added if value not in (before or list(added)[:1])]
@@ -222,6 +249,33 @@ class _Rules:
             (code, value) for code, value in enumerate(column.values) if value is not None and milli[code] >= need
         )
         return [value for *_, value in sorted((-liked[value], -milli[code], value) for code, value in enough)]
+
+    def _segments_of(self, rule: gangs.LabelRule) -> gangs.LabelRule | None:
+        """Return the rule that divides the same role into segments over the same label, which may be `rule` itself."""
+        same = (each for each in self.gang.label_rules if (each.label, each.roles) == (rule.label, rule.roles))
+        return next((each for each in same if each.kind == "segments"), None)
+
+    def _in_segments(self, way: _Way, new: Pods, rule: gangs.LabelRule, search: searches.Search) -> Iterator[_Way]:
+        """Yield attempts that fix a role's pods on each node, and exclude its anti-affine roles from those values."""
+        [role] = (role for role in way.gang.roles if role.name in rule.roles)
+        apart = [
+            r for r in self.gang.label_rules if (r.label, r.kind) == (rule.label, "apart") and role.name in r.roles
+        ]
+        others = {name for each in apart for name in each.roles} - {role.name}
+        most = min((each.size for each in apart if each.roles == rule.roles), default=role.count + len(self.running))
+        own, theirs = self._counts(rule, self.running), self._counts(rule, self.running, others) if others else {}
+        values = (value for value in node_masks.compared(self.fleet, rule.label).values if value is not None)
+        limits = {value: 0 if value in theirs else most - own[value] for value in values}
+        rows, tree = np.arange(len(self.fleet.nodes)), self.fleet.tree
+        inside = (tree.first_node[search.within] <= rows) & (rows < tree.last_node[search.within])
+        fit = node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand) * inside
+        chosen = [node for name, node in new if name == role.name]
+        for pods in label_segments.distributions(self.fleet, rule, chosen, fit, limits):
+            if pods == way.capacity.get(rule.roles):
+                return
+            taken = self._having(rule, self._counts(rule, [(role.name, node) for node in pods]))
+            fixed = self._excluding(self._excluding(way, taken, others), ~np.isin(rows, list(pods)), rule.roles)
+            yield replace(fixed, capacity={**way.capacity, rule.roles: pods})
 
     def _parted(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> Iterator[_Way]:
         """Yield attempts that separate two anti-affine roles: one keeps its label values, or is excluded from a shared one."""

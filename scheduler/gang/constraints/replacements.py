@@ -4,12 +4,13 @@ Running pods do not move. The search starts in the smallest domain that contains
 the gang, the role and the segment require.
 """
 
+import itertools
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 
-from scheduler.gang.constraints import label_values
+from scheduler.gang.constraints import label_segments, label_values
 from scheduler.model import gangs, reasons
 from scheduler.placement import alike_devices, bandwidths, placements, scorings, searches, slowdowns, transactions
 from scheduler.placement.feasibility import domain_capacity
@@ -140,8 +141,12 @@ def _groups(gang: gangs.Gang, kept: Kept) -> Iterator[_Group]:
             yield _Group(roles[0], missing, whole=roles)
     for role in gang.roles:
         ranks = range(first, first + (0 if role.name in lost else role.count))
+        sizes = [rule.size for rule in gang.label_rules if rule.kind == "segments" and role.name in rule.roles]
+        segment_of = {rank: [(rank - first) // size for size in sizes] for rank in ranks}
         for group in _of_role(role, ranks, kept):
-            yield replace(group, places=role.places_of(rank - first for rank in group.ranks))
+            for _, same in itertools.groupby(group.ranks, segment_of.__getitem__):
+                part = tuple(same)
+                yield replace(group, ranks=part, places=role.places_of(rank - first for rank in part))
         first += role.count
 
 
@@ -196,6 +201,8 @@ def _place(
     part = gangs.Gang(gang.name, (role,), gang.tenant, within=gang.within, label_rules=gang.label_rules)
     if group.whole:
         part = replace(part, roles=group.whole, constraint=gang.constraint)
+    else:
+        part = replace(part, label_rules=tuple(_label_rules(search.snapshot.topology, gang, group, grants)))
     for each in group.whole or (group.role,):
         part = gangs.closed_to(part, _full(search.tree, gang, each, grants), each.name)
     running = (
@@ -207,6 +214,19 @@ def _place(
         if isinstance(answer, placements.Placement):
             return answer
     return answer or label_values.place(search, part, running=running)
+
+
+def _label_rules(
+    fleet: topologies.Topology, gang: gangs.Gang, group: _Group, grants: Kept
+) -> Iterator[gangs.LabelRule]:
+    """Yield the gang's label rules, with one on segments narrowed to the segment that the group is part of."""
+    for rule in gang.label_rules:
+        if rule.kind == "segments" and group.role.name in rule.roles:
+            of_rank = {rank: index // rule.size for rank, role, index in gang.ranks() if role.name in rule.roles}
+            own = of_rank[group.ranks[0]]
+            mates = [grant.node for rank, grant in grants.items() if of_rank.get(rank) == own]
+            rule = label_segments.of_missing(fleet, rule, own, len(group.ranks), mates)
+        yield rule
 
 
 def _full(tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: Kept) -> Iterator[str]:

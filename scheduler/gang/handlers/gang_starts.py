@@ -132,8 +132,8 @@ def _placed_roles(state: machine_state.MachineState, gang: gangs.Gang, leader: s
 def _grants_by_rank(
     state: machine_state.MachineState, gang: gangs.Gang, whole: gangs.Gang, grants: Sequence[snapshots.Grant]
 ) -> dict[int, snapshots.Grant]:
-    return followed_gangs.grants_by_rank(
-        gang, whole, grants, refilling.held_by_followers(state, gang), state.scoring.topology.tree
+    return followed_gangs.existing_grants(
+        gang, whole, grants, refilling.held_by_followers(state, gang), state.scoring.topology
     )
 
 

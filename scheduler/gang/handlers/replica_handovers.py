@@ -82,7 +82,7 @@ def _rank(state: machine_state.MachineState, placement: placements.Placement) ->
 def _as_running(state: machine_state.MachineState, gang: gangs.Gang, handover: handovers.Handover) -> gangs.Gang:
     """Prepare a gang for the engine like a running gang that replaces its pods: only active reservations exclude it."""
     fleet, held = state.scoring.topology, state.held
-    closed = {*excluded_domains.of_others(gang, held, fleet.tree), *excluded_domains.overfull(gang, held, fleet)}
+    closed = {*excluded_domains.occupied(gang, held, fleet), *excluded_domains.overfull(gang, held, fleet)}
     closed.update(*(each.nodes for each in exclusions.against(state, gang).reservations if each.needed_at <= state.now))
     opened = blocking_gangs.opened(gang, [each.name for each in handover.ended])
     return state.ledger.restricted(gangs.closed_to(excluded_domains.exclude_by_role(opened, held, fleet), closed))

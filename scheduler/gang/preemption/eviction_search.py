@@ -1,12 +1,13 @@
 """Chooses the victims among one set of candidates, so that a waiting gang fits."""
 
 import math
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.gang.constraints import (
     blocking_gangs,
     followed_gangs,
+    label_values,
     mixed_gangs,
     separate_roles,
     spread_placement,
@@ -199,12 +200,17 @@ def preempt_evenly(
 ) -> preemption.Preemption | reasons.Rejection:
     """Choose victims for a gang with inter-pod constraints, such as topology spread.
 
-    The gang is first placed as if all candidates were gone. Victims are then chosen on exactly those nodes.
+    The gang is first placed as if all candidates were gone. Victims are then chosen on exactly those nodes. If its
+    pods must share a label value, each value is searched instead, which makes use of its free nodes.
     """
     free, emptied = search.snapshot, victim_search.without(search.snapshot, weaker)
     answer = separate_roles.place(search.on(emptied), gang, _staying(weaker, holders))
     if isinstance(answer, reasons.Rejection):
         return answer
+    if on_one_value := [*_on_each_value(search, gang, weaker, holders, trials)]:
+        return min(
+            on_one_value, key=lambda plan: (sorted({each.gang.priority for each in plan.victims})[-1:], plan.cost)
+        )
     bound = spread_placement.bound_to(free.topology, gang, answer)
     whole = mixed_gangs.with_roles(free, emptied, bound, answer)
     plan = preemption.preempt(free, whole, search.score, weaker, search.tiers, trials)
@@ -212,6 +218,20 @@ def preempt_evenly(
     if whole is not bound and isinstance(plan, preemption.Preemption):
         plan = replace(plan, placement=followed_gangs.leaders(bound, plan.placement, search.score, search.tiers))
     return reasons.Rejection(gang.name, reasons.Reason.SPREAD) if is_uneven(search, gang, plan, holders) else plan
+
+
+def _on_each_value(
+    search: searches.Search,
+    gang: gangs.Gang,
+    weaker: Sequence[victim_search.Running],
+    holders: EvictionContext,
+    trials: int,
+) -> Iterator[preemption.Preemption]:
+    for confined in label_values.on_each_value(search.snapshot.topology, gang):
+        plan = preemption.preempt(search.snapshot, confined, search.score, weaker, search.tiers, trials)
+        plan = preemption.with_quota(search, confined, weaker, plan, holders.lacking(weaker))
+        if isinstance(plan, preemption.Preemption) and not is_uneven(search, gang, plan, holders):
+            yield plan
 
 
 def _staying(leaving: Sequence[victim_search.Running], holders: EvictionContext) -> list[holdings.Holding]:

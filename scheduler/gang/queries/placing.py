@@ -51,7 +51,7 @@ def restricted_request(
     fleet, held = state.scoring.topology, state.held
     staying = [holding for holding in held if holding.gang.name not in gone] if gone else held
     closed = {
-        *excluded_domains.of_others(gang, staying, fleet.tree),
+        *excluded_domains.occupied(gang, staying, fleet),
         *excluded_domains.overfull(gang, staying, fleet),
     }
     reserved = exclusions.against(state, gang, key, lasts_s, hosts=hosts)

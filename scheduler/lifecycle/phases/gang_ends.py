@@ -13,6 +13,7 @@ from scheduler.lifecycle.services import vacancies
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import restarts
 from scheduler.model.causes import Cause
+from scheduler.snapshot import node_masks
 from scheduler.workloads import identities, interfaces, operators, outlines, replacements, well_known
 from scheduler.workloads.observed_gangs import ObservedGang
 
@@ -159,18 +160,18 @@ def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
 
     Replacement leader pods rely on these devices, and the followers are recreated only once the leaders run.
     """
-    machine, tree = ctx.machine, ctx.compiled.topology.tree
+    machine, fleet = ctx.machine, ctx.compiled.topology
     leaders = next((machine.held[key] for key in _parents(gang) if key in machine.held), None)
     if leaders is None or gang.placement is None:
         return 0.0 if _leaders_wait(ctx, gang) else _recreation_s(ctx, gang)
     for (_, role, _), leader in zip(leaders.gang.ranks(), leaders.placement.grants, strict=False):
         if role.followers is None:
             continue
-        level = tree.level_index(role.followers.level)
-        if level is None:
+        level = role.followers.level
+        if (domain := node_masks.domain_of(fleet, level, leader.node)) is None:
             elsewhere = machine.reservations.of(Purpose.FOLLOWERS).get(leaders.gang.name)
             return 0.0 if elsewhere is not None and elsewhere.nodes else short_gangs.LEADER_S
-        if tree.ancestor[level][leader.node] == tree.ancestor[level][gang.placement.grants[0].node]:
+        if domain == node_masks.domain_of(fleet, level, gang.placement.grants[0].node):
             return short_gangs.LEADER_S
     return patience.REMAKE_S
 

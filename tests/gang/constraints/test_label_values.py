@@ -119,3 +119,32 @@ def test_the_capacity_of_a_value_goes_to_the_role_that_has_no_other_place() -> N
         machine.handle(events.Occupied(name, name, gpus((1 << GPUS - free) - 1)), 0)
     machine.handle(events.GangSubmitted(gangs.Gang("g", roles, label_rules=(rule,))), 0)
     assert "g" in machine.held
+
+
+def in_segments(size: int, exclusive: bool) -> tuple[gangs.LabelRule, ...]:
+    kinds = ("apart", "segments") if exclusive else ("segments",)
+    return tuple(gangs.LabelRule("pool", kind, ("worker",), size=size) for kind in kinds)
+
+
+@settings(max_examples=100, deadline=None, derandomize=True)
+@given(
+    shape=strategies.tuples(strategies.integers(1, 3), strategies.integers(2, 3), strategies.integers(1, 2)),
+    exclusive=strategies.booleans(),
+    taken=strategies.tuples(*(strategies.integers(0, GPUS) for _ in NAMES)),
+    lost=strategies.sets(strategies.integers(1, 8), max_size=3),
+)
+def test_segments_start_if_enough_values_hold_one_and_lost_pods_rejoin_theirs(shape, exclusive, taken, lost) -> None:
+    (segments, size, each), machine, free = shape, core(), Counter()
+    for name, count in zip(NAMES, taken, strict=True):
+        machine.handle(events.Occupied(name, name, gpus((1 << count) - 1)), 0)
+        free[POOL[name]] += (GPUS - count) // each
+    asked = gang("g", segments * size, each, label_rules=in_segments(size, exclusive))
+    machine.handle(events.GangSubmitted(asked), 0)
+    possible = sum(min(pods // size, 1 if exclusive else segments) for pods in free.values())
+    assert ("g" in machine.held) == (possible >= segments)
+    for gone in (set(), lost) if "g" in machine.held else ():
+        machine.handle(events.GangChanged(asked, tuple(-1 if rank in gone else rank for rank in range(asked.size))), 1)
+        values = [POOL[node] for node in nodes_of(machine.held["g"].placement, machine)]
+        assert values == [value for value in values[::size] for _ in range(size)] and len(values) == asked.size
+        assert not exclusive or len(set(values)) == segments
+        machine.check_invariants()

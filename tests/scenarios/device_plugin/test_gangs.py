@@ -215,7 +215,7 @@ def test_a_tpu_slice_is_a_level_under_the_label_of_its_node_pool_and_is_asked_fo
             cluster.patch("nodes", node, {"metadata": {"labels": {levels.NODE_POOL: pool}}})
         cluster.submit(gang("train", "job", 2, 4, "google.com/tpu", level=levels.NODE_POOL))
         await asyncio.sleep(60)
-        assert invariants.records(cluster)["job-train"][1] == "NoSuchLevel"  # pools of GPUs are no level
+        assert invariants.records(cluster)["job-train"][1] == "NoSuchDevice"
         conditions = [each for pod in cluster.pods("train") for each in pod["status"]["conditions"]]
         assert [each["reason"] for each in conditions] == ["Unschedulable"] * 2
         for node in every[:3]:

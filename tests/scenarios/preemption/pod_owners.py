@@ -64,13 +64,13 @@ def with_cpus(pod: Item, cpus: int) -> Item:
     return pod
 
 
-async def _custom(site: sites.Site, api_version: str, kind: str, item: Item) -> Item:
+async def custom(site: sites.Site, api_version: str, kind: str, item: Item) -> Item:
     await custom_resources.install(site.cluster.home, api_version, kind)
     await site.cluster.restart()
     return site.cluster.create(f"{kind.lower()}s.{api_version.partition('/')[0]}", item)
 
 
-def _job_spec(pods: int, gpus: int, command: str = "work", **fields: object) -> Item:
+def job_spec(pods: int, gpus: int, command: str = "work", **fields: object) -> Item:
     pod = template(gpus, restartPolicy="Never")
     pod["spec"]["containers"][0]["command"] = command.split()
     return {
@@ -83,7 +83,7 @@ def _job_spec(pods: int, gpus: int, command: str = "work", **fields: object) -> 
 
 
 async def job(site: sites.Site, pods: int, gpus: int, annotations: Item | None = None, **fields: object) -> Owner:
-    spec, owner = _job_spec(pods, gpus, **fields), Owner(site)
+    spec, owner = job_spec(pods, gpus, **fields), Owner(site)
     made = site.cluster.create(
         "jobs.batch", {"metadata": {"name": "low", "annotations": annotations or {}}, "spec": spec}
     )
@@ -93,9 +93,9 @@ async def job(site: sites.Site, pods: int, gpus: int, annotations: Item | None =
 
 
 async def jobset(site: sites.Site, jobs: int, gpus: int, policy: Item) -> Owner:
-    each, owner = _job_spec(1, gpus, backoffLimit=0), Owner(site)
+    each, owner = job_spec(1, gpus, backoffLimit=0), Owner(site)
     spec = {"replicatedJobs": [{"name": "w", "replicas": jobs, "template": {"spec": each}}], "failurePolicy": policy}
-    made = await _custom(site, jobsets.API, jobsets.KIND, {"metadata": {"name": "low"}, "spec": spec})
+    made = await custom(site, jobsets.API, jobsets.KIND, {"metadata": {"name": "low"}, "spec": spec})
     for index in range(jobs):
         labels = {jobsets.NAME: "low", jobsets.REPLICATED_JOB: "w", jobsets.JOB_INDEX: str(index), jobsets.ATTEMPT: "0"}
         metadata = {"name": f"low-w-{index}", "labels": labels} | job_controllers.owned_by(made)
@@ -107,7 +107,7 @@ async def jobset(site: sites.Site, jobs: int, gpus: int, policy: Item) -> Owner:
 async def ray_cluster(site: sites.Site, *groups: Item, of: str = "RayService", **spec: object) -> Owner:
     item, owner = operator_manifests.ray_cluster("low", *groups, **spec), Owner(site)
     item["metadata"]["labels"] = {ray.OWNER: of}
-    made, shared = await _custom(site, "ray.io/v1", "RayCluster", item), {ray_clusters.CLUSTER: "low"}
+    made, shared = await custom(site, "ray.io/v1", "RayCluster", item), {ray_clusters.CLUSTER: "low"}
     owner.add("head", template(), shared | {ray.GROUP: ray_clusters.HEAD, ray.NODE_TYPE: "head"}, made)
     for group in groups:
         name, hosts = group["groupName"], group.get("numOfHosts", 1)
@@ -126,7 +126,7 @@ async def pod_gang(site: sites.Site, gpus: int, across: bool = False, unequal: b
     """
     cliques, owner = {"frontend": (1, 0), "prefill": (2, gpus), "decode": (2, gpus)}, Owner(site)
     item = {"metadata": {"name": "low"}, "spec": {"podgroups": [{"name": name, "minReplicas": 1} for name in cliques]}}
-    made = await _custom(site, grove.POD_GANGS.api_version, grove.KIND, item)
+    made = await custom(site, grove.POD_GANGS.api_version, grove.KIND, item)
     for name, (pods, each) in cliques.items():
         for index in range(pods):
             labels = {grove.POD_GANG: "low", grove.CLIQUE: name}
@@ -143,7 +143,7 @@ async def pod_gang(site: sites.Site, gpus: int, across: bool = False, unequal: b
 
 async def spark(site: sites.Site) -> Owner:
     group, owner = {"metadata": {"name": "low"}, "spec": {"minMember": 1}}, Owner(site)
-    await _custom(site, "scheduling.volcano.sh/v1beta1", "PodGroup", group)
+    await custom(site, "scheduling.volcano.sh/v1beta1", "PodGroup", group)
     for role, gpus in (("driver", 0), ("executor", 8)):
         labels = {"spark-role": role, "spark-app-selector": "spark-1"}
         owner.add(role, template(gpus), labels, **{"scheduling.k8s.io/group-name": "low"})
