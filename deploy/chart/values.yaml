@@ -7,7 +7,8 @@
 
 # `schedule`: Muster places the gangs of the namespaces that you label. `observe`: one read-only Deployment records GPU
 # jobs and nodes for `kubectl muster report` (docs/reference/observe.md). The observer takes its image, resources,
-# nodeSelector, affinity and tolerations, and the settings level-labels and extra-drivers, from `scheduler`.
+# nodeSelector, affinity and tolerations, and the settings level-labels, extra-accelerators and extra-drivers,
+# from `scheduler`.
 mode: schedule
 
 # The volume in which the observer stores its record, with `mode: observe`.

@@ -46,7 +46,7 @@ def added(
 
 def unserved(request: requests.PodRequest, amounts: plugin_resources.Amounts) -> requests.PodRequest:
     """Add device-plugin resources that no node offers to a request, so that it waits until such a node joins."""
-    resource, count = next((each for each in amounts if each[0] in plugin_resources.WHOLE), ("", 0))
+    resource, count = next((each for each in amounts if each[0] in plugin_resources.whole_resources()), ("", 0))
     models = (plugin_resources.model_name(resource, "any"),) if resource else ()
     return _with(request, count, models, tuple(each for each in amounts if each[0] != resource))
 

@@ -224,7 +224,8 @@ class Annotate:
 class Condition(enum.Enum):
     """The variants of the PodScheduled condition that Muster writes on pods."""
 
-    GATED = "what the API server wrote"
+    GATED = "SchedulingGated again, after Unschedulable"
+    WAITING = "why its gang waits"
     HELD = "why a hold keeps its gate, with an Event"
     NO_NODE = "Unschedulable, so that autoscalers add a node"
     NO_NODES = "the same, for a pod and the rest of its gang"

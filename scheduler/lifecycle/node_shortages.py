@@ -8,7 +8,7 @@ import functools
 import math
 from collections.abc import Mapping
 
-from scheduler.lifecycle import patience, scale_ups
+from scheduler.lifecycle import patience, scale_ups, wait_conditions
 from scheduler.lifecycle.actions import Condition, Requeue, SetCondition, Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import self_affinity
@@ -57,7 +57,7 @@ def _expects_nodes(ctx: Context, gang: TrackedGang) -> bool:
 
 
 def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Mark the pods that wait for nodes as unschedulable, and unmark those that wait for something else."""
+    """Mark the pods that wait for nodes as unschedulable, and give the others the reason for their wait."""
     if gang.invalid:
         gang.refused(ctx.view.may_come(gang.workload, ctx.compiled), now)
     gated = [pod for pod in gang.pods if pod.gates == (names.GATE,) and not pod.deleting]
@@ -68,11 +68,20 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
         gated += (pod for pod in companions if pod.unbound or refusal.fact("Companions", "count"))
     planned = gang.planned
     unplanned = [pod for pod in gated if pod.uid not in planned]
+    yield from _ask_for_nodes(ctx, gang, gated, unplanned, now)
+    if gang.status.conditions_at != now:  # Otherwise they are getting the message as unschedulable pods.
+        yield from wait_conditions.explain(gang, gated if gang.key in ctx.writes.late else unplanned, now)
+
+
+def _ask_for_nodes(
+    ctx: Context, gang: TrackedGang, gated: list[pods.Pod], unplanned: list[pods.Pod], now: float
+) -> Step[None]:
     if gang.key in ctx.writes.late:  # terminating pods still have its devices, and it would take those of a new node
         since = gang.start_late(now)
         left_s = occupied_devices.free_at(ctx.cache, gang.plan) - ctx.wall_clock() if gang.plan else 0.0
         if left_s <= other_devices.NEAR_S:  # they will be gone before a node can come, unless they hang
             since = max(since, now + left_s + patience.REPORT_S - SHOW_S)
+        planned = gang.planned
         yield from _show(ctx, gang, [pod for pod in gated if pod.uid in planned], since, now)
     # For a pod confined to its peers' volumes, an autoscaler would add any node, which the peers then could not use.
     if gang.lacks_nodes_since is not None and not self_affinity.is_beside_volumes(gang.workload):
@@ -86,7 +95,7 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
             yield from _show(ctx, gang, unplanned, since, now)
             return
     if marked := [pod for pod in unplanned if pod.unbound]:
-        yield SetCondition(marked, Condition.GATED)
+        yield SetCondition(marked, Condition.GATED, gang.status.message)
 
 
 def _follow(ctx: Context, gang: TrackedGang, pending: int, now: float) -> Step[None]:

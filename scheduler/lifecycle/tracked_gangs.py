@@ -105,6 +105,8 @@ class Status:
         Whether the gang has a GangPlacement.
     conditions_at, conditions_reason
         When and with which reason the pods were last marked unschedulable for autoscalers.
+    explained, explained_at, explained_reason
+        The message that was last copied to the conditions of the other gated pods, with its time and reason.
     avoided : tuple of Cause
         Which nodes are currently excluded for the gang, and why.
     retry_at : float
@@ -132,6 +134,9 @@ class Status:
     recorded: bool = False
     conditions_at: float = -math.inf
     conditions_reason: reasons.Reason | None = None
+    explained: str = ""
+    explained_at: float = -math.inf
+    explained_reason: reasons.Reason | None = None
     avoided: tuple[Cause, ...] = ()
     retry_at: float = 0.0
     growth: str = ""

@@ -8,7 +8,7 @@ import difflib
 import itertools
 import math
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from scheduler.common import bad_input
@@ -28,6 +28,9 @@ LABEL_LENGTH = 63
 DECISION_LENGTH = 64
 
 MAX_SLIPS = 8
+
+WORKLOAD_TYPES = {"service": True, "job": False}
+"""The values of `names.WORKLOAD_TYPE`, and whether the pods then serve."""
 
 READ = (
     names.GANG_NAME,
@@ -54,6 +57,7 @@ READ = (
     names.SEPARATE_GPUS,
     names.COMMUNICATES,
     names.MIXED_MODELS,
+    names.WORKLOAD_TYPE,
     names.SCORING_POLICY,
 )
 """The annotations that Muster reads. Any other under its prefix is written by Muster or is a typo."""
@@ -197,6 +201,7 @@ def resumable(declared: Iterable[bool | None]) -> bool | None:
 
 
 def _parse(reader: "_Reader") -> GangAnnotations:
+    reader.choice(names.WORKLOAD_TYPE, WORKLOAD_TYPES)  # `services` reads it from each pod.
     return GangAnnotations(
         gang_name=reader.name(names.GANG_NAME, _SUBDOMAIN, GANG_NAME_LENGTH, "a name of lower-case letters, digits, -"),
         gang_size=reader.count(names.GANG_SIZE),
@@ -296,6 +301,10 @@ class _Reader:
             self._fault(key, text, f"write {words}, at most {longest} characters")
             return ""
         return text
+
+    def choice(self, key: str, values: Collection[str]) -> None:
+        if key in self.annotations and self.annotations[key] not in values:
+            self._fault(key, self.annotations[key], f"write {' or '.join(values)}")
 
     def level(self, key: str) -> str:
         return self.name(key, _LEVEL, 253, "the name of a topology level or its node label")

@@ -237,6 +237,16 @@ Set by: user
 Values: `"true"` or `"false"` (the default)
 """
 
+WORKLOAD_TYPE = "muster.dev/workload-type"
+"""Overrides whether the pods count as a service, which has no end, or as a job.
+
+Kind: annotation
+Object: pod template or Pod
+Set by: user
+Values: `service` or `job`. By default, a controller's pods with `restartPolicy: Always` are a service, unless their
+    owner is a known job.
+"""
+
 SCORING_POLICY = "muster.dev/scoring-policy"
 """Selects the ScoringPolicy that chooses among the placements that fit. It takes precedence over the policies of the
 tenant and the cluster.

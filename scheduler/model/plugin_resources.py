@@ -73,6 +73,31 @@ Labels = Mapping[str, str]
 Amounts = tuple[tuple[str, int], ...]
 
 
+NAMES = r"^(\s*[a-z0-9][a-z0-9.-]*/[A-Za-z0-9][A-Za-z0-9_.-]*\s*(,|$))*$"
+"""The form of the setting that lists further resources."""
+
+_further: list[str] = []
+
+
+def configure(listed: str) -> None:
+    """Set the further, comma-separated resources of whole accelerators, before the process parses any pod or node.
+
+    Only the parsing depends on them. Decisions use `is_resource_name`, so a log replays without the setting.
+    """
+    _further[:] = filter(None, map(str.strip, listed.split(",")))
+    is_accelerator.cache_clear()
+
+
+def whole_resources() -> tuple[str, ...]:
+    """Return `WHOLE` and the resources that the administrator has named."""
+    return *WHOLE, *_further
+
+
+def is_resource_name(kind: str) -> bool:
+    """Return whether a kind of device is named after a device plugin's resource. The kinds of drivers have no domain."""
+    return "/" in kind
+
+
 @functools.lru_cache(maxsize=1024)
 def is_accelerator(resource: str) -> bool:
     """Return whether an extended resource counts accelerators, or parts of them, that Muster plans.
@@ -80,7 +105,7 @@ def is_accelerator(resource: str) -> bool:
     >>> [is_accelerator(name) for name in ("amd.com/gpu", "nvidia.com/mig-1g.10gb", "vpc.amazonaws.com/efa")]
     [True, True, False]
     """
-    return re.fullmatch(PATTERN, resource) is not None
+    return resource in _further or re.fullmatch(PATTERN, resource) is not None
 
 
 def accelerators(amounts: Iterable[tuple[str, int]]) -> Amounts:
@@ -90,7 +115,7 @@ def accelerators(amounts: Iterable[tuple[str, int]]) -> Amounts:
 
 def gpu_resource(labels: Labels, counts: Mapping[str, int]) -> str:
     """Return the resource that counts the whole accelerators of a node; "" if it has only slices, or nothing."""
-    whole = (name for name in WHOLE if 0 < counts.get(name, 0) <= nodes.MAX_GPUS)
+    whole = (name for name in whole_resources() if 0 < counts.get(name, 0) <= nodes.MAX_GPUS)
     return next((name for name in whole if name != NVIDIA_GPU or not _is_sliced(labels, counts)), "")
 
 
@@ -105,7 +130,7 @@ def physical_gpus(labels: Labels, counts: Mapping[str, int]) -> int:
     plain, shared = counts.get(NVIDIA_GPU, 0), counts.get(NVIDIA_GPU + SHARED, 0)
     parts = sum(count * part_of_gpu(name) for name, count in counts.items() if name.startswith(MIG))
     if not (plain or shared or parts):
-        return next((counts[name] for name in WHOLE if counts.get(name, 0) > 0), 0)
+        return next((counts[name] for name in whole_resources() if counts.get(name, 0) > 0), 0)
     count = labels.get("nvidia.com/gpu.count", "")
     if count.isdecimal() and int(count) and not _partition(labels):  # Otherwise the label counts partitions too.
         in_slices = shared or parts or _is_time_sliced(labels, counts)
@@ -211,14 +236,14 @@ def model_name(resource: str, product_name: str) -> str:
 def resource_of(model: str) -> str:
     """Return the device-plugin resource prefix of a GPU model name, or "" if it has none."""
     resource, colon, _ = model.partition(":")
-    return resource if colon and resource in WHOLE else ""
+    return resource if colon and is_resource_name(resource) else ""
 
 
 def is_plugin_node(node: nodes.NodeTopology) -> bool:
     """Return whether a node's accelerators come from a device plugin. The kubelet then picks them, so indexes only count."""
     if node.gpus:
         return bool(resource_of(node.gpus[0].model.name))
-    return bool(node.accelerators) and is_accelerator(node.accelerators[0].kind)
+    return bool(node.accelerators) and is_resource_name(node.accelerators[0].kind)
 
 
 def part_of_gpu(resource: str) -> Fraction:

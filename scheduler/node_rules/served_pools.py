@@ -5,6 +5,7 @@ then a KServe service, and then llm-d's configuration for sleeping servers. KSer
 LLMInferenceService only after its pods.
 """
 
+import math
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -12,7 +13,7 @@ from dataclasses import replace
 
 from scheduler.cluster import caches
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import gangs, names
+from scheduler.model import fabrics, gangs, names
 from scheduler.node_rules import framework
 from scheduler.objects import pods
 from scheduler.workloads import identities, interfaces, observed_gangs, operators, services
@@ -54,11 +55,17 @@ class ServedPools(framework.NodeRule):
         own = None  # Pods of a service that form a larger gang are no replicas of each other.
         if identity.kind == identities.STANDALONE:
             own = services.membership(every[0])
-        elif operators.of(identity).serves:
+        elif operators.of(identity).serves and seen.gang.serves:
             name = services.named(identity.namespace, identity.kind, identity.owner)
             own = services.membership(every[0]) or interfaces.Membership(name, identity.name, "")
-        found = replica(every, own, context.cache)
-        return seen if found is None else replace(seen, gang=replace(seen.gang, replica=found))
+        gang, operator = seen.gang, operators.registry().workloads.get(identity.kind)
+        spreads = gang.serves and gang.size > 1 and context.cache.options.spreads_services and not gang.balances
+        if spreads and operator is not None and operator.has_replica_pods(identity, context.objects):
+            half = gangs.Balance(fabrics.NODE_LEVEL, identity.key, most=math.ceil(gang.size / 2), soft=True)
+            gang = replace(gang, balances=(half,))
+        if found := replica(every, own, context.cache):
+            gang = replace(gang, replica=found)
+        return seen if gang is seen.gang else replace(seen, gang=gang)
 
 
 def replica(

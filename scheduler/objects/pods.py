@@ -23,7 +23,7 @@ FOREGROUND = "foregroundDeletion"
 PROGRESS = ("phase", "started", "ready", "prepared", "preparing", "crashes", "template_digest")
 """Fields of a `Pod` that change while its containers start."""
 
-STATUS = ("version", *PROGRESS, "unbound", "nominated", "hints", "stalled", "start_error", "unhealthy")
+STATUS = ("version", *PROGRESS, "unbound", "gate_message", "nominated", "hints", "stalled", "start_error", "unhealthy")
 """`Pod` fields that do not affect a gang's composition until the pod finishes."""
 
 PLACEMENT = ("labels", "annotations", "gates", "affine", "pinned", "node")
@@ -197,6 +197,10 @@ class Pod:
         The images of an unbound pod with devices.
     crashes, template_digest
         See `pod_health`. Only set for pods with devices that have started, or have failed to.
+    restarts : bool
+        Whether ``restartPolicy`` is Always, so that the pod never completes.
+    gate_message : str
+        The PodScheduled message of a gated pod, unless that is in `unbound`.
     """
 
     namespace: str
@@ -259,6 +263,8 @@ class Pod:
     image_names: tuple[str, ...] = field(default=(), compare=False)
     crashes: int = 0
     template_digest: str = field(default="", compare=False)
+    restarts: bool = False
+    gate_message: str = ""
 
     @property
     def key(self) -> str:
@@ -377,6 +383,8 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         disks=volumes.inline_disks(spec),
         features=tuple(_features(spec)),
         preempts=spec.get("preemptionPolicy") != "Never",
+        restarts=(spec.get("restartPolicy") or "Always") == "Always",
+        gate_message=_gate_message(status) if spec.get("schedulingGates") else "",
         created=metadata.get("creationTimestamp") or "",
         started=status.get("startTime") or "",
         grace_s=spec.get("terminationGracePeriodSeconds") or 0,
@@ -641,6 +649,11 @@ def _unbound(status: JsonObject) -> str:
         if condition["type"] == "PodScheduled" and condition.get("reason") in ("Unschedulable", "SchedulerError"):
             return str(condition.get("message") or "")
     return ""
+
+
+def _gate_message(status: JsonObject) -> str:
+    messages = (each.get("message") for each in status.get("conditions") or () if each["type"] == "PodScheduled")
+    return "" if _unbound(status) else str(next(messages, None) or "")
 
 
 def _pinned(spec: JsonObject) -> str:

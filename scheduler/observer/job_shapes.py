@@ -40,7 +40,7 @@ class JobShapes:
         """
         plain = requests.PodRequest(pod.cpu_milli, pod.memory_mib)
         match plugin_resources.accelerators(pod.extended):
-            case [(resource, count)] if resource in plugin_resources.WHOLE:
+            case [(resource, count)] if resource in plugin_resources.whole_resources():
                 return replace(plain, gpus=count)
             case [(resource, count)] if resource.startswith(plugin_resources.MIG):
                 return replace(plain, gpus=count, mig=resource.removeprefix(plugin_resources.MIG))

@@ -5,6 +5,7 @@ from typing import Annotated, Literal
 import pydantic
 
 from scheduler.installation import observer_findings
+from scheduler.model import plugin_resources
 
 Port = Annotated[int, pydantic.Field(ge=0, le=65535)]
 
@@ -33,6 +34,13 @@ class Config(pydantic.BaseModel):
         "0.0.0.0", description="IP address on which the health probes are served. They expose no cluster data."
     )
     health_port: Port = pydantic.Field(9446, description="Port of the health probes.")
+    extra_accelerators: Annotated[str, pydantic.Field(pattern=plugin_resources.NAMES)] = pydantic.Field(
+        "",
+        description=(
+            "Comma-separated resources of device plugins that count as whole GPUs, in addition to the well-known ones, "
+            "such as huawei.com/Ascend910."
+        ),
+    )
     extra_drivers: str = pydantic.Field(
         "",
         description=(

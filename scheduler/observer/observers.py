@@ -22,6 +22,7 @@ from scheduler.common import files, tasks
 from scheduler.common.apiserver import client
 from scheduler.common.http import listeners
 from scheduler.installation import observer_findings
+from scheduler.model import plugin_resources
 from scheduler.observer import permissions, record_folder, recorder, records
 from scheduler.observer.observer_config import Config
 
@@ -35,6 +36,7 @@ class Observer:
     """The process of observe mode, which records the cluster's GPU jobs and nodes, and serves that history and probes."""
 
     def __init__(self, config: Config, api: client.Client, record: record_folder.RecordFolder) -> None:
+        plugin_resources.configure(config.extra_accelerators)
         drivers = tuple(dict.fromkeys((*fleet.Options().drivers, *_names(config.extra_drivers))))
         options = fleet.Options(level_labels=_names(config.level_labels), drivers=drivers)
         self._config, self._api = config, api

@@ -24,6 +24,7 @@ from scheduler.common import heap
 from scheduler.common.apiserver import client, side_threads
 from scheduler.documents import files
 from scheduler.explain import history
+from scheduler.model import plugin_resources
 from scheduler.service import explanation
 from scheduler.service.config import Config
 from scheduler.service.loop import control_loop
@@ -74,6 +75,7 @@ class Scheduler:
     _mounted: files.Files = field(init=False)
 
     def __post_init__(self) -> None:
+        plugin_resources.configure(self.config.extra_accelerators)
         self.meters = metering.new(lambda: self.loop, lambda: self.leading)
         self.tracing = startup.begin(self.config.otlp_endpoint, self.identity, self.meters.registry, os.environ)
         self._answers = extender_answers.ExtenderAnswers(lambda: self.loop)

@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 import pydantic
 
 from scheduler.common import lazy_imports
-from scheduler.model import health_signals, time_limits
+from scheduler.model import health_signals, plugin_resources, time_limits
 
 with lazy_imports.deferred():
     from scheduler.gang import queue_config
@@ -234,6 +234,13 @@ class Config(pydantic.BaseModel):
         description=(
             "Comma-separated RESOURCE=DEVICECLASS pairs, such as nvidia.com/gpu=gpu.muster.dev. In managed "
             "namespaces, requests for these extended resources are converted to claims."
+        ),
+    )
+    extra_accelerators: Annotated[str, pydantic.Field(pattern=plugin_resources.NAMES)] = pydantic.Field(
+        "",
+        description=(
+            "Comma-separated resources of device plugins that count as whole GPUs, in addition to the well-known ones, "
+            "such as huawei.com/Ascend910."
         ),
     )
     extra_drivers: Annotated[str, pydantic.Field(pattern=r"^(\s*[a-z0-9][a-z0-9.-]*\s*(,|$))*$")] = pydantic.Field(

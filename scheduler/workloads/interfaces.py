@@ -377,6 +377,14 @@ class WorkloadOperator(GangOperator):
         """Yield the gangs that an owner will have."""
         yield self.identity(namespace, name)
 
+    def has_no_end(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+        """Return whether the controller of a pod, which is of this kind, runs until it is deleted."""
+        return False
+
+    def has_replica_pods(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        """Return whether each pod of a gang serves requests by itself, so that one node should not have them all."""
+        return False
+
     def membership(self, pod: pods.Pod) -> Membership | None:
         """If the operator `serves`, return the replica that one of its pods is part of. By default each gang is one."""
         owner = self.owner_name(pod)

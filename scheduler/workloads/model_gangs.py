@@ -130,7 +130,7 @@ def _described(
         resumable=annotations.resumable(each.resumable for each in everyone),
         decision_id=next(_decisions(everyone[0], members), ""),
         template=templates.of(outline.identity),
-        serves=operators.of(outline.identity).serves or _serve(members),
+        serves=_serve(members, objects, operators.of(outline.identity).serves),
         resident=_is_resident(members),
         alike=next(filter(None, (each.alike for each in everyone)), ()),
         separate_gpus=any(each.separate_gpus for each in everyone),
@@ -178,7 +178,7 @@ def with_standing(
         guaranteed=_is_guaranteed(owner, living, objects),
         preempts=_may_preempt(owner, with_devices, objects),
         waits_in_place=batch_pod_groups.grace_s(with_devices, objects, owner) > 0,
-        serves=_serve(with_devices),
+        serves=_serve(with_devices, objects),
         resident=_is_resident(living),
         time_limit_s=limit_s(names.TIME_LIMIT, above.time_limit_s, gang.time_limit_s),
         soft_limit_s=limit_s(names.SOFT_TIME_LIMIT, above.soft_limit_s, gang.soft_limit_s),
@@ -217,8 +217,12 @@ def _is_guaranteed(owner: JsonObject, members: Sequence[pods.Pod], objects: outl
     return any(batch_pod_groups.guarantees(pod, objects, owner) for pod in members)
 
 
-def _serve(members: Sequence[pods.Pod]) -> bool:
-    return bool(members) and all(map(services.membership, members))
+def _serve(members: Sequence[pods.Pod], objects: outlines.Objects, by_kind: bool = False) -> bool:
+    """Return whether a gang has no end. One annotated template decides for all its pods."""
+    declared = {services.declared(pod) for pod in members} - {None}
+    if declared or by_kind:
+        return False not in declared
+    return bool(members) and all(services.serves(pod, objects) for pod in members)
 
 
 def _is_resident(members: Sequence[pods.Pod]) -> bool:

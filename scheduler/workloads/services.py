@@ -4,13 +4,14 @@ A pod's labels and owner say which replica of which service it is part of. `clus
 pods, and everything else reads `Service` from there.
 """
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
+from scheduler.model import annotations, names
 from scheduler.model.gangs import ServiceName
 from scheduler.objects import pods, service_specs
-from scheduler.workloads import interfaces, operators, well_known
+from scheduler.workloads import interfaces, operators, outlines, well_known
 
 DEPLOYMENT, REPLICA_SET, STATEFUL_SET, WARM_POOL = "Deployment", "ReplicaSet", "StatefulSet", "SandboxWarmPool"
 
@@ -24,13 +25,33 @@ RANDOM_LENGTH, PREFIX_LENGTH = 5, 57
 """A sandbox is named after its pool: at most `PREFIX_LENGTH` characters of that name, one more, and a random suffix."""
 
 
+NODE_OWNERS = ("DaemonSet", "Node")
+"""The controllers whose pods belong to one node, and so are no replicas of each other."""
+
+OF_JOBS = (names.EXPECTED_S, names.RESUMABLE)
+"""The annotations with which pods that restart for ever show that their work ends."""
+
+
 def named(namespace: str, kind: str, name: str) -> ServiceName:
     """Return the name of the service that an API object defines."""
     return ServiceName(namespace, kind, name[:PREFIX_LENGTH] if kind == WARM_POOL else name)
 
 
+def serves(pod: pods.Pod, objects: outlines.Objects = outlines.NOTHING) -> bool:
+    """Return whether a pod runs until it is scaled down, as a replica or as a part of a larger gang."""
+    if (stated := declared(pod)) is not None:
+        return stated
+    operator = operators.registry().workloads.get(pod.owner.kind)
+    if operator is not None and operator.has_no_end(pod, objects):
+        owner = objects.get(pod.owner.kind, pod.namespace, pod.owner.name)
+        return not _expects_an_end({**outlines.annotations(owner or {}), **pod.annotations})
+    return membership(pod) is not None
+
+
 def membership(pod: pods.Pod) -> interfaces.Membership | None:
     """Return the service and the replica that a pod is part of, or None if it belongs to no service."""
+    if declared(pod) is False:
+        return None
     for operator in operators.registry().serving:
         if own := operator.membership(pod):
             return own
@@ -42,10 +63,27 @@ def membership(pod: pods.Pod) -> interfaces.Membership | None:
             name = name.removesuffix(f"-{revision}")
     elif kind == well_known.SANDBOX and well_known.SANDBOX_POOL in pod.labels:
         kind, name = WARM_POOL, name[: -RANDOM_LENGTH - 1]
-    elif kind not in STORES.values():  # The pods of a what-if name their service itself as their owner.
+    # The pods of a what-if name their service itself as their owner.
+    elif kind not in STORES.values() and not _is_replica_of_owner(pod):
         return None
     revision = revision or pod.labels.get("controller-revision-hash", "")
     return interfaces.Membership(named(pod.namespace, kind, name), pod.name, revision)
+
+
+def declared(pod: pods.Pod) -> bool | None:
+    """Return whether a pod's annotation makes it a service or a job, or None if it has none."""
+    return annotations.WORKLOAD_TYPES.get(pod.annotations.get(names.WORKLOAD_TYPE, ""))
+
+
+def _is_replica_of_owner(pod: pods.Pod) -> bool:
+    """Return whether the controller of a pod, which no operator describes, keeps it running for ever."""
+    if not pod.owner.kind or pod.owner.kind in NODE_OWNERS or pod.owner.kind in operators.registry().job_kinds:
+        return False
+    return declared(pod) or (pod.restarts and not _expects_an_end(pod.annotations))
+
+
+def _expects_an_end(notes: Mapping[str, str]) -> bool:
+    return any(notes.get(key, "false") != "false" for key in OF_JOBS)
 
 
 def is_leaving(pod: pods.Pod) -> bool:

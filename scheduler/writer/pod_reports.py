@@ -1,5 +1,6 @@
 """Reports on single pods: their PodScheduled condition, and Events that no gang's status covers."""
 
+import functools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
@@ -94,10 +95,22 @@ class PodReports:
             lambda: self.cache.pod_of(pod.uid) is pod,
         )
 
-    def mark_gated(self, waiting: Sequence[pods.Pod]) -> None:
-        """Reset the PodScheduled condition of pods to the API server's original SchedulingGated."""
+    def mark_gated(self, waiting: Sequence[pods.Pod], why: str = "") -> None:
+        """Reset the PodScheduled reason of pods to SchedulingGated, by default with the API server's original message."""
         for pod in waiting:
-            self._show(pod, "SchedulingGated", binding_messages.WAITING if pod.binds_directly else event_messages.GATED)
+            original = binding_messages.WAITING if pod.binds_directly else event_messages.GATED
+            self._show(pod, "SchedulingGated", why or original)
+
+    def explain_wait(self, waiting: Sequence[pods.Pod], why: str) -> None:
+        """Write why gated pods wait into their condition, retrying while they wait and nothing else was written there."""
+
+        async def write(pod: pods.Pod) -> None:
+            now = self.cache.pod_of(pod.uid)
+            if now is not None and (now.gates, now.unbound, now.gate_message) == (pod.gates, "", pod.gate_message):
+                await self.writer.pods.set_waiting(now, why)
+
+        for pod in waiting:
+            self.tasks.until_written(f"explain {pod.key}", functools.partial(write, pod), lambda: True)
 
     def keep_gated(self, pod: pods.Pod, why: str) -> None:
         """Report in a condition and an Event why a pod stays gated, for pods that no gang status covers."""

@@ -115,6 +115,13 @@ class PodWriter:
         same = {"resourceVersion": pod.version} if if_unchanged else {"uid": pod.uid}
         await self._try_patch(pod, {"metadata": same, "status": {"conditions": [condition]}})
 
+    async def set_waiting(self, pod: pods.Pod, text: str) -> None:
+        """Set the message of a gated pod's condition. Raise `Contended` if the pod has changed meanwhile."""
+        reason = WAITING if pod.binds_directly else "SchedulingGated"
+        await self._set_unless_bound(
+            pod, {"type": "PodScheduled", "status": "False", "reason": reason, "message": text}
+        )
+
     async def _set_unless_bound(self, pod: pods.Pod, condition: JsonDict) -> None:
         """Write a condition that must not overtake the pod's Binding, which sets it to True."""
         latest = self.seen((pod.namespace, pod.name)) or pod

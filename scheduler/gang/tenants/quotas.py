@@ -54,7 +54,7 @@ def pods_milli(count: int, pod: requests.PodRequest) -> int:
 
 def _of(count: int, pod: requests.PodRequest) -> int:
     if pod.accelerators:
-        slices = plugin_resources.accelerators(pod.accelerators)
+        slices = (each for each in pod.accelerators if plugin_resources.is_resource_name(each[0]))
         gpus = sum(number * plugin_resources.part_of_gpu(resource) for resource, number in slices)
         return int(count * WHOLE * gpus) + _of(count, replace(pod, accelerators=()))
     if not pod.mig:

@@ -57,7 +57,10 @@ def _of_nodes(cluster: clusters.Cluster) -> Iterator[str]:
     if unknown := sorted(
         name for name in offered if GPU_LIKE.match(name) and not plugin_resources.is_accelerator(name)
     ):
-        yield f"Muster does not know these resources, and counts neither them nor their jobs: {reasons.some(unknown, NAMED)}."
+        yield (
+            "Muster does not know these resources, and counts neither them nor their jobs: "
+            f"{reasons.some(unknown, NAMED)}. Name those that are whole accelerators in --extra-accelerators."
+        )
     planned = {machine.driver for machine in cluster.cache.live.machines()}
     if others := sorted({part.driver for part in cluster.cache.store["slices"].values()} - planned):
         yield f"The devices of these DRA drivers are not counted as GPUs: {reasons.some(others, NAMED)}."

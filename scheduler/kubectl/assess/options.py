@@ -55,6 +55,12 @@ WRITTEN = click.Path(dir_okay=False, writable=True, path_type=Path)
     ),
 )
 @click.option(
+    "--extra-accelerators",
+    default="",
+    metavar="RESOURCES",
+    help="Comma-separated resources of device plugins that count as whole GPUs, in addition to the well-known ones.",
+)
+@click.option(
     "--limit", type=click.IntRange(1), default=20, show_default=True, help="Maximum number of rows in each table."
 )
 @click.option("--print-role", is_flag=True, help="Print the ClusterRole that this command needs, and exit.")
@@ -78,10 +84,12 @@ def assess(output: str | None, page: Path | None, limit: int, print_role: bool, 
     kubectl get nodes,pods,jobs -A -o json | kubectl muster assess -f -
     """
     from scheduler.kubectl.assess import permissions, runs
+    from scheduler.model import plugin_resources
 
     if print_role:
         sys.stdout.write(permissions.cluster_role())
         return
+    plugin_resources.configure(values["extra_accelerators"])
     where = scheduler_client.Location(**{name: values[name] for name in ("kubeconfig", "context", "user", "groups")})
     labels = tuple(filter(None, (label.strip() for label in values["level_labels"].split(","))))
     for option, path in (("--html", page), ("--write-dump", values["dump"])):

@@ -96,7 +96,7 @@ def _gang(ctx: Context, name: str, members: Sequence[pods.Pod]) -> gangs.Gang | 
         preemptible=False,
         movable=False,
         replica=served_pools.replica(members, own, ctx.cache),
-        serves=own is not None,
+        serves=services.serves(members[0], ctx.objects),
     )
 
 

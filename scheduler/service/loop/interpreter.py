@@ -207,11 +207,13 @@ def _set_condition(reports: PodReports, action: actions.SetCondition) -> None:
     detail = action.detail or step_messages.text(action.cause)
     match action.condition:
         case Condition.GATED:
-            reports.mark_gated(action.pods)
+            reports.mark_gated(action.pods, detail)
         case Condition.NO_NODE | Condition.NO_NODES:
             reports.mark_unschedulable(
                 action.pods, detail, alone=action.condition is Condition.NO_NODE, hints=action.hints
             )
+        case Condition.WAITING:
+            reports.explain_wait(action.pods, detail)
         case Condition.HELD:
             for pod in action.pods:
                 reports.keep_gated(pod, detail)

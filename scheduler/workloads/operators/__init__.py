@@ -58,6 +58,7 @@ class Registry:
         self.stores = {watch.store: watch for each in every for watch in each.watches}
         self.kinds = {watch.kind: watch for watch in self.stores.values() if watch.kind}
         self.unwatched_jobs = {kind: job for each in every for kind, job in each.unwatched_jobs.items()}
+        self.job_kinds = {*self.unwatched_jobs, *(kind for kind, each in self.workloads.items() if not each.serves)}
         self.task_labels = [key for each in every for key in each.task_labels]
         self.grouping_keys = frozenset(key for each in every for key in each.grouping_keys)
         self.scheduler_keys = frozenset(key for each in self.schedulers for key in each.grouping_keys)

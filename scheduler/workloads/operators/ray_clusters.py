@@ -21,6 +21,9 @@ CLUSTER, REPLICA_INDEX = "ray.io/cluster", "ray.io/worker-group-replica-index"
 HEAD = "headgroup"
 """The head's value of `ray.GROUP`."""
 
+SERVE = "ray.io/serve"
+"""A label of a RayService's pods."""
+
 OWN_SEGMENTS = (names.SEGMENT_SIZE, well_known.KUEUE_SLICE_LEVEL, well_known.KUEUE_SLICE_LAYERS)
 
 CLUSTER_FIELDS = {"RayJob": "rayClusterSpec", "RayService": "rayClusterConfig"}
@@ -81,6 +84,17 @@ class RayCluster(custom_workloads.CustomWorkload):
     ) -> bool:
         is_of_job = outlines.labels(self.described(identity, objects)).get(ray.OWNER) == "RayJob"
         return is_of_job and any(pod.node and pod.labels.get(ray.GROUP) == HEAD for pod in evicted)
+
+    def has_no_end(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+        """Return whether the cluster is no RayJob's. KubeRay replaces its pods whatever their restart policy is."""
+        cluster = objects.get(KIND, pod.namespace, pod.owner.name)
+        return SERVE in pod.labels if cluster is None else outlines.labels(cluster).get(ray.OWNER) != "RayJob"
+
+    def has_replica_pods(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        cluster = self.described(identity, objects)
+        groups = (cluster.get("spec") or {}).get("workerGroupSpecs") or ()
+        on_one_host = all((group.get("numOfHosts") or 1) == 1 for group in groups)
+        return on_one_host and outlines.labels(cluster).get(ray.OWNER) == "RayService"
 
     def is_suspended(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
         return bool((self.described(identity, objects).get("spec") or {}).get("suspend"))
