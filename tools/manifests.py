@@ -61,6 +61,7 @@ MANIFESTS: dict[str, tuple[str, dict[str, Any]]] = {
     ),
     "scheduler/binding.yaml": ("scheduler/binding.yaml", WITH_FILES | {"bindPods": True}),
     "scheduler/queue-policy.yaml": ("scheduler/queue-policy.yaml", WITH_FILES | {"protectQueue": "true"}),
+    "scheduler/job-policy.yaml": ("scheduler/webhook-policy.yaml", WITH_FILES | {"gate": "both"}),
     "scheduler/webhook-policy.yaml": ("scheduler/webhook-policy.yaml", WITH_FILES | {"gate": "policy"}),
     **{
         f"driver/{name}.yaml": (f"driver/{name}.yaml", LABELLED)
@@ -134,6 +135,9 @@ def operator_rules() -> str:
         f"- apiGroups: [{', '.join(dict.fromkeys(watch.group for watch in owners))}]",
         '  apiVersions: ["*"]',
         f"  resources: [{', '.join(watch.plural for watch in owners)}]",
+        "{{- end }}",
+        '{{- define "muster.jobKinds" -}}',
+        str(sorted(kind for kind, each in operators.registry().workloads.items() if not each.serves)),
     )
     return "\n".join([*lines, "{{- end }}", ""])
 
@@ -199,7 +203,7 @@ def schema() -> dict[str, Any]:
     properties["scheduler"]["properties"]["decisions"]["properties"]["size"]["pattern"] = "^[1-9][0-9]*Gi$"
     choice = {"enum": ["auto", "true", "false", True, False]}
     properties |= {
-        "gate": {"enum": ["webhook", "policy", "none"]},
+        "gate": {"enum": ["webhook", "policy", "both", "none"]},
         "ownership": choice,
         "protectQueue": choice,
         "kueue": choice,

@@ -194,7 +194,8 @@ certificates:
 
 # How pods in managed namespaces get the scheduling gate muster.dev/placement. `webhook`: from Muster's webhook, which
 # also validates annotations and implements `extendedResources`. `policy`: from a MutatingAdmissionPolicy inside the API
-# server, on Kubernetes 1.36 and later. `none`: the chart installs neither.
+# server, on Kubernetes 1.36 and later. `both`: from the webhook and, on 1.36 and later, for jobs also from the policy, so
+# that they wait while Muster is down. `none`: the chart installs neither.
 gate: webhook
 
 # Whether Muster binds the pods that have `schedulerName: muster` (docs/reference/binding.md). This lets the scheduler

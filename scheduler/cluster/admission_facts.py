@@ -22,6 +22,8 @@ class AdmissionFacts:
         The API server's error for each claim template that the leader failed to create.
     autoscaler : str
         The name of the cluster's node autoscaler, or "" if none is known.
+    webhook_up : bool or None
+        Whether the webhook answered the leader's last probe, or None if there was none.
     """
 
     with_quota: frozenset[str] = frozenset()
@@ -29,6 +31,7 @@ class AdmissionFacts:
     adds_tolerations: bool = False
     unmade: dict[mirror.Key, str] = field(default_factory=dict)
     autoscaler: str = ""
+    webhook_up: bool | None = None
 
     def set_tenants(self, with_quota: Iterable[str], namespaces: Mapping[str, tuple[str, ...]]) -> bool:
         """Store the tenants and their permitted namespaces, and return whether they changed."""
@@ -41,6 +44,9 @@ class AdmissionFacts:
 
     def set_autoscaler(self, name: str) -> None:
         self.autoscaler = name
+
+    def set_webhook_up(self, is_up: bool | None) -> None:
+        self.webhook_up = is_up
 
     def set_template_error(self, key: mirror.Key, why: str) -> None:
         self.unmade[key] = why

@@ -23,7 +23,7 @@ from scheduler.gang.parts import handovers, outboxes
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.passes import better_placements, scheduling_pass
 from scheduler.gang.preemption import eviction_offers
-from scheduler.gang.queries import exclusions, placing, share_claims
+from scheduler.gang.queries import competing_pods, exclusions, placing, share_claims
 from scheduler.gang.reservations import calendars, idle_budget, nominal_quotas
 from scheduler.model import gangs, reasons
 
@@ -154,8 +154,12 @@ class Machine(machine_state.MachineState):
             )
             return min(found, key=lambda each: sum(each.lost_gpu_s), default=None)
 
-        offers = map(cheapest, self.config.offers)
-        return next((each for each in offers if each and exclusions.allow_moves(self, entry, each.moves)), None)
+        def is_lost(offer: eviction_offers.Offer) -> bool:
+            freed = [grant for each in offer.gone for grant in each.placement.grants]
+            return bool(competing_pods.lost_nodes(self, gang, freed, offer.placement.grants))
+
+        offers = (each for each in map(cheapest, self.config.offers) if each and not is_lost(each))
+        return next((each for each in offers if exclusions.allow_moves(self, entry, each.moves)), None)
 
     # Each event goes to its handler, which returns whether capacity may have been freed.
 
@@ -297,6 +301,9 @@ class Machine(machine_state.MachineState):
             case events.CalendarChanged(wanted, epoch_s):
                 calendars.update(self, wanted, epoch_s)
                 return True
+            case events.CompetitorsChanged(competitors):
+                self.disruptions.set_competitors(competitors)
+                return bool(self.queue.waiting)
             case events.PreemptionPaused(workload, preemptor):
                 return self.disruptions.set_paused(workload, preemptor) or bool(self.reservations)
             case events.RunTimesRestored(known):

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from scheduler.gang import effects, queue_config, tenant_specs
-from scheduler.gang.parts import drain_debts, run_times
+from scheduler.gang.parts import disruption_limits, drain_debts, run_times
 from scheduler.gang.tenants import fair_shares
 from scheduler.model import activities, advance_reservations, gangs, node_constraints
 from scheduler.placement import scoring_policies, scorings
@@ -426,6 +426,13 @@ class ActivityChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class CompetitorsChanged:
+    """Replaces the pods that are known to wait in kube-scheduler's queue for a device plugin's devices."""
+
+    competitors: tuple[disruption_limits.Competitor, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class PreemptionPaused:
     """Restores that a workload may not preempt since it was evicted as idle for `preemptor`, or with "" ends that."""
 
@@ -616,6 +623,7 @@ Event = (
     | EvictionRestored
     | AdmissionChanged
     | ActivityChanged
+    | CompetitorsChanged
     | PreemptionPaused
     | PodsAwaited
     | LostPodsRestored
@@ -689,6 +697,8 @@ def describe(event: Event) -> str:
             return f"ClusterQueue of {name} changed"
         case ActivityChanged(name, activity):
             return f"GPUs of {name} are {activity.value.lower()}"
+        case CompetitorsChanged():
+            return "the pending pods outside the queue changed"
         case PreemptionPaused(workload, preemptor):
             return f"{workload} was idle" if preemptor else f"{workload} may preempt again"
         case StartRestored(name):

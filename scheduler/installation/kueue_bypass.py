@@ -10,7 +10,6 @@ from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.kueue import admission_check, quota_releases
 from scheduler.model import names, reasons
 from scheduler.objects import kueue
-from scheduler.writer import pod_patch
 
 KUEUE = f"{kueue.GROUP}/{kueue.VERSIONS[0]}"
 
@@ -56,12 +55,6 @@ async def restore_checks(api: client.Client, report: Report) -> None:
         report(f"restored the admission check of clusterqueue/{name}")
 
 
-async def ungate(api: client.Client, report: Report) -> None:
-    """Leave Kueue's gated pods to kube-scheduler, or they would hold quota. Those with claims still need Muster."""
-    if ungated := await _patch_all(api, "v1", "pods", _ungated, fieldSelector="spec.nodeName="):
-        report(f"ungated {reasons.counted(len(ungated), 'pod')}")
-
-
 def _without(ours: Collection[str], remember: bool, queue: JsonDict) -> JsonDict | None:
     others = [entry for entry in checks_of(queue) if entry["name"] not in ours]
     if others == checks_of(queue) and (remember or not bypassed(queue)):
@@ -98,34 +91,24 @@ def _requeued(ours: Collection[str], workload: JsonDict) -> JsonDict | None:
     return {"status": {"conditions": [*conditions.values()], "admissionChecks": checks}}
 
 
-def _ungated(pod: JsonDict) -> JsonDict | None:
-    keys = (key for field in ("labels", "annotations") for key in pod["metadata"].get(field) or ())
-    of_kueue = any(key.startswith(f"{kueue.GROUP}/") for key in keys)
-    if not (of_kueue and pod_patch.gated(pod)) or pod["spec"].get("resourceClaims"):
-        return None
-    pod_patch.ungate(pod)
-    return {"spec": {"schedulingGates": pod["spec"]["schedulingGates"]}}
-
-
-async def _listed(api: client.Client, version: str, plural: str, **selectors: str) -> list[JsonDict]:
-    listed = await errors.ignore_not_found(api.list(paths.of(version, plural), **selectors))
+async def _listed(api: client.Client, version: str, plural: str) -> list[JsonDict]:
+    listed = await errors.ignore_not_found(api.list(paths.of(version, plural)))
     return listed[0] if listed else []
 
 
-async def _patch_all(
-    api: client.Client, version: str, plural: str, change: Change, subresource: str = "", **selectors: str
-) -> list[str]:
+async def _patch_all(api: client.Client, version: str, plural: str, change: Change, subresource: str = "") -> list[str]:
     """Apply a change to all objects of a kind, and return the names of those that needed it."""
     changed = []
-    for item in await _listed(api, version, plural, **selectors):
+    for item in await _listed(api, version, plural):
         metadata = item["metadata"]
         path = paths.of(version, plural, metadata.get("namespace", ""), metadata["name"], subresource)
-        if await errors.ignore_not_found(_patch(api, path, item, change)):
+        if await errors.ignore_not_found(patch_one(api, path, item, change)):
             changed.append(metadata["name"])
     return changed
 
 
-async def _patch(api: client.Client, path: str, item: JsonDict, change: Change, attempts: int = ATTEMPTS) -> bool:
+async def patch_one(api: client.Client, path: str, item: JsonDict, change: Change, attempts: int = ATTEMPTS) -> bool:
+    """Apply a change to the object `item` at `path`, and return whether it needed one."""
     if (patch := change(item)) is None:
         return False
     # A merge patch replaces whole lists, so it must not overwrite a newer version.
@@ -135,5 +118,5 @@ async def _patch(api: client.Client, path: str, item: JsonDict, change: Change, 
     except errors.Conflict:
         if attempts == 1:
             raise
-        return await _patch(api, path, await api.get(path), change, attempts - 1)
+        return await patch_one(api, path, await api.get(path), change, attempts - 1)
     return True

@@ -535,36 +535,33 @@ def doctor(bundle: Path | None, **values: Any) -> None:
 
 
 @group.command()
-@click.option("--undo", is_flag=True, help="Put the admission check back into the queues from which it was removed.")
+@click.option(
+    "--undo", is_flag=True, help="Resume the admission policy, and put the admission check back into its queues."
+)
 @common
 def bypass(undo: bool, **values: Any) -> None:
-    """Let Kueue's queues run without Muster.
+    """Let workloads start while Muster is down.
 
-    Removes Muster's admission check from all ClusterQueues. If the scheduler has no leader, also ungates Kueue's waiting
-    pods that use a device plugin, so that kube-scheduler places them one by one. Needs only the API server.
+    Suspends the admission policy that gates new pods, and removes Muster's admission check from all ClusterQueues. If
+    the scheduler has no leader, also ungates all waiting pods, so that kube-scheduler places them one by one, regardless
+    of quotas. Needs only the API server.
+
+    Exits with 1 if a step has failed.
     """
-    from scheduler.installation import connections, kueue_bypass  # the other commands start sooner without them
+    from scheduler.installation import gate_bypass  # the other commands start sooner without it
 
     call = Call(values)
 
-    async def change(api: client.Client) -> scheduler_client.Answer:
-        changes: list[str] = []
-        if undo:
-            await kueue_bypass.restore_checks(api, changes.append)
-            return {"changes": changes}
-        await kueue_bypass.remove_checks(api, await kueue_bypass.own_checks(api), changes.append, remember=True)
-        if not await connections.has_leader(api, call.home):
-            await kueue_bypass.ungate(api, changes.append)
-        return {"changes": changes}
-
     def show(paper: tables.Paper) -> None:
-        for line in answer["changes"] or ["Nothing had to be changed."]:
+        for line in [*answer["changes"], *answer["waiting"], *answer["problems"]] or ["Nothing had to be changed."]:
             paper.line(line)
         if answer["changes"] and not undo:
             paper.line("When Muster is back, run: kubectl muster bypass --undo")
 
-    answer = call.ask_api_server(change)
+    answer = call.ask_api_server(lambda api: gate_bypass.bypass(api, call.home, undo))
     call.write(answer, show)
+    if answer["problems"]:
+        raise click.exceptions.Exit(FAILED)
 
 
 @group.command()

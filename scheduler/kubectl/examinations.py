@@ -9,7 +9,7 @@ from urllib import parse
 
 from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import client, errors
-from scheduler.installation import kueue_findings, observer_findings
+from scheduler.installation import gate_bypass, kueue_findings, observer_findings
 from scheduler.installation.findings import Finding
 from scheduler.kubectl import health_checks, installation_preview, preemption_checks, support_bundles, tables
 from scheduler.kubectl.assess import runs
@@ -43,6 +43,7 @@ async def examined(where: scheduler_client.Location, bundle: Path | None) -> sch
         else:
             findings = [finding async for finding in health_checks.examine(whole, datetime.datetime.now(datetime.UTC))]
         if changes or not absent:
+            findings += await gate_bypass.examine(api)
             findings += await kueue_findings.examine(api, whole.namespace)
         if all(finding.verdict != "fail" for finding in findings):  # in an outage, a quick answer matters more
             findings += await _of_autoscaler(api)

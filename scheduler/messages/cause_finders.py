@@ -72,6 +72,7 @@ WAITING: tuple[waits.Finder, ...] = (
     quota_advice.too_few_free,
     quota_advice.over_share,
     activity_messages.paused,
+    plugin_messages.bypassed,
     eviction_advice.not_preempted,
     queue_policy_advice.forbidden,
     eviction_advice.protected,

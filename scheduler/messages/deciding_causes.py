@@ -99,6 +99,7 @@ RULES = {
     "OtherSharingMode": Rule(),
     "FitsOnUnschedulable": Rule(),
     "FitsOnUnschedulableGPUs": Rule(),
+    "QueueBypassed": Rule(OF_CAPACITY, "wait, or have that workload recreated in a managed namespace"),
     "QueuePolicyForbids": Rule(OF_USE),
     "NoProspect": Rule(OF_USE),
     # The gang's own rules.

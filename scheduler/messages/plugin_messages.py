@@ -4,8 +4,9 @@ from collections.abc import Iterator, Sequence
 
 from scheduler.claims import plugin_requests
 from scheduler.cluster import caches
+from scheduler.gang.queries import competing_pods
 from scheduler.lifecycle.views.planning import plugin_capacity
-from scheduler.messages import waits, wording
+from scheduler.messages import deciding_causes, waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.objects import pods
@@ -16,6 +17,10 @@ NAMED = 3
 
 wording.define(
     NoDevicePlugin="no node advertises {resource} from a device plugin; check that the plugin is running on the GPU nodes",
+    QueueBypassed=lambda workloads: (
+        f"pending pods of {reasons.some(workloads, NAMED)} bypassed Muster's queue and get freed GPUs first, so nobody "
+        "is evicted for those"
+    ),
     PluginBesideDriver=lambda resource, nodes: (
         f"a DRA driver publishes the GPUs of the nodes that offer {resource}, so nothing is planned there: "
         f"{reasons.first(nodes, NAMED)}; remove the driver or the device plugin from them"
@@ -34,6 +39,13 @@ def unserved(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
             yield Cause.of("PluginBesideDriver", resource=resource, nodes=offering)
         else:
             yield Cause.of("NoDevicePlugin", resource=resource)
+
+
+@waits.when(deciding_causes.OF_CAPACITY)
+def bypassed(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Name the workloads whose pods wait in kube-scheduler's queue for the gang's nodes."""
+    if workloads := tuple(dict.fromkeys(each.workload for each, _ in competing_pods.of(wait.machine, gang))):
+        yield Cause.of("QueueBypassed", workloads=workloads)
 
 
 def taken(shortage: plugin_capacity.Shortage) -> str:

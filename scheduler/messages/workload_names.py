@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from scheduler.messages.wording import Named
 from scheduler.model.causes import Cause
+from scheduler.objects import pods
 from scheduler.workloads import identities, observed_gangs, services
 
 Lookup = Callable[[str], observed_gangs.ObservedGang | None]
@@ -40,6 +41,12 @@ def of(workload: observed_gangs.ObservedGang, whole: bool = False) -> Named:
         return Named(called if whole or not above.part else f"a {above.part} of {called}")
     has_object = identity.owner and identity.kind != identities.ANNOTATED
     return Named(identity.where if has_object else f"gang {identity.key}")
+
+
+def of_pod(pod: pods.Pod) -> str:
+    """Return the name of a pod's service or controller, or else its own."""
+    owner = member.service if (member := services.membership(pod)) else pod.owner
+    return observed_gangs.called(owner.kind or "Pod", pod.namespace, owner.name or pod.name)
 
 
 def of_key(key: str, lookup: Lookup, whole: bool = False) -> str:

@@ -75,7 +75,7 @@ class Config(pydantic.BaseModel):
     )
     service: str = pydantic.Field(
         "muster-scheduler",
-        description="With --tls-secret, the name of Muster's Service and of its webhook configuration.",
+        description="The name of Muster's webhook configuration and, with --tls-secret, of its Service.",
     )
     client_ca: str = pydantic.Field(
         "", description="PEM file with a CA. Clients of the extender must present a certificate that it signed."

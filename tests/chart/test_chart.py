@@ -20,7 +20,7 @@ def helm():
     return build.binary("helm")
 
 
-def render(helm, **values):
+def render(helm, version="v1.37.2-gke.1", **values):
     argv = [
         str(helm),
         "template",
@@ -29,7 +29,7 @@ def render(helm, **values):
         "--namespace",
         "gpu",
         "--kube-version",
-        "v1.37.2-gke.1",
+        version,
     ]
     return subprocess.run(
         [*argv, "--values", "-"], input=yaml.safe_dump(values), capture_output=True, text=True, check=False
@@ -237,6 +237,15 @@ def test_the_secret_for_prometheus_is_mounted_where_the_scheduler_reads_it(helm)
 
 @pytest.mark.proof
 @pytest.mark.testbed
+@pytest.mark.parametrize(("version", "has_policy"), [("v1.35.4", False), ("v1.36.0-eks-1", True)])
+def test_the_recommended_installation_adds_the_policy_to_the_webhook_where_it_is_served(helm, version, has_policy):
+    values = yaml.safe_load((manifests.CHART / "values-recommended.yaml").read_text()) | {"version": version}
+    made = objects(helm, **values)
+    for kind in ("MutatingAdmissionPolicy", "MutatingAdmissionPolicyBinding"):
+        assert bool(made.pop((kind, "muster-placement"), None)) is has_policy
+    assert made == objects(helm, **values | {"gate": "webhook"})
+
+
 def test_only_the_recommended_installation_preempts_and_it_has_no_driver(helm):
     def settings(made):
         [container] = made["Deployment", "muster-scheduler"]["spec"]["template"]["spec"]["containers"]

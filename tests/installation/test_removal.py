@@ -1,10 +1,12 @@
 """Leaving a cluster: what waits for Muster is released, and nothing of others is touched."""
 
+from unittest import mock
+
 import pytest
 
 from muster_gateway.admission import api_server_policies
-from scheduler.common.apiserver import client, paths
-from scheduler.installation import removal
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.installation import connections, gate_bypass, kueue_bypass, removal
 from scheduler.model import names
 from tests.gateway.admission import setups
 from tests.installation import clusters_in_use
@@ -187,3 +189,29 @@ async def test_pods_that_only_muster_can_bind_are_reported(api):
     await api.create(paths.of("v1", "pods", "default"), named)
     await removal.leave(api, "muster-scheduler", lines.append)
     assert any("1 pod has schedulerName: muster and will stay Pending, first default/named" in line for line in lines)
+
+
+@pytest.mark.usefixtures("policies")
+async def test_a_bypass_ungates_pods_and_suspends_the_policy_until_it_is_undone(api, monkeypatch):
+    monkeypatch.setattr(gate_bypass, "RELOAD_S", 0)
+    spec = {"matchConditions": [{"name": "own", "expression": "true"}]}
+    await api.create(gate_bypass.POLICY.rpartition("/")[0], {"metadata": {"name": "muster-placement"}, "spec": spec})
+    await api.create(PODS, pod("both", names.GATE, "example.org/budget"))
+    for changes in (["suspended mutatingadmissionpolicy/muster-placement", "ungated 1 pod"], []):
+        assert await gate_bypass.bypass(api, "default", False) == {"changes": changes, "waiting": [], "problems": []}
+    assert await gates(api, "both") == ["example.org/budget"]
+    assert "--undo" in (await gate_bypass.examine(api))[0].remedy
+    await gate_bypass.bypass(api, "default", True)
+    assert (await api.get(gate_bypass.POLICY))["spec"] == spec and not await gate_bypass.examine(api)
+
+
+@pytest.mark.parametrize("leads", [False, True])
+async def test_a_bypass_passes_a_broken_kueue_but_leaves_the_gates_to_a_leader(api, monkeypatch, leads):
+    broken = errors.ApiError(500, "InternalError", "conversion failed")
+    monkeypatch.setattr(kueue_bypass, "own_checks", mock.AsyncMock(side_effect=broken))
+    monkeypatch.setattr(connections, "has_leader", mock.AsyncMock(return_value=leads))
+    await api.create(PODS, pod("ours", names.GATE))
+    answer = await gate_bypass.bypass(api, "default", False)
+    assert answer["problems"] == ["Kueue's queues can't be changed: conversion failed"]
+    assert await gates(api, "ours") == [names.GATE] * leads
+    assert ("1 pod stays gated, because Muster has a leader" in str(answer["waiting"])) is leads

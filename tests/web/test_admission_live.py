@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import functools
+import itertools
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,9 +18,10 @@ from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.common.http import tls
 from scheduler.model import names
+from scheduler.objects import pods
 from scheduler.web import server, webhook
 from scheduler.web.pod_rules import former_places
-from scheduler.workloads import plans
+from scheduler.workloads import plans, services, well_known
 from scheduler.writer import pod_patch
 from tests.testbed import bodies
 from tests.testbed.assumptions import world
@@ -224,3 +226,34 @@ async def test_the_policy_gates_without_a_webhook(here: world.World) -> None:
                 {"mine": "1"},
                 {names.TENANT: "blue"},
             )
+
+
+@pytest.mark.regression
+async def test_the_policy_beside_the_webhook_gates_jobs_as_that_does_and_no_service(here: world.World) -> None:
+    if here.minor < 36:
+        pytest.skip("MutatingAdmissionPolicy v1 came with 1.36")
+
+    async def admitted(spec: JsonDict, **metadata: Any) -> JsonDict:
+        item = pod(**metadata)
+        return await here.api.create(here.path("pods"), item | {"spec": item["spec"] | spec}, dryRun="All")
+
+    async with applied(here.api, list(yaml.safe_load_all((DEPLOY / "job-policy.yaml").read_text()))):
+        await manage(here.api, here.namespace)
+        await webhooks.answer(here.api, pod(namespace=here.namespace), ("spec", "schedulingGates"))
+        owned = [(kind, "Always", {}) for kind in ("", "ReplicaSet", "PyTorchJob", "RayCluster", "ModelServer")]
+        owned += [("Job", "Never", {}), ("Workflow", "OnFailure", {}), ("RayCluster", "Never", {"ray.io/serve": "true"})]
+        owned += [(well_known.SANDBOX, "Never", {well_known.SANDBOX_POOL: "1"})]
+        declared = {}, {names.WORKLOAD_TYPE: "job"}, {names.WORKLOAD_TYPE: "service"}, {names.RESUMABLE: "true"}
+        for (kind, restarts, labels), notes in itertools.product(owned, declared):
+            owners = [{"apiVersion": "example.com/v1", "kind": kind, "name": "x", "uid": "1", "controller": True}] * bool(kind)
+            made = await admitted({"restartPolicy": restarts}, ownerReferences=owners, labels=labels, annotations=notes)
+            assert pod_patch.gated(made) is not services.serves(pods.read(made)), (kind, labels, notes)
+        for scheduler in (names.SCHEDULER, "volcano"):
+            assert not pod_patch.gated(await admitted({"schedulerName": scheduler}))
+        spread = {"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule", "minDomains": 2}
+        for selector, policy in (({}, "Ignore"), ({"pool": "a"}, None)):
+            made = await admitted({"topologySpreadConstraints": [spread], "nodeSelector": selector})
+            assert pod_patch.gated(made)
+            assert made["spec"]["topologySpreadConstraints"][0].get("nodeAffinityPolicy") == policy
+        copied = await admitted({}, annotations=dict.fromkeys(former_places.PLANNED, "1"))
+        assert not copied["metadata"].get("annotations")

@@ -1,6 +1,7 @@
 {{/* Which programs the release has. Templates ask these, not `enabled`: mode=observe has the observer alone. */}}
 {{- define "muster.observes" }}{{ if eq (toString .Values.mode) "observe" }}yes{{ end }}{{ end }}
 {{- define "muster.schedules" }}{{ if and .Values.scheduler.enabled (not (include "muster.observes" .)) }}yes{{ end }}{{ end }}
+{{- define "muster.hasWebhook" }}{{ if has .Values.gate (list "webhook" "both") }}yes{{ end }}{{ end }}
 {{- define "muster.hasDriver" }}{{ if and .Values.driver.enabled (not (include "muster.observes" .)) }}yes{{ end }}{{ end }}
 
 {{/* Whether `leave` removes the driver. An upgrade to mode=observe does not know the values of the release before. */}}

@@ -10,7 +10,15 @@ from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.parts import holdings, reserved_capacity
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.gang.preemption import candidates
-from scheduler.gang.queries import exclusions, gang_times, growing_gangs, placing, refilling, wait_reasons
+from scheduler.gang.queries import (
+    competing_pods,
+    exclusions,
+    gang_times,
+    growing_gangs,
+    placing,
+    refilling,
+    wait_reasons,
+)
 from scheduler.gang.reservations import reserved_nodes, short_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import placements
@@ -246,6 +254,8 @@ def _preempt_one(state: machine_state.MachineState, event: events.GangChanged, k
             )
             answer = refilling.fill_in(state, free, asked, kept, gone=gone)
             if isinstance(answer, placements.Placement):
+                if competing_pods.prevent_growth(state, event.gang, victim.grants, answer):
+                    continue
                 if notice_periods.awaits_reading(state, (victim.gang.name,)):
                     return False
                 state.preempt(

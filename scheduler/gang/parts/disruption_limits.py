@@ -4,8 +4,22 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from scheduler.gang.parts import run_limits
-from scheduler.model import gangs
+from scheduler.model import gangs, requests
 from scheduler.model.node_constraints import NodeConstraints
+
+
+@dataclass(frozen=True, slots=True)
+class Competitor:
+    """Equal pods without the gate, which kube-scheduler binds as soon as a device plugin's devices become free.
+
+    `workload` names the owner of one of them, for messages. `gang` is their gang in a managed namespace, or "".
+    """
+
+    workload: str
+    request: requests.PodRequest
+    count: int
+    priority: int = 0
+    gang: str = ""
 
 
 @dataclass(slots=True, eq=False)
@@ -24,6 +38,8 @@ class DisruptionLimits:
         The services that can spare a replica for a move; see `events.ServiceChecked`.
     vacated : dict of service to tuple of str
         The nodes that a service's replicas avoid until it has recovered from a move.
+    competitors : tuple of Competitor
+        Nobody is evicted for devices that these would take.
     """
 
     allowed: dict[str, int] = field(default_factory=dict)
@@ -31,10 +47,16 @@ class DisruptionLimits:
     paused: dict[str, str] = field(default_factory=dict)
     movable: dict[gangs.ServiceName, Mapping[str, NodeConstraints]] = field(default_factory=dict)
     vacated: dict[gangs.ServiceName, tuple[str, ...]] = field(default_factory=dict)
+    competitors: tuple[Competitor, ...] = ()
 
     def copy(self) -> "DisruptionLimits":
         return DisruptionLimits(
-            dict(self.allowed), dict(self.overran), dict(self.paused), dict(self.movable), dict(self.vacated)
+            dict(self.allowed),
+            dict(self.overran),
+            dict(self.paused),
+            dict(self.movable),
+            dict(self.vacated),
+            self.competitors,
         )
 
     def set_movable(
@@ -46,6 +68,9 @@ class DisruptionLimits:
             self.movable[service] = dict(replicas)
         if vacated:
             self.vacated[service] = vacated
+
+    def set_competitors(self, competitors: tuple[Competitor, ...]) -> None:
+        self.competitors = competitors
 
     def allow(self, budget: str, pods: int) -> None:
         self.allowed[budget] = pods

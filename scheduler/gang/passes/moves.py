@@ -12,7 +12,7 @@ from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.parts import holdings, queues
 from scheduler.gang.passes import better_placements
 from scheduler.gang.preemption import eviction_search, move_search, rights
-from scheduler.gang.queries import exclusions, placing, resumable_gangs
+from scheduler.gang.queries import competing_pods, exclusions, placing, resumable_gangs
 from scheduler.gang.tenants import quotas
 from scheduler.model import gangs, node_constraints
 from scheduler.placement import gpu_speeds, placements, slowdowns
@@ -80,7 +80,7 @@ class Mover:
     def _question(self, entry: queues.Waiting, found: Sequence[holdings.Holding]) -> object:
         state = self.state
         able = tuple(state.records.of(each.gang.name) for each in found), tuple(state.disruptions.allowed.values())
-        return state.snapshot.version, exclusions.closed_to_moves(state, entry), able
+        return state.snapshot.version, exclusions.closed_to_moves(state, entry), able, state.disruptions.competitors
 
     def _count(
         self, entry: queues.Waiting, closed: frozenset[str], no_target: frozenset[str]
@@ -150,7 +150,9 @@ def move(
     plan = cheapest(state, asked, lambda way: move_search.find_moves(search, way, holders, among))
     if plan is None or not exclusions.allow_moves(state, entry, plan.moves):
         return False
-    if any(_is_slowed(state, each.placement) for each in plan.moves):
+    if competing_pods.prevent_moves(state, asked, plan) or any(
+        _is_slowed(state, each.placement) for each in plan.moves
+    ):
         return False
     if separate_roles.is_broken(state.snapshot.topology, entry.gang, plan.placement, state.held):
         return False

@@ -14,7 +14,7 @@ from scheduler.gang.handlers import notice_periods
 from scheduler.gang.parts import holdings, queues
 from scheduler.gang.passes import moves, victims
 from scheduler.gang.preemption import eviction_search, move_search, partial_victims, rights
-from scheduler.gang.queries import exclusions
+from scheduler.gang.queries import competing_pods, exclusions
 from scheduler.model import gangs, requests
 from scheduler.placement.evictions import defragmentation, victim_search
 from scheduler.placement.feasibility import node_capacity
@@ -94,7 +94,8 @@ def _search(mover: moves.Mover, preemptor: victims.Preemptor) -> defragmentation
     if not (own.is_covered and (able := _candidates(mover, own))):
         return None
     weaker = [each for each, right in own.every() if not (right.keeps or each in able)]
-    question = state.snapshot.version, preemptor.gang, [each.gang.name for each in (*able, *weaker)]
+    names = [each.gang.name for each in (*able, *weaker)]
+    question = state.snapshot.version, preemptor.gang, names, state.disruptions.competitors
     if question == entry.replicas_sought and not has_notice:
         return None
     entry.replicas_sought, entry.replicas_sought_at = question, state.now
@@ -143,6 +144,8 @@ def _plan(
             break
         among = [each for each in among if each.gang.name != tried[-1]]
     if plan is None or not exclusions.allow_moves(state, entry, plan.moves):
+        return None
+    if competing_pods.prevent_moves(state, gang, plan, freed):
         return None
     return None if separate_roles.is_broken(free.topology, gang, plan.placement, state.held) else plan
 

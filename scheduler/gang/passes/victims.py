@@ -13,7 +13,7 @@ from scheduler.gang.handlers import gang_starts, notice_periods, withdrawn_start
 from scheduler.gang.parts import queues
 from scheduler.gang.passes import better_placements
 from scheduler.gang.preemption import candidates, eviction_contexts, eviction_search, partial_victims, rights
-from scheduler.gang.queries import exclusions, placing
+from scheduler.gang.queries import competing_pods, exclusions, placing
 from scheduler.gang.reservations import endless_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
@@ -252,6 +252,12 @@ class Preemptor:
             if not candidates.is_fair(gang, plan.victims, holders):
                 break
             if self._needs_staying_members(gang, plan):
+                continue
+            freed = () if self.only_ending else victim_search.grants_of(plan.victims)
+            if lost := competing_pods.lost_nodes(state, self.gang, freed, plan.placement.grants):
+                # Other victims may free too little for those pods. After a second failure, avoid all their nodes.
+                excluded |= lost | (competing_pods.wanted_nodes(state, self.gang) if excluded else set())
+                gang = gangs.closed_to(gang, excluded)
                 continue
             if not self._is_contested(plan) or self._fits_after(plan):
                 return plan

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang import effects, state_views
 from scheduler.gang.preemption import candidates, eviction_contexts
-from scheduler.gang.queries import exclusions, placing, refilling
+from scheduler.gang.queries import competing_pods, exclusions, placing, refilling
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.placement.evictions import victim_search
@@ -58,10 +58,19 @@ class Growth:
         held_back = None if exclusions.beyond_quota(state, whole) is None else whole
         holders = replace(state.eviction_context(now), ledger=ledger, held_back=held_back)
         for reason, weaker in candidates.victim_sets(self.gang, holders, shrink=state.config.shrink):
-            victims = self._choose([each for each in weaker if each.gang.name != whole.name], holders)
+            others = [each for each in weaker if each.gang.name != whole.name]
+            if self._lose_to_competitors(victims := self._choose(others, holders)):
+                wanted = competing_pods.wanted_nodes(state, self.gang)
+                elsewhere = [each for each in others if wanted.isdisjoint(state.capacity.nodes_of(each.grants))]
+                victims = self._choose(elsewhere, holders)
             if victims and candidates.is_fair(self.gang, victims, holders):
                 return [self._leaving(victim, reason) for victim in victims]
         return []
+
+    def _lose_to_competitors(self, victims: Victims) -> bool:
+        larger = self._without(victims) if victims and self.state.disruptions.competitors else None
+        freed = victim_search.grants_of(victims)
+        return larger is not None and competing_pods.prevent_growth(self.state, self.gang, freed, larger)
 
     def _leaving(self, victim: victim_search.Running, reason: effects.Eviction) -> Leaving:
         holding = self.state.held[victim.gang.name]

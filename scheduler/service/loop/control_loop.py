@@ -42,6 +42,7 @@ from scheduler.placement.pricing import targets
 from scheduler.record import journals
 from scheduler.service.loop import (
     capacity_offers,
+    competitor_updates,
     decisions,
     executors,
     gang_updates,
@@ -179,6 +180,7 @@ class ControlLoop:
     _closed: unschedulable_nodes.UnschedulableNodes = field(init=False)
     _podless: podless_groups.PodlessGroups = field(init=False)
     _services: service_updates.ServiceUpdates = field(init=False)
+    _competitors: competitor_updates.CompetitorUpdates = field(init=False)
     _reservations: reservation_requests.ReservationRequests = field(init=False)
     _asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
     _sent: list[events.Event] = field(default_factory=list, init=False)
@@ -270,6 +272,7 @@ class ControlLoop:
         self._update_nodes(now)
         if self.leads:
             self._services.begin(now)
+            self._competitors.begin(now)
             self._gangs.find_missing(now)
         self.core.run(pending_followers.reserve_again(self.core, now), now)
 
@@ -319,6 +322,7 @@ class ControlLoop:
         self._usage.update_foreign_usage(now)
         self._usage.update_conflicts(now)
         if self.leads:
+            self._holders_changed |= self._competitors.update(now)
             self.core.run(self._closed.step(now), now)
             if self._gangs.intake.is_under_way:  # new Kueue requests come after the gangs that were already waiting
                 self.cache.pending.wake.set()
@@ -481,6 +485,7 @@ class ControlLoop:
         self._gangs, self._preparation = gang_updates.GangSync(core), standbys.Preparation(core)
         self._reservations = reservation_requests.ReservationRequests(self.core, self._gangs, self._asked)
         self._services = service_updates.ServiceUpdates(core)
+        self._competitors = competitor_updates.CompetitorUpdates(core)
         self._podless = podless_groups.PodlessGroups(self.cache, self.executor.recorder.record, PATIENCE_S)
         if self.leads:
             self.cache.listen(self._reservations.changed, self._podless.take, self._note_holders)

@@ -44,6 +44,12 @@ class Cluster(registry.Collector):
         yield GaugeMetricFamily(
             "muster_term", "The number of the leader's term. Standby replicas have no sample.", term
         )
+        yield GaugeMetricFamily(
+            "muster_webhook_up",
+            "1 if the API server got the webhook's answer to the leader's last probe, otherwise 0. There is no sample "
+            "on a standby, without a registered webhook or a managed namespace, or if the probe was refused.",
+            loop.cache.admission.webhook_up if loop is not None and leads else None,
+        )
         rejected = None if loop is None else len(loop.compiled.rejected)
         yield GaugeMetricFamily(
             "muster_rejected_nodes",

@@ -1,7 +1,6 @@
 """Replaces pods that were created while the webhook did not answer, as soon as it answers again.
 
-Such a pod can get neither claims nor the gate any more. Whether the API server reaches the webhook is tested with a dry
-run of a GangPlacement, which goes to the same webhook as pods do. So Muster needs no permission to create pods.
+Such a pod can get neither claims nor the gate any more. One that the admission policy has gated may still lack claims.
 """
 
 import asyncio
@@ -9,14 +8,13 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-import structlog
-
 from scheduler.cluster import caches, mirror, ownership
-from scheduler.common.apiserver import backoffs, client, errors, paths
+from scheduler.common.apiserver import backoffs
 from scheduler.gang import effects, events
 from scheduler.messages import event_messages
 from scheduler.model import names
 from scheduler.objects import pods
+from scheduler.service.replica import webhook_probes
 from scheduler.workloads import replacements
 from scheduler.writer import kubernetes_events
 
@@ -31,19 +29,6 @@ REPEAT_S = 1800.0
 
 Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
-log = structlog.get_logger()
-
-
-async def webhook_answers(api: client.Client, namespace: str) -> bool:
-    """Return whether the API server gets an answer from the webhook for a namespace."""
-    probe = {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": {"name": "webhook-probe"}, "spec": {}}
-    try:
-        made = await api.create(paths.of(names.API_VERSION, names.PLURAL, namespace), probe, dryRun="All")
-    except errors.FAILED as error:
-        log.debug("the webhook can't be tested", namespace=namespace, problem=str(error))
-        return False
-    return names.WEBHOOK_ANSWERED in (made["metadata"].get("annotations") or {})
-
 
 @dataclass(slots=True, eq=False)
 class MissedPods:
@@ -51,8 +36,9 @@ class MissedPods:
 
     Attributes
     ----------
-    _ungated : dict of key to Pod
-        Pending pods that have extended resources, but not Muster's gate.
+    _pending : dict of key to Pod
+        Pending pods that have extended resources, but not Muster's gate or not their claims. Other gated pods are
+        dropped at the next poll.
     _evictions : dict of UID to (int, float)
         For each controller, the number of recent evictions and the time of the last.
     _reported : dict of gang key to float
@@ -61,7 +47,7 @@ class MissedPods:
 
     cache: caches.ClusterCache
     request: Callable[[events.EvictionRequested], None]
-    _ungated: dict[mirror.Key, pods.Pod] = field(default_factory=dict)
+    _pending: dict[mirror.Key, pods.Pod] = field(default_factory=dict)
     _evictions: dict[str, tuple[int, float]] = field(default_factory=dict)
     _some: asyncio.Event = field(default_factory=asyncio.Event)
     _reported: dict[str, float] = field(default_factory=dict, kw_only=True)
@@ -76,26 +62,35 @@ class MissedPods:
         while True:
             await self._some.wait()
             await asyncio.sleep(LOOK_S)
+            self._drop_admitted()
             for namespace in sorted({missed[0].namespace for missed in self._replaceable()}):
-                if await webhook_answers(self.cache.api, namespace):
+                if await webhook_probes.answers(self.cache.api, namespace):
                     self._replace(namespace)
             self._report_partly_started()
-            if not self._ungated:
+            if not self._pending:
                 self._some.clear()
 
     def _changed(self, change: mirror.Change) -> None:
         if change.kind != "pods":
             return
-        self._ungated.pop(change.key, None)
+        self._pending.pop(change.key, None)
         pod: pods.Pod | None = change.after
-        if pod and pod.extended and not (pod.node or pod.gone or names.GATE in pod.gates):
-            self._ungated[change.key] = pod
+        if pod and pod.extended and not (pod.node or pod.gone):
+            self._pending[change.key] = pod
             self._some.set()
+
+    def _drop_admitted(self) -> None:
+        with self.cache.unchanged():
+            self._pending = {
+                key: pod
+                for key, pod in self._pending.items()
+                if names.GATE not in pod.gates or _lacks_claims(pod, self.cache)
+            }
 
     def _report_partly_started(self) -> None:
         """Record an Event for each job that kube-scheduler has started in part. No GangPlacement explains its wait."""
         cache, now = self.cache, asyncio.get_running_loop().time()
-        refused = (pod for pod in self._ungated.values() if pod.unbound and cache.managed(pod.namespace))
+        refused = (pod for pod in self._pending.values() if pod.unbound and cache.managed(pod.namespace))
         by_gang = {gang.key: pod for pod in refused if (gang := cache.gang_of(pod))}
         self._reported = {key: at for key, at in self._reported.items() if key in by_gang and now < at + REPEAT_S}
         for key in sorted(by_gang.keys() - self._reported.keys()):
@@ -114,7 +109,7 @@ class MissedPods:
         cache, now = self.cache, asyncio.get_running_loop().time()
         by_controller: dict[str, list[pods.Pod]] = defaultdict(list)
         with cache.unchanged():
-            for pod in (pod for pod in self._ungated.values() if pod.owner.uid):
+            for pod in (pod for pod in self._pending.values() if pod.owner.uid):
                 count, last = self._evictions.get(pod.owner.uid, (0, now))
                 if cache.managed(pod.namespace) and now >= last + PAUSES.pause_s(count) and _needs_webhook(pod, cache):
                     by_controller[pod.owner.uid].append(pod)
@@ -134,9 +129,13 @@ class MissedPods:
             self.request(events.EvictionRequested(name, effects.Eviction.WEBHOOK_MISSED, pods=tuple(sorted(uids))))
 
 
+def _lacks_claims(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    return cache.once(("missed", pod.namespace, pod.extended), lambda: ownership.missed(pod, cache))
+
+
 def _needs_webhook(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod lacks its claims, or waits for a device plugin's GPUs outside Muster's queue."""
-    if cache.once(("missed", pod.namespace, pod.extended), lambda: ownership.missed(pod, cache)):
+    if _lacks_claims(pod, cache):
         return True
     refused = pod.unbound and not pod.nominated
     if not refused or not ownership.asks_plugin(pod, cache) or ownership.is_gated_for_plugin(pod, cache):

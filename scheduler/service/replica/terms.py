@@ -41,6 +41,7 @@ from scheduler.service.replica import (
     pod_mixes,
     prometheus_queries,
     run_time_records,
+    webhook_probes,
 )
 from scheduler.service.replica.activity import monitor, pauses, trends
 from scheduler.writer import (
@@ -247,6 +248,8 @@ class Term:
                 tasks.append(group.create_task(claim_templates.supply(self.api, self.cache), name="claim templates"))
                 missed = missed_pods.MissedPods(self.cache, loop.request_eviction, record=recorder.record)
                 tasks.append(group.create_task(missed.run(), name="missed pods"))
+                probing = webhook_probes.follow(self.api, self.cache, self.config.namespace, self.config.service)
+                tasks.append(group.create_task(probing, name="webhook probes"))
                 tasks.append(group.create_task(ignored_pods.report(self.cache, recorder.record), name="ignored pods"))
             elif self.config.audit_folder:
                 tasks.append(group.create_task(_keep_packed(loop), name="packed fleet"))

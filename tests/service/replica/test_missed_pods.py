@@ -139,6 +139,37 @@ async def test_a_half_started_job_gets_an_event_when_its_namespace_is_labelled(t
         assert "bound 1 of 2 pods" in str(event) and "suspend and resume" in str(event)
 
 
+@clocks.virtual
+async def test_a_pod_that_only_the_policy_has_gated_is_replaced_to_get_its_claim(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with outage(tmp_path, monkeypatch, "hgx-h100=1", **CLAIMED) as (home, webhook):
+        await replica(home, "gated", gated=True)
+        await asyncio.sleep(10)
+        assert (await home.pods())["gated"]["spec"]["schedulingGates"]
+        webhook.answers = True
+        await asyncio.sleep(10)
+        assert not await home.pods()
+
+
+@clocks.virtual
+async def test_a_registered_webhook_is_probed_while_no_pod_comes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with outage(tmp_path, monkeypatch, "hgx-h100=1") as (home, webhook):
+
+        async def metric() -> float | None:
+            await asyncio.sleep(31)
+            return home.scheduler.meters.registry.get_sample_value("muster_webhook_up")
+
+        assert await metric() is None
+        registration = {"metadata": {"name": "muster-scheduler"}, "webhooks": []}
+        await home.api.create(paths.of(paths.ADMISSION, "mutatingwebhookconfigurations"), registration)
+        assert await metric() == 0
+        webhook.answers = True
+        assert await metric() == 1
+
+
 class Owners(outlines.Objects):
     def __init__(self, **by_kind: Any) -> None:
         self.by_kind = by_kind

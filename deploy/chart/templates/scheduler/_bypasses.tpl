@@ -4,6 +4,8 @@
 {{- range splitList "," (nospace (toString (get .Values.scheduler.settings "extra-accelerators"))) | compact }}|{{ replace "." "[.]" . }}{{ end }})$'
 {{- end }}
 
+{{- define "muster.otherSchedulers" }}['yunikorn', 'volcano', 'kai-scheduler', 'runai-scheduler']{{ end }}
+
 {{/*
 Whether a request would let a pod bypass the queue. A pod with nodeName and only claims does not: it waits until Muster
 allocates them. Muster is exempt by its namespace or, under any other account, by its permission to write plans. It is
@@ -15,7 +17,7 @@ one expression because the API server evaluates every match condition, and the a
     !request.userInfo.groups.exists(group, group in ['system:nodes', 'system:serviceaccounts:{{ .Release.Namespace }}'])
     && (request.operation == 'CREATE'
     ? (object.spec.?nodeName.orValue('') != ''
-    || object.spec.?schedulerName.orValue('') in ['yunikorn', 'volcano', 'kai-scheduler', 'runai-scheduler'])
+    || object.spec.?schedulerName.orValue('') in {{ include "muster.otherSchedulers" . }})
     && [object.spec.containers, object.spec.?initContainers.orValue([])].exists(several, several.exists(container,
     container.?resources.?limits.orValue({}).exists(name, string(container.resources.limits[name]) != '0'
     && name.matches({{ include "muster.accelerators" . }}))))

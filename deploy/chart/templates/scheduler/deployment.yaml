@@ -109,7 +109,7 @@ spec:
             {{- end }}
             {{- end }}
             {{- $extended := .Values.extendedResources }}
-            {{- if and (include "muster.hasDriver" .) .Values.driver.simulate (eq .Values.gate "webhook") }}
+            {{- if and (include "muster.hasDriver" .) .Values.driver.simulate (include "muster.hasWebhook" .) }}
             {{- $extended = merge (dict) ($extended | default dict) (dict "nvidia.com/gpu" "gpu.muster.dev") }}
             {{- end }}
             {{- with $extended }}

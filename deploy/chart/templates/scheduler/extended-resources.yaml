@@ -9,7 +9,7 @@ rules:
   # Only its metrics say whether the API server gives such pods a toleration (ExtendedResourceToleration).
   - nonResourceURLs: [/metrics]
     verbs: [get]
-  {{- if or .Values.extendedResources (eq .Values.gate "webhook") }}
+  {{- if or .Values.extendedResources (include "muster.hasWebhook" .) }}
   # The webhook gives pods claims in their place. The scheduler makes the templates of these claims.
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaimtemplates]

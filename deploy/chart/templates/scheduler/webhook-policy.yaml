@@ -1,10 +1,17 @@
-{{- if and (include "muster.schedules" .) (eq .Values.gate "policy") }}
+{{- $onlyJobs := and (eq .Values.gate "both") (semverCompare ">=1.36-0" .Capabilities.KubeVersion.Version) }}
+{{- if and (include "muster.schedules" .) (or $onlyJobs (eq .Values.gate "policy")) }}
+{{- if $onlyJobs }}
+# Beside webhook.yaml, on Kubernetes 1.36 and later: the API server itself gates the pods of jobs in managed namespaces, so
+# that they wait while the webhook does not answer. Only the webhook gates services, so those start without Muster.
+#
+# The API server applies this policy first, and the webhook adds the rest. `kubectl muster bypass` suspends it.
+{{- else }}
 # The gate without a webhook, for Kubernetes 1.36 and later: the API server itself gates pods in managed namespaces.
 #
 # It cannot look at claims, so it gates every pod with claims or accelerators, and the scheduler ungates those that are not
 # Muster's. It gives no gang label and no decision id (the scheduler adds the label when it has the pod) and refuses no
-# contradiction: those show up in the status of the GangPlacement. Apply either this or webhook.yaml; with both, each
-# leaves alone what the other has done.
+# contradiction: those show up in the status of the GangPlacement. Beside webhook.yaml, apply job-policy.yaml instead.
+{{- end }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingAdmissionPolicy
 metadata:
@@ -27,10 +34,28 @@ spec:
   matchConditions:
   - name: has-no-node
     expression: "!has(object.spec.nodeName) || object.spec.nodeName == ''"
+  {{- if $onlyJobs }}
+  - name: is-for-kube-scheduler
+    expression: >-
+      !(object.spec.?schedulerName.orValue('') in ['muster'] + {{ include "muster.otherSchedulers" . }})
+  # The rule is that of scheduler/workloads/services.py, as far as the pod alone shows it. DaemonSets do not wait either.
+  - name: is-no-service
+    expression: >-
+      object.metadata.?annotations[?'muster.dev/workload-type'].orValue('') in ['job', 'service']
+      ? object.metadata.annotations['muster.dev/workload-type'] == 'job'
+      : !object.metadata.?ownerReferences.orValue([]).exists(owner, owner.?controller.orValue(false)
+      && (owner.kind in ['ReplicaSet', 'StatefulSet']
+      || owner.kind == 'Sandbox' && 'agents.x-k8s.io/warm-pool-sandbox' in object.metadata.?labels.orValue({})
+      || ['muster.dev/expected-seconds', 'muster.dev/resumable'].all(key, object.metadata.?annotations[?key].orValue('false') == 'false')
+      && (owner.kind == 'RayCluster' && 'ray.io/serve' in object.metadata.?labels.orValue({})
+      || object.spec.restartPolicy == 'Always'
+      && !(owner.kind in {{ include "muster.jobKinds" . }}))))
+  {{- else }}
   - name: is-not-bound-by-muster
     expression: >-
       object.spec.?schedulerName.orValue('') != 'muster'
       || object.metadata.?annotations.orValue({}).exists(key, key.matches('^muster[.]dev/planned-'))
+  {{- end }}
   variables:
   # The pattern is that of scheduler/model/plugin_resources.py. An extended resource always has a limit.
   - name: accelerators
@@ -56,7 +81,7 @@ spec:
   - name: planned
     expression: >-
       ['muster.dev/planned-rank', 'muster.dev/planned-size', 'muster.dev/planned-devices', 'muster.dev/planned-node',
-      'muster.dev/planned-group', 'muster.dev/term']
+      'muster.dev/planned-group', 'muster.dev/planned-start', 'muster.dev/backfills-for', 'muster.dev/term']
       .filter(key, has(object.metadata.annotations) && key in object.metadata.annotations)
   - name: terms
     expression: >-
@@ -83,6 +108,17 @@ spec:
           + (size(variables.planned) > 0 && has(object.metadata.labels) && 'muster.dev/gang' in object.metadata.labels
             ? ['/metadata/labels/muster.dev~1gang'] : [])
         ).map(path, JSONPatch{op: 'remove', path: path})
+  # As scheduler/web/pod_rules/pinned_spreads.py. Kueue's webhook comes later, and adds a gate to pods with its label.
+  - patchType: JSONPatch
+    jsonPatch:
+      expression: >-
+        !variables.devices || size(object.spec.?nodeSelector.orValue({})) > 0
+        || object.spec.?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution.hasValue()
+        || object.spec.?schedulingGates.orValue([]).exists(gate, gate.name != 'muster.dev/placement')
+        || 'kueue.x-k8s.io/queue-name' in object.metadata.?labels.orValue({}) ? []
+        : object.spec.?topologySpreadConstraints.orValue([]).transformList(index, rule,
+        rule.?minDomains.orValue(1) > 1 && !has(rule.nodeAffinityPolicy),
+        JSONPatch{op: 'add', path: '/spec/topologySpreadConstraints/' + string(index) + '/nodeAffinityPolicy', value: 'Ignore'})
   - patchType: ApplyConfiguration
     applyConfiguration:
       expression: >-

@@ -1,0 +1,93 @@
+"""Whether the devices that an eviction frees would go to pods that wait in kube-scheduler's queue.
+
+Nothing reserves a device plugin's devices, and a gang is ungated only when all of its devices are free. So a pod without
+the gate always comes first.
+"""
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from scheduler.gang import state_views
+from scheduler.gang.parts.disruption_limits import Competitor
+from scheduler.model import gangs
+from scheduler.placement import placements
+from scheduler.placement.evictions import defragmentation
+from scheduler.placement.feasibility import node_capacity
+from scheduler.snapshot import bulk, snapshots
+
+Grants = Sequence[snapshots.Grant]
+
+
+def of(state: state_views.StateView, gang: gangs.Gang) -> Iterator[tuple[Competitor, set[str]]]:
+    """Yield the competitors of a gang, each with the nodes on which both could run."""
+    fleet = state.scoring.topology
+    for each in _ahead_of(state, gang):
+        both = (_slots(state, node_capacity.empty_fleet(fleet), each) > 0) & state.usable(gang).nodes
+        if nodes := {fleet.nodes[row].name for row in np.flatnonzero(both & state.snapshot.up).tolist()}:
+            yield each, nodes
+
+
+def wanted_nodes(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
+    return {node for _, nodes in of(state, gang) for node in nodes}
+
+
+def lost_nodes(state: state_views.StateView, gang: gangs.Gang, freed: Grants, needed: Grants) -> set[str]:
+    """Return the nodes on which competitors would take what a gang has `needed`, once its victims have `freed` it.
+
+    There are none if the victims free enough for both, whichever nodes kube-scheduler chooses.
+    """
+    if not (freed and (ahead := _ahead_of(state, gang))):
+        return set()
+    after, rows = state.capacity.open_soon(gang, freed), {grant.node for grant in needed}
+    opened, contested, coming = rows.intersection(grant.node for grant in freed), set[int](), []
+    for each in ahead:
+        if own := opened.intersection(np.flatnonzero(_slots(state, after, each)).tolist()):
+            contested |= own
+            coming.append(each)
+    if not coming:
+        return set()
+    pods = sum(each.count for each in coming)
+    if (rest := _with(after, needed)) is not None:
+        beside = np.minimum.reduce([_slots(state, rest, each) for each in coming])
+        contested = {row for row in contested if beside[row] < pods}
+    gpus, usable = np.bitwise_count(after.free_mask), state.usable(gang).nodes & after.up
+    most = max([1, *(int(gpus[row]) for row in contested)])
+    spare = [row for row in {grant.node for grant in freed} - rows if usable[row] and gpus[row] >= most]
+    return set() if len(spare) >= pods else {after.topology.nodes[row].name for row in contested}
+
+
+def prevent_growth(state: state_views.StateView, gang: gangs.Gang, freed: Grants, larger: placements.Placement) -> bool:
+    """Return whether competitors would take the devices of a running gang's new pods."""
+    if not state.disruptions.competitors:
+        return False
+    has = set(state.held[gang.name].placement.grants)
+    return bool(lost_nodes(state, gang, freed, [grant for grant in larger.grants if grant not in has]))
+
+
+def prevent_moves(
+    state: state_views.StateView, gang: gangs.Gang, plan: defragmentation.Defragmentation, preempted: Grants = ()
+) -> bool:
+    """Return whether competitors would take the devices that some gangs leave for a waiting one, or for each other."""
+    freed = [*preempted, *(grant for each in plan.moves for grant in each.running.grants)]
+    needed = [*plan.placement.grants, *(grant for each in plan.moves for grant in each.placement.grants)]
+    return bool(lost_nodes(state, gang, freed, needed))
+
+
+def _ahead_of(state: state_views.StateView, gang: gangs.Gang) -> list[Competitor]:
+    """Leave out the gang's own pods, and those that kube-scheduler would preempt for it."""
+    others = (each for each in state.disruptions.competitors if each.gang != gang.name)
+    return [each for each in others if not (state.config.preempt and each.priority < gang.kube_preempts_below)]
+
+
+def _slots(state: state_views.StateView, free: snapshots.Snapshot, competitor: Competitor) -> node_capacity.Counts:
+    return node_capacity.pods_at_most(free, competitor.request, state.scoring.demand)
+
+
+def _with(free: snapshots.Snapshot, grants: Grants) -> snapshots.Snapshot | None:
+    rest = free.copy()
+    try:
+        bulk.take_all(rest, grants)
+    except snapshots.InvariantError:
+        return None
+    return rest
