@@ -18,8 +18,4 @@ def lacking(cache: caches.ClusterCache, members: Iterable[pods.Pod]) -> Iterator
         if item is None or pods.controller(item["metadata"]).kind in operators.registry().unwatched_jobs:
             continue  # users cannot edit an operator's launcher Job
         if operator and operator.uniform and (lacks := operator.missing_fields(item["spec"])):
-            text = (
-                "an eviction or a drain may fail this Job, or delay its replacement pods for minutes: add "
-                f"{' and '.join(lacks)}"
-            )
-            yield owner, text
+            yield owner, f"an eviction or a drain may fail this Job: add {' and '.join(lacks)}"

@@ -229,8 +229,7 @@ class Reason(enum.Enum):
     """
 
     EVICTIONS_COUNT = ("EvictionsCount", "Warning", "Following")
-    """The Job counts evicted pods as failures or replaces them late, so a preemption or a node drain may end or delay
-    it.
+    """The Job counts evicted pods as failures, so a preemption or a node drain may end it.
 
     Object: Job
     Remedy: Add the fields that the message names, such as a `podFailurePolicy` that ignores `DisruptionTarget`.

@@ -10,4 +10,4 @@ SURVIVES = {
     "maxFailedIndexes": 0,
     "podFailurePolicy": {"rules": [{"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]}]},
 }
-"""Fields by which an eviction is no failure of a Job, as the examples have them."""
+"""Fields by which an eviction is no failure of a Job, and its pods come back within seconds."""

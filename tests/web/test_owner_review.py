@@ -126,9 +126,8 @@ def test_who_creates_a_job_reads_what_keeps_an_eviction_from_ending_it(kind: str
         "CronJob": {"metadata": {"name": "c"}, "spec": {"jobTemplate": inner}},
         "JobSet": {"metadata": {"name": "s"}, "spec": {"replicatedJobs": [{"name": "w", "template": inner}]}},
     }
-    policy, never, index = asked_of_owner(kind, objects[kind])["warnings"]
+    policy, never = asked_of_owner(kind, objects[kind])["warnings"]
     assert "onPodConditions: [{type: DisruptionTarget}]}]" in policy and "restartPolicy: Never" in never
-    assert index == "evictions may end this Job: add backoffLimitPerIndex"
     assert "warnings" not in asked_of_owner(kind, objects[kind], operation="UPDATE"), "the fields can't be changed"
     assert "warnings" not in asked_of_owner("Deployment", inner)
     del spec["template"]["spec"]["resourceClaims"]

@@ -9,8 +9,7 @@ spec:
   parallelism: 2
   completions: 2
   completionMode: Indexed
-  backoffLimitPerIndex: 6
-  maxFailedIndexes: 0
+  backoffLimit: 12
   podFailurePolicy:
     rules:
       - {action: Ignore, onPodConditions: [{type: DisruptionTarget}]}

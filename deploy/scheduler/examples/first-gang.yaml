@@ -17,7 +17,7 @@ spec:
   parallelism: 2
   completions: 2
   completionMode: Indexed
-  backoffLimitPerIndex: 6
+  backoffLimit: 12
   podFailurePolicy:
     rules:
       - {action: Ignore, onPodConditions: [{type: DisruptionTarget}]}

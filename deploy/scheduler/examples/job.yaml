@@ -7,9 +7,8 @@ spec:
   parallelism: 4
   completions: 4
   completionMode: Indexed
-  # An eviction is no failure of the program, and the pods come back within seconds.
-  backoffLimitPerIndex: 6
-  maxFailedIndexes: 0
+  backoffLimit: 24
+  # An eviction is no failure of the program.
   podFailurePolicy:
     rules:
       - {action: Ignore, onPodConditions: [{type: DisruptionTarget}]}

@@ -15,9 +15,8 @@ spec:
           parallelism: 2
           completions: 2
           completionMode: Indexed
-          # An eviction is no failure of the program, and the pods come back within seconds.
-          backoffLimitPerIndex: 6
-          maxFailedIndexes: 0
+          backoffLimit: 12
+          # An eviction is no failure of the program.
           podFailurePolicy:
             rules:
               - {action: Ignore, onPodConditions: [{type: DisruptionTarget}]}
@@ -42,9 +41,8 @@ spec:
           parallelism: 1
           completions: 1
           completionMode: Indexed
-          # An eviction is no failure of the program, and the pods come back within seconds.
-          backoffLimitPerIndex: 6
-          maxFailedIndexes: 0
+          backoffLimit: 6
+          # An eviction is no failure of the program.
           podFailurePolicy:
             rules:
               - {action: Ignore, onPodConditions: [{type: DisruptionTarget}]}

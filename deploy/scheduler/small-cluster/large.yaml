@@ -10,7 +10,8 @@ spec:
   parallelism: 12
   completions: 12
   completionMode: Indexed
-  backoffLimitPerIndex: 6
+  # Evicted pods come back within seconds, but a crash ends the Job (docs/reference/workloads.md).
+  backoffLimitPerIndex: 0
   maxFailedIndexes: 0
   podFailurePolicy:
     rules:

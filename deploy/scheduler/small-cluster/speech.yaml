@@ -10,7 +10,8 @@ spec:
   parallelism: 6
   completions: 6
   completionMode: Indexed
-  backoffLimitPerIndex: 6
+  # Evicted pods come back within seconds, but a crash ends the Job (docs/reference/workloads.md).
+  backoffLimitPerIndex: 0
   maxFailedIndexes: 0
   podFailurePolicy:
     rules:

@@ -308,14 +308,15 @@ def _ignores_evictions(spec: JsonObject) -> bool:
 
 
 def missing_fields(spec: JsonObject) -> tuple[str, ...]:
-    """Return the fields that a Job spec lacks to keep evictions from using up its backoff limit or delaying replacements."""
+    """Return the fields that a Job spec lacks to keep evictions from using up its backoff limit.
+
+    `PER_INDEX` is not among them: with it, Kubernetes may never finish deleting the Job's namespace.
+    """
     lacks = []
     if not _ignores_evictions(spec):
         lacks.append(POLICY)
         if ((spec.get("template") or {}).get("spec") or {}).get("restartPolicy") == "OnFailure":
             lacks.append(NEVER)
-    if spec.get("completionMode") == "Indexed" and spec.get("backoffLimitPerIndex") is None:
-        lacks.append(PER_INDEX)
     return tuple(lacks)
 
 

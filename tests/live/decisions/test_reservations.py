@@ -20,7 +20,7 @@ def job(name):
     """Return a Job that fills a rack, and whose evicted pods come back at once."""
     [example] = sites.manifest("examples/job.yaml")
     made = work.job(name, 4, notes=work.IN_ONE_RACK)
-    made["spec"] |= {key: example["spec"][key] for key in ("backoffLimitPerIndex", "podFailurePolicy")}
+    made["spec"] |= {"backoffLimitPerIndex": 6, "podFailurePolicy": example["spec"]["podFailurePolicy"]}
     return made
 
 
