@@ -137,7 +137,7 @@ def operator_rules() -> str:
         f"  resources: [{', '.join(watch.plural for watch in owners)}]",
         "{{- end }}",
         '{{- define "muster.jobKinds" -}}',
-        str(sorted(kind for kind, each in operators.registry().workloads.items() if not each.serves)),
+        str(sorted(operators.registry().job_kinds)),
     )
     return "\n".join([*lines, "{{- end }}", ""])
 

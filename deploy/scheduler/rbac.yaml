@@ -209,6 +209,11 @@ rules:
   - apiGroups: [""]
     resources: [pods/status]
     verbs: [patch]
+  # The leader probes the webhook only if it is registered.
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [mutatingwebhookconfigurations]
+    resourceNames: [muster-scheduler]
+    verbs: [get]
   # Pods are evicted as by kubectl drain. Of equal gangs the one leaves that breaks the fewest PodDisruptionBudgets.
   - apiGroups: [""]
     resources: [pods/eviction]

@@ -2,8 +2,7 @@
 #
 # It cannot look at claims, so it gates every pod with claims or accelerators, and the scheduler ungates those that are not
 # Muster's. It gives no gang label and no decision id (the scheduler adds the label when it has the pod) and refuses no
-# contradiction: those show up in the status of the GangPlacement. Apply either this or webhook.yaml; with both, each
-# leaves alone what the other has done.
+# contradiction: those show up in the status of the GangPlacement. Beside webhook.yaml, apply job-policy.yaml instead.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingAdmissionPolicy
 metadata:
@@ -55,7 +54,7 @@ spec:
   - name: planned
     expression: >-
       ['muster.dev/planned-rank', 'muster.dev/planned-size', 'muster.dev/planned-devices', 'muster.dev/planned-node',
-      'muster.dev/planned-group', 'muster.dev/term']
+      'muster.dev/planned-group', 'muster.dev/planned-start', 'muster.dev/backfills-for', 'muster.dev/term']
       .filter(key, has(object.metadata.annotations) && key in object.metadata.annotations)
   - name: terms
     expression: >-
@@ -82,6 +81,17 @@ spec:
           + (size(variables.planned) > 0 && has(object.metadata.labels) && 'muster.dev/gang' in object.metadata.labels
             ? ['/metadata/labels/muster.dev~1gang'] : [])
         ).map(path, JSONPatch{op: 'remove', path: path})
+  # As scheduler/web/pod_rules/pinned_spreads.py. Kueue's webhook comes later, and adds a gate to pods with its label.
+  - patchType: JSONPatch
+    jsonPatch:
+      expression: >-
+        !variables.devices || size(object.spec.?nodeSelector.orValue({})) > 0
+        || object.spec.?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution.hasValue()
+        || object.spec.?schedulingGates.orValue([]).exists(gate, gate.name != 'muster.dev/placement')
+        || 'kueue.x-k8s.io/queue-name' in object.metadata.?labels.orValue({}) ? []
+        : object.spec.?topologySpreadConstraints.orValue([]).transformList(index, rule,
+        rule.?minDomains.orValue(1) > 1 && !has(rule.nodeAffinityPolicy),
+        JSONPatch{op: 'add', path: '/spec/topologySpreadConstraints/' + string(index) + '/nodeAffinityPolicy', value: 'Ignore'})
   - patchType: ApplyConfiguration
     applyConfiguration:
       expression: >-

@@ -4,7 +4,7 @@
 #
 # The API server has to trust the authority that signed the certificate of muster-scheduler.muster-system.svc: cert-manager
 # writes it into caBundle, see the annotation; without cert-manager patch it in, see docs/reference/installation.md.
-# On 1.36 and later, webhook-policy.yaml does most of this without a webhook.
+# On 1.36 and later, add job-policy.yaml, so that jobs are also gated while the webhook does not answer.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
@@ -28,7 +28,7 @@ webhooks:
   matchPolicy: Equivalent
   rules:
   - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE], scope: Namespaced}
-  # By a dry run of these the leader finds out that the webhook answers again, before it replaces pods that missed it.
+  # By a dry run of these the leader finds out whether the webhook answers.
   - {apiGroups: [muster.dev], apiVersions: ["*"], resources: [gangplacements], operations: [CREATE], scope: Namespaced}
   namespaceSelector:
     matchExpressions:

@@ -38,6 +38,9 @@ LEAVING = "leaving"
 NO_CAPACITY = ("Insufficient ", "Too many pods")
 """Substrings of kube-scheduler's messages which mean that a node lacks resources for a pod."""
 
+OTHER_OBSTACLES = ("topology spread", "affinity rules", "persistentvolumeclaim", "resourceclaim")
+"""Substrings of kube-scheduler's messages, in lower case, which mean that free devices are not enough for a pod."""
+
 
 @dataclass(slots=True, eq=False)
 class ForeignUsage:

@@ -18,7 +18,7 @@ NAMED = 3
 wording.define(
     NoDevicePlugin="no node advertises {resource} from a device plugin; check that the plugin is running on the GPU nodes",
     QueueBypassed=lambda workloads: (
-        f"pending pods of {reasons.some(workloads, NAMED)} bypassed Muster's queue and get freed GPUs first, so nobody "
+        f"{reasons.some(workloads, NAMED)} bypassed Muster's queue and would take freed GPUs first, so nobody "
         "is evicted for those"
     ),
     PluginBesideDriver=lambda resource, nodes: (

@@ -241,11 +241,17 @@ async def test_the_policy_beside_the_webhook_gates_jobs_as_that_does_and_no_serv
         await manage(here.api, here.namespace)
         await webhooks.answer(here.api, pod(namespace=here.namespace), ("spec", "schedulingGates"))
         owned = [(kind, "Always", {}) for kind in ("", "ReplicaSet", "PyTorchJob", "RayCluster", "ModelServer")]
-        owned += [("Job", "Never", {}), ("Workflow", "OnFailure", {}), ("RayCluster", "Never", {"ray.io/serve": "true"})]
+        owned += [
+            ("Job", "Never", {}),
+            ("Workflow", "OnFailure", {}),
+            ("RayCluster", "Never", {"ray.io/serve": "true"}),
+        ]
         owned += [(well_known.SANDBOX, "Never", {well_known.SANDBOX_POOL: "1"})]
         declared = {}, {names.WORKLOAD_TYPE: "job"}, {names.WORKLOAD_TYPE: "service"}, {names.RESUMABLE: "true"}
         for (kind, restarts, labels), notes in itertools.product(owned, declared):
-            owners = [{"apiVersion": "example.com/v1", "kind": kind, "name": "x", "uid": "1", "controller": True}] * bool(kind)
+            owners = [
+                {"apiVersion": "example.com/v1", "kind": kind, "name": "x", "uid": "1", "controller": True}
+            ] * bool(kind)
             made = await admitted({"restartPolicy": restarts}, ownerReferences=owners, labels=labels, annotations=notes)
             assert pod_patch.gated(made) is not services.serves(pods.read(made)), (kind, labels, notes)
         for scheduler in (names.SCHEDULER, "volcano"):

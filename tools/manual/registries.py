@@ -54,6 +54,7 @@ async def scheduler(folder: Path) -> list[metrics_core.Metric]:
             return any(family.samples for family in registry.collect() if family.name == "muster_lost_gpu_seconds")
 
         await home.until(is_accounted)
+        home.scheduler.loop.cache.admission.set_webhook_up(True)
         await exporter.Tracing("manual", registry, in_memory_span_exporter.InMemorySpanExporter()).close()
         return list({each.name: each for each in (*registry.collect(), *behind_a_service())}.values())
 

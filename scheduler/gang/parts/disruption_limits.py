@@ -12,7 +12,7 @@ from scheduler.model.node_constraints import NodeConstraints
 class Competitor:
     """Equal pods without the gate, which kube-scheduler binds as soon as a device plugin's devices become free.
 
-    `workload` names the owner of one of them, for messages. `gang` is their gang in a managed namespace, or "".
+    `workload` names the owner of one of them, for messages. Only pods of managed namespaces have `gang` and `tenant`.
     """
 
     workload: str
@@ -20,6 +20,7 @@ class Competitor:
     count: int
     priority: int = 0
     gang: str = ""
+    tenant: str = ""
 
 
 @dataclass(slots=True, eq=False)

@@ -75,9 +75,13 @@ def prevent_moves(
 
 
 def _ahead_of(state: state_views.StateView, gang: gangs.Gang) -> list[Competitor]:
-    """Leave out the gang's own pods, and those that kube-scheduler would preempt for it."""
-    others = (each for each in state.disruptions.competitors if each.gang != gang.name)
-    return [each for each in others if not (state.config.preempt and each.priority < gang.kube_preempts_below)]
+    """Leave out the gang's own pods, and those that kube-scheduler would preempt for it. A quota may protect them."""
+
+    def yields(each: Competitor) -> bool:
+        is_weaker = state.config.preempt and gang.preempts and each.priority < gang.kube_preempts_below
+        return is_weaker and (each.tenant in ("", gang.tenant) or not state.ledger.quotas)
+
+    return [each for each in state.disruptions.competitors if each.gang != gang.name and not yields(each)]
 
 
 def _slots(state: state_views.StateView, free: snapshots.Snapshot, competitor: Competitor) -> node_capacity.Counts:

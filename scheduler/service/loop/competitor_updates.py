@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from scheduler.claims import plugin_requests
-from scheduler.cluster import fleet, mirror, ownership
+from scheduler.cluster import fleet, foreign_usage, mirror, ownership
 from scheduler.gang import events
 from scheduler.gang.parts.disruption_limits import Competitor
 from scheduler.messages import workload_names
@@ -20,15 +20,13 @@ from scheduler.workloads import identities
 MOST_SHAPES, MOST_PODS = 32, 1024
 """Bounds for one event: the most frequent shapes, and the pods of each. A longer backlog changes without an event."""
 
-OTHER_OBSTACLES = ("topology spread", "affinity rules", "persistentvolumeclaim", "resourceclaim")
-"""Substrings of kube-scheduler's messages, in lower case, which mean that free devices are not enough for a pod."""
-
 
 class _Shape(NamedTuple):
     devices: plugin_resources.Amounts
     request: requests.PodRequest
     priority: int
-    gang: str
+    gang: str = ""
+    tenant: str = ""
 
 
 @dataclass(slots=True, eq=False)
@@ -83,15 +81,19 @@ class CompetitorUpdates:
             nodes = replace(nodes, terms=tuple(own + more for own, more in pairs))
         others = (each for each in (*pod.resources, *pod.extended) if each[1] and each not in pod.plugin_devices)
         request = requests.PodRequest(pod.cpu_milli, pod.memory_mib, nodes=nodes, resources=tuple(sorted(others)))
-        gang = cache.gang_of(pod) if cache.managed(pod.namespace) else None
+        if not cache.managed(pod.namespace):
+            return _Shape(pod.plugin_devices, request, pod.priority)
+        gang = cache.gang_of(pod)
         name = gang.key if gang and gang.kind != identities.STANDALONE else ""
-        return _Shape(pod.plugin_devices, request, pod.priority, name)
+        return _Shape(pod.plugin_devices, request, pod.priority, name, self.core.view.tenant_of(pod))
 
     def _competitors(self) -> Iterator[Competitor]:
         for shape, alike in heapq.nlargest(MOST_SHAPES, self._pods.items(), key=lambda each: len(each[1])):
             workload = workload_names.of_pod(next(iter(alike.values())))
             for request in plugin_requests.added(shape.request, shape.devices, self.core.cache.live.catalog()):
-                yield Competitor(workload, request, min(len(alike), MOST_PODS), shape.priority, shape.gang)
+                yield Competitor(
+                    workload, request, min(len(alike), MOST_PODS), shape.priority, shape.gang, shape.tenant
+                )
 
 
 def _lacks_only_capacity(pod: pods.Pod) -> bool:
@@ -99,4 +101,4 @@ def _lacks_only_capacity(pod: pods.Pod) -> bool:
     waits_for_others = pod.group or pod.scheduler in ownership.OTHER_SCHEDULERS
     if not pod.unbound or pod.nominated or pod.ungated or waits_for_others:
         return False
-    return not any(text in pod.unbound.lower() for text in OTHER_OBSTACLES)
+    return not any(text in pod.unbound.lower() for text in foreign_usage.OTHER_OBSTACLES)

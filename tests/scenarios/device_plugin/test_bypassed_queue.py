@@ -7,7 +7,7 @@ from tests.scenarios.differential import sites
 from tests.support import live, scenarios
 from tests.support.cluster_nodes import ZONE
 
-pytestmark = [pytest.mark.slow, pytest.mark.regression]
+pytestmark = pytest.mark.slow
 
 
 def tenant(site, name, **quota):
@@ -31,6 +31,7 @@ def in_zone(zone):
     return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
 
 
+@pytest.mark.regression
 def test_a_job_that_missed_the_webhook_costs_no_other_job_its_gpus_and_is_named():
     async def play(site):
         tenant(site, "default", nominal=16, borrowingLimit=0)
@@ -53,6 +54,7 @@ def test_a_job_that_missed_the_webhook_costs_no_other_job_its_gpus_and_is_named(
     sites.run(play, "a" * 16, preempt="execute")
 
 
+@pytest.mark.regression
 def test_a_service_preempts_as_soon_as_the_pending_pod_is_gone():
     async def play(site):
         low = await site.train("low", 1, 8, priority=-1)
@@ -80,7 +82,8 @@ def test_a_service_preempts_as_soon_as_the_pending_pod_is_gone():
 )
 def test_a_preemption_that_helps_takes_place(victims, needs, stray):
     async def play(site):
-        lower = [await site.train(f"low{number}", *size, priority=-1) for number, size in enumerate(victims)]
+        whole = {"priority": -1, "topology": ("min-member", str(victims[0][0]))}
+        lower = [await site.train(f"low{number}", *size, **whole) for number, size in enumerate(victims)]
         await pending(site, **stray)
         urgent = await site.train("urgent", 1, needs)
         await site.wait(30)
@@ -110,3 +113,17 @@ def test_a_gang_preempts_for_a_lost_pod_only_if_that_gets_the_gpus(competes):
         assert (len(low.running()), len(train.running())) == ((1, 1) if competes else (0, 2))
 
     sites.run(play, "aaa", preempt="execute")
+
+
+@pytest.mark.parametrize("competes", [False, True])
+def test_a_resumable_job_moves_only_if_the_waiting_one_gets_its_node(competes):
+    async def play(site):
+        resumable = {"ignores_disruptions": True, "annotations": {names.RESUMABLE: "true"}}
+        _, middle, _ = [await site.train(name, 1, 4, **resumable) for name in ("first", "middle", "last")]
+        middle.delete()
+        await pending(site, 8 if competes else 16)
+        await site.train("large", 1, 8)
+        await site.wait(90)
+        assert bool(site.events("GangEvicted")) is not competes
+
+    sites.run(play, "aa", move_after_s=1)

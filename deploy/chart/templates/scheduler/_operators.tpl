@@ -110,3 +110,6 @@
   apiVersions: ["*"]
   resources: [jobsets, leaderworkersets, mpijobs, pytorchjobs, tfjobs, jaxjobs, xgboostjobs, paddlejobs, rayclusters]
 {{- end }}
+{{- define "muster.jobKinds" -}}
+['JAXJob', 'Job', 'JobSet', 'MPIJob', 'PaddleJob', 'PyTorchJob', 'RayCluster', 'RayJob', 'TFJob', 'XGBoostJob']
+{{- end }}
