@@ -79,6 +79,11 @@ FIELDS = (
     ),
     Field("DCGM_FI_DEV_FB_USED", "Framebuffer memory used (in MiB).", lambda row: _mib(row.memory_used), True),
     Field("DCGM_FI_DEV_FB_FREE", "Framebuffer memory free (in MiB).", _free, True),
+    Field(
+        "DCGM_FI_DEV_FB_RESERVED",
+        "Framebuffer memory reserved (in MiB).",
+        lambda row: _mib(row.reading.memory_reserved),
+    ),
     Field("DCGM_FI_DEV_FB_TOTAL", "Framebuffer memory (in MiB).", lambda row: _mib(row.memory_total), True),
     Field("DCGM_FI_DEV_GPU_TEMP", "GPU temperature (in C).", lambda row: row.reading.temperature),
     Field("DCGM_FI_DEV_POWER_USAGE", "Power draw (in W).", _watts),
@@ -148,6 +153,34 @@ FIELDS = (
         lambda row: row.reading.vgpu_licensed,
     ),
     Field("DCGM_FI_DEV_FABRIC_MANAGER_STATUS", "State of the NVLink fabric: 3 is completed, 4 failed.", _fabric),
+    Field(
+        "DCGM_FI_PROF_GR_ENGINE_ACTIVE",
+        "Ratio of time in which a program ran, from Hopper on.",
+        lambda row: row.activity.graphics,
+        True,
+    ),
+    Field(
+        "DCGM_FI_PROF_PIPE_TENSOR_ACTIVE",
+        "Ratio of time in which tensor cores worked, from Hopper on.",
+        lambda row: row.activity.tensor,
+        True,
+    ),
+    Field(
+        "DCGM_FI_PROF_DRAM_ACTIVE",
+        "Ratio of the memory bandwidth in use, from Hopper on.",
+        lambda row: row.activity.dram,
+        True,
+    ),
+    Field(
+        "DCGM_FI_PROF_PCIE_TX_BYTES",
+        "Bytes per second sent over PCIe, from Hopper on.",
+        lambda row: row.activity.pcie_tx,
+    ),
+    Field(
+        "DCGM_FI_PROF_PCIE_RX_BYTES",
+        "Bytes per second received over PCIe, from Hopper on.",
+        lambda row: row.activity.pcie_rx,
+    ),
 )
 
 
@@ -169,8 +202,9 @@ def labels(row: rows.Row, node_name: str, driver: str, release: str) -> dict[str
     user, part = row.user, row.instance
     minor = row.facts.minor if row.facts.minor >= 0 else row.number
     profile = row.profile.name if row.profile else ""
+    bus_id = row.gpu.pci_bus_id and row.gpu.pci_bus_id.upper().zfill(len("00000000:1B:00.0"))
     values = (
-        *(row.number, row.gpu.uuid, row.gpu.pci_bus_id, f"nvidia{minor}", row.product, node_name, release),
+        *(row.number, row.gpu.uuid, bus_id, f"nvidia{minor}", row.product, node_name, release),
         *(str(part.gpu_instance) if part else "", profile),
         *((user.container.name, user.container.namespace, user.container.pod) if user else ("", "", "")),
         *((user.held.claim, user.held.namespace, driver, user.held.pool, user.held.device) if user else ("",) * 5),

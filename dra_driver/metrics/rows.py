@@ -95,6 +95,11 @@ class Row:
         return next(((used, total) for part, used, total in self.reading.parts if part == number), (None, None))
 
     @property
+    def activity(self) -> probes.Activity:
+        number = self.instance.gpu_instance if self.instance else probes.WHOLE_GPU
+        return self.reading.activity.get(number) or probes.Activity()
+
+    @property
     def device_uuid(self) -> str:
         """UUID of the GPU or of the MIG device."""
         return self.instance.uuid if self.instance else self.gpu.uuid

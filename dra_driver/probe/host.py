@@ -6,7 +6,7 @@ from pathlib import Path
 
 from dra_driver import driver_roots
 from dra_driver.device_sharing import mig_instances
-from dra_driver.probe import nvml, pci, probes, roots, sysfs
+from dra_driver.probe import nvml, offers, pci, probes, roots, sysfs
 from scheduler.model import devices
 
 LIBRARY = driver_roots.NVML
@@ -21,6 +21,10 @@ class HostProbe(nvml.NvmlProbe):
     def __init__(self, root: roots.Root, node_name: str, known: pci.Mapped, library: Path | None = None) -> None:
         super().__init__(root, node_name, library)
         self._known = known
+
+    def discover(self) -> probes.Discovered:
+        """Return the devices, and name the accelerators that the mapping lacks."""
+        return offers.reported(super().discover(), pci.unknown(self._root, self._known))
 
     def _accelerators(self) -> tuple[devices.Accelerator, ...]:
         return pci.accelerators(self._root, self._known)
@@ -52,7 +56,7 @@ def probe(
     except (mig_instances.HardwareError, OSError) as error:
         if sysfs.gpus(root) or not (pci.accelerators(root, known) or sysfs.passed_on(root)):
             kind = type(error) if isinstance(error, mig_instances.HardwareError) else mig_instances.HardwareError
-            raise kind(f"{error}; {_remedy(root)}") from error
+            raise kind(f"{error}; {_remedy(root, known)}") from error
     return pci.PciProbe(root, node_name, known)
 
 
@@ -61,9 +65,11 @@ def find_library(root: roots.Root, driver_root: str = "") -> Path | None:
     return driver_roots.locate(root.path, driver_root).library(LIBRARY)
 
 
-def _remedy(root: roots.Root) -> str:
+def _remedy(root: roots.Root, known: pci.Mapped) -> str:
     there = sysfs.gpus(root)
     if there:
         many = f" and {len(there) - 1} more" if len(there) > 1 else ""
         return f"an NVIDIA GPU is at {there[0]}{many}: {REPAIR}"
+    if others := pci.unknown(root, known):
+        return f"and {others[0].message}"
     return f"and {root.at('sys/bus/pci/devices')} has no accelerator of the mapping: there is nothing to publish"

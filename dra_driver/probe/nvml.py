@@ -25,6 +25,7 @@ from dra_driver.probe import (
     mig,
     offers,
     probes,
+    profiling,
     readings,
     roots,
     sessions,
@@ -70,6 +71,7 @@ class NvmlProbe:
         self._numbers: dict[str, int] = {}
         self._absent: frozenset[str] = frozenset()
         self._neighbours = neighbours.Neighbours()
+        self._profiler = profiling.Profiler()
         self._uncounted_since: float | None = None
         if library is not None:
             ctypes.CDLL(str(library), mode=ctypes.RTLD_GLOBAL)
@@ -107,8 +109,10 @@ class NvmlProbe:
         """Keep the session open between calls, or not; for the thread that waits for events, and the last one."""
         if held and not self._held:
             self._held = self._open()
+            self._profiler.enable(True)
         elif self._held and not held:
             self._held = False
+            self._profiler.enable(False)
             sessions.end()
 
     def detach(self, gpu_uuids: Collection[str]) -> None:
@@ -192,6 +196,7 @@ class NvmlProbe:
                 answers = calls.Answers(self._handle(gpu_uuid))
                 reading = readings.take(answers, gpu_uuid)
                 answers.check()
+                reading = replace(reading, activity=self._profiler.activity(answers.handle, reading))
                 reading = self._neighbours.compared(reading, answers, self._others)
                 if gpu_uuid in self._settling() and reading.fabric_state != fabrics.COMPLETED:
                     reading = replace(reading, fabric_state=None)
@@ -328,7 +333,9 @@ class NvmlProbe:
 
     def destroy_gpu_instance(self, instance: mig_instances.Instance) -> None:
         """Remove a GPU instance without a compute instance."""
-        self._on(instance, "destroy GPU instance", mig.destroy_gpu_instance)
+        with self._using(f"GPU {instance.gpu_uuid}", f"destroy GPU instance {instance.gpu_instance}"):
+            self._profiler.forget(instance.gpu_uuid)
+            mig.destroy_gpu_instance(self._handle(instance.gpu_uuid), instance)
 
     def _on(self, instance: mig_instances.Instance, what: str, call: Callable[[Any, mig_instances.Instance], T]) -> T:
         with self._using(f"GPU {instance.gpu_uuid}", f"{what} {instance.gpu_instance}"):

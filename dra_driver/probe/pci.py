@@ -11,10 +11,13 @@ import pydantic
 import yaml
 
 from dra_driver.device_sharing import mig_instances
-from dra_driver.probe import discovery, probes, roots, sysfs
+from dra_driver.probe import discovery, offers, probes, roots, sysfs
 from scheduler.model import devices
 
 MAPPING = Path(__file__).with_name("pci.yaml")
+
+ACCELERATOR_CLASS, UNASSIGNED_CLASS = 0x12, 0xFF
+"""PCI base classes. TPUs have the second, but so do card readers and the like."""
 
 Key = Annotated[str, pydantic.Field(pattern=r"^[0-9a-f]{4}:[0-9a-f]{4}$")]
 
@@ -60,13 +63,33 @@ def accelerators(root: roots.Root, known: Mapped) -> tuple[devices.Accelerator, 
     cards: list[devices.Accelerator] = []
     for bus_id in roots.names(root.at("sys/bus/pci/devices")):
         own = sysfs.function(root, bus_id)
-        key = f"{max(0, roots.number(own / 'vendor')):04x}:{max(0, roots.number(own / 'device')):04x}"
+        key = _key(own)
         if key in known and sysfs.physical(root, own):
             at, product = sysfs.place(root, bus_id), known[key]
             cards.append(
                 devices.Accelerator(len(cards), product.kind, product.model, bus_id, at.switch, at.root, at.numa)
             )
     return tuple(cards)
+
+
+def unknown(root: roots.Root, known: Mapped) -> tuple[probes.LeftOut, ...]:
+    """Return the physical functions that look like accelerators and belong to no card that the mapping knows."""
+    keys = {bus_id: _key(sysfs.function(root, bus_id)) for bus_id in roots.names(root.at("sys/bus/pci/devices"))}
+    cards = {bus_id.rpartition(".")[0] for bus_id, key in keys.items() if key in known}
+    vendors = {key[:4] for key in known}
+    cause = "its PCI ID is unknown; to publish it, list it in the file of --accelerators"
+    found = []
+    for bus_id, key in keys.items():
+        own = sysfs.function(root, bus_id)
+        base = roots.number(own / "class") >> 16
+        is_accelerator = base == ACCELERATOR_CLASS or (base == UNASSIGNED_CLASS and key[:4] in vendors)
+        if is_accelerator and bus_id.rpartition(".")[0] not in cards and sysfs.physical(root, own):
+            found.append(probes.LeftOut("accelerator", key, bus_id, probes.Reason.UNKNOWN_MODEL, cause))
+    return tuple(found)
+
+
+def _key(function: Path) -> str:
+    return ":".join(f"{max(0, roots.number(function / name)):04x}" for name in ("vendor", "device"))
 
 
 class PciProbe:
@@ -80,7 +103,8 @@ class PciProbe:
 
     def discover(self) -> probes.Discovered:
         """Return the accelerators and NICs."""
-        return discovery.assemble(self._root, self._name, accelerators=accelerators(self._root, self._known))
+        node = discovery.assemble(self._root, self._name, accelerators=accelerators(self._root, self._known))
+        return offers.reported(node, unknown(self._root, self._known))
 
     def wait(self, timeout_s: float) -> Sequence[probes.Event]:
         """Return nothing, after that time."""

@@ -44,3 +44,4 @@
 "1ae0:0062": {kind: tpu, model: TPU-v5p}
 "1ae0:0063": {kind: tpu, model: TPU-v5e}
 "1ae0:006f": {kind: tpu, model: TPU-v6e}
+"1ae0:0076": {kind: tpu, model: TPU7x}

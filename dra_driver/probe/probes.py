@@ -75,6 +75,7 @@ class Reason(enum.StrEnum):
     TOO_MANY = "too-many"
     NO_DEVICE_NODES = "no-device-nodes"
     BAD_IDENTITY = "bad-identity"
+    UNKNOWN_MODEL = "unknown-model"
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +89,7 @@ class LeftOut:
     cause : str
         `reason` in words.
     remedy : str
-        "" where nothing is wrong: the device is not meant for pods.
+        "" where nothing is wrong: the device is not known to be meant for pods.
     nic : Nic or None
         A NIC as it would be published; a claim that was prepared earlier may have it.
     """
@@ -160,6 +161,21 @@ class Event:
     gpu_instance: int = -1
 
 
+WHOLE_GPU = -1
+"""In place of the number of a GPU instance."""
+
+
+@dataclass(frozen=True, slots=True)
+class Activity:
+    """What a device did between two readings: three ratios from 0 to 1, and PCIe traffic in bytes per second."""
+
+    graphics: float | None = None
+    tensor: float | None = None
+    dram: float | None = None
+    pcie_tx: float | None = None
+    pcie_rx: float | None = None
+
+
 @dataclass(frozen=True, slots=True)
 class Reading:
     """Health and use of one GPU at one time; None where the GPU has no such fact.
@@ -206,6 +222,8 @@ class Reading:
         `nvlink_at_us` is when that was so, in microseconds since 1970.
     vgpu_licensed : bool or None
         False too where no licence is asked for; None also where licences are, but none of vGPU.
+    activity : mapping
+        By GPU instance in MIG mode, and otherwise under `WHOLE_GPU`.
     """
 
     gpu_uuid: str
@@ -256,6 +274,7 @@ class Reading:
     memory_reserved: int | None = None
     reset_required: bool = False
     switched: bool = False
+    activity: Mapping[int, Activity] = field(default_factory=dict)
 
     @property
     def usable(self) -> bool:

@@ -9,8 +9,9 @@ import pytest
 import structlog
 
 from dra_driver.containers import function_nodes
+from dra_driver.device_sharing import mig_instances
 from dra_driver.devices import inventories, known_devices, naming
-from dra_driver.probe import pci, probes
+from dra_driver.probe import host, pci, probes, roots
 from scheduler.model.resource_slices import node_slices
 from tests.hardware import hosts
 from tests.model import api_limits
@@ -126,3 +127,17 @@ def test_a_gaudi_keeps_the_name_that_a_release_gave_its_function(node: hosts.Hos
     after = naming.merged(node.discover().topology, before)
     assert after.names == before.names
     api_limits.check_pool(node_slices.encode(after.machine), 37)
+
+
+def test_unknown_accelerators_are_named_and_other_functions_are_not(node: hosts.Host) -> None:
+    node.function(FIRST, "8086:0b30")
+    node.function(SECOND, "1ae0:0fff", kind="0xff0000")
+    node.function("0000:c0:00.0", "10ec:525a", kind="0xff0000")  # a card reader
+    node.function("0000:c1:00.0", "1ae0:001f", kind="0x010802")  # a disk
+    node.link(f"{node.function('0000:33:01.0', '8086:0b31')}/physfn", f"sys/bus/pci/devices/{FIRST}")
+    found = node.discover()
+    assert [(each.name, each.pci_bus_id) for each in found.left_out] == [("8086:0b30", FIRST), ("1ae0:0fff", SECOND)]
+    assert "--accelerators" in found.left_out[0].message
+    assert (found.topology.accelerators, found.problems) == ((), ())
+    with pytest.raises(mig_instances.HardwareError, match=f"accelerator 8086:0b30 at {FIRST} is not published"):
+        host.probe(roots.Root(node.root), "node", node.root / "no-library")

@@ -91,6 +91,12 @@ def test_nvlinks_have_a_rate(before: probes.Reading | None, now: probes.Reading,
     assert rates == ([] if rate is None else [rate])
 
 
+def test_reserved_memory_is_neither_used_nor_free() -> None:
+    reading = replace(READING, memory_total=100 * MIB, memory_used=30 * MIB, memory_reserved=5 * MIB)
+    said = text(seen(readings={GPU: reading}))
+    assert [samples.value(said, f"DCGM_FI_DEV_FB_{part}") for part in ("USED", "RESERVED", "FREE")] == [30, 5, 65]
+
+
 def test_a_device_has_the_labels_of_its_claim_pod_and_tenant() -> None:
     used = users.users(held(entry(1, whole(0))), containers(pod("train-0", "claim-1", "gpu-0")))
     said = text(seen(used=used, tenants={("ml", "train-0"): "blue"}))
@@ -98,7 +104,7 @@ def test_a_device_has_the_labels_of_its_claim_pod_and_tenant() -> None:
     assert labels == {
         "gpu": "0",
         "UUID": GPU,
-        "pci_bus_id": MACHINE.gpus[0].pci_bus_id,
+        "pci_bus_id": f"0000{MACHINE.gpus[0].pci_bus_id.upper()}",
         "device": "nvidia0",
         "modelName": MACHINE.gpus[0].model.name,
         "Hostname": "node-a",

@@ -86,3 +86,36 @@ int nvmlDeviceGetComputeRunningProcesses_v3(void *h, u32 *count, Running *out) {
     out[i] = (Running){g->process[i].pid, g->process[i].bytes, g->process[i].gi, g->process[i].gi + 1 ? 0 : -1u};
   return OK;
 }
+/* GPM, from Hopper on. A sample has the use at its time; a partition is busy while it has a process. */
+typedef struct { int part; u32 busy, memory, tx, rx; } Sample;
+typedef struct { u32 id; int result; double value; char *names[3]; } Metric;
+typedef struct { u32 version, count; Sample *first, *second; Metric metric[]; } Metrics;
+int gpm_samples; /* allocated and not freed, for tests */
+int nvmlGpmQueryDeviceSupport(void *h, u32 *out) { DEVICE(h); out[1] = g->architecture >= 9; return OK; }
+int nvmlGpmSampleAlloc(Sample **out) { SYSTEM; *out = calloc(1, sizeof **out); __sync_fetch_and_add(&gpm_samples, 1); return OK; }
+int nvmlGpmSampleFree(Sample *s) { SYSTEM; free(s); __sync_fetch_and_sub(&gpm_samples, 1); return OK; }
+int nvmlGpmSampleGet(void *h, Sample *s) {
+  DEVICE(h); *s = (Sample){0, g->gpu_percent, g->memory_percent, g->pcie_tx, g->pcie_rx}; return OK;
+}
+int nvmlGpmMigSampleGet(void *h, u32 gi, Sample *s) {
+  DEVICE(h);
+  if (gi >= MAX_INSTANCES || !g->instance[gi].used) return INVALID;
+  *s = (Sample){.part = 1};
+  for (u32 i = 0; i < g->processes; i++) if (g->process[i].gi == gi) s->busy = g->gpu_percent;
+  return OK;
+}
+int nvmlGpmMetricsGet(Metrics *all) {
+  SYSTEM;
+  if (all->version != 1) return WRONG_VERSION;
+  Sample *a = all->first, *b = all->second;
+  if (!a || !b || a == b) return INVALID;
+  for (Metric *m = all->metric; m < all->metric + all->count; m++) {
+    m->result = OK;
+    if (m->id == 1) m->value = (a->busy + b->busy) / 2.0;
+    else if (m->id == 5) m->value = (a->busy + b->busy) / 4.0;
+    else if (m->id == 10) m->value = b->memory;
+    else if ((m->id == 20 || m->id == 21) && !b->part) m->value = (m->id == 20 ? b->tx : b->rx) / 1024.0;
+    else m->result = UNSUPPORTED;
+  }
+  return OK;
+}
