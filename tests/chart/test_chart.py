@@ -153,7 +153,9 @@ def test_the_dashboards_show_metrics_that_exist_without_overlaps(helm, name):
     assert ("tenant" in {variable["name"] for variable in dashboard["templating"]["list"]}) == (name != "muster.json")
     numbers = [panel.get("id", 0) for panel in dashboard["panels"]]
     assert len({*numbers} - {0}) == len(numbers), "Grafana 13 loses panels without a number (grafana/grafana#117084)"
-    documented = Path(manifests.DEPLOY.parent / "docs/reference/metrics.md").read_text()
+    documented = "".join(
+        (manifests.DEPLOY.parent / f"docs/reference/{page}.md").read_text() for page in ("metrics", "monitoring")
+    )
     places = set()
     for panel in dashboard["panels"]:
         where = panel["gridPos"]
@@ -165,7 +167,7 @@ def test_the_dashboards_show_metrics_that_exist_without_overlaps(helm, name):
         assert not cells & places, f"{panel['title']} lies on another panel"
         places |= cells
         for target in panel.get("targets", ()):
-            named = re.findall(r"\b((?:muster|DCGM)_\w+|ALERTS)\b(.{0,20})", target["expr"])
+            named = re.findall(r"\b(muster[_:][\w:]+|ALERTS)\b(.{0,20})", target["expr"])
             assert named, target["expr"]
             for name, selector in named:
                 assert name == "ALERTS" or f"`{name.removesuffix('_bucket')}`" in documented, name

@@ -120,7 +120,7 @@ def test_the_dashboards_show_data(installed: clusters.Cluster, site: Site, tmp_p
     jobs = [job for block in manuals.blocks(page, title, "yaml") for job in yaml.safe_load(block)]
     for discovery in (each for job in jobs for each in job["kubernetes_sd_configs"]):
         discovery["kubeconfig_file"] = str(installed.kubeconfig)
-    rules = [manifests.CHART / f"files/{part}-alerts.yaml" for part in ("scheduler", "driver")]
+    rules = [manifests.CHART / f"files/{part}-alerts.yaml" for part in ("common", "scheduler", "driver")]
     with contextlib.closing(process.Group(tmp_path / "logs")) as parts:
         running = prometheus.start(parts, tmp_path, jobs, rules)
         gangs.until("both replicas and both drivers are scraped", lambda: healths(running) == ["up"] * 4)

@@ -9,16 +9,19 @@ import yaml
 from tools.manual import markdown, sources
 
 SOURCE = "deploy/chart/files/*-alerts.yaml"
-FILES = {part: sources.ROOT / f"deploy/chart/files/{part}-alerts.yaml" for part in ("scheduler", "driver", "gateway")}
+PARTS = ("common", "scheduler", "driver", "gateway")
+FILES = {part: sources.ROOT / f"deploy/chart/files/{part}-alerts.yaml" for part in PARTS}
 INTRODUCTION = """
 These are the Prometheus alerts that come with Muster. [Monitoring](monitoring.md#prometheus-and-grafana) explains how to
-install them, and [Metrics](metrics.md) describes the metrics that they use. A word in angle brackets stands for a label
+install them, and [Metrics](metrics.md) and [Recording rules](monitoring.md#recording-rules) describe the
+series that they use. A word in angle brackets stands for a label
 or the value of the alert.
 """
 
 
 def rules(part: str) -> list[dict[str, Any]]:
-    return [rule for group in yaml.safe_load(FILES[part].read_text())["groups"] for rule in group["rules"]]
+    groups = yaml.safe_load(FILES[part].read_text())["groups"]
+    return [rule for group in groups for rule in group["rules"] if "alert" in rule]
 
 
 def plain(template: str) -> str:

@@ -70,16 +70,19 @@
       unit: s
       empty: kube-scheduler has not asked Muster
     - title: Requests to the API server that failed
-      query: sum by (verb, resource, code) (rate(muster_api_requests_total{code!~"2.."}[5m]))
+      # Muster expects missing kinds and objects (404), conflicts (409) and expired lists (410).
+      query: sum by (verb, resource, code) (rate(muster_api_requests_total{code!~"2..|404|409|410"}[5m])) > 0
       legend: "{{verb}} {{resource}} {{code}}"
       unit: reqps
       empty: No request has failed
 - title: Health
   panels:
     - title: GPUs with a fault
-      query: count by (kind) (max by (UUID, kind) (muster_gpu_fault{severity=~"degraded|fatal"}))
+      # Only Muster's driver reports the kind of a fault. The scheduler counts failed GPUs on all nodes.
+      query: >-
+        count by (kind) (max by (UUID, kind) (muster:gpu_fault:info))
+        or label_replace(sum(max by (model) (muster_gpus{state="failed"})) > 0, "kind", "all failed GPUs", "", "")
       legend: "{{kind}}"
-      stacked: true
       empty: No GPU has a fault
     - title: Nodes that can't be planned on
       query: max(muster_rejected_nodes)
@@ -92,18 +95,15 @@
 - title: Devices
   panels:
     - title: GPU use
-      # A GPU has a series for each pod that shares it, and its memory one for each MIG device too.
-      query: avg by (Hostname) (max by (Hostname, UUID) (DCGM_FI_DEV_GPU_UTIL))
-      legend: "{{Hostname}}"
-      unit: percent
-      empty: Prometheus has no metrics of GPUs
-    - title: GPU memory in use
-      query: >-
-        sum by (Hostname) (max by (Hostname, UUID) (DCGM_FI_DEV_FB_USED{GPU_I_ID=""}))
-        / sum by (Hostname) (max by (Hostname, UUID) (DCGM_FI_DEV_FB_USED{GPU_I_ID=""} + DCGM_FI_DEV_FB_FREE))
-      legend: "{{Hostname}}"
+      query: avg by (node) (muster:gpu_utilization:ratio)
+      legend: "{{node}}"
       unit: percentunit
-      empty: Prometheus has no metrics of GPUs
+      empty: Prometheus has no metrics of GPUs, or lacks Muster's rules
+    - title: GPU memory in use
+      query: sum by (node) (muster:gpu_memory_used:bytes) / sum by (node) (muster:gpu_memory:bytes)
+      legend: "{{node}}"
+      unit: percentunit
+      empty: Prometheus has no metrics of GPUs, or lacks Muster's rules
     - title: Replicas that lead
       query: sum(muster_leader)
       legend: leaders

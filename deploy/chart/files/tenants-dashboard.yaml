@@ -35,19 +35,26 @@
 - title: What the GPUs do
   panels:
     - title: GPU use
-      query: avg by (tenant) (max by (tenant, UUID) (DCGM_FI_DEV_GPU_UTIL{tenant=~"$tenant"}))
-      legend: "{{tenant}}"
-      unit: percent
-      empty: No pod has GPUs, or Prometheus has no metrics of them
-    - title: GPU memory in use
       query: >-
-        sum by (tenant) (max by (tenant, UUID, GPU_I_ID) (DCGM_FI_DEV_FB_USED{tenant=~"$tenant"}))
-        / sum by (tenant) (max by (tenant, UUID, GPU_I_ID) (DCGM_FI_DEV_FB_TOTAL{tenant=~"$tenant"}))
+        avg by (tenant) (muster:device_tenant:info{tenant=~"$tenant"}
+        * on (UUID, GPU_I_ID) group_left () muster:device_utilization:ratio)
       legend: "{{tenant}}"
       unit: percentunit
-      empty: No pod has GPUs, or Prometheus has no metrics of them
+      empty: No pod has GPUs, or Prometheus lacks their metrics or Muster's rules
+    - title: GPU memory in use
+      query: >-
+        sum by (tenant) (muster:device_tenant:info{tenant=~"$tenant"}
+        * on (UUID, GPU_I_ID) group_left () muster:device_memory_used:bytes)
+        / sum by (tenant) (muster:device_tenant:info{tenant=~"$tenant"}
+        * on (UUID, GPU_I_ID) group_left () muster:device_memory:bytes)
+      legend: "{{tenant}}"
+      unit: percentunit
+      empty: No pod has GPUs, or Prometheus lacks their metrics or Muster's rules
     - title: Power
-      query: sum by (tenant) (max by (tenant, UUID) (DCGM_FI_DEV_POWER_USAGE{tenant=~"$tenant"}))
+      # The pods on a GPU get equal parts of its power.
+      query: >-
+        sum by (tenant) (muster:device_pod:info{tenant=~"$tenant"} * on (UUID) group_left ()
+        (muster:gpu_power:watts / on (UUID) count by (UUID) (muster:device_pod:info)))
       legend: "{{tenant}}"
       unit: watt
-      empty: No pod has GPUs, or Prometheus has no metrics of them
+      empty: No pod has GPUs, or Prometheus lacks their metrics or Muster's rules

@@ -14,7 +14,7 @@ from scheduler.explain import explain_free_gpus, unavailable_gpus
 from scheduler.kueue import workload_gang
 from scheduler.objects import kueue
 from scheduler.service.loop import control_loop
-from scheduler.service.metrics import fleet, gauges, reservations, tenants, usage, waste
+from scheduler.service.metrics import fleet, gauges, pod_owners, reservations, tenants, usage, waste
 
 
 @dataclass(slots=True, eq=False)
@@ -59,6 +59,7 @@ class Cluster(registry.Collector):
         if loop is not None:
             yield from self._gauges(loop)
             yield from usage.families(loop.current_account() if leads else accounts.Account())
+            yield pod_owners.family(loop.machine.held if leads else (), loop.tracked)
         yield GaugeMetricFamily(
             "muster_scrape_duration_seconds",
             "Time taken to compute the cluster, queue and tenant gauges for this scrape. The control loop "

@@ -26,14 +26,15 @@ from tests.driver.metrics import samples
 from tests.driver.on_nodes import live
 from tests.hardware import library, machine, sysfs
 from tests.patience import patient
+from tests.service.metrics import scraped
 from tests.testbed import build
 from tests.testbed.machine import ports, process
 from tests.testbed.parts import prometheus
+from tools.manual.alerts import FILES
 
 # The first of them compiles Prometheus.
 pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.timeout(1200)]
 
-RULES = Path(__file__).parents[3] / "deploy/driver/alerts.yaml"
 NAME = "node-a"
 
 KUBECONFIG = """apiVersion: v1
@@ -133,7 +134,7 @@ def engine() -> Iterator[tuple[prometheus_client.Gauge, int]]:
 @pytest.fixture
 def watched(tmp_path: Path, command: Command, engine: tuple[Any, int]) -> Iterator[prometheus.Prometheus]:
     """Prometheus with our rules, which do not wait here until they fire."""
-    rules = yaml.safe_load(RULES.read_text())
+    rules = {"groups": scraped.groups(FILES["common"], FILES["driver"])}
     for group in rules["groups"]:
         for rule in group["rules"]:
             rule.pop("for", None)
@@ -166,13 +167,13 @@ def use(command: Command, gpu: int, share: float) -> None:
 
 
 def test_memory_above_70_percent(watched: prometheus.Prometheus, command: Command) -> None:
-    use(command, 3, 0.69)
+    use(command, 7, 0.69)
     use(command, 4, 0.72)
     (labels,) = live.wait("the alert", lambda: firing(watched, "MusterGpuMemoryAbove70Percent"), 20)
-    assert (labels["gpu"], labels["Hostname"]) == ("4", NAME)
-    use(command, 3, 0.71)
+    assert labels["node"] == NAME
+    use(command, 7, 0.71)
     live.wait("both alerts", lambda: len(firing(watched, "MusterGpuMemoryAbove70Percent")) == 2, 20)
-    use(command, 3, 0.1)
+    use(command, 7, 0.1)
     use(command, 4, 0.1)
     live.wait("the alerts end", lambda: not firing(watched, "MusterGpuMemoryAbove70Percent"), 20)
 
@@ -188,7 +189,7 @@ def test_inference_pods_are_judged_by_their_cache(
         use(command, gpu, 0.9)
     settled(watched, "count(DCGM_FI_DEV_FB_USED > 60000)", 2)
     (labels,) = live.wait("the alert", lambda: firing(watched, "MusterGpuMemoryAbove70Percent"), 20)
-    assert (labels["pod"], labels["dra_claim_name"], labels["gpu"]) == ("train-0", "claim-7", "7")
+    assert (labels["namespace"], labels["workload"]) == ("ml", "pod-train-0")
     assert not firing(watched, "MusterKvCacheAbove70Percent")
     cache.set(0.8)
     (labels,) = live.wait("the alert", lambda: firing(watched, "MusterKvCacheAbove70Percent"), 20)

@@ -5,4 +5,7 @@ import re
 from tools.manual import alerts, sources
 
 ALERTS = tuple(alerts.FILES.values())
-QUERIES = re.findall(r"(?m)^\| [^|]+\? \| `(.+)` \|$", (sources.ROOT / "docs/reference/monitoring.md").read_text())
+PAGE = (sources.ROOT / "docs/reference/monitoring.md").read_text()
+RECORDED = re.findall(r"(?m)^\| `(muster:\S+)` \| ([^|]+) \|", PAGE)
+"""Each recorded series with the text that lists its labels."""
+QUERIES = re.findall(r"(?m)^\| [^|]+\? \| `(.+)` \|$", PAGE)

@@ -2,23 +2,16 @@
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Iterator
-from http import server
 from pathlib import Path
 
 import pytest
-import yaml
 
-from tests.service.metrics import documented
-from tests.testbed import build
-from tests.testbed.machine import process
-from tests.testbed.parts import prometheus
+from tests.service.metrics import documented, scraped
 
 # The first of them compiles Prometheus.
 pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.timeout(1200)]
 
-GPU, POOL = '{Hostname="n",gpu="0",namespace="ml",pod="p"}', '{pool="ml/chat",tenant="research"}'
+GPU, POOL = '{Hostname="n",UUID="GPU-0",namespace="ml",pod="p"}', '{pool="ml/chat",tenant="research"}'
 
 
 def slow(name: str, limit: str, labels: str = "") -> dict[str, tuple[float, float]]:
@@ -89,70 +82,23 @@ SAMPLES: dict[str, dict[str, tuple[float | None, float]]] = {
 """Series by the alert that they raise, each with its value while all is well (None: there is none), and afterwards."""
 
 
-class Page(server.ThreadingHTTPServer):
-    """Serves the samples at a free port."""
-
-    text = ""
-
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), Answer)
-
-    def show(self, state: int) -> None:
-        """Show the first or the second value of each series."""
-        values = {name: pair[state] for series in SAMPLES.values() for name, pair in series.items()}
-        self.text = "".join(f"{name} {value}\n" for name, value in values.items() if value is not None)
+def page(state: int) -> str:
+    """Return the first or the second value of each series."""
+    values = {name: pair[state] for series in SAMPLES.values() for name, pair in series.items()}
+    return "".join(f"{name} {value}\n" for name, value in values.items() if value is not None)
 
 
-class Answer(server.BaseHTTPRequestHandler):
-    server: Page
+def test_each_alert_fires_for_its_cause_and_not_before(tmp_path: Path) -> None:
+    groups, target = scraped.groups(*documented.ALERTS), scraped.Target(page(0))
+    alerts = {rule["alert"] for group in groups for rule in group["rules"] if "alert" in rule}
+    assert SAMPLES.keys() | {"MusterNoLeader", "MusterTargetMissing"} == alerts, "test_dashboards.py stops targets"
+    with scraped.site(tmp_path, groups, {"all": target}) as site:
 
-    def do_GET(self) -> None:
-        self.send_response(200)
-        self.send_header("Content-Type", "text/plain; version=0.0.4")
-        self.end_headers()
-        self.wfile.write(self.server.text.encode())
+        def firing() -> dict[str, str]:
+            return {alert["labels"]["alertname"]: str(alert["annotations"]) for alert in site.running.alerts()}
 
-    def log_message(self, *_: object) -> None:
-        """Say nothing."""
-
-
-@pytest.fixture
-def page() -> Iterator[Page]:
-    with Page() as page:
-        page.show(0)
-        thread = threading.Thread(target=page.serve_forever)
-        thread.start()
-        yield page
-        page.shutdown()
-        thread.join()
-
-
-def test_each_alert_fires_for_its_cause_and_not_before(page: Page, tmp_path: Path) -> None:
-    build.binary("prometheus")
-    groups = [group for path in documented.ALERTS for group in yaml.safe_load(path.read_text())["groups"]]
-    alerts = {rule["alert"]: rule for group in groups for rule in group["rules"]}
-    assert SAMPLES.keys() | {"MusterNoLeader"} == alerts.keys(), "test_prometheus.py stops the leader"
-    for rule in alerts.values():
-        rule.pop("for", None)
-    rules = tmp_path / "rules.yaml"
-    rules.write_text(yaml.safe_dump({"groups": groups}))
-    parts = process.Group(tmp_path)
-    try:
-        scrapes = [prometheus.static("all", f"127.0.0.1:{page.server_port}")]
-        running = prometheus.start(parts, tmp_path / "prometheus", scrapes, [rules])
-
-        def reach(wanted: set[str]) -> None:
-            """Wait until just these alerts fire; their texts have to be whole."""
-            firing = {}
-            for _ in process.until(30, 0.3):
-                firing = {alert["labels"]["alertname"]: str(alert["annotations"]) for alert in running.alerts()}
-                if firing.keys() == wanted and running.value("count_over_time(muster_rejected_nodes[1h]) >= 2"):
-                    break
-            assert firing.keys() == wanted
-            assert not [text for text in firing.values() if "error expanding" in text or "<no value>" in text]
-
-        reach(set())
-        page.show(1)
-        reach(set(SAMPLES))
-    finally:
-        parts.close()
+        scraped.eventually(lambda: site.running.value("count_over_time(muster_rejected_nodes[1h]) >= bool 3"), 1)
+        scraped.eventually(firing, {})
+        target.text = page(1)
+        scraped.eventually(lambda: firing().keys() ^ SAMPLES.keys(), set())
+        assert not [text for text in firing().values() if "error expanding" in text or "<no value>" in text]

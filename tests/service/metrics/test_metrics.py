@@ -208,3 +208,23 @@ def fetch(url: str) -> str:
 )
 def test_a_resource_is_read_from_the_path(path: str, wanted: str) -> None:
     assert requests.resource(path) == wanted
+
+
+async def test_running_pods_have_their_tenant_and_workload(home: live.Cluster) -> None:
+    await home.start()
+    replica, alone = live.pod("chat-abc-x"), live.pod("alone")
+    owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "chat-abc", "uid": "1", "controller": True}
+    replica["metadata"] |= {"ownerReferences": [owner], "labels": {"pod-template-hash": "abc"}}
+    alone["metadata"]["labels"] = {"muster.dev/tenant": "vision"}
+    await home.create(*pods("g", 2), replica, alone)
+    await home.bound("g-0", "g-1", "chat-abc-x", "alone")
+    await home.create(*pods("waits", 2))
+    await reaches(home, 1, "gangs", state="Waiting")
+    assert home.scheduler is not None
+    [family] = (each for each in home.scheduler.meters.registry.collect() if each.name == "muster_pod_info")
+    assert sorted(tuple(sample.labels.values()) for sample in family.samples) == [
+        ("default", "alone", "vision", "pod-alone"),
+        ("default", "chat-abc-x", "default", "deployment-chat"),
+        ("default", "g-0", "default", "gang-g"),
+        ("default", "g-1", "default", "gang-g"),
+    ]

@@ -15,7 +15,7 @@ from dra_driver.health import model, severity
 from dra_driver.metrics import dcgm, own, rows, users
 from tests.driver import host
 from tests.patience import patient
-from tests.service.metrics import documented, quota_file
+from tests.service.metrics import documented, quota_file, scraped
 from tests.support import driver_readings, live
 from tests.testbed import build
 from tests.testbed.machine import ports, process
@@ -25,7 +25,6 @@ from tests.web import given
 # The first of them compiles Prometheus.
 pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.timeout(1200)]
 
-RULES = Path(__file__).parents[3] / "deploy/scheduler/alerts.yaml"
 CHART = Path(__file__).parents[3] / "deploy/chart/files"
 SLOW = ("MusterExtenderSlow", "MusterTurnsSlow", "MusterGangsBoundLate")
 DASHBOARDS = ("dashboard.yaml", "tenants-dashboard.yaml")
@@ -46,7 +45,7 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
 
 def rules(folder: Path) -> Path:
     """Write our rules so that they do not wait until they fire, and days are seconds."""
-    rules = yaml.safe_load(RULES.read_text())
+    rules = {"groups": scraped.groups(*documented.ALERTS)}
     for group in rules["groups"]:
         for rule in group["rules"]:
             rule.pop("for", None)
@@ -164,6 +163,10 @@ async def test_every_panel_shows_data(home: live.Cluster, tmp_path: Path) -> Non
                 ):
                     pass
         for title, query in panels():
+            if title == "Requests to the API server that failed":
+                await until(lambda: running.query('rate(muster_api_requests_total{code="404"}[5m])'))
+                assert not await asyncio.to_thread(running.query, query), "kinds that are not installed are no failure"
+                continue
 
             def has_data(query: str = query) -> bool:
                 return any(sample["value"][1] != "NaN" for sample in running.query(query))

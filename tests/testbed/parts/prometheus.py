@@ -47,6 +47,10 @@ class Prometheus:
     def alerts(self) -> list[dict[str, Any]]:
         return list(self._get("alerts")["alerts"])
 
+    def rule_errors(self) -> dict[str, str]:
+        rules = (rule for group in self._get("rules")["groups"] for rule in group["rules"])
+        return {rule["name"]: rule["lastError"] for rule in rules if rule["health"] == "err"}
+
     def _get(self, what: str, **params: str) -> Any:
         asked = f"{self.url}/api/v1/{what}?{urllib.parse.urlencode(params)}"
         with urllib.request.urlopen(asked, timeout=10.0) as said:

@@ -62,7 +62,7 @@ Prometheus for several clusters tells them apart by the label `cluster`; without
 
 {{/* A query with every metric of it limited to the cluster that is chosen. */}}
 {{- define "muster.ofCluster" -}}
-{{- $metric := `\b((?:muster_|DCGM_|ALERTS)\w*)` }}
+{{- $metric := `\b((?:muster[_:]|ALERTS)[\w:]*)` }}
 {{- $query := regexReplaceAll (print $metric `\{`) . `$1{cluster="$$cluster", ` }}
-{{- regexReplaceAll (print $metric `([^\w{]|$)`) $query `$1{cluster="$$cluster"}$2` }}
+{{- regexReplaceAll (print $metric `([^\w:{]|$)`) $query `$1{cluster="$$cluster"}$2` }}
 {{- end }}

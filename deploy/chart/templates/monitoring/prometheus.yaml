@@ -1,5 +1,6 @@
 {{- if .Values.monitoring.operator }}
-{{- range $part, $enabled := dict "scheduler" (include "muster.schedules" .) "driver" (include "muster.hasDriver" .) "gateway" (.Values.gateway).enabled }}
+{{- $parts := dict "scheduler" (include "muster.schedules" .) "driver" (include "muster.hasDriver" .) "gateway" (.Values.gateway).enabled }}
+{{- range $part, $enabled := set $parts "common" (values $parts | compact) }}
 {{- if $enabled }}
 ---
 apiVersion: monitoring.coreos.com/v1
@@ -12,6 +13,8 @@ metadata:
   {{- end }}
 spec:
 {{ $.Files.Get (printf "files/%s-alerts.yaml" $part) | indent 2 }}
+{{- end }}
+{{- if and $enabled (ne $part "common") }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
