@@ -30,14 +30,14 @@ def groups(*paths: Path) -> list[dict[str, Any]]:
 
 
 def eventually(ask: Callable[[], object], wanted: object) -> None:
-    for _ in process.until(patient(30), 0.2):
+    for _ in process.until(patient(20), 0.2):
         if ask() == wanted:
             return
     found = ask()
     assert found == wanted, f"{found} instead of {wanted}"
 
 
-class Site(server.ThreadingHTTPServer):
+class Site(server.HTTPServer):
     """Serves each target under its name, which is also its `instance`."""
 
     request_queue_size = 128
@@ -64,6 +64,8 @@ class Site(server.ThreadingHTTPServer):
 
 class _Answer(server.BaseHTTPRequestHandler):
     server: Site
+    wbufsize = -1
+    timeout = 5
 
     def do_GET(self) -> None:
         text = self.server.targets.get(self.path[1:], Target(None)).text

@@ -47,6 +47,11 @@ SAMPLES: dict[str, dict[str, tuple[float | None, float]]] = {
         'muster_excluded_nodes{reason="Cordoned"}': (1, 1),
     },
     "MusterPrometheusFailing": {"muster_prometheus_failing": (0, 1)},
+    "MusterDecisionLogEnded": {"muster_decision_logs_ended_total": (0, 1)},
+    "MusterLoopBlocked": {
+        'muster_turn_duration_seconds_count{cluster="blocked"}': (10, 1000),
+        'muster_turn_duration_seconds_bucket{cluster="blocked",le="5.0"}': (10, 999),
+    },
     "MusterExtenderSlow": {**slow("muster_extender_duration_seconds", "0.1", 'verb="filter",')},
     "MusterTurnsSlow": {**slow("muster_turn_duration_seconds", "1")},
     "MusterGangsBoundLate": {**slow("muster_gang_bound_seconds", "30", 'waited="false",')},

@@ -5,6 +5,7 @@ import re
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,8 @@ pytestmark = [pytest.mark.testbed, pytest.mark.timeout(1200)]
 
 MEMORY = "MusterGpuMemoryAbove70Percent"
 OWN_POD = {"namespace": "gpu-operator", "pod": "exporter"}
+SELDOM = {"__scrape_interval__": "5s", "__scrape_timeout__": "5s"}
+"""For pages that never change, so that a busy machine can serve them all."""
 
 SCRAPES: dict[str, Callable[[str], list[Target]]] = {
     "old": lambda node: [Target(exporters.dcgm(node, f'Hostname="{node}"'), OWN_POD)],
@@ -125,8 +128,9 @@ def clusters() -> Iterator[tuple[str, list[Target]]]:
     own = {"namespace": "muster-system", "pod": "muster-scheduler"}
     for number, (name, scrape) in enumerate(SCRAPES.items()):
         engine = Target(f"{KV_CACHES[number % len(KV_CACHES)]} 0.2\n", {"namespace": "ml", "pod": "chat-leader"})
-        replicas = Target(leader, own), Target(STANDBY + "muster_leader 0\n", own)
-        yield name, [*replicas, engine, *(target for node in exporters.NODES for target in scrape(node))]
+        standby = Target(STANDBY + "muster_leader 0\n", own)
+        fixed = standby, engine, *(target for node in exporters.NODES for target in scrape(node))
+        yield name, [Target(leader, own), *(replace(each, labels={**each.labels, **SELDOM}) for each in fixed)]
     engine = Target('vllm:kv_cache_usage_perc{namespace="ml",pod="vllm-a"} 0.2\n')
     yield "file", [Target(Path(__file__).with_name("exporter.prom").read_text(), OWN_POD), engine]
     yield "no-pods", [Target(exporters.dcgm("whole", 'hostname="whole"', pods=False), OWN_POD)]
@@ -166,7 +170,7 @@ def site(chart: list[dict[str, Any]], tmp_path_factory: pytest.TempPathFactory) 
     groups = [group for item in chart if item["kind"] == "PrometheusRule" for group in item["spec"]["groups"]]
     groups += scraped.groups(*(manifests.CHART / f"files/{part}-alerts.yaml" for part in ("driver", "gateway")))
     targets = {
-        f"{name}-{number}": Target(each.text, {**each.labels, "cluster": name}, each.honor_labels)
+        f"{name}-{number}": replace(each, labels={**each.labels, "cluster": name})
         for name, some in clusters()
         for number, each in enumerate(some)
     }

@@ -26,7 +26,7 @@ from tests.web import given
 pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.timeout(1200)]
 
 CHART = Path(__file__).parents[3] / "deploy/chart/files"
-SLOW = ("MusterExtenderSlow", "MusterTurnsSlow", "MusterGangsBoundLate")
+SLOW = ("MusterExtenderSlow", "MusterTurnsSlow", "MusterLoopBlocked", "MusterGangsBoundLate")
 DASHBOARDS = ("dashboard.yaml", "tenants-dashboard.yaml")
 
 
