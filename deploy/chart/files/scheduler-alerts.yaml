@@ -31,6 +31,17 @@ groups:
             These queues admit no Workload. To let them run without Muster, run "kubectl muster bypass". The alert
             lasts until Muster is back; then run "kubectl muster bypass --undo".
 
+      - alert: MusterWebhookDown
+        expr: max by (cluster) (muster_webhook_up) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: The API server gets no answer from Muster's webhook
+          description: >-
+            New pods bypass the queue and the quotas, unless the admission policy gates them. Run
+            `kubectl muster doctor`, and check the webhook's certificate and the network path from the API server.
+
       - alert: MusterTwoLeaders
         expr: sum by (cluster) (muster_leader) > 1
         for: 1m

@@ -33,6 +33,7 @@ def budget(tenant: str, used: float) -> dict[str, tuple[float, float]]:
 SAMPLES: dict[str, dict[str, tuple[float | None, float]]] = {
     "MusterTwoLeaders": {'muster_leader{replica="a"}': (1, 1), 'muster_leader{replica="b"}': (0, 1)},
     "MusterKueueBlocked": {'muster_kueue_workloads{cluster="down"}': (0, 3), "muster_kueue_workloads": (3, 3)},
+    "MusterWebhookDown": {"muster_webhook_up": (1, 0)},
     "MusterMirrorStale": {'muster_mirror_age_seconds{kind="pods"}': (0, 61)},
     "MusterApiRefuses": {'muster_api_requests_total{verb="list",resource="pods",code="403"}': (0, 9)},
     "MusterApiFails": {'muster_api_requests_total{verb="list",resource="pods",code="none"}': (0, 90)},

@@ -213,7 +213,9 @@ def test_a_resource_is_read_from_the_path(path: str, wanted: str) -> None:
 async def test_running_pods_have_their_tenant_and_workload(home: live.Cluster) -> None:
     await home.start()
     replica, alone = live.pod("chat-abc-x"), live.pod("alone")
-    owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "chat-abc", "uid": "1", "controller": True}
+    # The garbage collector only checks that some object has the owner's UID.
+    uid = (await home.api.get("/api/v1/namespaces/default"))["metadata"]["uid"]
+    owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "chat-abc", "uid": uid, "controller": True}
     replica["metadata"] |= {"ownerReferences": [owner], "labels": {"pod-template-hash": "abc"}}
     alone["metadata"]["labels"] = {"muster.dev/tenant": "vision"}
     await home.create(*pods("g", 2), replica, alone)
