@@ -1,45 +1,18 @@
 # Alert rules over the metrics of muster-dra-driver, as a rule file of Prometheus. The `groups` below are also the whole
 # `spec` of a PrometheusRule object of the Prometheus operator.
-#
-# Scrape with honor_labels: true (honorLabels of a ServiceMonitor or PodMonitor): the labels namespace, pod and container
-# are those of the pod that uses the device, not those of the driver's own pod.
+# The alert for GPU memory is in deploy/chart/files/common-alerts.yaml.
 groups:
   - name: muster-gpu
     rules:
-      # Memory in use, not DCGM_FI_DEV_MEM_COPY_UTIL, which is how busy the memory bus is. Inference engines take about
-      # 90 % of the memory when they start and keep it, so pods that tell the use of their KV cache are judged by that.
-      # When Prometheus 2 scrapes, the Python client library may replace the colon in that metric's name.
-      - alert: MusterGpuMemoryAbove70Percent
+      # A fault lasts while its driver is down, which the fault itself may have caused.
+      - record: muster:gpu_fault:info
         expr: >-
-          (DCGM_FI_DEV_FB_USED / (DCGM_FI_DEV_FB_USED + DCGM_FI_DEV_FB_FREE)) > 0.70
-          unless on (cluster, namespace, pod) (vllm:kv_cache_usage_perc{pod!=""} or vllm_kv_cache_usage_perc{pod!=""})
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: >-
-            GPU {{ $labels.gpu }}{{ with $labels.GPU_I_PROFILE }} ({{ . }}){{ end }} of {{ $labels.Hostname }} has
-            {{ $value | humanizePercentage }} of its memory in use
-          description: >-
-            The GPU is used by pod {{ $labels.namespace }}/{{ $labels.pod }}, claim
-            {{ $labels.dra_claim_namespace }}/{{ $labels.dra_claim_name }}, tenant {{ $labels.tenant }}. These names are
-            empty if no pod holds the device. The program may run out of GPU memory. Give it a larger GPU or partition,
-            or use a smaller batch.
-
-      - alert: MusterKvCacheAbove70Percent
-        expr: max by (cluster, namespace, pod, model_name) (vllm:kv_cache_usage_perc or vllm_kv_cache_usage_perc) > 0.70
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: >-
-            Pod {{ $labels.namespace }}/{{ $labels.pod }} has {{ $value | humanizePercentage }} of its KV cache in use
-          description: Requests will soon be queued or preempted. Add replicas of {{ $labels.model_name }}.
+          group by (cluster, job, instance, Hostname, gpu, UUID, kind, value)
+          (muster_gpu_fault{severity=~"degraded|fatal"} > 0
+          or (muster:gpu_fault:info and on (cluster, job, instance) up == 0))
 
       - alert: MusterGpuUnhealthy
-        expr: >-
-          max by (cluster, Hostname, gpu, UUID, kind, value, severity)
-          (muster_gpu_fault{severity=~"degraded|fatal"}) > 0
+        expr: max by (cluster, Hostname, gpu, UUID, kind, value) (muster:gpu_fault:info)
         for: 1m
         labels:
           severity: critical

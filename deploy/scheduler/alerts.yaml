@@ -31,6 +31,17 @@ groups:
             These queues admit no Workload. To let them run without Muster, run "kubectl muster bypass". The alert
             lasts until Muster is back; then run "kubectl muster bypass --undo".
 
+      - alert: MusterWebhookDown
+        expr: max by (cluster) (muster_webhook_up) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: The API server gets no answer from Muster's webhook
+          description: >-
+            New pods bypass the queue and the quotas, unless the admission policy gates them. Run
+            `kubectl muster doctor`, and check the webhook's certificate and the network path from the API server.
+
       - alert: MusterTwoLeaders
         expr: sum by (cluster) (muster_leader) > 1
         for: 1m
@@ -155,8 +166,33 @@ groups:
             `kubectl muster doctor` shows the error. Check the server at --prometheus, its credentials, and that it
             scrapes the GPU exporter. This alert cannot fire if the server that evaluates it is down itself.
 
+      - alert: MusterDecisionLogEnded
+        # A log can end before the first scrape, and stays ended for the term, so an increase would say too little.
+        expr: muster_decision_logs_ended_total > 0 and on (cluster, instance) muster_leader == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} could not write its decision log"
+          description: >-
+            Scheduling goes on, but later decisions cannot be replayed. The volume of --audit-folder is full, stalled or
+            not writable. Repair it and restart this replica, which ends the alert.
+
   - name: muster-speed
     rules:
+      - record: muster:long_turns:total
+        expr: muster_turn_duration_seconds_count - ignoring (le) muster_turn_duration_seconds_bucket{le=~"5|5.0"}
+
+      - alert: MusterLoopBlocked
+        # One long iteration among many short ones changes no percentile.
+        expr: increase(muster:long_turns:total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: An iteration of the control loop of {{ $labels.instance }} took more than 5 seconds
+          description: >-
+            Webhook calls to this replica timed out meanwhile, so pods may have bypassed the queue. Check whether the
+            scheduler has enough CPU.
+
       - alert: MusterExtenderSlow
         expr: >-
           histogram_quantile(0.99, sum by (cluster, le, instance, verb)
