@@ -9,7 +9,7 @@ clientConnection:
 leaderElection:
   leaderElect: true
 extenders:
-  # Which node suits a pod that kube-scheduler gives GPUs itself, and who may be evicted for it: whole gangs or none.
+  # Which node suits a pod that kube-scheduler gives GPUs itself, and who may be evicted for it: no gang is broken.
   - urlPrefix: https://10.96.0.100:9443
     filterVerb: filter
     prioritizeVerb: prioritize

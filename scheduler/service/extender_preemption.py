@@ -1,13 +1,14 @@
 """Data for the extender's preempt verb: which pods kube-scheduler may preempt, and what that would free."""
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from scheduler.common.apiserver import timestamps
 from scheduler.gang.constraints import pool_replicas
 from scheduler.gang.queries import gang_times
 from scheduler.lifecycle import cooldowns
+from scheduler.model import gangs
 from scheduler.objects import pods
 from scheduler.service.loop import control_loop
 from scheduler.snapshot import snapshots
@@ -53,8 +54,8 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         workload = self.loop.tracked[key].workload
         if cooldowns.ends_at(workload) > time.time():
             raise KeyError(key)
-        alive = [member.pod.uid for member in workload.members if not member.pod.gone]
-        return answers.Holder(tuple(alive), held[key].placement.grants)
+        alive = [member.pod for member in workload.members if not member.pod.gone]
+        return answers.Holder(tuple(pod.uid for pod in alive), held[key].placement.grants, _spare(workload.gang, alive))
 
     def _recognised(self, pod: pods.Pod) -> answers.Holder:
         """Return, on a standby replica, the pods that are evicted with a pod and the capacity that this frees.
@@ -74,7 +75,7 @@ class HoldersByPod(Mapping[str, answers.Holder]):
                 ):
                     raise KeyError(pod.uid)
                 grants = tuple(grant for entry in alive for grant in self._grants(entry))
-                return answers.Holder(tuple(entry.uid for entry in alive), grants)
+                return answers.Holder(tuple(entry.uid for entry in alive), grants, _spare(workload.gang, alive))
         return self._alone(pod)
 
     def _alone(self, pod: pods.Pod) -> answers.Holder:
@@ -90,3 +91,14 @@ class HoldersByPod(Mapping[str, answers.Holder]):
                 holders += [f"claim/{claim.uid}/{pool}" for pool in sorted(self.loop.foreign.pools.get(claim.uid, ()))]
         grants = (books.taken(holder) for holder in holders)
         yield from (grant for grant in grants if grant is not None)
+
+
+def _spare(gang: gangs.Gang | None, members: Iterable[pods.Pod]) -> int:
+    """Return how many pods a gang can lose, whichever kube-scheduler picks. That needs interchangeable pods."""
+    if gang is None or gang.protected_pods or len(gang.roles) > 1:
+        return 0
+    [role], division = gang.roles, gang.division
+    if role.segment or role.followers or division.segments or division.leaders:
+        return 0
+    minimum = max((gang.working_minimum, *(each.pods for each in division.minimums)))
+    return max(0, sum(bool(pod.node) and not pod.deleting for pod in members) - minimum)

@@ -145,6 +145,16 @@ def around(fleet: topologies.Topology, key: str, nodes: Iterable[int]) -> list[s
     return [fleet.nodes[row].name for row in np.flatnonzero(inside)]
 
 
+def avoided_taints(
+    fleet: topologies.Topology, tolerations: tuple[node_constraints.Toleration, ...]
+) -> NDArray[np.int64]:
+    """Count on each node the taints that a pod with `tolerations` should avoid, such as PreferNoSchedule."""
+    column = labelled(fleet, node_constraints.AVOIDED)
+    taints = (() if value is None else value.split(",") for value in column.values)
+    counts = [sum(node_constraints.avoided_by(taint, tolerations) for taint in own) for own in taints]
+    return np.array(counts, dtype=np.int64)[column.code]
+
+
 def compared(fleet: topologies.Topology, key: str) -> Column[str | None]:
     """Return each node's value of an inter-pod topology key. For the hostname key, the node name is used."""
     if key == levels.IMEX_REACH:

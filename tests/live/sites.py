@@ -86,6 +86,11 @@ class Site:
         self.home.parts.stop("kube-scheduler")
         self.home.control.start_scheduler({"extenders": self.extenders(guarded)})
 
+    def schedule_alone(self) -> None:
+        """Restart kube-scheduler without an extender."""
+        self.home.parts.stop("kube-scheduler")
+        self.home.control.start_scheduler()
+
     def start_muster(self, *options: str) -> process.Process:
         """Run the command and wait until it is synced."""
         return self.home.parts.start(NAME, self.argv(*options), ready=self.ready, deadline_s=READY_S, cwd=ROOT)

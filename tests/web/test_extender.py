@@ -256,3 +256,15 @@ def test_gpus_are_expected_in_the_order_of_the_slices() -> None:
         ]
         wanted = [machine.gpus[gpu].name for gpu in first_fit.listed(machine)]
         assert [name for name in published if name in wanted] == wanted
+
+
+def test_a_queued_pod_with_claims_is_refused_only_the_devices_that_others_have() -> None:
+    """It tolerates the cordon of n-1, and another driver serves the unknown node."""
+    queued = answers.QueuedPod(has_claims=True, has_preferences=False, tolerations=(), yields_on=lambda _: False)
+    decided, offered = dataclasses.replace(given.decided(), queued=lambda _: queued), [*NAMES, "unknown"]
+    decided.snapshot.take(snapshots.Grant(0, 0b0111, 1000))
+    decided.snapshot.set_up(1, False)
+    assert decided.filter(given.pod(2), offered).feasible == offered[1:]
+    assert list(decided.preempt(given.pod(2), dict.fromkeys(offered, ("v",)))) == offered[1:]
+    two_or_one = requests.PodRequest(gpus=2, alternatives=(requests.PodRequest(gpus=1),))
+    assert dataclasses.replace(decided, wanted=lambda _: two_or_one).filter(given.pod(), offered).feasible == offered

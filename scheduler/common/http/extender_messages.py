@@ -4,7 +4,7 @@ The Go structs have no tags, so their keys are capitalised; the objects inside t
 Go sends `null` for every empty list and map.
 """
 
-from typing import Annotated, TypeVar
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 
@@ -23,19 +23,25 @@ CRITICAL = 2_000_000_000
 """The priority of `system-cluster-critical`. User-defined classes go up to half of it."""
 
 
-class Owner(msgspec.Struct, gc=False):
+class Owner(msgspec.Struct, rename="camel", gc=False):
     """An owner reference."""
 
     kind: str = ""
+    api_version: str = ""
+    name: str = ""
+    uid: str = ""
+    controller: bool | None = None
 
 
 class Metadata(msgspec.Struct, rename="camel", gc=False):
-    """A pod's identity and owner references."""
+    """A pod's identity, owner references, labels and annotations."""
 
     name: str = ""
     namespace: str = ""
     uid: str = ""
     owner_references: tuple[Owner, ...] | None = None
+    labels: dict[str, str] | None = None
+    annotations: dict[str, str] | None = None
 
 
 class Resources(msgspec.Struct):
@@ -81,6 +87,10 @@ class PodSpec(msgspec.Struct, rename="camel"):
     resource_claims: list[PodClaim] | None = None
     scheduling_gates: list[Gate] | None = None
     priority: int | None = None
+    restart_policy: str | None = None
+    affinity: dict[str, Any] | None = None
+    tolerations: list[dict[str, Any]] | None = None
+    topology_spread_constraints: list[dict[str, Any]] | None = None
 
 
 class PodStatus(msgspec.Struct, rename="camel"):

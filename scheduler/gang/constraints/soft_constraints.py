@@ -343,10 +343,7 @@ def _avoided(
     A node gets a penalty for each untolerated PreferNoSchedule taint, and for each level in `spread` at which it has no
     domain.
     """
-    column = node_masks.labelled(fleet, node_constraints.AVOIDED)
-    taints = (() if value is None else value.split(",") for value in column.values)
-    asks = [sum(node_constraints.avoided_by(taint, tolerations) for taint in own) for own in taints]
-    counts = np.array(asks, dtype=np.int64)[column.code]
+    counts = node_masks.avoided_taints(fleet, tolerations)
     for level in filter(None, map(fleet.tree.level_index, spread)):
         counts += fleet.tree.ancestor[level] < 0
     return tuple(_names(fleet, counts > most) for most in _some(np.union1d(counts, [0])))

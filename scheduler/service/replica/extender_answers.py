@@ -1,16 +1,20 @@
 """Supplies the scheduler extender with the decision machine's snapshot, the plans, and the pods' device requests."""
 
+import functools
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+
+import msgspec
 
 from scheduler.cluster import caches, mirror
 from scheduler.common.http import extender_messages
-from scheduler.model import requests
+from scheduler.model import plugin_resources, requests
+from scheduler.objects import pods
 from scheduler.service import extender_preemption
 from scheduler.service.loop import control_loop
 from scheduler.web.extender_api import answers
 from scheduler.web.pod_rules import extended_requests
-from scheduler.workloads import outlines
+from scheduler.workloads import outlines, services
 
 REMEMBERED = 100_000
 """The maximum number of cached pod requests."""
@@ -47,6 +51,7 @@ class ExtenderAnswers:
                 self.requested,
                 core.foreign.short,
                 unhealthy=loop.health.excluded,
+                queued=functools.partial(_queued, loop),
             )
         return self._answers
 
@@ -65,7 +70,7 @@ class ExtenderAnswers:
         loop = self.loop()
         known = loop.cache.pod((pod.metadata.namespace, pod.metadata.name)) if loop else None
         if loop is None or known is None or known.uid != uid:
-            return extended_requests.from_containers(pod, "nvidia.com/gpu")
+            return _unmirrored_request(pod)
         if known.gates and pod.spec is not None and not pod.spec.scheduling_gates:
             return None  # the mirror is stale: a leader has ungated the pod and pinned it to its node
         try:
@@ -73,6 +78,8 @@ class ExtenderAnswers:
         except outlines.NotYet:
             return None
         except ValueError as error:
+            if known.plugin_devices:  # An error would fail the pod, or let it preempt a part of a gang.
+                return None
             raise extender_messages.BadRequest(f"pod {known.key}: {error}") from None
         if request is not None and request.kind is requests.RequestKind.CPU and not request.nics:
             request = None
@@ -92,6 +99,55 @@ class ExtenderAnswers:
             case "claims" if self._requests:
                 for pod in (cache.pod(key) for key in cache.gangs.users(last)):
                     self._requests.pop(pod.uid if pod is not None else "", None)
+
+
+def _unmirrored_request(pod: extender_messages.Pod) -> requests.PodRequest | None:
+    """Return a pod's request for ``nvidia.com/gpu``, which may count whole GPUs on some nodes and slices on others."""
+    whole = extended_requests.from_containers(pod, plugin_resources.NVIDIA_GPU)
+    if whole is None:
+        return None
+    slices = replace(whole, gpus=0, accelerators=((plugin_resources.NVIDIA_GPU, whole.gpus),))
+    return replace(whole, alternatives=(slices,))
+
+
+def _queued(loop: control_loop.ControlLoop, sent: extender_messages.Pod) -> answers.QueuedPod | None:
+    """Describe a pod in kube-scheduler's queue, which the mirror often has not seen yet. Return None if it is gated."""
+    try:
+        pod = loop.cache.pod_of(sent.metadata.uid) or pods.read(msgspec.to_builtins(sent))
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
+        raise extender_messages.BadRequest(f"pod {sent.key}: spec is malformed: {error!r}") from None
+    if pod.gates and (sent.spec is None or sent.spec.scheduling_gates):
+        return None
+    return answers.QueuedPod(
+        has_claims=bool(pod.claims) and not pod.plugin_devices,
+        has_preferences=_has_preferences(pod, loop.cache),
+        tolerations=pod.nodes.tolerations,
+        yields_on=lambda node: not sent.essential and _is_gang_starting(loop, node, pod.priority),
+    )
+
+
+def _has_preferences(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether a pod has soft constraints, is selected by those of another, or is a replica, which gets spread."""
+    own = pod.nodes.preferred or pod.wishes or pod.prefers_apart or pod.soft_spreads
+    return bool(
+        own or services.serves(pod, cache.gangs.objects) or cache.wishing.about(pod, cache.namespace_labels(pod))
+    )
+
+
+def _is_gang_starting(loop: control_loop.ControlLoop, node: str, priority: int) -> bool:
+    """Return whether a gang counts on capacity of a node that kube-scheduler still takes for free.
+
+    Until it is ungated, a gang yields to a higher `priority`: it can be planned again without a partial start.
+    """
+    cache, row = loop.cache, loop.machine.snapshot.topology.row.get(node)
+    if any(not pod.node for pod in cache.live.plugins.pods_on(node)):
+        return True
+    for held in () if row is None else loop.machine.held.on_node(row):
+        if held.gang.priority >= priority and (gang := loop.tracked.get(held.gang.name)):
+            there = (cache.pod_of(planned.uid) for planned in gang.planned_pods if planned.node == node)
+            if gang.plan is None or any(pod and not pod.node for pod in there):
+                return True
+    return False
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,9 +1,11 @@
 """The extender's decisions: from plans where there is one, else from the snapshot and the engine's scoring.
 
 A pod with a plan may go to its node only. A pod without one gets from kube-scheduler's allocator the first devices that
-fit, not the best; so its nodes are compared by exactly those devices.
+fit, not the best; so its nodes are compared by exactly those devices. For such a pod the extender only advises: it
+repeats no check that kube-scheduler has made, and its scores yield to soft constraints.
 """
 
+import itertools
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
@@ -11,10 +13,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.common.http import extender_messages
-from scheduler.model import reasons, requests
+from scheduler.model import node_constraints, reasons, requests
 from scheduler.placement import scorings, transactions
 from scheduler.placement.score import cost_rows, feasible
-from scheduler.snapshot import demands, snapshots
+from scheduler.snapshot import demands, node_masks, snapshots
 from scheduler.web.extender_api import extenders, first_fit, node_names
 
 Ints = NDArray[np.int64]
@@ -27,6 +29,7 @@ DOWN = "muster: the node is cordoned or failed"
 UNSUITED = f"muster: {reasons.Reason.NO_SUCH_DEVICE.value}: the node has too few GPUs that match the pod"
 TAKEN = f"muster: {reasons.Reason.GPUS.value}: too few suitable GPUs of the node are free"
 FULL = "muster: CPU, memory, pods, NICs or accelerators of the node do not suffice"
+PLANNED = "muster: the free capacity of the node is planned for a gang that is starting"
 
 REASONS = (NO_GPU_NODE, DOWN, UNSUITED, TAKEN, FULL)
 """Filter failure messages. There are few, because kube-scheduler aggregates identical ones."""
@@ -37,10 +40,38 @@ PASSING = 3
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """A unit of eviction: the UIDs of one pod or of a whole gang, and their allocations."""
+    """A unit of eviction: the UIDs of one pod or of a whole gang, and their allocations.
+
+    The gang keeps running if it loses no more than `spare` pods.
+    """
 
     pods: tuple[str, ...]
     grants: tuple[snapshots.Grant, ...]
+    spare: int = 0
+
+    def can_lose(self, victims: Container[str]) -> bool:
+        lost = sum(uid in victims for uid in self.pods)
+        return lost == len(self.pods) or lost <= self.spare
+
+
+@dataclass(frozen=True, slots=True)
+class QueuedPod:
+    """What limits the extender's answers about a pod in kube-scheduler's queue.
+
+    Attributes
+    ----------
+    has_claims : bool
+        Whether its GPUs come from claims. Otherwise they are a count, which kube-scheduler has checked.
+    has_preferences : bool
+        Whether kube-scheduler scores its nodes by preferred affinity or by a spread.
+    yields_on : callable
+        Returns whether it must leave capacity on a node to a gang that is not bound yet.
+    """
+
+    has_claims: bool
+    has_preferences: bool
+    tolerations: tuple[node_constraints.Toleration, ...]
+    yields_on: Callable[[str], bool]
 
 
 @dataclass(slots=True, eq=False)
@@ -74,6 +105,8 @@ class Answers:
         Returns a pod's request for Muster's devices, or None.
     unhealthy : callable
         Returns the nodes that are closed only to Muster's gangs. They pass the filter for other pods, and rank last.
+    queued : callable
+        Describes a pod in kube-scheduler's queue. Returns None for a gated pod, for which an explanation needs all checks.
     """
 
     snapshot: snapshots.Snapshot
@@ -83,6 +116,7 @@ class Answers:
     wanted: Callable[[extender_messages.Pod], requests.PodRequest | None]
     short: Container[str] = frozenset()
     unhealthy: Callable[[], Iterable[str]] = field(default=tuple, kw_only=True)
+    queued: Callable[[extender_messages.Pod], QueuedPod | None] = field(default=lambda _: None, kw_only=True)
     _rule: cost_rows.Rule = field(init=False)
     _sheet: node_names.NodeAnswers = field(init=False)
     _orders: dict[requests.PodRequest, Order] = field(default_factory=dict)
@@ -93,17 +127,32 @@ class Answers:
         self._rule = first_fit.rule(scorings.RULES[self.score.policy.spec.pods.rule], fleet)
 
     def filter(self, pod: extender_messages.Pod, names: Sequence[str]) -> extenders.FilterVerdict:
-        """Filter nodes for a pod: only its planned node, else nodes with enough free devices, or all if it needs none."""
+        """Filter nodes for a pod: only its planned node, else all but those where it would take devices of others."""
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
             return self._only(planned, names)
         asked = self.wanted(pod)
         if asked is None:
             return extenders.FilterVerdict(names)
-        return self._by_devices(self.score.demand(asked), names, pod.status.nominated_node_name if pod.status else None)
+        nodes, queued = self._sheet.rows(names), self.queued(pod)
+        lacking = np.flatnonzero(~self._fits(asked, nodes))
+        if not len(lacking):
+            return extenders.FilterVerdict(names)
+        causes = np.full(len(nodes), extenders.FITS)
+        # kube-scheduler can see its victims go before Muster does. A refusal would cost the pod its nomination, and
+        # their replacements would be preempted in turn.
+        nominated = pod.status.nominated_node_name if pod.status else None
+        if queued and not queued.has_claims:
+            causes[[at for at in lacking.tolist() if names[at] != nominated and queued.yields_on(names[at])]] = 0
+            return extenders.FilterVerdict(names, causes, (PLANNED,), 1, self._sheet.quoted(names, nodes))
+        causes[lacking] = self._causes(self.score.demand(asked), nodes[lacking])
+        causes[self._is_exempt(queued, nodes, causes)] = extenders.FITS
+        if nominated:
+            causes[self._is(nominated, names, nodes) & (causes >= PASSING)] = extenders.FITS
+        return extenders.FilterVerdict(names, causes, REASONS, PASSING, self._sheet.quoted(names, nodes))
 
     def ranks(self, pod: extender_messages.Pod, names: Sequence[str]) -> extenders.Ranks:
-        """Rank the nodes for a pod, best highest. All ranks are equal for a pod without Muster's devices."""
+        """Rank the nodes for a pod, best highest. All ranks are equal for a pod with preferences, or without GPUs."""
         rows_of = self._sheet.rows(names)
         return extenders.Ranks(names, self._ranked(pod, names, rows_of), rows_of, self._sheet)
 
@@ -112,17 +161,26 @@ class Answers:
         if planned is not None:
             return self._is(planned, names, nodes).astype(np.int64)
         asked = self.wanted(pod)
-        if asked is None:
+        queued = self.queued(pod) if asked else None
+        # The least score, 10 points times the extender's weight, would already outweigh a spread.
+        if asked is None or (queued and queued.has_preferences) or (nodes == node_names.UNKNOWN).all():
             return np.zeros(len(names), dtype=np.int64)
-        return np.where(nodes == node_names.UNKNOWN, 0, self._order(self.score.demand(asked)).place[nodes])
+        order, known = self._order(self.score.demand(asked)), nodes != node_names.UNKNOWN
+        places = order.place[nodes]
+        if queued:
+            # Nodes without a cost, such as those with time slices, share rank 1. Those that are down have rank 0.
+            places = np.where(order.row.cost[nodes] < cost_rows.INFEASIBLE, places, self.snapshot.up[nodes])
+            taints = node_masks.avoided_taints(self.snapshot.topology, queued.tolerations)[nodes] * known
+            places[taints > taints.min()] = 0
+        return np.where(known, places, 0)
 
     def preempt(self, pod: extender_messages.Pod, victims: Mapping[str, Sequence[str]]) -> Mapping[str, Sequence[str]]:
         """Filter kube-scheduler's preemption candidates, and return the victim UIDs of each remaining node.
 
         A planned pod already has its devices, so only its node remains, with victims only if that node is
-        overcommitted. For other pods, a candidate is dropped if it evicts part of a gang or a protected gang, or frees
-        too few devices. A DaemonSet or critical pod may break a gang as a last resort, since it would otherwise wait
-        until the gang ends.
+        overcommitted. For other pods, a candidate is dropped if it evicts part of a gang or a protected gang, or if the
+        filter would still refuse it. A DaemonSet or critical pod may break a gang as a last resort, since it would
+        otherwise wait until the gang ends.
         """
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
@@ -131,7 +189,18 @@ class Answers:
         able = {name: uids for name, uids in victims.items() if self._spares_gangs(uids, held)}
         if not able and pod.essential:
             able = dict(victims)
-        return able if asked is None else self._opened(self.score.demand(asked), able, held)
+        if asked is None:
+            return able
+        checked = {name: able[name] for name in self._refusable(self.queued(pod), asked, list(able))}
+        opened = self._opened(asked, checked, held) if checked else {}
+        return {name: uids for name, uids in able.items() if name in opened or name not in checked}
+
+    def _refusable(self, queued: QueuedPod | None, asked: requests.PodRequest, names: Sequence[str]) -> Iterable[str]:
+        """Return those of `names` that the filter refuses if the pod does not fit there."""
+        if queued and not queued.has_claims:
+            return filter(queued.yields_on, names)
+        nodes = self._sheet.rows(names)
+        return itertools.compress(names, ~self._is_exempt(queued, nodes, self._causes(self.score.demand(asked), nodes)))
 
     def _crowded(self, node: str, uids: Sequence[str]) -> Sequence[str]:
         """Return the proposed victims on a planned pod's node if it is overcommitted and no gang would break, else none."""
@@ -143,12 +212,12 @@ class Answers:
         return {uid: holder for uid, holder in holders if holder is not None}
 
     def _spares_gangs(self, uids: Sequence[str], held: Mapping[str, Holder]) -> bool:
-        """Return whether the victims consist only of entire evictable gangs and pods outside any gang."""
+        """Return whether the victims consist only of entire evictable gangs, their spare pods, and pods outside any gang."""
         every = set(uids)
-        return all(every.issuperset(held[uid].pods) if uid in held else uid not in self.plans for uid in every)
+        return all(held[uid].can_lose(every) if uid in held else uid not in self.plans for uid in every)
 
     def _opened(
-        self, wanted: demands.Demand, victims: Mapping[str, Sequence[str]], held: Mapping[str, Holder]
+        self, asked: requests.PodRequest, victims: Mapping[str, Sequence[str]], held: Mapping[str, Holder]
     ) -> dict[str, Sequence[str]]:
         """Return the nodes that can take the pod once their victims are gone, tried on a copy."""
         trial = transactions.Plan(self.snapshot.copy())
@@ -159,26 +228,24 @@ class Answers:
             for grant in (grant for holder in holders.values() for grant in holder.grants):
                 if grant.node == node:
                     trial.release(grant)
-        fits = feasible.feasible(trial.snapshot, wanted, nodes)
+        fits = np.logical_or.reduce([feasible.feasible(trial.snapshot, way, nodes) for way in self._ways(asked)])
         return {name: victims[name] for name, fit in zip(names, fits.tolist(), strict=True) if fit}
 
-    def _by_devices(
-        self, wanted: demands.Demand, names: Sequence[str], nominated: str | None
-    ) -> extenders.FilterVerdict:
-        """Filter nodes by whether their free resources satisfy the demand, with a reason for each that fails."""
-        nodes = self._sheet.rows(names)
-        falls = np.flatnonzero((self._row(wanted).cost[nodes] >= cost_rows.INFEASIBLE) | (nodes == node_names.UNKNOWN))
-        if passing := {self._sheet.row(name) for name in self.unhealthy()} - {node_names.UNKNOWN}:
-            falls = falls[~np.isin(nodes[falls], list(passing))]
-        if not len(falls):
-            return extenders.FilterVerdict(names)
-        causes = np.full(len(nodes), extenders.FITS)
-        causes[falls] = self._causes(wanted, nodes[falls])
-        # kube-scheduler can see its victims go before Muster does. A refusal would cost the pod its nomination, and
-        # their replacements would be preempted in turn.
-        if nominated:
-            causes[self._is(nominated, names, nodes) & (causes >= PASSING)] = extenders.FITS
-        return extenders.FilterVerdict(names, causes, REASONS, PASSING, self._sheet.quoted(names, nodes))
+    def _ways(self, asked: requests.PodRequest) -> list[demands.Demand]:
+        return [self.score.demand(way) for way in (asked, *asked.alternatives)]
+
+    def _fits(self, asked: requests.PodRequest, nodes: Ints) -> NDArray[np.bool_]:
+        """Return which nodes have free capacity for a request, or for one of its alternatives."""
+        fits = np.logical_or.reduce([self._row(way).cost < cost_rows.INFEASIBLE for way in self._ways(asked)])
+        return np.append(fits, False)[nodes]  # the extra last entry is for `UNKNOWN` (-1)
+
+    def _is_exempt(self, queued: QueuedPod | None, nodes: Ints, causes: Ints) -> NDArray[np.bool_]:
+        """Return which nodes pass whatever is free on them.
+
+        kube-scheduler offers a node only if the pod tolerates its state, and its allocator has found matching devices.
+        """
+        unhealthy = {self._sheet.row(name) for name in self.unhealthy()} - {node_names.UNKNOWN}
+        return np.asarray(np.isin(nodes, list(unhealthy)) | ((causes < PASSING) & (queued is not None)))
 
     def _only(self, planned: str, names: Sequence[str]) -> extenders.FilterVerdict:
         """Return a filter result in which only the planned node passes."""

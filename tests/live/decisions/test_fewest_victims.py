@@ -35,8 +35,7 @@ GATED = {"schedulingGates": [{"name": names.GATE}]}  # on an overloaded machine,
 def site(set_up_cluster: clusters.Cluster) -> Iterator[sites.Site]:
     with sites.temporary(set_up_cluster, FLEET) as made:
         made.start((), "--preempt=execute")
-        made.home.parts.stop("kube-scheduler")
-        made.home.control.start_scheduler()
+        made.schedule_alone()
         yield made
         print(audit.replayed(made.audit))
 
