@@ -84,7 +84,9 @@ class ForeignUsage:
         for holder in self.reported:
             self._by_kind.setdefault(_kind(holder), {})[holder] = None
 
-    def pod(self, pod: pods.Pod, ours: bool, live: fleet.Fleet | None = None, gang: str = "") -> Iterator[events.Event]:
+    def pod(
+        self, pod: pods.Pod, ours: bool, live: fleet.Fleet | None = None, gang: str = "", has_budget: bool = False
+    ) -> Iterator[events.Event]:
         """Yield events for changes in the resources that a pod occupies.
 
         `ours` means that the pod is deleted or already accounted for with its gang, so its usage is cleared. `gang`
@@ -99,13 +101,17 @@ class ForeignUsage:
         use = _use(pod)
         if pod.extended and live is not None and (host := live.machine(node)) is not None and host.plugin_devices:
             use = with_plugin_devices(use, host, pod.plugin_devices)
+        # A pod that Muster has placed is only evicted with its gang, and a static pod outlives its deletion.
+        is_victim = bool(pod.node and (use.mask or use.accelerators)) and not pod.ungated and pod.owner.kind != "Node"
         machine = live.machine(pod.node) if live is not None and pod.node and is_plugged(pod, live) else None
         if machine is not None and machine.driver and machine.topology.gpus:
             log.warning("GPUs are also allocated by a device plugin", node=pod.node, pod=pod.key)
             use = replace(use, mask=(1 << len(machine.topology.gpus)) - 1, milli=WHOLE_GPU_MILLI)
+            is_victim = False
+        more: dict[str, Any] = {"plugin_priority": pod.priority, "has_budget": has_budget} if is_victim else {}
         yields = pod.priority if pod.node and not (use.mask or use.accelerators or pod.claims) else None
         waits, member_of = None if pod.node else pod.priority, "" if yields is None else gang
-        yield from self._there(name, node, use, waits=waits, yields=yields, member_of=member_of)
+        yield from self._there(name, node, use, waits=waits, yields=yields, member_of=member_of, **more)
         if self.coming and self.coming.pop(stand_in := _stand_in(node, pod), None) is not None:
             yield from self._gone(stand_in)
 
@@ -366,7 +372,8 @@ def together(follows: Iterable[events.Event]) -> Iterator[events.Event]:
 def _what_is_held(event: events.Event) -> Hashable:
     if not isinstance(event, events.Occupied):
         return None
-    return event.use, event.device_taints, event.waits, event.yields, event.profile, event.member_of
+    as_victim = event.yields, event.plugin_priority, event.has_budget
+    return event.use, event.device_taints, event.waits, as_victim, event.profile, event.member_of
 
 
 def _kind(holder: str) -> str:

@@ -216,6 +216,10 @@ class Occupied:
         More holders with the same values, so that a burst of pods needs only one event.
     member_of : str
         For a pod without devices, such as a Ray head, the gang that it is evicted with, or "".
+    plugin_priority : int or None
+        The priority of a running, unplanned pod with a device plugin's devices, which kube-scheduler can preempt.
+    has_budget : bool
+        Whether a PodDisruptionBudget selects such a pod.
     """
 
     holder: str
@@ -227,6 +231,8 @@ class Occupied:
     profile: str = ""
     also_there: tuple[tuple[str, str], ...] = ()
     member_of: str = ""
+    plugin_priority: int | None = None
+    has_budget: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -251,7 +257,7 @@ class Vacated:
 class NodeCordoned:
     """A node became unschedulable. Its running pods stay.
 
-    `entrance` is set if taints are the only cause. Pods that tolerate them by key may still use the node; see
+    `entrance` is set if taints are the only cause. Pods that tolerate them may still use the node; see
     `NodeConstraints.enters`.
     """
 

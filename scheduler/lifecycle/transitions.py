@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from scheduler.common.apiserver import backoffs, timestamps
 from scheduler.gang import events
-from scheduler.gang.queries import node_pools
+from scheduler.gang.queries import node_pools, unplanned_victims
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
 from scheduler.lifecycle.actions import Decide, Do, IndexPlan, Postpone, Requeue, Step, Task, UnindexPlan, Write
 from scheduler.lifecycle.context import Context
@@ -102,6 +102,8 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if (holding := ctx.holding(gang)) is not None:
         hosts = " ".join(ctx.machine.records.of(gang.key).hosts)
         plan = plan.started(timestamps.micro_timestamp(ctx.epoch_s + holding.started_at), hosts)
+        if victims := unplanned_victims.in_the_way(ctx.machine, holding.gang, (pod.node for pod in plan.pods)):
+            plan = replace(plan, displaces=frozenset(holder.removeprefix("pod/") for holder in victims))
     before = gang.plan
     if changed := write_checks.unwritten(plan, before):
         gang.writes(plan)

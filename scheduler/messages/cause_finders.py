@@ -26,6 +26,7 @@ from scheduler.messages import (
     silent_nodes,
     small_domains,
     unavailable_nodes,
+    unplanned_holders,
     unschedulable_nodes,
     waits,
 )
@@ -62,6 +63,7 @@ WAITING: tuple[waits.Finder, ...] = (
     device_holders.published_twice,
     device_holders.own_pods,
     cpu_holders.beside_free_gpus,
+    unplanned_holders.not_preempted,
     share_advice.rounded_up,
     gpu_modes.shared_otherwise,
     empty_domains.counted,

@@ -101,6 +101,7 @@ RULES = {
     "FitsOnUnschedulableGPUs": Rule(),
     "QueueBypassed": Rule(OF_CAPACITY, "wait, or have that workload recreated in a managed namespace"),
     "QueuePolicyForbids": Rule(OF_USE),
+    "HeldByUnplannedPods": Rule(),
     "NoProspect": Rule(OF_USE),
     # The gang's own rules.
     "AntiAffinityToTerminating": Rule(),

@@ -133,6 +133,8 @@ def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iter
         kind = live.exclusion(nodes[0])
         own = tuple(node for node in nodes if node in needed)
         cure = remedy(own or nodes, kind, wait.machine, live)
+        if kind is Exclusion.CORDONED and all(map(_has_only_wildcard, node_masks.asked_by(gang))):
+            cure += f", or tolerate {node_constraints.CORDON} by its key"
         if not own:
             yield Cause.of("OtherNodesUnschedulable", nodes=nodes, why=why, kind=kind, cure=cure, only="")
         elif wait.refusal.reason in reasons.SHORTAGES:  # The end of other gangs would help too.
@@ -141,6 +143,10 @@ def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iter
             yield Cause.of(
                 "NodesUnschedulable", nodes=own, why=why, kind=kind, cure=cure, only=_only(wait.refusal, own)
             )
+
+
+def _has_only_wildcard(pod: node_constraints.NodeConstraints) -> bool:
+    return pod.tolerated_keys() & {"", node_constraints.CORDON} == {""}
 
 
 def _needed(wait: waits.Wait, gang: gangs.Gang, usable: Sequence[str]) -> Sequence[str]:

@@ -184,6 +184,9 @@ def tolerated_by_each(several: Sequence[Collection[Toleration]]) -> tuple[Tolera
 LIFECYCLE = "node.kubernetes.io/"
 """The prefix of the taints that Kubernetes puts on unhealthy or cordoned nodes."""
 
+CORDON = f"{LIFECYCLE}unschedulable"
+"""The key of a cordoned node's taint."""
+
 ANYTHING = (Toleration(operator="Exists"),)
 """Tolerates every taint."""
 
@@ -235,12 +238,22 @@ class NodeConstraints:
         """Return whether every one of `taints` is tolerated."""
         return all(any(toleration.tolerates(taint) for toleration in self.tolerations) for taint in taints)
 
+    def tolerated_keys(self) -> set[str]:
+        """Return the keys of the taints that a pod tolerates on purpose.
+
+        A wildcard stands for a cordon only if the pod names its nodes. Others would return to a node that is drained.
+        """
+        keys = {toleration.key for toleration in self.tolerations}
+        terms = self.terms or ((),)
+        is_aimed = "" in keys and all(any(map(_names_nodes, (*self.selector, *term))) for term in terms)
+        return keys | {CORDON} if is_aimed else keys
+
     def enters(self, taints: Collection[Taint]) -> bool:
         """Return whether a pod may use an unschedulable node: it tolerates all `taints`, and lifecycle taints by key.
 
-        A wildcard toleration is not enough, because such pods would return to the node that is being drained.
+        See `tolerated_keys` for wildcard tolerations.
         """
-        named = {toleration.key for toleration in self.tolerations}
+        named = self.tolerated_keys()
         ours = all(key in named for key, _, _ in taints if key.startswith(LIFECYCLE))
         return bool(taints) and ours and self.tolerates(taints)
 
@@ -255,6 +268,10 @@ class NodeConstraints:
             return ", ".join(_in_words([*selector, *self.terms[0]]))
         either = " or ".join(" and ".join(_in_words(term)) or "nothing" for term in self.terms)
         return ", ".join(filter(None, (*_in_words(selector), either)))
+
+
+def _names_nodes(rule: Requirement) -> bool:
+    return rule.key in (NAME, "kubernetes.io/hostname") and rule.operator == "In" and not (rule.passing or rule.volume)
 
 
 def _in_words(several: Sequence[Requirement]) -> Iterator[str]:

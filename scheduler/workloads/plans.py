@@ -53,6 +53,8 @@ class Plan:
         The next best domains, described in one sentence each.
     policy : str
         The name of the scoring policy that chose the placement.
+    displaces : frozenset of str
+        The UIDs of unplanned pods whose devices count as free, because kube-scheduler preempts among them. Not stored.
     """
 
     identity: observed_gangs.Identity
@@ -67,6 +69,7 @@ class Plan:
     because: str = ""
     links_assumed: bool = False
     policy: str = ""
+    displaces: frozenset[str] = field(default=frozenset(), compare=False)
 
     def started(self, start: str, hosts: str = "") -> "Plan":
         return replace(self, pods=tuple(replace(pod, start=start, hosts=hosts) for pod in self.pods))

@@ -1,6 +1,7 @@
 """The cluster's free capacity, kept consistent with foreign pods and with the health of nodes."""
 
-from collections.abc import Collection, Iterable, Sequence, Set
+import contextlib
+from collections.abc import Collection, Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -142,11 +143,21 @@ class ClusterCapacity:
         self.assumed.begin(gang.name, gone)
         return bool(gone)
 
+    @contextlib.contextmanager
+    def assuming(self, gang: gangs.Gang, gone: set[str]) -> Iterator[None]:
+        """Make the searches for a gang ignore the holders in `gone` for a while."""
+        before, self.assumed = self.assumed, AssumedPreemption(gang.name, gone)
+        try:
+            yield
+        finally:
+            self.assumed = before
+
     # Allocations of gangs and foreign pods.
 
     def take(self, gang: gangs.Gang, grants: Sequence[snapshots.Grant]) -> None:
         """Allocate a gang's resources, displacing tolerated device taints and terminating or lower-priority non-gang pods."""
         contested = self.foreign.waiting or self.foreign.ending or gang.name == self.assumed.preemptor
+        contested = contested or self.foreign.least_on_plugins < gang.kube_preempts_below
         tolerates = self.foreign.profiles or tolerated_by_all(gang)
         nodes = self.nodes_of(grants) if contested or tolerates or plugin_gpus.overlap(self.snapshot, grants) else ()
         for node in nodes:
@@ -212,9 +223,12 @@ class ClusterCapacity:
         free, places = False, [(event.holder, event.node), *event.also_there]
         if event.waits is None and not (event.device_taints or event.profile or event.member_of):
             places = self.foreign.put_running(self.snapshot, places, event.use, event.yields)
+        priority = event.plugin_priority
+        on_plugin = None if priority is None else foreign_pods.Preemptible(priority, event.has_budget)
         for holder, node in places:
             free |= self.foreign.put(self.snapshot, holder, node, event.use, event.device_taints, event.waits)
             self.foreign.rank(holder, event.yields)
+            free |= self.foreign.rank_on_plugin(holder, on_plugin)
             self.foreign.narrow(holder, event.profile)
             self.foreign.join(holder, event.member_of)
         return free

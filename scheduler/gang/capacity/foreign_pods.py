@@ -11,6 +11,7 @@ import operator
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from scheduler.model import devices, gangs, node_constraints
 from scheduler.snapshot import bulk, plugin_gpus, snapshots
@@ -23,6 +24,13 @@ COMING = "daemon"
 
 STUCK = "stuck"
 """The name prefix of holders that should have terminated long ago. No gang waits for their resources."""
+
+
+class Preemptible(NamedTuple):
+    """What decides a pod's turn among kube-scheduler's victims."""
+
+    priority: int
+    has_budget: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +76,8 @@ class ForeignPods:
         Node indexes in the topology of the last `move`.
     members : dict of holder to str
         For pods without devices, the gang that they are evicted with.
+    on_plugins : dict of holder to Preemptible
+        The pods that kube-scheduler can preempt for the devices that they have from a device plugin.
     """
 
     short: set[str] = field(default_factory=set)
@@ -81,6 +91,8 @@ class ForeignPods:
     _rows: dict[str, int] = field(default_factory=dict)
     members: dict[str, str] = field(default_factory=dict)
     _on_gpus: set[str] = field(default_factory=set)
+    on_plugins: dict[str, Preemptible] = field(default_factory=dict)
+    _plugin_priorities: Counter[int] = field(default_factory=Counter)
 
     def __len__(self) -> int:
         return len(self._by_holder)
@@ -89,12 +101,20 @@ class ForeignPods:
         by_node = {node: dict(holders) for node, holders in self._by_node.items()}
         marks = set(self.short), dict(self._by_holder), by_node, set(self.ending), set(self.waiting)
         more = self._yields.copy(), dict(self.profiles), set(self._tainted), self._rows, dict(self.members)
-        return ForeignPods(*marks, *more, set(self._on_gpus))
+        return ForeignPods(*marks, *more, set(self._on_gpus), dict(self.on_plugins), self._plugin_priorities.copy())
 
     @property
     def least(self) -> float:
-        """The lowest priority among the pods outside Muster's gangs that kube-scheduler can preempt, or infinity."""
+        """The lowest priority among the pods without devices that kube-scheduler can preempt, or infinity."""
         return min(self._yields, default=math.inf)
+
+    @property
+    def least_on_plugins(self) -> float:
+        return min(self._plugin_priorities, default=math.inf)
+
+    @property
+    def has_gpus(self) -> bool:
+        return bool(self._on_gpus)
 
     def put(
         self,
@@ -168,6 +188,15 @@ class ForeignPods:
             self._count(yields, +1)
             self._by_holder[holder] = pod.having(pod.taken, yields)
 
+    def rank_on_plugin(self, holder: str, pod: Preemptible | None) -> bool:
+        """Update a holder in `on_plugins`; return whether it was there with other values."""
+        if before := self.on_plugins.pop(holder, None):
+            self._plugin_priorities -= Counter((before.priority,))
+        if pod and not holder.startswith(f"{STUCK}/"):
+            self.on_plugins[holder] = pod
+            self._plugin_priorities[pod.priority] += 1
+        return before not in (None, pod)
+
     def narrow(self, holder: str, profile: str) -> None:
         """Record that a tainted partition blocks only partitions of the given MIG profile. With "", it blocks all."""
         if profile:
@@ -225,17 +254,36 @@ class ForeignPods:
         yields = ((holder, self._by_holder[holder].yields) for holder in there)
         return {holder for holder, own in yields if own is not None and own < priority}
 
+    def node_of(self, holder: str) -> str:
+        return self._by_holder[holder].node
+
+    def running_on(self, node: str) -> Iterator[tuple[str, ForeignPod]]:
+        """Yield the pods of a node that are neither terminating nor merely nominated, with their names."""
+        there = ((holder, self._by_holder[holder]) for holder in self._by_node.get(node, ()))
+        return (
+            (holder, pod)
+            for holder, pod in there
+            if pod.wanted.pods and pod.waits is None and holder not in self.ending
+        )
+
+    def lacks_devices(self, node: str) -> bool:
+        """Return whether a node's devices are overcommitted, even without the terminating and nominated pods."""
+        return self._lacks(node, _devices, self.ending | self.waiting) if node in self.short else False
+
     def ends_on(self, node: str) -> bool:
         """Return whether a pod or other resource user outside Muster's gangs is terminating on the node."""
         return not self.ending.isdisjoint(self._by_node.get(node, ()))
 
     def is_overfull(self, node: str) -> bool:
         """Return whether non-gang pods overcommit the node's non-device resources, even without the terminating pods."""
+        return self._lacks(node, _amounts, self.ending)
+
+    def _lacks(self, node: str, amounts: Callable[[snapshots.Grant], Counter[str]], gone: Collection[str]) -> bool:
         lacking = Counter[str]()
         for holder in self._by_node.get(node, ()) if node in self.short else ():
             pod = self._by_holder[holder]
-            lacking.update(() if holder in self.ending else _amounts(pod.wanted))
-            lacking.subtract(_amounts(pod.taken) if pod.taken else ())
+            lacking.update(() if holder in gone else amounts(pod.wanted))
+            lacking.subtract(amounts(pod.taken) if pod.taken else ())
         return bool(+lacking)
 
     def crowding(
@@ -289,6 +337,7 @@ class ForeignPods:
         """Remove a non-gang pod, claim or device taint and free its resources in the snapshot; return whether it had any."""
         taken, pod = self.taken(holder), self._by_holder.pop(holder, None)
         self._on_gpus.discard(holder)
+        self.rank_on_plugin(holder, None)
         self.ending.discard(holder)
         self.waiting.discard(holder)
         self.profiles.pop(holder, None)
@@ -431,6 +480,10 @@ def _on_row(grant: snapshots.Grant, row: int) -> snapshots.Grant:
 def _amounts(grant: snapshots.Grant) -> Counter[str]:
     """Return a grant's non-device resources by name: CPU, memory, pod slots and others."""
     return Counter({"cpu": grant.cpu_milli, "memory": grant.memory_mib, "pods": grant.pods, **dict(grant.resources)})
+
+
+def _devices(grant: snapshots.Grant) -> Counter[str]:
+    return Counter({"gpus": grant.mask.bit_count(), **dict(grant.accelerators)})
 
 
 def _sum(row: int, grants: Sequence[snapshots.Grant]) -> snapshots.Grant:

@@ -1,5 +1,6 @@
 """Handles changes in a gang's pods: resizes running gangs, and replaces the pods and devices that they lose."""
 
+import functools
 import math
 from dataclasses import replace
 
@@ -17,6 +18,7 @@ from scheduler.gang.queries import (
     growing_gangs,
     placing,
     refilling,
+    unplanned_victims,
     wait_reasons,
 )
 from scheduler.gang.reservations import reserved_nodes, short_gangs
@@ -125,7 +127,8 @@ def restore_lost(state: machine_state.MachineState, event: events.LostPodsRestor
 
 def _clear_for(state: machine_state.MachineState, event: events.GangChanged, now: float) -> bool:
     """Preempt other gangs so that a running gang's new pods fit; return whether any were preempted."""
-    leaving = growing_gangs.Growth(state, event.gang, event.stays).leaving(now)
+    growth = growing_gangs.Growth(state, event.gang, event.stays)
+    leaving = [] if growth.fits_over_unplanned() else growth.leaving(now)
     # A gang below its minimum has suffered a failure, and its GPUs would be idle during a notice.
     if leaving and sum(rank >= 0 for rank in event.stays) >= event.gang.working_minimum:
         victims = [state.eviction_context(now).running(state.held[other.name].gang) for other in leaving]
@@ -214,6 +217,9 @@ def _refill(
     )
     if isinstance(answer, reasons.Rejection):
         answer = refilling.fill_as_before(state, before, gang, kept, gone) or answer
+    if isinstance(answer, reasons.Rejection):
+        again = functools.partial(refilling.place_missing, state, gang, kept, replacements.choices(before, kept))
+        answer = unplanned_victims.place(state, gang, again) or answer
     stands = isinstance(answer, reasons.Rejection) and len(kept) < gang.working_minimum
     if stands and not refilling.should_move(state, gang, kept) and _preempt_one(state, event, kept, now):
         answer = refilling.place_missing(state, gang, kept, replacements.choices(before, kept))

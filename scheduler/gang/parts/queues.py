@@ -584,7 +584,7 @@ def _whole_gpus(gang: gangs.Gang) -> int:
 
 def _reaches_more(pod: requests.PodRequest) -> bool:
     """Return whether a pod tolerates device taints or node lifecycle taints, and so may use otherwise blocked capacity."""
-    named = (toleration.key.startswith(node_constraints.LIFECYCLE) for toleration in pod.nodes.tolerations)
+    named = (key.startswith(node_constraints.LIFECYCLE) for key in pod.nodes.tolerated_keys())
     return bool(pod.device_tolerations) or any(named)
 
 

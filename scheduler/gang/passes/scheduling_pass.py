@@ -567,7 +567,7 @@ class SchedulingPass:
         if replica_moves.move(self.mover, search):
             return True
         moved = state.config.defragment and may_move and self._move(entry)
-        return moved or (state.config.preempt and search.preempt_with_pods())
+        return moved or (state.config.preempt and (search.preempt_with_pods() or search.preempt_unplanned()))
 
     def _may_only_shrink(self, holding: holdings.Holding) -> bool:
         """Return whether its user's protection, or its tenant's quota, may cover just a part of a running gang."""
@@ -599,6 +599,8 @@ class SchedulingPass:
         state = self.state
         may_move = state.config.defragment and self.now >= search_after and self.moves_sought < move_search.SEARCHES
         if may_move or state.foreign.least < waits.kube_priority or self.now < state.notices.takes_ending_until:
+            return True
+        if state.foreign.least_on_plugins < waits.kube_priority:
             return True
         # A gang may claim terminating pods' capacity ahead of lower priorities.
         return (

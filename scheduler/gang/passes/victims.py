@@ -13,7 +13,7 @@ from scheduler.gang.handlers import gang_starts, notice_periods, withdrawn_start
 from scheduler.gang.parts import queues
 from scheduler.gang.passes import better_placements
 from scheduler.gang.preemption import candidates, eviction_contexts, eviction_search, partial_victims, rights
-from scheduler.gang.queries import competing_pods, exclusions, placing
+from scheduler.gang.queries import competing_pods, exclusions, placing, unplanned_victims
 from scheduler.gang.reservations import endless_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
@@ -40,6 +40,8 @@ class Preemptor:
         Pods without devices that the search assumes to be gone, each with the gang that must be evicted for that.
     for_members : bool
         Whether those gangs may be evicted just to remove these pods.
+    over_unplanned : bool
+        Whether the search assumes that kube-scheduler preempts unplanned pods with devices.
     followed : bool
         Whether `gang`, the input to the engine, includes future follower pods, which get no devices yet.
     only_ending : bool
@@ -52,6 +54,7 @@ class Preemptor:
     try_start: Callable[[queues.Waiting, Collection[str]], bool]
     members: dict[str, str] = field(default_factory=dict)
     for_members: bool = False
+    over_unplanned: bool = False
     gang: gangs.Gang = field(init=False)
     followed: bool = field(init=False)
     holders: eviction_contexts.EvictionContext = field(init=False)
@@ -86,9 +89,9 @@ class Preemptor:
         only waits for the end of a notice counts as one.
         """
         state, gang, held_back = self.state, self.gang, self.holders.held_back
-        if self._fits_soon():
+        if self._fits_soon() and not self.over_unplanned:
             return not (assuming or self.followed or held_back) and self._take_terminating()
-        self.only_ending = held_back is None and self._fits_after_ending_gangs()
+        self.only_ending = held_back is None and not self.over_unplanned and self._fits_after_ending_gangs()
         sets = candidates.victim_sets(
             gang, self.holders, shrink=state.config.shrink, only_first=not state.config.preempt
         )
@@ -104,7 +107,7 @@ class Preemptor:
             if any(each.keeps and each.gang.name in state.outbox.refilled() for each in plan.victims):
                 return False
             plan = self._beside_larger_victims(plan)
-            contested = self.followed or self._is_contested(plan)
+            contested = self.followed or self.over_unplanned or self._is_contested(plan)
             evicted = self._evict(plan, reason, weaker)
             if contested:
                 state.queue.unblock(state.snapshot.free_gpus)
@@ -144,13 +147,81 @@ class Preemptor:
         state.capacity.assumed.remove(self.members.keys())
         return started
 
+    def preempt_unplanned(self, below: float = math.inf) -> bool:
+        """Start the gang over unplanned pods with devices, evicting gangs too if it must; return whether it started.
+
+        With `below`, only pods below that priority count, and no gang is evicted.
+        """
+        state, gang = self.state, self.entry.gang
+        if self.entry.gone or self.only_ending or not unplanned_victims.are_possible(state, gang):
+            return False
+        if self.holders.held_back is None and self._start_over_unplanned((), below):
+            return True
+        if below < math.inf:
+            return False
+        sets = candidates.victim_sets(self.gang, self.holders, shrink=state.config.shrink)
+        evictable = {grant for _, able in sets for grant in victim_search.grants_of(able)}
+        if not (evictable and (gone := unplanned_victims.candidates(state, gang, evictable))):
+            return False
+
+        def start(entry: queues.Waiting, evicted: Collection[str]) -> bool:
+            return self._start_over_unplanned(evicted) or self.try_start(entry, evicted)
+
+        with state.capacity.assuming(gang, set(gone)):
+            return bool(Preemptor(state, self.entry, self.now, start, over_unplanned=True).preempt(assuming=True))
+
+    def _start_over_unplanned(self, evicted: Collection[str], below: float = math.inf) -> bool:
+        state, entry = self.state, self.entry
+
+        def attempt() -> object:
+            fits = evicted or self._fits(state.capacity.open_to(entry.gang))  # A rejection would take long to explain.
+            return fits and placing.place(state, entry, evicted)
+
+        if placement := unplanned_victims.place(state, entry.gang, attempt, below):
+            gang_starts.start(state, entry, placement, self.now)
+        return placement is not None
+
+    def _with_neighbours(self, gang: gangs.Gang, plan: Plan, weaker: Candidates) -> Plan | None:
+        """Add the victims that kube-scheduler might otherwise take in place of the unplanned pods on a plan's nodes.
+
+        If that is not enough, return None. Those pods then no longer count as gone in the next search.
+        """
+        state, quota = self.state, self.holders.lacking(weaker)
+
+        def suffice(*victims: victim_search.Running) -> bool:
+            grants = victim_search.grants_of(victims)
+            with state.capacity.assuming(gang, set(unplanned_victims.candidates(state, gang, set(grants)))):
+                free = state.capacity.open_soon(gang, grants)
+            return (
+                victim_search.quota(victims) >= quota
+                and self._fits(free)
+                and isinstance(separate_roles.place(state.search.on(free), gang, state.held), placements.Placement)
+            )
+
+        if suffice(*plan.victims):
+            return plan
+        rows = set(plan.placement.nodes)
+        near = [each for each in weaker if any(grant.node in rows for grant in each.grants)]
+        victims = {each.gang.name: each for each in (*plan.victims, *near)}
+        if not suffice(*victims.values()):
+            state.capacity.assumed.remove([each for each in state.capacity.assumed.gone if self._is_on(each, plan)])
+            return None
+        for each in near:
+            del victims[each.gang.name]
+            if not suffice(*victims.values()):
+                parts = self.holders.divisible(each) if state.config.shrink else None
+                victims[each.gang.name] = (parts and parts.least_loss(partial(suffice, *victims.values()))) or each
+        return replace(plan, victims=tuple(victims.values()))
+
     def _again(self, for_members: bool = False) -> bool:
         other = Preemptor(self.state, self.entry, self.now, self.try_start, self.members, for_members)
         return bool(other.preempt(assuming=True))
 
     def _spare_top_victims(self, weaker: Candidates, plan: Plan) -> bool:
-        """Try to start the gang by preempting lower-priority CPU pods instead of the plan's highest-priority victims."""
+        """Try to start the gang by preempting lower-priority non-gang pods instead of the plan's highest-priority victims."""
         state, top = self.state, max((each.gang.victim_priority for each in plan.victims), default=-math.inf)
+        if self.preempt_unplanned(below=top):
+            return True
         if state.foreign.least >= top:
             return False
         state.capacity.assume_preemption(self.gang, state.held, everywhere=True)
@@ -249,6 +320,10 @@ class Preemptor:
                 plan = less
             if not isinstance(plan, Plan):
                 break
+            if self.over_unplanned:
+                if (wider := self._with_neighbours(gang, plan, weaker)) is None:
+                    continue
+                plan = wider
             if not candidates.is_fair(gang, plan.victims, holders):
                 break
             if self._needs_staying_members(gang, plan):
@@ -259,7 +334,7 @@ class Preemptor:
                 excluded |= lost | (competing_pods.wanted_nodes(state, self.gang) if excluded else set())
                 gang = gangs.closed_to(gang, excluded)
                 continue
-            if not self._is_contested(plan) or self._fits_after(plan):
+            if self.over_unplanned or not self._is_contested(plan) or self._fits_after(plan):
                 return plan
             nodes = {state.snapshot.topology.nodes[row].name for row in plan.placement.nodes}
             contested = nodes & (state.foreign.short | state.capacity.health.tainted_nodes())

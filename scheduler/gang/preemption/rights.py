@@ -80,6 +80,15 @@ class Rights:
             right = self._as_borrower(victim) or self.in_shortage(victim)
         return right and self._limited(victim, right)
 
+    def over_hidden(self, other: gangs.Gang) -> bool:
+        """Return whether the quotas let kube-scheduler preempt unplanned pods that count against a tenant."""
+        ledger = self.context.ledger
+        if other.tenant == self.gang.tenant or ledger.is_placeholder_for(other, self.gang):
+            return True
+        return (
+            self.is_covered and not self.cover.pods(other) and ledger.is_borrowed(other, self.gang.tenant, self.claims)
+        )
+
     def in_shortage(self, victim: holdings.Holding) -> Right | None:
         """Return the one exception to a quota's cover. It can reach further than another right over the same gang."""
         if victim.gang.serves or not self.is_short_service:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang import effects, state_views
 from scheduler.gang.preemption import candidates, eviction_contexts
-from scheduler.gang.queries import competing_pods, exclusions, placing, refilling
+from scheduler.gang.queries import competing_pods, exclusions, placing, refilling, unplanned_victims
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.placement.evictions import victim_search
@@ -43,6 +43,14 @@ class Growth:
             exclusions.beyond_quota(state, self.gang) is None
             and self._fill(state.capacity.open_soon(self.gang, self._spare())) is not None
         )
+
+    def fits_over_unplanned(self) -> bool:
+        """Return whether the larger gang is within quota, and fits if kube-scheduler preempts unplanned pods."""
+        state, gang = self.state, self.gang
+        gone = unplanned_victims.candidates(state, gang).keys()
+        if not gone or exclusions.beyond_quota(state, gang) is not None:
+            return False
+        return self._fill(state.capacity.open_without(gang, gone | state.foreign.ending, self._spare())) is not None
 
     def leaving(self, now: float) -> list[Leaving]:
         """Return the lowest-priority victims that let the gang grow, or [] if preemption is not allowed or would not help."""

@@ -115,6 +115,8 @@ def _replace_unbound(ctx: Context, gang: TrackedGang, outrun: list[Pod], bound: 
             yield WakeAt(gang, deadline) if now < deadline else GiveUp(report)
         return
     gang.binding = None
+    if gang.plan is not None and gang.plan.displaces:  # Their scheduler does not preempt, so the next plan must differ.
+        ctx.refused.learn(gang, (pod.uid for pod in outrun), now, faulty=True)
     if is_partial and not (len(outrun) < len(gang.planned) and _fit_elsewhere(ctx, gang, outrun)):
         yield GiveUp(report)
         return

@@ -1,6 +1,6 @@
 """Counts the running pods of managed namespaces that got their devices before or without Muster.
 
-They stay foreign pods, which nothing evicts. A hidden gang charges them to their tenant, and makes them replicas of
+They stay foreign pods, which Muster never evicts. A hidden gang charges them to their tenant, and makes them replicas of
 their service.
 """
 

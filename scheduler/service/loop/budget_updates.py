@@ -40,6 +40,11 @@ class BudgetUpdates:
             return
         namespace, name = change.key
         self._moved.add(namespace)
+        cache = self.core.cache
+        if (change.before or {}).get("spec") != (change.after or {}).get("spec"):  # for `Occupied.has_budget`
+            for pod in cache.indexed.in_namespace(namespace):
+                if pod.plugin_devices and not pod.ungated:
+                    cache.pending.requeue_pod(pod)
         there = self._budgets.setdefault(namespace, {})
         there.pop(name, None)
         if change.after is not None:

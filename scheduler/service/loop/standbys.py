@@ -62,7 +62,7 @@ def take_over(cache: caches.ClusterCache, counted: foreign_usage.ForeignUsage) -
         holder = f"pod/{pod.uid}"
         held = counted.reported.get(holder)
         is_plain = pod.node and not (pod.uid in special or pod.volumes or pod.disks or pod.deleting or pod.evicted)
-        if is_plain and held is not None and held.holder == holder:
+        if is_plain and held is not None and held.holder == holder and held.plugin_priority is None:
             plain.setdefault((id(held.use), held.yields), []).append(held)  # equal amounts mostly are one object
         else:
             others[pod.uid] = pod

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.cluster import caches, foreign_devices, foreign_usage, pending_daemons, shared_claims
 from scheduler.gang import events
+from scheduler.lifecycle.views.eviction import disruption_budgets
 from scheduler.lifecycle.views.planning import plan_members
 from scheduler.model import claims, node_constraints, nodes, requests
 from scheduler.node_rules import node_name, node_volume_limits, registry
@@ -174,7 +175,10 @@ class UsageUpdates:
             pod = replace(pod, node=node)
         elif pod.volumes and (node := self.cache.promised_node(pod)):
             pod = replace(pod, nominated=node)
-        yield from self.foreign.pod(registry.with_resources(pod, self.cache), ours, self.cache.live, gang)
+        has_budget = (
+            not ours and bool(pod.plugin_devices) and disruption_budgets.select(self.core.stored("budgets"), pod)
+        )
+        yield from self.foreign.pod(registry.with_resources(pod, self.cache), ours, self.cache.live, gang, has_budget)
         if pod.uid in self.core.victims:  # before the next event has a gang look for victims
             yield from self.foreign.ends((pod.uid,), self._leaves, now)
 

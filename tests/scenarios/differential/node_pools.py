@@ -131,8 +131,10 @@ def schedule(cluster: MockCluster) -> None:
             binding = {"target": {"kind": "Node", "name": name_of(node)}}
             cluster.server.objects.bind(cluster.target("pods", name_of(pod), "binding"), binding, "kube-scheduler")
             continue
-        if _priority(pod):
-            nominated[_preempt(cluster, pod, nodes, free)] += _gpus(pod)
+        if _priority(pod) and pod["spec"].get("preemptionPolicy") != "Never":
+            nominated[chosen := _preempt(cluster, pod, nodes, free)] += _gpus(pod)
+            if pod["spec"].get("affinity") and chosen != pod["status"].get("nominatedNodeName", ""):
+                cluster.patch("pods", name_of(pod), {"status": {"nominatedNodeName": chosen}}, "status")
         if not _is_unschedulable(pod):
             refusal = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "no node fits"}
             cluster.patch("pods", name_of(pod), {"status": {"conditions": [refusal]}}, "status")

@@ -147,6 +147,50 @@ async def test_a_closed_node_takes_pods_that_tolerate_by_name_what_closes_it(hom
     assert not any(pod["spec"].get("nodeName") for name, pod in (await home.pods()).items() if name.startswith("all"))
 
 
+async def test_a_wildcard_tolerates_the_cordon_of_a_node_that_the_pod_names(home: live.Cluster) -> None:
+    first, _ = await nodes(home)
+    change = {"metadata": {"labels": {"pool": "new", "kubernetes.io/hostname": first}}, "spec": {"unschedulable": True}}
+    await home.api.patch(f"{paths.of('v1', 'nodes')}/{first}", change, client.MERGE)
+    await home.start()
+    for name, selector in (("pooled", {"pool": "new"}), ("aimed", {"kubernetes.io/hostname": first})):
+        pod = live.pod(name, claim="one")
+        pod["spec"] |= {"tolerations": [{"operator": "Exists"}], "nodeSelector": selector}
+        await home.create(pod)
+    assert await home.bound("aimed") == {"aimed": first}
+    await reported(home, "or tolerate node.kubernetes.io/unschedulable by its key")
+
+
+async def test_a_lower_priority_pod_with_a_claim_of_kube_scheduler_is_named(home: live.Cluster) -> None:
+    await home.api.create(paths.of("v1", "namespaces"), {"metadata": {"name": "provider"}})
+    claims = paths.of(paths.RESOURCE, "resourceclaims", "provider")
+    for node in await nodes(home):
+        check = live.pod(node, gated=False)
+        check["spec"] |= {"nodeName": node, "priority": -1, "schedulerName": "volcano"}
+        check["spec"]["resourceClaims"] = [{"name": "devices", "resourceClaimName": node}]
+        spec = live.template("one", 1)["spec"]["spec"]
+        await home.api.create(claims, {"metadata": {"name": node}, "spec": spec})
+        await home.create(check, space="provider")
+        user = {"resource": "pods", "name": node, "uid": (await home.pods("provider"))[node]["metadata"]["uid"]}
+        row = {
+            "request": spec["devices"]["requests"][0]["name"],
+            "driver": "gpu.muster.dev",
+            "pool": node,
+            "device": "gpu-0",
+        }
+        status = {"allocation": {"devices": {"results": [row]}}, "reservedFor": [user]}
+        await home.api.patch(f"{claims}/{node}/status", {"status": status}, client.MERGE)
+    await home.start(preempt="execute")
+    await home.create(live.pod("urgent"))
+    await reported(home, "kube-scheduler preempts no pod for its ResourceClaims")
+
+
+async def reported(home: live.Cluster, words: str) -> None:
+    async def ask() -> bool:
+        return any(words in each["message"] for each in home.server.store.of("events").values())
+
+    await home.until(ask)
+
+
 async def test_a_pod_goes_where_its_volume_is(home: live.Cluster) -> None:
     names = await nodes(home)
     for name, zone in zip(names, "ab", strict=True):

@@ -64,7 +64,7 @@ def contested(
         return growing_gangs.Growth(machine, part.gang, gang.stays(tuple(member.pod.uid for member in part.members)))
 
     def clears(part: observed_gangs.ObservedGang) -> bool:
-        return len(part.members) <= most and bool(growth(part).leaving(now))
+        return len(part.members) <= most and (growth(part).fits_over_unplanned() or bool(growth(part).leaving(now)))
 
     for sizes in choices or [[seen.members]]:
         *larger, smallest = (running_parts.some(seen, members) if choices else seen for members in sizes)

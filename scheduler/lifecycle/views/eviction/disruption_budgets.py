@@ -37,6 +37,10 @@ def select_any(budgets: Mapping[tuple[str, str], JsonObject], members: Sequence[
     return any(_covered(budget, members) for budget in own) or any(map(asks_to_stay, members))
 
 
+def select(budgets: Mapping[tuple[str, str], JsonObject], pod: pods.Pod) -> bool:
+    return any(_covered(budget, (pod,)) for (space, _), budget in budgets.items() if space == pod.namespace)
+
+
 def asks_to_stay(pod: pods.Pod) -> bool:
     """Return whether a pod opts out of eviction by autoscalers or another scheduler, or is a sandbox in use."""
     if pod.gone:

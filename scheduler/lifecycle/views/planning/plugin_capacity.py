@@ -4,7 +4,7 @@ No claim reserves them between a plan and the binding. So they are counted once 
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from typing import NamedTuple
 
 from scheduler.cluster import caches, ownership
@@ -33,7 +33,7 @@ class Shortage(NamedTuple):
 def shortages(cache: caches.ClusterCache, plan: plans.Plan) -> Iterator[Shortage]:
     """Yield the device plugin shortages that currently keep a plan's gated pods off their nodes."""
     for node, coming in _gated(cache, plan).items():
-        yield from _shortages(cache, node, coming, _users(cache, node, coming))
+        yield from _shortages(cache, node, coming, _users(cache, node, coming), plan.displaces)
 
 
 def shortage_of(cache: caches.ClusterCache, pod: pods.Pod) -> Shortage | None:
@@ -87,15 +87,16 @@ def _users(cache: caches.ClusterCache, node: str, coming: list[pods.Pod]) -> lis
 
 
 def _shortages(
-    cache: caches.ClusterCache, node: str, coming: list[pods.Pod], users: list[pods.Pod]
+    cache: caches.ClusterCache, node: str, coming: list[pods.Pod], users: list[pods.Pod], displaced: Container[str] = ()
 ) -> Iterator[Shortage]:
     wanted = _sum(coming)
     lacking = wanted + _sum(users) - _allocatable(cache, node)
     for resource in sorted(wanted.keys() & lacking.keys()):
         using = sorted((pod for pod in users if resource in dict(pod.plugin_devices)), key=lambda pod: pod.key)
-        leaving = [pod for pod in using if _is_leaving(cache, pod)]
-        if _sum(leaving)[resource] >= lacking[resource]:
-            yield Shortage(node, resource, leaving, passing=True)
+        leaving = [pod for pod in using if _is_leaving(cache, pod) and pod.uid not in displaced]
+        if _sum([*leaving, *(pod for pod in using if pod.uid in displaced)])[resource] >= lacking[resource]:
+            if leaving:  # kube-scheduler counts terminating pods as staying, and would preempt others in their place.
+                yield Shortage(node, resource, leaving, passing=True)
         else:
             foreign = [pod for pod in using if pod.uid not in cache.plans.planned and not _is_leaving(cache, pod)]
             yield Shortage(node, resource, foreign, passing=False)
