@@ -21,7 +21,7 @@ from scheduler.gang.handlers import gang_starts
 from scheduler.gang.parts import reserved_capacity
 from scheduler.gang.passes import better_placements
 from scheduler.gang.preemption import eviction_contexts, eviction_search, partial_victims
-from scheduler.gang.queries import placing
+from scheduler.gang.queries import placing, unplanned_victims
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.messages import gang_messages, refusal_messages, wording
 from scheduler.model import gangs, node_constraints, reasons
@@ -313,6 +313,8 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
     ):
         assumed = placing.place(machine, entry)
         decision = assumed if isinstance(assumed, placements.Placement) else decision
+    if _is_temporary(decision):
+        decision = unplanned_victims.place(machine, gang, partial(placing.place, machine, entry)) or decision
     if isinstance(decision, placements.Placement):
         decision = better_placements.refusal_to_mix(machine, decision) or decision
     better = (

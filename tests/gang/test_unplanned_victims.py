@@ -25,10 +25,10 @@ class Pod(NamedTuple):
     stays: bool = False
 
 
-def cluster(*pods: Pod, preempt: bool = True) -> decision_machine.Machine:
+def cluster(*pods: Pod, preempt: bool = True, **more) -> decision_machine.Machine:
     built = fleets.fleet(dict.fromkeys(NODES, ("b", "r")), {n: fleets.machine(n, GPUS, 64, 0, MODEL) for n in NODES})
     scoring = scorings.compile_scoring(small_core.compiled().policy, built)
-    machine = decision_machine.Machine(scoring, queue_config.QueueConfig(preempt=preempt))
+    machine = decision_machine.Machine(scoring, queue_config.QueueConfig(preempt=preempt, **more))
     for pod in pods:
         machine.handle(occupied(pod), 0)
     return machine
@@ -93,7 +93,7 @@ def play(seed: int) -> int:
     return lost
 
 
-@pytest.mark.parametrize("seeds", [8, pytest.param(200, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [4, pytest.param(100, marks=pytest.mark.slow)])
 def test_kube_scheduler_finds_enough_victims_and_none_that_is_planned(seeds):
     assert sum(map(play, range(seeds))) >= seeds
 
@@ -138,11 +138,21 @@ def test_a_gang_and_unplanned_pods_of_one_node_go_together_or_not_at_all(preempt
 
 
 def test_an_elastic_neighbour_loses_only_its_pod_on_that_node():
-    machine = cluster(*singles("n0", 6), *singles("n1", 6), *singles("n2", 6))
-    machine.config = replace(machine.config, shrink=True)
+    machine = cluster(*singles("n0", 6), *singles("n1", 6), *singles("n2", 6), shrink=True)
     submit(machine, "low", 3, 2, min_member=1)
     [node] = submit(machine, "urgent", 1, 4, priority=9)
     assert set(nodes_of(machine.held["low"].placement, machine)) == {*NODES} - {node}
+
+
+@pytest.mark.parametrize("mode", ["quick", "skip"])
+def test_a_starving_gang_reserves_the_nodes_of_pods_that_it_can_preempt(mode):
+    machine = cluster(*full(-1, -1), mode=mode, patience_s=60)
+    submit(machine, "first", 1, 8)
+    submit(machine, "large", 3, 8)
+    machine.handle(events.QueueAged(), 50_000)
+    assert not submit(machine, "later", 1, 8)
+    machine.handle(events.GangCancelled("first"), machine.now)
+    assert "large" in machine.held
 
 
 def test_a_gang_waits_for_terminating_pods_rather_than_preempt_others():

@@ -268,7 +268,7 @@ class ForeignPods:
 
     def lacks_devices(self, node: str) -> bool:
         """Return whether a node's devices are overcommitted, even without the terminating and nominated pods."""
-        return self._lacks(node, _devices, self.ending | self.waiting) if node in self.short else False
+        return node in self.short and self._lacks(node, _devices, self.ending | self.waiting)
 
     def ends_on(self, node: str) -> bool:
         """Return whether a pod or other resource user outside Muster's gangs is terminating on the node."""
@@ -439,13 +439,13 @@ class ForeignPods:
         """Yield the resources that count as used by each pod, claim or device taint outside Muster's gangs."""
         return self._all_taken(self._by_holder)
 
-    def awaited_by(self, gang: gangs.Gang) -> list[snapshots.Grant]:
+    def awaited_by(self, gang: gangs.Gang, but: Collection[str] = ()) -> list[snapshots.Grant]:
         """Return the resources that a starving gang waits for, although nobody knows when they become free.
 
         These are the resources of terminating pods. A gang that keeps its order also waits for running pods with GPUs.
         """
         holders = self.ending | self.running_on_gpus() if gang.keeps_order else self.ending
-        return list(self._all_taken(sorted(holders)))
+        return list(self._all_taken(sorted(holders.difference(but))))
 
     def _in_turn(self, node: str) -> list[str]:
         """Return a node's holders in charging order: running ones by arrival, then nominated ones by descending priority.

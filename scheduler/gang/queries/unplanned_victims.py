@@ -40,6 +40,12 @@ def candidates(
     return dict(each for node in own for each in _on_node(state, gang, node, covered, evicted))
 
 
+def unmanaged(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
+    """Return the possible victims that belong to no hidden gang. A reservation can count on their devices."""
+    able = set(candidates(state, gang))
+    return able and able.difference(*(each.holders for each in state.records.hidden.values()))
+
+
 def of_other_tenants(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
     """Return the holders that count against other tenants, except for placeholders and what the gang may reclaim."""
     ledger = state.ledger

@@ -12,7 +12,7 @@ from scheduler.gang.parts import deadlines, holdings, queues, run_limits
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.preemption import eviction_contexts, rights
 from scheduler.gang.preemption.rights import Ground
-from scheduler.gang.queries import exclusions, gang_times, resumable_gangs
+from scheduler.gang.queries import exclusions, gang_times, resumable_gangs, unplanned_victims
 from scheduler.gang.reservations import node_choice
 from scheduler.model import gangs
 
@@ -82,7 +82,7 @@ class EndlessGangs:
         """
         staying = self.staying(entry.gang)
         if not (entry.gang.keeps_order or entry.gang.name in self.state.reservations.of(Purpose.STARVING)):
-            staying |= self._unmanaged
+            staying |= self._unmanaged - unplanned_victims.unmanaged(self.state, entry.gang)
         if not staying:
             return ()
         known = entry.shape.outlook
@@ -183,6 +183,7 @@ class EndlessGangs:
         own = {other.name: grants for other, grants in running if other.name in staying}
         own |= {name: (grant,) for name in sorted(staying & self._unmanaged) if (grant := state.foreign.taken(name))}
         freed = [grant for other, grants in running if other.name not in staying for grant in grants]
+        victims = unplanned_victims.unmanaged(state, gang)
         count = Counter(grant.node for grants in own.values() for grant in grants)
         order = sorted(own, key=lambda name: min((count[grant.node], grant.node) for grant in own[name]))
         gang = gangs.closed_to(gang, exclusions.against(state, gang).nodes)
@@ -190,7 +191,8 @@ class EndlessGangs:
             gang = followed_gangs.with_followers(gang, state.scoring.topology)
         # The gangs are made to end one in each second, so the time of the start counts those that had to.
         ends = [(turn, own[name]) for turn, name in enumerate(order, 1)]
-        nodes, gone = node_choice.earliest(state.search.on(state.capacity.open_soon(gang, freed)), gang, ends, 0)
+        free = state.capacity.open_without(gang, victims | state.foreign.ending, freed)
+        nodes, gone = node_choice.earliest(state.search.on(free), gang, ends, 0)
         ended = order[: int(gone)] if nodes else []
         there = ((name, node) for name in ended for node in nodes.intersection(state.capacity.nodes_of(own[name])))
         # The machine knows such pods only by their UIDs.

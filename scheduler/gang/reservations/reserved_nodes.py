@@ -23,7 +23,15 @@ from scheduler.gang import machine_state, state_views
 from scheduler.gang.constraints import followed_gangs, one_model
 from scheduler.gang.parts import queues
 from scheduler.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose, Reservation
-from scheduler.gang.queries import exclusions, gang_times, node_pools, placing, queue_order, resumable_gangs
+from scheduler.gang.queries import (
+    exclusions,
+    gang_times,
+    node_pools,
+    placing,
+    queue_order,
+    resumable_gangs,
+    unplanned_victims,
+)
 from scheduler.gang.reservations import endless_gangs, idle_budget, node_choice
 from scheduler.model import gangs
 from scheduler.placement import engine
@@ -359,18 +367,19 @@ def _choose(
 ) -> tuple[frozenset[str], float]:
     """Choose nodes that do not depend on the `staying` gangs; return them with the expected start, or -inf if unknown.
 
-    The GPUs of the gang's backfillers count as free.
+    The GPUs of the gang's backfillers, and of the unmanaged pods that it can preempt, count as free.
     """
     backfillers = resumable_gangs.backfillers(state, gang.name)
     lent = [grant for name in sorted(backfillers) for grant in state.held[name].placement.grants]
     staying |= backfillers
+    victims = unplanned_victims.unmanaged(state, gang)
     if not state.config.rules.by_deadline:
         # Nodes with terminating pods become free first, and would go to later gangs. Holders that represent a hidden
         # gang only go when that gang does.
         hidden = {holder for each in state.records.hidden.values() for holder in each.holders}
         search = (
-            state.search.on(state.capacity.open_soon(gang, lent, hidden))
-            if state.foreign.ending or lent
+            state.search.on(state.capacity.open_without(gang, victims | (state.foreign.ending - hidden), lent))
+            if state.foreign.ending or lent or victims
             else state.search
         )
         ending = (each for each in node_choice.running(state) if each[0].name not in staying)
@@ -381,13 +390,14 @@ def _choose(
         for end, each in zip(gang_times.expected_ends(state), state.held, strict=True)
         if each.gang.name not in staying
     ]
+    lent += state.foreign.taken_by(sorted(victims))
     of_gangs += [(now, tuple(lent))] if lent else []
     of_hidden = [
         (now + gang_times.left_s(state, other, now - state.records.hidden[other.name].started_at), grants)
         for other, grants in node_choice.hidden_grants(state)
     ]
     nodes, start = node_choice.earliest(state.search, gang, [*of_gangs, *of_hidden], now)
-    if not nodes and (awaited := state.foreign.awaited_by(gang)):
+    if not nodes and (awaited := state.foreign.awaited_by(gang, but=victims)):
         last = max([now, *(end for end, _ in of_gangs)]) + REST_S
         return node_choice.earliest(state.search, gang, [*of_gangs, (last, awaited)], now)[0], now + REST_S
     return nodes, start
