@@ -92,11 +92,11 @@ async def test_jobs_wait_and_services_start_until_muster_is_bypassed(team: teams
     await team.apply(job("borrower", 1))
     await pods_are(team, "borrower", "bound")
     team.site.stop_muster()
-    spec = {"quotas": [{"nominal": 16}], "namespaces": [team.namespace]}
+    spec = {"quotas": [{"nominal": 16}], "namespaces": [team.name]}
     tenant = {"apiVersion": names.API_VERSION, "kind": "Tenant", "metadata": {"name": "other"}, "spec": spec}
     try:
-        probe = live.on_plugin(live.pod("probe", gated=False), 1) | {"apiVersion": "v1", "kind": "Pod"}
-        probe["metadata"]["namespace"] = team.namespace
+        probe = live.on_plugin(live.pod("probe", gated=False), 1)
+        probe["metadata"]["namespace"] = team.name
         await webhooks.answer(team.api, probe, ("spec", "schedulingGates"))
         await team.apply(job("early", 1), deployment("chat"))
         await pods_are(team, "chat", "bound")
@@ -113,7 +113,7 @@ async def test_jobs_wait_and_services_start_until_muster_is_bypassed(team: teams
     finally:
         team.site.start_muster("--preempt=execute")
     try:
-        print(await team.event_note("Job/own", "GangWaiting", f"Job {team.namespace}/over bypassed"))
+        print(await team.event_note("Job/own", "GangWaiting", f"Job {team.name}/over bypassed"))
         await team.delete(work.BATCH, "jobs", "over")
         await pods_are(team, "own", "bound")
     finally:
@@ -122,7 +122,7 @@ async def test_jobs_wait_and_services_start_until_muster_is_bypassed(team: teams
 
 @pytest.mark.parametrize("example", ["examples/job.yaml", "small-cluster/speech.yaml"])
 async def test_the_recommended_job_lets_its_namespace_go(team: teams.Team, example: str) -> None:
-    space, [item] = f"{team.namespace}-deleted", sites.manifest(example)
+    space, [item] = f"{team.name}-deleted", sites.manifest(example)
     item["metadata"]["namespace"] = space
     item["spec"]["template"]["spec"].pop("priorityClassName", None)
     await team.api.create(paths.of("v1", "namespaces"), {"metadata": {"name": space}})
