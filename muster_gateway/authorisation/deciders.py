@@ -14,6 +14,7 @@ from muster_gateway.authorisation import headers
 from muster_gateway.authorisation.decisions import Decision, Outcome
 from muster_gateway.authorisation.knowledge import Knowledge
 from muster_gateway.costs import open_requests, token_counts
+from muster_gateway.endpoints import envoy_configs
 from muster_gateway.policies import approval_uses, approvals, policy_documents, rate_limits, request_details
 from muster_gateway.policies.compiled_policies import AMBIGUOUS, CompiledPolicy, Verdict
 from muster_gateway.policies.gateway_requests import GatewayRequest
@@ -171,22 +172,30 @@ class Decider:
             return case.refused("limited", f"the budget of tenant {tenant} is used up", until - case.now)
         if (until := known.over_rate.get(tenant, 0.0)) > case.now:
             return case.refused("limited", f"tenant {tenant} is over its tokens per minute", until - case.now)
-        if rule.rate is not None and (wait := self._wait(case, rule.rate)):
+        decision = self._routed(case, is_away) if case.request.pool else case.allowed()
+        if decision.outcome == "allowed" and rule.rate is not None and (wait := self._wait(case, rule.rate)):
             return case.refused("limited", f"over {rule.rate.requests:g} requests in {rule.rate.per_s:g} s", wait)
-        if not case.request.pool:
-            return case.allowed()
-        if known.hint is None or is_away:
+        return decision
+
+    def _routed(self, case: _Case, is_away: bool) -> Decision:
+        """Return the decision about a request to a pool, with a hint where endpoints have to be left out."""
+        request, pool, tenant = case.request, case.request.pool, case.verdict.tenant
+        if self.knowledge.hint is None or is_away:
             return case.refused("unavailable", f"the endpoints are not known: {AWAY}", 1.0)
-        endpoints = known.hint(case.request.pool, tenant, case.request.near)
-        if endpoints == "":
-            reason = f"pool {case.request.pool} has no healthy endpoint for tenant {tenant or 'none'}"
-            return case.refused("unavailable", reason, 1.0)
-        if endpoints is None and case.request.context.get("hint") == "header":
-            reason = (
-                f"the endpoints of pool {case.request.pool} do not fit into a header; configure the hint by ext_proc"
-            )
+        choice = self.knowledge.hint(pool, tenant, request.near)
+        if not choice.endpoints and choice.owner not in ("", tenant):
+            return case.refused("denied", f"pool {pool} belongs to another tenant")
+        # A pod that starts later is safe if Envoy has it confirmed, or if admission gives it this tenant.
+        if choice.known and (envoy_configs.is_extended(request.context) or (choice.owner and not choice.endpoints)):
+            return case.allowed(known=choice.known)
+        if not choice.endpoints:
+            reason = f"pool {pool} has no healthy endpoint for tenant {tenant or 'none'}"
+            remedy = "; to let requests wait for one, give the pool a tenant in the policy" if choice.known else ""
+            return case.refused("unavailable", reason + remedy, 1.0)
+        if choice.header is None and request.context.get("hint") == "header":
+            reason = f"the endpoints of pool {pool} do not fit into a header; configure the hint by ext_proc"
             return case.refused("unavailable", reason)
-        return case.allowed(endpoints or "")
+        return case.allowed(choice.header or "")
 
     def _approved(self, case: _Case, approval: policy_documents.Approval) -> Decision | str:
         """Return the ticket that a person has approved, or else the refusal."""
@@ -230,7 +239,7 @@ class _Case:
     now: float
     ticket: str = ""
 
-    def allowed(self, endpoints: str = "") -> Decision:
+    def allowed(self, endpoints: str = "", known: str = "") -> Decision:
         rule, content_type = self.verdict.rule, self.request.headers.get("content-type", "")
         return Decision(
             self.number,
@@ -243,6 +252,7 @@ class _Case:
             objective=rule.objective,
             ticket=self.ticket,
             endpoints=endpoints,
+            known=known,
             near=self.request.near,
             slot=open_requests.slot(self.now),
             estimated_input=token_counts.input_with_media(self.request.content, content_type),

@@ -40,6 +40,8 @@ class Decision:
     endpoints : str
         Header that shows the endpoint picker where the request may go; "" where the route leads to no pool, and where the
         header would be too long, so that ``ext_proc`` has to send it.
+    known : str
+        Set in place of `endpoints` if the picker gets no hint: the endpoints that Envoy need not have confirmed.
     near : str
         Endpoint of the partner that was chosen already.
     challenges : str
@@ -75,6 +77,7 @@ class Decision:
     details: Mapping[str, str] = field(default_factory=dict, repr=False, hash=False)
     slot: int = 0
     estimated_input: int | None = None
+    known: str = ""
 
     @property
     def status(self) -> int:

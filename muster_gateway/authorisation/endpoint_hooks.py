@@ -57,6 +57,10 @@ class ExternalProcessor(ext_proc_pb2_grpc.ExternalProcessorServicer):
         )
         if not pool:
             return _refused("the route names no pool")
+        if "known" in decision and decision["known"].string_value:  # no endpoint has to be left out
+            unhinted = ext_proc_pb2.ProcessingResponse()
+            unhinted.request_headers.SetInParent()
+            return unhinted
         hints = self._hints()
         if hints is None:
             return _refused("no endpoints are known yet")

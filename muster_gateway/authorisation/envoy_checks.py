@@ -9,10 +9,10 @@ from typing import Any
 import grpc
 import structlog
 
-from muster_gateway.authorisation import bodies, client_requests, headers, refusals
+from muster_gateway.authorisation import bodies, client_requests, headers, picked_endpoints, refusals
 from muster_gateway.authorisation.deciders import Decider
 from muster_gateway.authorisation.decisions import Decision
-from muster_gateway.endpoints.envoy_configs import VERIFIED
+from muster_gateway.endpoints.envoy_configs import UNCONFIRMED, VERIFIED
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
 from muster_gateway.protocols.authz import authz_pb2, authz_pb2_grpc
@@ -34,6 +34,10 @@ class Authorization(authz_pb2_grpc.AuthorizationServicer):
     ) -> authz_pb2.CheckResponse:
         """Answer one check; a defect of ours is no refusal, so it ends the call and Envoy answers with 503."""
         try:
+            if UNCONFIRMED in (metadata := request.attributes.metadata_context.filter_metadata):
+                return await self._confirmed(
+                    {name: _value(each) for name, each in metadata[UNCONFIRMED].fields.items()}
+                )
             policy = self._decider.knowledge.policy
             asked = read(request.attributes, policy is not None and policy.reads_body, _begun_trace(context))
             decision = await self._decider.decide(asked, time.time())
@@ -41,6 +45,16 @@ class Authorization(authz_pb2_grpc.AuthorizationServicer):
         except Exception:
             log.exception("a check failed")
             raise
+
+    async def _confirmed(self, asked: Mapping[str, str]) -> authz_pb2.CheckResponse:
+        """Answer the check that follows the picker."""
+        allowed = Decision(asked["decision"], "allowed", tenant=asked["tenant"], pool=asked["pool"])
+        refused = await picked_endpoints.refusal(self._decider.knowledge, allowed, asked["picked"])
+        if refused is None:
+            return authz_pb2.CheckResponse()
+        answer = answered(refused, {})
+        answer.ClearField("dynamic_metadata")  # the access log has to report the request that was allowed
+        return answer
 
 
 def _begun_trace(context: grpc.aio.ServicerContext[Any, Any] | None) -> str:
@@ -122,6 +136,7 @@ def answered(
         ("rule", decision.rule),
         ("outcome", decision.outcome),
         ("near", decision.near),
+        ("known", decision.known),
         ("traceparent", traceparent),
         *decision.accounting().items(),
     ):

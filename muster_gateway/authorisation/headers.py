@@ -58,6 +58,8 @@ def given(decision: Decision) -> Iterator[tuple[str, str]]:
         yield from ((name, decision.objective) for name in OBJECTIVE)
     if decision.endpoints:
         yield ENDPOINTS, decision.endpoints
+    if decision.known:
+        yield envoy_configs.KNOWN_HEADER, decision.known
 
 
 def removed(sent: Collection[str], decision: Decision, ours: Collection[str]) -> Iterator[str]:

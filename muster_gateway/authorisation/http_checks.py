@@ -28,7 +28,7 @@ from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
 from scheduler.common.http import extender_messages, request_bodies
 
-PREFIXES = tuple(f"{prefix}/" for prefix in (envoy_configs.HTTP_PREFIX, envoy_configs.MTLS_PREFIX))
+PREFIXES = envoy_configs.PREFIXES
 
 
 class HttpChecks:
@@ -120,11 +120,12 @@ def read(method: str, target: str, sent: Mapping[str, str], body: bodies.Body, c
         forwarded=sent.get("x-forwarded-client-cert", ""),
         proof=sent.get("dpop", ""),
         target=(method, host, path),
-        is_described=prefix == envoy_configs.MTLS_PREFIX[1:],
+        is_described=prefix.removesuffix(envoy_configs.EXTENDED_SUFFIX) == envoy_configs.MTLS_PREFIX[1:],
     )
     message = client_requests.Message(method, host, path + mark + query, sent, content)
     named = "" if "-" in (namespace, pool) else f"{namespace}/{pool}"
-    return client_requests.read(message, body, credentials, {}, named, "")
+    route = envoy_configs.route_context(named, "header") if prefix.endswith(envoy_configs.EXTENDED_SUFFIX) else {}
+    return client_requests.read(message, body, credentials, route, named, "")
 
 
 async def _answer(send: Send, status: int, fields: Mapping[str, str], content: bytes) -> None:

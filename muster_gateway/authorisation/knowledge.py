@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+from muster_gateway.endpoints.hints import Choice
 from muster_gateway.policies import approvals
 from muster_gateway.policies.compiled_policies import CompiledPolicy
 from muster_gateway.principals.principals import ANONYMOUS, Credentials, Principal, UnknownPrincipal
@@ -21,8 +22,8 @@ class Authenticate(Protocol):
 class Hint(Protocol):
     """Chooses endpoints."""
 
-    def __call__(self, pool: str, tenant: str, near: str) -> str | None:
-        """Return the header for the endpoint picker; "" for no endpoint, None where the header would be too long."""
+    def __call__(self, pool: str, tenant: str, near: str) -> Choice:
+        """Return where a request may go."""
 
 
 def nobody(credentials: Credentials, now: float) -> Principal:

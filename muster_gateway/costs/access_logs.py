@@ -61,7 +61,7 @@ class ServedRequest:
     tokens : Tokens or None
         Since its start. None where nothing in the gateway counts them.
     has_hint : bool
-        Whether the hint reached the place where endpoint pickers read it.
+        Whether the hint reached the place where endpoint pickers read it, or none was needed.
     slot : int
         In which it was allowed, see `open_requests`.
     """
@@ -136,7 +136,8 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
         if common.HasField("time_to_first_upstream_tx_byte"):
             answered = _seconds(common.time_to_last_upstream_rx_byte)
             busy = (start + _seconds(common.time_to_first_upstream_tx_byte), start + answered if answered else end)
-        is_hinted = bool(pool and endpoint) and SUBSET in hint and not is_running
+        needs_hint = not _text(decision, "known")
+        is_hinted = needs_hint and bool(pool and endpoint) and SUBSET in hint and not is_running
         yield ServedRequest(
             decision=_text(decision, "decision"),
             tenant=_text(decision, "tenant"),
@@ -150,7 +151,7 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
             is_running=is_running,
             busy=busy,
             tokens=_tokens(entry, decision, bool(pool)),
-            has_hint=SUBSET in hint,
+            has_hint=SUBSET in hint or not needs_hint,
             slot=_number(decision, "slot"),
         )
 

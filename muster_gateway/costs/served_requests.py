@@ -90,13 +90,16 @@ class ServedRequests:
                 self._uses.append(self._use(request, endpoint))
             if request.is_running:
                 continue
-            if request.is_outside_hint:
+            is_foreign = request.pool and endpoint.tenant not in ("", request.tenant)
+            if is_foreign and not request.is_outside_hint:  # it had no hint, and Envoy did not follow the picker
+                access_logs.OUTSIDE_HINT.labels(request.tenant, request.pool).inc()
+            if is_outside := bool(is_foreign or request.is_outside_hint):
                 log.warning(
                     "served by an endpoint that the hint did not allow",
                     decision=request.decision,
                     endpoint=request.endpoint,
                 )
-            records.append(_record(request, endpoint))
+            records.append(_record(request, endpoint) | {"outside_hint": is_outside})
         self._send_soon()
         if not records:
             return
@@ -176,7 +179,6 @@ def _record(request: access_logs.ServedRequest, endpoint: pool_views.Endpoint) -
         "tenant": request.tenant,
         "pool": request.pool,
         "endpoint": request.endpoint,
-        "outside_hint": request.is_outside_hint,
         "pod": endpoint.pod,
         "pod_uid": endpoint.uid,
         "placement": endpoint.decision,  # the decision that placed the pod

@@ -30,6 +30,12 @@ SERVED = "x-gateway-destination-endpoint-served"
 LOAD_BALANCER = "envoy.lb"
 ENDPOINTS_HEADER, DECISION_HEADER = "x-muster-endpoints", "x-muster-decision"
 
+KNOWN_HEADER = "x-muster-known"
+"""Sent in place of a hint: the endpoints, between commas, that the request may reach without a second check."""
+
+UNCONFIRMED = "muster.unconfirmed"
+"""Namespace in which `new_endpoints.lua` notes that the picker chose another endpoint."""
+
 LENGTH_HEADER = "x-muster-length"
 """Over HTTP: how long the client says that its body is. The header ``content-length`` is about what Envoy sends there."""
 
@@ -46,6 +52,11 @@ PICKER_TEST_ANSWERS = ("x-conformance-test-served-endpoint", "x-went-into-resp-h
 
 HTTP_PREFIX, MTLS_PREFIX = "/authorise", "/authorise-mtls"
 """Where Muster answers over HTTP; under the second one it believes what the gateway says of client certificates."""
+
+EXTENDED_SUFFIX = "-v2"
+"""Ends the prefix of a route that `is_extended`. It is no header, because other gateways pass on those of clients."""
+
+PREFIXES = tuple(f"{prefix}{end}/" for prefix in (HTTP_PREFIX, MTLS_PREFIX) for end in ("", EXTENDED_SUFFIX))
 
 RESOURCE_METADATA = "/.well-known/oauth-protected-resource"
 
@@ -150,6 +161,16 @@ class Gateway:
         return self.tls is not None and bool(self.tls.client_ca)
 
 
+def route_context(pool: str, hint: str) -> dict[str, str]:
+    """Return the context extensions of a route of this configuration."""
+    return {"muster": "v2", "pool": pool, "hint": hint} if pool else {"muster": "v2"}
+
+
+def is_extended(context: Mapping[str, str]) -> bool:
+    """Return whether a route promises what this configuration does: it has new endpoints confirmed."""
+    return context.get("muster") == "v2"
+
+
 def bootstrap(gateway: Gateway) -> Value:
     """Return the configuration with which Envoy starts."""
     chain: Value = {"filters": [{"name": "http", "typed_config": _connections(gateway)}]}
@@ -211,13 +232,14 @@ def _connections(gateway: Gateway) -> Value:
 
 
 def _route(gateway: Gateway, match: Value, cluster: str, pool: str) -> Value:
-    settings: Value = {"context_extensions": {"pool": pool, "hint": gateway.hint} if pool else {}}
+    settings: Value = {"context_extensions": route_context(pool, gateway.hint)}
     if gateway.over_http and pool != gateway.pool:
         settings["http_service"] = _asked_over_http(gateway, pool)["http_service"]
     asked = {"@type": f"{TYPES}.filters.http.ext_authz.v3.ExtAuthzPerRoute", "check_settings": settings}
     return {
         "match": match,
         "route": {"cluster": cluster, "timeout": "0s"},
+        "request_headers_to_remove": [KNOWN_HEADER],
         "typed_per_filter_config": {"authorisation": asked},
     }
 
@@ -238,7 +260,11 @@ def _own_answers() -> Value:
 
 def token_filter() -> Value:
     """Return the filter that notes the tokens of each answer. Envoy's own filter for JSON would buffer whole answers."""
-    script = resources.files(__package__).joinpath("token_usage.lua").read_text()
+    return _lua("token_usage.lua")
+
+
+def _lua(name: str) -> Value:
+    script = resources.files(__package__).joinpath(name).read_text()
     return {"@type": f"{TYPES}.filters.http.lua.v3.Lua", "default_source_code": {"inline_string": script}}
 
 
@@ -281,8 +307,28 @@ def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
         },
         "hint": hint if gateway.pool else None,  # also keeps the list from the servers
         "picker": None if gateway.picker is None else _picker(),
+        "new-endpoints": None if gateway.picker is None else _lua("new_endpoints.lua"),
+        "confirmation": None if gateway.picker is None else _confirmation(gateway),
         "tokens": token_filter(),
         "router": {"@type": f"{TYPES}.filters.http.router.v3.Router"},
+    }
+
+
+def _confirmation(gateway: Gateway) -> Value:
+    """Return the check of an endpoint that appeared while the request waited in the picker."""
+    return {
+        "@type": f"{TYPES}.filters.http.ext_authz.v3.ExtAuthz",
+        "transport_api_version": "V3",
+        "stat_prefix": "confirmation",
+        "grpc_service": _service("muster", _patience(gateway)) | _retries(gateway),
+        "filter_enabled_metadata": {
+            "filter": UNCONFIRMED,
+            "path": [{"key": "picked"}],
+            "value": {"present_match": True},
+        },
+        "metadata_context_namespaces": [UNCONFIRMED],
+        "failure_mode_allow": False,
+        "status_on_error": {"code": "ServiceUnavailable"},
     }
 
 
@@ -328,7 +374,7 @@ def _asked_over_http(gateway: Gateway, pool: str) -> Value:
         "http_service": {
             "server_uri": {"uri": "http://muster", "cluster": "muster-http", "timeout": _patience(gateway)},
             **_retries(gateway),
-            "path_prefix": f"{MTLS_PREFIX if gateway.verifies_clients else HTTP_PREFIX}/{pool or '-/-'}",
+            "path_prefix": f"{MTLS_PREFIX if gateway.verifies_clients else HTTP_PREFIX}{EXTENDED_SUFFIX}/{pool or '-/-'}",
             "authorization_response": {
                 "allowed_upstream_headers": ours,
                 "allowed_client_headers_on_success": {"patterns": [{"exact": DECISION_HEADER}]},
@@ -346,7 +392,6 @@ def _hint_by_header() -> Value:
             {
                 "header": ENDPOINTS_HEADER,
                 "on_header_present": {**place, "type": "PROTOBUF_VALUE", "encode": "BASE64"},
-                "on_header_missing": {**place, "value": "none"},  # no endpoint has this name
                 "remove": True,
             }
         ],
@@ -365,7 +410,7 @@ def _picker() -> Value:
     whole = {f"{side}_body_mode": "FULL_DUPLEX_STREAMED" for side in ("request", "response")}
     sent = {f"{side}_{part}_mode": "SEND" for side in ("request", "response") for part in ("header", "trailer")}
     return {
-        **_processor("picker", "10s"),
+        **_processor("picker", f"{IDLE_S}s"),  # a request may wait there for the first server
         "processing_mode": sent | whole,
         "metadata_options": _namespaces([HINT, LOAD_BALANCER], [LOAD_BALANCER]),
     }

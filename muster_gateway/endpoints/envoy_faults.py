@@ -20,7 +20,7 @@ Place = document.Place
 FORWARDING = ("FORWARD_ONLY", "APPEND_FORWARD", "ALWAYS_FORWARD_ONLY")
 """Settings that let clients say who they are."""
 
-PREFIXES = tuple(f"{prefix}/" for prefix in (envoy_configs.HTTP_PREFIX, envoy_configs.MTLS_PREFIX))
+PREFIXES = envoy_configs.PREFIXES
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +63,8 @@ def faults(value: Any, reads_body: bool = False) -> list[Fault]:
         source.get("header") == envoy_configs.PICKED for part in parts for source in part.each("override_host_sources")
     )
     listed = [fault for filters in guarded for fault in _of_manager(filters, by_header)]
+    is_extended = any(map(_is_extended, parts))
+    listed += [fault for filters in guarded if filters.pickers for fault in _unhinted(filters, is_extended)]
     if reads_body:
         has_upgrades = any(part.get("upgrade_configs") for part in parts)
         listed += [
@@ -90,7 +92,7 @@ def _filters(manager: Part) -> _Filters:
         name = type_of(config.value)
         if name.endswith(".HeaderMutation"):
             kinds["strip"][number] = config
-        elif name.endswith(".ExtAuthz"):
+        elif name.endswith(".ExtAuthz") and not is_confirmation(config):
             kinds["authz"][number] = config
         elif name.endswith(".JwtAuthentication"):
             kinds["jwt"][number] = config
@@ -99,6 +101,37 @@ def _filters(manager: Part) -> _Filters:
         elif name.endswith(".ExternalProcessor"):
             kinds["picker" if _is_picker(config) else "stream"][number] = config
     return _Filters(manager, *kinds.values())
+
+
+def is_confirmation(config: Part) -> bool:
+    """Return whether an ``ext_authz`` filter checks the picker's choice, and not the request."""
+    return envoy_configs.UNCONFIRMED in (config.get("metadata_context_namespaces") or ())
+
+
+def _is_extended(part: Part) -> bool:
+    context, prefix = part.get("context_extensions"), str(part.get("path_prefix")).lstrip("/").partition("/")[0]
+    is_named = isinstance(context, Mapping) and envoy_configs.is_extended(context)
+    return is_named or (f"/{prefix}/" in PREFIXES and prefix.endswith(envoy_configs.EXTENDED_SUFFIX))
+
+
+def _unhinted(filters: _Filters, is_extended: bool) -> Iterator[Fault]:
+    """Find what lets a request without a hint reach the endpoint of another tenant."""
+    if not is_extended:
+        for rule in filter(None, map(_hint_rule, filters.header_hints.values())):
+            if not rule.get("on_header_missing"):
+                problem = "Envoy drops a list of more than 8 KiB, and the request goes to any endpoint"
+                yield Fault(rule.place, problem, "add on_header_missing with a value that no endpoint has")
+        return
+    later = [entry.at("typed_config") for entry in filters.manager.each("http_filters")[max(filters.pickers) + 1 :]]
+    checks = [config for config in later if envoy_configs.UNCONFIRMED in str(config.value)]
+    if [is_confirmation(config) for config in checks] == [False, True]:
+        yield from _closed(checks[1], "403, which looks like a refusal")
+    else:
+        problem = "a request that waits in the picker can reach a new pod of another tenant"
+        remedy = (
+            "add the filters `new-endpoints` and `confirmation` of `muster-gateway envoy example` behind the picker"
+        )
+        yield Fault((*filters.manager.place, "http_filters"), problem, remedy)
 
 
 def _is_picker(config: Part) -> bool:
@@ -265,9 +298,6 @@ def _of_hint(filters: _Filters, by_header: bool) -> Iterator[Fault]:
     for config in filters.header_hints.values():
         rule = _hint_rule(config)
         assert rule is not None
-        if not rule.get("on_header_missing"):
-            problem = "Envoy drops a list of more than 8 KiB, and the request goes to any endpoint"
-            yield Fault(rule.place, problem, "add on_header_missing with a value that no endpoint has")
         target = rule.at("on_header_present")
         wanted = {
             "metadata_namespace": HINT,

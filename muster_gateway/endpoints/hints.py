@@ -32,11 +32,29 @@ Place = tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class _Choice:
-    """The endpoints for one question, and their header once it was needed."""
+class Choice:
+    """Where a tenant's request to a pool may go.
+
+    Attributes
+    ----------
+    endpoints : tuple of str
+        Those that suit it best.
+    header : str or None
+        The same for Envoy; see `Hints.header`.
+    permitted : frozenset of str
+        Those that may serve the tenant at all, however far they are.
+    known : str
+        Set only if no endpoint of the pool is left out, so that no hint is needed: the endpoints between commas. It is
+        one comma if there is none, or if they don't fit into a header.
+    owner : str
+        The pool's tenant in the policy.
+    """
 
     endpoints: tuple[str, ...]
     header: str | None
+    permitted: frozenset[str] = frozenset()
+    known: str = ""
+    owner: str = ""
 
 
 @dataclass(slots=True, eq=False)
@@ -44,6 +62,7 @@ class _Candidates:
     """Endpoints of a pool that a tenant may use, and which of them are at each place."""
 
     endpoints: tuple[str, ...]
+    permitted: frozenset[str]
     places: dict[Place, list[int]] = field(default_factory=dict)
 
 
@@ -63,7 +82,7 @@ class Hints:
     policies: Mapping[str, policy_documents.Pool] = field(default_factory=dict)
     _by_address: dict[str, Endpoint] = field(default_factory=dict)
     _candidates: dict[tuple[str, str], _Candidates] = field(default_factory=dict)
-    _choices: dict[tuple[str, str, str], _Choice] = field(default_factory=dict)
+    _choices: dict[tuple[str, str, str], Choice] = field(default_factory=dict)
 
     @classmethod
     def load(cls, value: Mapping[str, Any], policies: Iterable[policy_documents.Pool] = ()) -> Hints:
@@ -92,7 +111,7 @@ class Hints:
         pods (``NoSchedule``) is chosen where no other is left: its server still answers. Distance alone leaves none out
         if none is nearer.
         """
-        return self._choice(pool, tenant, near).endpoints
+        return self.choice(pool, tenant, near).endpoints
 
     def header(self, pool: str, tenant: str, near: str = "") -> str | None:
         """Return the subset as a header for Envoy's ``header_to_metadata``.
@@ -102,23 +121,31 @@ class Hints:
         str or None
             "" where there is no endpoint; None where the header would be too long, so that ``ext_proc`` has to give the hint.
         """
-        return self._choice(pool, tenant, near).header
+        return self.choice(pool, tenant, near).header
 
     def endpoint(self, address: str) -> Endpoint | None:
         """Return what is known of an endpoint: its pod, claims and GPUs."""
         return self._by_address.get(address)
 
-    def _choice(self, pool: str, tenant: str, near: str) -> _Choice:
+    def choice(self, pool: str, tenant: str, near: str) -> Choice:
+        """Return the subset, with what tells whether a hint is needed."""
         question = (pool, tenant, near)
         choice = self._choices.get(question)
         if choice is None:
             if near and near not in self._by_address:  # would fill the cache with what clients make up
-                return self._choice(pool, tenant, "")
+                return self.choice(pool, tenant, "")
             endpoints = self._chosen(pool, tenant, near)
             if len(self._choices) >= MAX_CACHED:
                 self._choices.clear()
-            choice = self._choices[question] = _Choice(endpoints, encoded(endpoints))
+            header, known = encoded(endpoints), ""
+            if pool in self.pools and len(endpoints) == len(self.pools[pool]):
+                known = f",{','.join(endpoints)}," if header else ","
+            permitted = self._usable(pool, tenant).permitted
+            choice = self._choices[question] = Choice(endpoints, header, permitted, known, self._owner(pool))
         return choice
+
+    def _owner(self, pool: str) -> str:
+        return self.policies[pool].tenant if pool in self.policies else ""
 
     def _chosen(self, pool: str, tenant: str, near: str) -> tuple[str, ...]:
         candidates = self._usable(pool, tenant)
@@ -145,11 +172,12 @@ class Hints:
         """Return the healthy endpoints of a pool for a tenant."""
         candidates = self._candidates.get((pool, tenant))
         if candidates is None:
-            owner = getattr(self.policies.get(pool), "tenant", "")
+            owner = self._owner(pool)
             own = [endpoint for endpoint in self.pools.get(pool, ()) if (endpoint.tenant or owner or tenant) == tenant]
             by_effect = [[endpoint for endpoint in own if endpoint.fault == effect] for effect in ("", "NoSchedule")]
             usable = next(filter(None, by_effect), [])
-            candidates = _Candidates(tuple(endpoint.address for endpoint in usable))
+            permitted = frozenset(endpoint.address for endpoints in by_effect for endpoint in endpoints)
+            candidates = _Candidates(tuple(endpoint.address for endpoint in usable), permitted)
             for row, endpoint in enumerate(usable):
                 for place in filter(None, _places(endpoint)):
                     candidates.places.setdefault(place, []).append(row)

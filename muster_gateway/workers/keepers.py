@@ -36,6 +36,8 @@ from muster_gateway.workers.spans import startup
 from scheduler.common.apiserver import client
 from scheduler.common.http import listeners
 
+FILE_S = 0.5
+
 log = structlog.get_logger()
 
 
@@ -158,9 +160,15 @@ class Keeper:
             await pool_watches.PoolWatches(self.api, self.publish, ended, self._devices_s).run()
         if not self.config.cluster_file:
             return
+        path, read = Path(self.config.cluster_file), None
+        pool_watches.publish_file(path, self.publish, time.time())
         while True:  # a file does not go away as an API server does
-            pool_watches.publish_file(Path(self.config.cluster_file), self.publish, time.time())
-            await asyncio.sleep(pool_watches.CONFIRM_S)
+            version = path.stat().st_mtime_ns, time.monotonic() // pool_watches.CONFIRM_S
+            # A file that has only just changed may still be half written.
+            if version != read and abs(time.time() - version[0] / 1e9) > FILE_S:
+                read = version
+                pool_watches.publish_file(path, self.publish, time.time())
+            await asyncio.sleep(FILE_S)
 
     def _devices_s(self) -> float:
         """Return for how long old facts about devices count."""

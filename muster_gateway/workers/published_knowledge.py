@@ -112,4 +112,4 @@ class PublishedKnowledge:
         """Choose endpoints by the present policy and view."""
         if self.known.policy is not None and self._view is not None:
             self.hints = hints.Hints.load(self._view, self.known.policy.document.spec.pools)
-            self.known.hint = self.hints.header
+            self.known.hint = self.hints.choice

@@ -4,7 +4,8 @@ import errno
 
 import pytest
 
-from muster_gateway.policies import approvals
+from muster_gateway.endpoints import envoy_configs, hints
+from muster_gateway.policies import approvals, policy_documents
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials, UnknownPrincipal
 from tests.gateway.authorisation import setups
@@ -96,7 +97,7 @@ async def test_a_log_that_is_full(tmp_path, rule, post, get) -> None:
 
 async def test_knowledge_that_is_too_old(tmp_path) -> None:
     decider = setups.decider(tmp_path, setups.POLICY + "  degradation: {apiServerS: 50}\n")
-    decider.knowledge.hint = lambda pool, tenant, near: "abc"
+    decider.knowledge.hint = lambda pool, tenant, near: hints.Choice(("a:1",), "abc")
     decider.knowledge.confirmed = {"endpoints": NOW}
     pool = request(pool="serving/llama")
     assert (await decider.decide(pool, NOW + 50)).endpoints == "abc"
@@ -115,8 +116,30 @@ async def test_keys_that_are_away_are_an_outage(tmp_path) -> None:
     assert (await decider.decide(request(), NOW)).status == 503
 
 
+@pytest.mark.parametrize(
+    ("owner", "tenants", "extended", "earlier"),
+    [
+        ("", [], "no hint", 503),
+        ("research", [], "no hint", "no hint"),
+        ("sales", [], 403, 403),
+        ("sales", [""], 403, 403),
+        ("", ["", "research"], "no hint", "hint"),
+        ("", ["", "sales"], "hint", "hint"),
+        ("", ["sales"], 503, 503),
+    ],
+)
+async def test_a_hint_only_removes_endpoints(tmp_path, owner, tenants, extended, earlier) -> None:
+    decider = setups.decider(tmp_path)
+    pools = {"ml/chat": {"endpoints": [{"address": f"a:{i}", "tenant": each} for i, each in enumerate(tenants)]}}
+    policy = policy_documents.Pool(name="ml/chat", tenant=owner)
+    decider.knowledge.hint = hints.Hints.load({"pools": pools}, [policy]).choice
+    for context, expected in ((envoy_configs.route_context("ml/chat", "header"), extended), ({}, earlier)):
+        decision = await decider.decide(request(pool="ml/chat", context=context), NOW)
+        assert ("hint" if decision.endpoints else "no hint" if decision.known else decision.status) == expected
+
+
 async def test_a_pool_without_an_endpoint_for_the_tenant(tmp_path) -> None:
     decider = setups.decider(tmp_path)
-    decider.knowledge.hint = lambda pool, tenant, near: ""
+    decider.knowledge.hint = lambda pool, tenant, near: hints.Choice((), "")
     refused = await decider.decide(request(pool="serving/llama"), NOW)
     assert (refused.status, refused.reason) == (503, "pool serving/llama has no healthy endpoint for tenant research")

@@ -94,11 +94,12 @@ SLIPS = [
     (lambda config: route(config).pop("typed_per_filter_config"), "the authorisation does not know the route's pool"),
     (lambda config: manager(config)["common_http_protocol_options"].pop("headers_with_underscores_action"), "X_Muster"),
     (lambda config: manager(config).update(upgrade_configs=[{"upgrade_type": "websocket"}]), "get no answer"),
+    (lambda config: moved(config, "new-endpoints", 3), "can reach a new pod of another tenant"),
     (reach_anything, "clients can reach any address through this cluster"),
 ]
 HEADER_SLIPS = [
     (lambda config: moved(config, "hint", 1), "the hint is read before the authorisation gives it"),
-    (lambda config: filters(config)["hint"]["request_rules"][0].pop("on_header_missing"), "more than 8 KiB"),
+    (lambda config: route(config).pop("typed_per_filter_config"), "more than 8 KiB"),
     (
         lambda config: filters(config)["hint"]["request_rules"][0]["on_header_present"].pop("encode"),
         "does not understand",
