@@ -121,7 +121,8 @@ def place(
 
 def _cheapest_first(state: state_views.StateView, gang: gangs.Gang, able: dict[str, int]) -> list[str]:
     """Sort victims by priority, then by how many pods and GPUs their node loses for one more pod of the gang."""
-    need, free, keys = max(1, _pod_gpus(gang)), state.capacity.open_soon(gang), {}
+    need, free = max(1, _pod_gpus(gang)), state.capacity.open_soon(gang)
+    keys: dict[str, tuple[int, tuple[int, int, str], int, str]] = {}
     for node in set(map(state.foreign.node_of, able)):
         sizes = {
             holder: pod.wanted.mask.bit_count() for holder, pod in state.foreign.running_on(node) if holder in able
