@@ -1,0 +1,181 @@
+"""What events cost the control loop beside one user's backlog, as a program that prints JSON.
+
+    python -P backlog_trials.py sweep|jobs SIZE REPEATS
+
+The whole scheduler runs against the embedded API server, in virtual time. This also runs on the code of release 0.4.0.
+"""
+
+import asyncio
+import contextlib
+import inspect
+import json
+import statistics
+import sys
+import tempfile
+import time
+from collections import defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import pytest
+
+from scheduler.common import heap
+from scheduler.model import names
+from scheduler.service.loop import control_loop
+from scheduler.workloads import derivations, well_known
+from tests.support import clocks, live, mock_clusters
+
+NODES, BATCH, ARRIVALS = 16, 500, 50
+
+COUNTED_S = 2.0
+"""An event is charged with all turns in this time after it. That includes the start of a pod on a freed GPU."""
+
+REST_S = 300.0
+"""After this time, the statuses and conditions that an event has outdated are written."""
+
+
+class Backlog(mock_clusters.MockCluster):
+    """A cluster with device plugins, whose user submits Indexed Jobs of one-GPU pods."""
+
+    @property
+    def gpus(self) -> int:
+        return 8 * len(self.of("nodes"))
+
+    def add_job(self, name: str, size: int = 1) -> None:
+        pod = live.on_plugin(live.pod("", **({"min_member": "1"} if size > 1 else {})), 1)
+        notes = pod["metadata"]["annotations"]
+        template = {"metadata": {"annotations": notes}, "spec": {"containers": pod["spec"]["containers"]}}
+        spec = {"parallelism": size, "completions": size, "completionMode": "Indexed", "template": template}
+        uid = self.create("jobs.batch", {"metadata": {"name": name}, "spec": spec})["metadata"]["uid"]
+        owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": uid, "controller": True}
+        for number in range(size):
+            index = {well_known.COMPLETION_INDEX: str(number)}
+            own = {"labels": {"batch.kubernetes.io/job-name": name} | index, "annotations": notes | index}
+            self.create("pods", pod | {"metadata": {"name": f"{name}-{number}", "ownerReferences": [owner], **own}})
+
+    def add_jobs(self, count: int) -> None:
+        first = len(self.of("jobs.batch"))
+        for number in range(first, first + count):
+            self.add_job(f"job-{number}")
+
+    def add_tenant(self, name: str) -> None:
+        self.create("tenants.muster.dev", {"metadata": {"name": name}, "spec": {"namespaces": [name]}})
+
+    def label(self, pod: str) -> None:
+        self.patch("pods", pod, {"metadata": {"labels": {"note": str(self.store.version)}}})
+
+    def set_phase(self, pod: str, phase: str) -> None:
+        self.patch("pods", pod, {"status": {"phase": phase}}, "status")
+
+    def bound(self) -> list[str]:
+        pods = (pod for pod in self.pods() if pod["status"]["phase"] not in mock_clusters.DONE)
+        return [pod["metadata"]["name"] for pod in pods if pod["spec"].get("nodeName")]
+
+
+@contextlib.asynccontextmanager
+async def cluster(nodes: int = NODES) -> AsyncIterator[Backlog]:
+    """Serve an empty cluster, without a scheduler."""
+    with tempfile.TemporaryDirectory() as folder:
+        async with live.cluster(Path(folder), f"hgx-h100={nodes}@device-plugin") as home:
+            backlog = Backlog(home, {"preempt": "execute", "audit_folder": f"{folder}/log"})
+            backlog.install()
+            backlog.patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: "true"}}})
+            yield backlog
+
+
+Meter = Callable[[Callable[[], None]], float]
+"""Runs a turn, and returns its cost."""
+
+
+def processor_ms(turn: Callable[[], None]) -> float:
+    began = time.thread_time()
+    turn()
+    return 1000 * (time.thread_time() - began)
+
+
+@dataclass
+class Trial:
+    """The costs of each kind of event. `turns` has those of the event that is being measured."""
+
+    site: Backlog
+    costs: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
+    turns: list[float] | None = None
+
+    async def rest(self) -> None:
+        await asyncio.sleep(COUNTED_S)
+        for name in self.site.bound():
+            self.site.set_phase(name, "Running")
+        await asyncio.sleep(REST_S)
+        heap.settle()
+
+    async def measure(self, name: str, events: int = 1) -> None:
+        """Charge what has just been written to the API server."""
+        self.turns = []
+        await asyncio.sleep(COUNTED_S)
+        assert self.turns and len(self.site.bound()) == self.site.gpus, f"{name}: the scheduler has not followed"
+        self.costs[name].append(sum(self.turns) / events)
+        self.turns = None
+
+
+async def sweep(trial: Trial, size: int, repeats: int) -> None:
+    """Play one Job with so many pods, of which each may start alone."""
+    site = trial.site
+    site.add_job("sweep", size)
+    await trial.rest()
+    for _ in range(repeats):
+        site.label(f"sweep-{size - 1}")
+        await trial.measure("label on a waiting pod")
+    for number in range(repeats):
+        site.set_phase(f"sweep-{number}", "Succeeded")
+        await trial.measure("pod ends")
+
+
+async def jobs(trial: Trial, size: int, repeats: int) -> None:
+    """Play so many waiting Jobs."""
+    site = trial.site
+    for count in (site.gpus, *(min(BATCH, size - first) for first in range(0, size, BATCH))):
+        site.add_jobs(count)
+        await asyncio.sleep(COUNTED_S)
+    await trial.rest()
+    for _ in range(repeats):
+        site.add_jobs(ARRIVALS)
+        await trial.measure("Job arrives", ARRIVALS)
+    for number in range(repeats):
+        site.add_tenant(f"other-{number}")
+        await trial.measure("unrelated Tenant")
+
+
+Play = Callable[[Trial, int, int], Awaitable[None]]
+
+
+def costs(play: Play, size: int, repeats: int, meter: Meter = processor_ms, nodes: int = NODES) -> dict[str, float]:
+    """Return the mean cost of each kind of event."""
+    turn = inspect.unwrap(control_loop.ControlLoop.turn)  # without the checks that `live` adds
+
+    async def played() -> dict[str, float]:
+        async with cluster(nodes) as site:
+            trial = Trial(site)
+
+            def metered(loop: control_loop.ControlLoop) -> None:
+                if trial.turns is None:
+                    turn(loop)
+                else:
+                    trial.turns.append(meter(lambda: turn(loop)))
+
+            patched.setattr(control_loop.ControlLoop, "turn", metered)
+            await site.home.start(**site.settings)
+            await play(trial, size, repeats)
+        return {name: statistics.fmean(each) for name, each in trial.costs.items()}
+
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(derivations, "reuse", inspect.unwrap(derivations.reuse))
+        mock_clusters.quiet_scheduler(patched)
+        return clocks.run(played(), patched)
+
+
+if __name__ == "__main__":
+    heap.collect_seldom()
+    with contextlib.redirect_stdout(sys.stderr):
+        found = costs({"sweep": sweep, "jobs": jobs}[sys.argv[1]], *map(int, sys.argv[2:]))
+    json.dump(found, sys.stdout)
