@@ -9,7 +9,7 @@ import math
 import sys
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
@@ -49,6 +49,10 @@ FRONT = -1e11
 
 Rank = tuple[int, bool, float, int]
 """The order in which gangs are tried: a `Key`, with False after the priority for those that are tried first."""
+
+
+Equals = tuple["Shape", int, str]
+"""A shape, priority and tenant. Of the gangs that share them, a pass usually tries only the first."""
 
 
 class Outlook(NamedTuple):
@@ -129,6 +133,10 @@ class Waiting:
     def rank(self) -> Rank:
         priority, deadline, number = self.key
         return priority, not (self.is_large or deadline == FRONT), deadline, number
+
+    @property
+    def equals(self) -> Equals:
+        return self.shape, self.gang.priority, self.gang.tenant
 
     @property
     def first_deadline(self) -> float:
@@ -306,6 +314,8 @@ class Queue:
         Maintained only with `by_tenant`.
     by_run_time : bool
         Whether gangs that an advance reservation may treat differently get different shapes.
+    equals : dict of Equals to list
+        Their entries in queue order.
     """
 
     by_tenant: bool = False
@@ -317,6 +327,7 @@ class Queue:
     of_tenant: Counter[str] = field(default_factory=Counter)
     _priority_order: list[tuple[Rank, int, Waiting]] = field(default_factory=list)
     lines: dict[int, dict[str, Line]] = field(default_factory=dict)
+    equals: dict[Equals, list[tuple[Rank, int, Waiting]]] = field(default_factory=dict, init=False)
 
     def copy(self) -> "Queue":
         """Return an independent copy, including the cached rejections."""
@@ -350,7 +361,7 @@ class Queue:
         entry.key, entry.is_large = (entry.key[0], FRONT if at_front else entry.deadline, entry.number), is_large
         entry.shape.heap.sort()  # A sorted list is a heap.
         lines = [self.lines[entry.gang.priority][entry.gang.tenant].order] if self.by_tenant else []
-        for order in (self._order, entry.shape.heap, *lines):
+        for order in (self._order, entry.shape.heap, self.equals[entry.equals], *lines):
             del order[bisect_left(order, before)]
             insort(order, (entry.rank, entry.turn, entry))
 
@@ -369,7 +380,10 @@ class Queue:
         entry = self.waiting.pop(name, None)
         if entry is not None:
             entry.gone = True
-            del self._order[bisect_left(self._order, (entry.rank, entry.turn))]
+            for order in (self._order, self.equals[entry.equals]):
+                del order[bisect_left(order, (entry.rank, entry.turn))]
+            if not self.equals[entry.equals]:
+                del self.equals[entry.equals]
             if entry.priority_deadline < math.inf:
                 del self._priority_order[bisect_left(self._priority_order, (entry.priority_key, entry.turn))]
             entry.shape.count -= 1
@@ -419,7 +433,7 @@ class Queue:
             shape.last_answer = shape.last_question = -1, None
 
     def _reshape(self) -> None:
-        self.shapes, self.of_tenant, self.lines = {}, Counter(), {}
+        self.shapes, self.of_tenant, self.lines, self.equals = {}, Counter(), {}, {}
         for _, _, entry in self._order:
             entry.shape = self._shape(entry.gang, entry.shape.lasts_s)
             self._join(entry)
@@ -443,14 +457,23 @@ class Queue:
     def last_first(self) -> Iterator[Waiting]:
         return (entry for _, _, entry in reversed(self._order))
 
-    def in_order(self) -> Iterator[Waiting]:
-        """Yield the current entries in queue order. The queue may change during iteration, and new entries are skipped."""
-        latest, place = self.added, 0
+    def in_order(self, without: Container[Equals] = ()) -> Iterator[Waiting]:
+        """Yield the current entries in queue order. The queue and `without` may change meanwhile; new entries are skipped."""
+        latest, place, skipped = self.added, 0, 0
         while place < len(self._order):
             key, turn, entry = self._order[place]
+            if without and entry.equals in without:
+                skipped += 1  # A jump costs a search for each of `equals`, so short runs are stepped over.
+                place = place + 1 if skipped % len(self.equals) else self._next_place((key, turn), without)
+                continue
             if turn <= latest:
                 yield entry
             place = bisect_left(self._order, (key, turn + 1))
+
+    def _next_place(self, start: tuple[Rank, int], without: Container[Equals]) -> int:
+        others = (order for equals, order in self.equals.items() if equals not in without)
+        following = [order[at][:2] for order in others if (at := bisect_left(order, start)) < len(order)]
+        return bisect_left(self._order, min(following)) if following else len(self._order)
 
     def names(self) -> list[str]:
         """Return the names of the gangs that wait, in order."""
@@ -518,6 +541,7 @@ class Queue:
     def _join(self, entry: Waiting) -> None:
         """Add a queue entry to its group of gangs with identical requests, and update the counts by group and by tenant."""
         heapq.heappush(entry.shape.heap, (entry.rank, entry.turn, entry))
+        insort(self.equals.setdefault(entry.equals, []), (entry.rank, entry.turn, entry))
         entry.shape.count += 1
         if self.by_tenant:
             tenant, lines = entry.gang.tenant, self.lines.setdefault(entry.gang.priority, {})

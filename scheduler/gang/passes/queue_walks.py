@@ -30,6 +30,8 @@ class Walk:
         Returns False if no gang of a line that needs so many milli-GPUs, or more, can start by evicting others.
     _failed : dict
         For each group of identical gangs of which one has failed, whether it lacked quota.
+    _unfit, _refused : set of Equals
+        Those of which every group has failed: all for capacity, or some for quota, which each gang has to report.
     """
 
     state: state_views.StateView
@@ -37,6 +39,8 @@ class Walk:
     unchecked_keys: Callable[[str], list[queues.Key]]
     may_evict: Callable[[queues.Line, int], bool] | None
     _failed: dict[object, bool] = field(default_factory=dict)
+    _unfit: set[queues.Equals] = field(default_factory=set)
+    _refused: set[queues.Equals] = field(default_factory=set)
 
     def __iter__(self) -> Iterator[queues.Waiting]:
         state, latest = self.state, self.state.queue.added
@@ -47,20 +51,38 @@ class Walk:
         if state.ledger.tree.fair:
             in_turn = queue_order.lines_in_turn(state, entries, select=self._select)
         else:
-            in_turn = queue_order.in_turn(state, state.queue.in_order())
+            in_turn = queue_order.in_turn(state, state.queue.in_order(without=self._unfit))
         for entry in in_turn:
+            if (equals := entry.equals) in self._unfit or (equals in self._refused and not _is_unreported(entry)):
+                continue
             same, has_notice = self._group(entry), self._has_given_notice(entry)
             if has_notice or same not in self._failed or (self._failed[same] and _is_unreported(entry)):
                 before = self._version()
                 yield entry
                 if before != self._version():
-                    self._failed.clear()
+                    for known in (self._failed, self._unfit, self._refused):
+                        known.clear()
                 elif not (entry.absent or has_notice):
                     self._failed[same] = not state.ledger.allows(entry.gang)
+                    self._note_equals(entry)
+                    if len(self._unfit) == len(state.queue.equals):
+                        return
+
+    def _note_equals(self, entry: queues.Waiting) -> None:
+        """After a gang has failed, note whether that settles all its equals, wherever they are in the queue."""
+        queue, notices, equals = self.state.queue, self.state.notices, entry.equals
+        noticed = filter(None, map(queue.waiting.get, (*notices.earlier, *notices.postponed)))
+        if entry.gone or any(each.equals == equals for each in noticed):
+            return
+        first, last = queue.equals[equals][0][2], queue.equals[equals][-1][2]
+        between = (key for key in self.unchecked_keys(entry.gang.tenant) if first.key <= key < last.key)
+        failed = [self._failed.get(group) for group in (self._group(first), *((equals, key) for key in between))]
+        if None not in failed:
+            (self._refused if any(failed) else self._unfit).add(equals)
 
     def _group(self, entry: queues.Waiting) -> object:
         behind = max((key for key in self.unchecked_keys(entry.gang.tenant) if key < entry.key), default=None)
-        return entry.shape, entry.gang.priority, entry.gang.tenant, behind
+        return entry.equals, behind
 
     def _version(self) -> tuple[int, ...]:
         """Return a value that changes with every attempt that can help another gang."""
@@ -99,6 +121,8 @@ class Walk:
                         hopeful.discard(shape)
                         if self._failed[same]:
                             over_quota.add(shape)
+                        if not (hopeful or over_quota or any_notice):
+                            break
 
     def _sort_shapes(self, line: queues.Line) -> tuple[set[queues.Shape], set[queues.Shape]]:
         """Return the shapes of a line that may start or evict, and those that quota does not allow."""
