@@ -1,5 +1,6 @@
 """Writes the decision log, which records every event and its effects before they are carried out."""
 
+import contextlib
 import functools
 import re
 import zlib
@@ -9,7 +10,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from scheduler.gang import decision_machine, effects, events
-from scheduler.record import fleet_files
+from scheduler.record import fleet_files, write_queues
 from scheduler.record.lines import encode, head
 from scheduler.snapshot import topologies
 
@@ -61,12 +62,14 @@ class Journal:
         Called when this log alone exceeds half of that limit. Only a new leadership term can start another log.
     base : PackedFleet, optional
         A recent topology, against which the log's first topology is written as a diff.
+    threaded : bool
+        Whether a thread does all work on the folder. The caller must then `flush` before it carries out actions.
 
     Notes
     -----
-    Each line reaches the operating system before `handle` returns, so it survives a crash of the process but not of the
-    host. Topologies are separate compressed files, named by digest and written once. They are deleted when no log
-    refers to them.
+    Each line reaches the operating system before `handle` returns, or with a thread before `flush` does, unless the volume
+    lags. So it survives a crash of the process but not of the host. Topologies are separate compressed files, named by
+    digest and written once. They are deleted when no log refers to them.
 
     A topology of 500 nodes takes 8 MB, and every node change creates a new one. So each is written as a diff against
     the previous one, until the diffs hold as many nodes as the cluster. That at most doubles the time to read a
@@ -86,6 +89,8 @@ class Journal:
     _own_bytes: int = 0
     _file: BinaryIO | None = field(default=None)
     base: PackedFleet | None = field(default=None, kw_only=True)
+    threaded: bool = field(default=False, kw_only=True)
+    _queue: write_queues.WriteQueue | None = field(default=None, init=False)
     _latest: tuple[str, topologies.Topology] | None = field(default=None, init=False)
     _changes: int = field(default=0, init=False)  # The number of nodes in the diffs since the last full topology.
 
@@ -103,8 +108,9 @@ class Journal:
 
     def _before(self, event: events.Event) -> str:
         """Open the log if needed. For `TopologyChanged`, store the new topology and return its digest, otherwise ""."""
-        if self._file is None:
-            self._open(head(self.machine, self._fleet(self.machine.scoring.topology), self.term))
+        if self._latest is None:
+            self._queue = write_queues.WriteQueue(self._close_file) if self.threaded else None
+            self._submit(self._open, head(self.machine, self._fleet(self.machine.scoring.topology), self.term))
         return self._fleet(event.scoring.topology) if isinstance(event, events.TopologyChanged) else ""
 
     def _attempt(self, write: Callable[[], str | None]) -> str | None:
@@ -112,14 +118,41 @@ class Journal:
         if self.ended:
             return None
         try:
-            return write()
+            name = write()
         except OSError as error:
             self.ended = True
             self.close()
             self.failed(error)
             return None
+        if self._own_bytes > self.most_bytes // 2:
+            self.filled()
+        return name
+
+    def flush(self) -> None:
+        """Have the thread write the lines so far, and wait a moment for that."""
+        if self._queue is not None:
+            self._attempt(self._queue.flush)
 
     def close(self) -> None:
+        if self._queue is None:
+            self._close_file()
+        elif not self.ended:
+            self._attempt(self._queue.close)
+        else:
+            with contextlib.suppress(OSError):
+                self._queue.close()
+
+    def _write(self, line: bytes) -> None:
+        self._submit(self._append, line)
+
+    def _submit(self, write: Callable[[bytes], None], data: bytes) -> None:
+        """Call `write`, now or in the thread. Nothing else may touch the folder."""
+        if self._queue is None:
+            write(data)
+        else:
+            self._queue.add(functools.partial(write, data), len(data))
+
+    def _close_file(self) -> None:
         if self._file is not None:
             self._file.close()
             self._file = None
@@ -128,16 +161,16 @@ class Journal:
         self.folder.mkdir(parents=True, exist_ok=True)
         clean(self.folder, KEEP_TERMS - 1, self.most_bytes, self.term)
         self._next()
-        self._write(first)
+        self._append(first)
 
     def _next(self) -> None:
-        self.close()
+        self._close_file()
         self._part += 1
         self._bytes = 0
         self._file = (self.folder / f"decisions-{self.term}-{self._part:04}.jsonl").open("xb", buffering=0)
 
-    def _write(self, data: bytes) -> None:
-        if self._bytes > PART_BYTES:
+    def _append(self, data: bytes) -> None:
+        if self._bytes > PART_BYTES or self._file is None:
             clean(self.folder, KEEP_TERMS, self.most_bytes, self.term)
             self._next()
         assert self._file is not None
@@ -147,14 +180,12 @@ class Journal:
     def _count(self, size: int) -> None:
         self._bytes += size
         self._own_bytes += size
-        if self._own_bytes > self.most_bytes // 2:
-            self.filled()
 
     def _fleet(self, fleet: topologies.Topology) -> str:
         """Store a topology, as a diff if possible, and return its digest."""
         if (base := self.base) is not None:
             self.base, self._latest = None, (base.name, base.topology)
-            self._store(base.name, lambda: base.content)
+            self._submit(functools.partial(self._store, base.name), base.content)
         if self._latest is not None and self._latest[1] is fleet:
             return self._latest[0]
         most = len(fleet.nodes) - self._changes - 1
@@ -164,15 +195,14 @@ class Journal:
             data, self._changes = fleet_files.dump(fleet), 0
         name = fleet_files.digest(data)
         self._latest = name, fleet
-        self._store(name, lambda: zlib.compress(data, 1))
+        self._submit(functools.partial(self._store, name), zlib.compress(data, 1))
         return name
 
-    def _store(self, name: str, content: Callable[[], bytes]) -> None:
+    def _store(self, name: str, packed: bytes) -> None:
         """Write a topology file unless it exists, and add its name to the list of topologies that this log needs."""
         path = packed_path(self.folder, name)
         self.folder.mkdir(parents=True, exist_ok=True)
         if not path.exists():
-            packed = content()
             fresh = path.with_suffix(".new")
             fresh.write_bytes(packed)
             fresh.replace(path)

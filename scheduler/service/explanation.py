@@ -82,6 +82,8 @@ class Explainer:
     past: history.History
     memory: memory_uses.MemoryUses = field(default_factory=memory_uses.MemoryUses)
     _slow: explain_routes.OneAtATime = field(default_factory=explain_routes.OneAtATime)
+    # Apart from `_slow`, because a read of the decision log never ends while its volume stalls.
+    _log_reads: explain_routes.OneAtATime = field(default_factory=explain_routes.OneAtATime, init=False)
 
     def routes(self) -> tuple[Route, ...]:
         """Return the HTTP routes of the explain API, its OpenAPI document and the console's pages."""
@@ -277,7 +279,7 @@ class Explainer:
             raise problems.NotFound(problem)
         wanted = words["namespace"], words["kind"], words["name"]
         try:
-            answer = await self._slow.run(lambda: recorded_gangs.explained(journal.folder, by, *wanted))
+            answer = await self._log_reads.run(lambda: recorded_gangs.explained(journal.folder, by, *wanted))
         except (gang_records.TooLong, OSError) as error:
             raise problems.NotFound(f"{problem}; {error}") from error
         if answer is None:

@@ -240,6 +240,7 @@ class ControlLoop:
         """Load the cluster's state while yielding to other tasks, so that liveness probes are still answered."""
         try:
             for _ in self._beginning(runs):
+                self._flush()
                 await asyncio.sleep(0)
         except asyncio.CancelledError:
             await self._close()
@@ -303,6 +304,11 @@ class ControlLoop:
         finally:
             await self._close()
 
+    def _flush(self) -> None:
+        """Write the decision log, before the tasks run that carry out its effects."""
+        if isinstance(self.journal, journals.Journal):
+            self.journal.flush()
+
     async def _close(self) -> None:
         await self.executor.close()
         if isinstance(self.journal, journals.Journal):
@@ -349,6 +355,7 @@ class ControlLoop:
             if now >= self._expired_at + EXPIRY_S:
                 self._expired_at = now
                 self.core.expire(now)
+        self._flush()
         self.executor.observer.turned(time.perf_counter() - began)
         self._turned.set()
 

@@ -314,6 +314,7 @@ class Term:
             self.config.audit_mib << 20,
             self._log_filled,
             base=self.standby.packed if self.standby else None,
+            threaded=True,
         )
 
     def _log_filled(self) -> None:
@@ -327,7 +328,7 @@ class Term:
             "the decision log has ended; decisions go on",
             folder=self.config.audit_folder,
             problem=str(error),
-            remedy="free disk space there, then restart the scheduler by deleting its pod",
+            remedy="repair the volume or free space there, then restart the scheduler by deleting its pod",
         )
 
     def _device_class(self, name: str) -> dict[str, Any] | None:
