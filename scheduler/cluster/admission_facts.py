@@ -5,6 +5,9 @@ from dataclasses import dataclass, field
 
 from scheduler.cluster import mirror
 
+MOST_ASKED = 10_000
+"""Users choose the names in `AdmissionFacts.asked`. Once it has so many, every change of tenants concerns all gangs."""
+
 
 @dataclass(slots=True, eq=False)
 class AdmissionFacts:
@@ -24,6 +27,8 @@ class AdmissionFacts:
         The name of the cluster's node autoscaler, or "" if none is known.
     webhook_up : bool or None
         Whether the webhook answered the leader's last probe, or None if there was none.
+    asked : set of (namespace, tenant)
+        The tenants that a namespace has named, and with "" those whose quota was looked up for a PodGroup's queue.
     """
 
     with_quota: frozenset[str] = frozenset()
@@ -32,6 +37,11 @@ class AdmissionFacts:
     unmade: dict[mirror.Key, str] = field(default_factory=dict)
     autoscaler: str = ""
     webhook_up: bool | None = None
+    asked: set[tuple[str, str]] = field(default_factory=set)
+
+    def note_asked(self, namespace: str, tenant: str) -> None:
+        if len(self.asked) < MOST_ASKED:
+            self.asked.add((namespace, tenant))
 
     def set_tenants(self, with_quota: Iterable[str], namespaces: Mapping[str, tuple[str, ...]]) -> bool:
         """Store the tenants and their permitted namespaces, and return whether they changed."""

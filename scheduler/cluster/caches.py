@@ -653,12 +653,29 @@ class ClusterCache:
         labels = self.store["namespaces"].get(("", namespace)) or {}
         return tenants.of(namespace, labels, named, may_name=self.may_name)
 
+    def set_tenants(self, with_quota: Iterable[str], namespaces: Mapping[str, tuple[str, ...]]) -> None:
+        """Store the tenants, and queue the gangs for which a label or a PodGroup's queue may now name another one."""
+        facts, asked = self.admission, sorted(self.admission.asked)
+
+        def answers() -> list[bool]:
+            return [self.may_name(space, name) if space else name in facts.with_quota for space, name in asked]
+
+        before = answers()
+        if not facts.set_tenants(with_quota, namespaces):
+            return
+        changed = {space for (space, _), old, new in zip(asked, before, answers(), strict=True) if old != new}
+        if "" in changed or len(asked) >= admission_facts.MOST_ASKED:
+            self.gangs.mark_all()
+        elif changed:
+            self.gangs.mark_namespaces(changed)
+
     def may_name(self, namespace: str, tenant: str) -> bool:
         """Return whether pods in a namespace are allowed to run under the given tenant.
 
         Once there are Tenant objects, an undefined name would get a fair share of its own. A tenant of the quota file
         would free a namespace from the limits of its Tenant.
         """
+        self.admission.note_asked(namespace, tenant)
         objects = self.admission.tenant_namespaces
         allowed = objects.get(tenant)
         if allowed is None:

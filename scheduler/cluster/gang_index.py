@@ -189,6 +189,9 @@ class GangIndex:
         """Queue every gang that is relevant to Muster for reconciliation."""
         self._mark(list(self._heeded))
 
+    def mark_namespaces(self, namespaces: Collection[str]) -> None:
+        self._mark([key for key, identity in self._heeded.items() if identity.namespace in namespaces])
+
     def announce(self, kind: str) -> None:
         """Notify subscribed gangs of an internal change that no watch reports. `subscriptions` defines the kinds."""
         self._notify(mirror.Change(kind, ("", ""), None, None))

@@ -72,6 +72,7 @@ class MirroredObjects(outlines.Objects):
         return name in self._cache.gangs.levels
 
     def has_quota(self, tenant: str) -> bool:
+        self._cache.admission.note_asked("", tenant)
         return tenant in self._cache.admission.with_quota
 
     def may_name(self, namespace: str, tenant: str) -> bool:

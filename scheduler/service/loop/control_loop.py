@@ -76,6 +76,9 @@ REST_GANG_S, REST_MAX_S = 0.003, 0.15
 Reconciling gangs back to back takes less than half the CPU time for each, and they wait for seconds anyway.
 """
 
+BUDGET_S = 0.1
+"""The time for which a turn reconciles gangs. Then it yields to the webhook, the probes and the writes."""
+
 TURN_S = 0.25
 """How long an extender request waits at most for a loop iteration. kube-scheduler's usual extender timeout is 1 s."""
 
@@ -329,35 +332,53 @@ class ControlLoop:
         self._usage.update_conflicts(now)
         if self.leads:
             self._holders_changed |= self._competitors.update(now)
-            self.core.run(self._closed.step(now), now)
-            if self._gangs.intake.is_under_way:  # new Kueue requests come after the gangs that were already waiting
-                self.cache.pending.wake.set()
-            else:
-                self._reservations.take(now)
-            while self._sent:
-                self.core.decide(self._sent.pop(0), now)
-            self._update_overdue(now)
-            self._gangs.update_gangs(now)
-            self.core.budgets.update(now)
+            self._reconcile(now)
         else:
             self._preparation.step(now)
-        self._tick(now)
-        if self.leads:
-            self._reservations.answer(now)
-            if self.turns == 1 and self.executor.unbegun:  # write the first plans before searching for offers
-                self.offer_search.pause(self.clock())
-            self._search_capacity(now)
-            self._gangs.choose_again(now)
-            self._grow_again(now)
-            self._show_again(now)
-            self._podless.update(now)
-            self._services.review(now)
-            if now >= self._expired_at + EXPIRY_S:
-                self._expired_at = now
-                self.core.expire(now)
+        if not self._has_yielded():
+            self._tick(now)
+            if self.leads:
+                self._follow_up(now)
         self._flush()
         self.executor.observer.turned(time.perf_counter() - began)
         self._turned.set()
+
+    def _reconcile(self, now: float) -> None:
+        """Take Kueue's requests and then a batch of gangs, or go on where the last turn has yielded."""
+        end = self.clock() + BUDGET_S
+
+        def has_time() -> bool:
+            return self.clock() < end
+
+        self.core.run(self._closed.step(now), now)
+        if self._gangs.intake.is_under_way:  # new Kueue requests come after the gangs that were already waiting
+            self.cache.pending.wake.set()
+        else:
+            self._reservations.take(now, has_time)
+        while self._sent:
+            self.core.decide(self._sent.pop(0), now)
+        self._update_overdue(now)
+        if not self._reservations.left:
+            self._gangs.update_gangs(now, has_time)
+        self.core.budgets.update(now)
+
+    def _has_yielded(self) -> bool:
+        return bool(self._reservations.left or self._gangs.intake.batch)
+
+    def _follow_up(self, now: float) -> None:
+        """Answer and report, once all gangs of a batch have had their chance."""
+        self._reservations.answer(now)
+        if self.turns == 1 and self.executor.unbegun:  # write the first plans before searching for offers
+            self.offer_search.pause(self.clock())
+        self._search_capacity(now)
+        self._gangs.choose_again(now)
+        self._grow_again(now)
+        self._show_again(now)
+        self._podless.update(now)
+        self._services.review(now)
+        if now >= self._expired_at + EXPIRY_S:
+            self._expired_at = now
+            self.core.expire(now)
 
     def _update_nodes(self, now: float) -> None:
         """Apply the changes of nodes. Health is read from the new topology, and may then exclude nodes."""
@@ -415,8 +436,7 @@ class ControlLoop:
     def reconfigure(self, event: events.Event, now: float) -> None:
         """Apply a configuration event and re-evaluate the waiting gangs. Call this only within a loop iteration."""
         self.core.decide(event, now)
-        if self._name_tenants():
-            self.cache.gangs.mark_all()  # the tenant that a label or a PodGroup's queue names may have changed
+        self._name_tenants()
         for gang in self.tracked.values():
             # A changed idle time limit needs a new warning, and a gang that has become resumable needs a check.
             if gang.status.inactivity or resumable_jobs.applies_to(self.core, gang):
@@ -425,10 +445,10 @@ class ControlLoop:
         self.offer_search.forget()
         self.core.capacity_appeared = True
 
-    def _name_tenants(self) -> bool:
-        """Copy the tenants and their permitted namespaces to the cache, and return whether they changed."""
+    def _name_tenants(self) -> None:
+        """Copy the tenants and their permitted namespaces to the cache."""
         namespaces = {tenant.name: tenant.namespaces for tenant in self.machine.config.tenants}
-        return self.cache.admission.set_tenants(self.machine.ledger.quotas, namespaces)
+        self.cache.set_tenants(self.machine.ledger.quotas, namespaces)
 
     def request_eviction(self, event: events.EvictionRequested) -> None:
         """Queue an eviction request for the decision machine's next iteration."""
@@ -515,6 +535,9 @@ class ControlLoop:
 
     async def _sleep(self) -> None:
         """Wait for a change in the cluster or for the next timer."""
+        if self._has_yielded():
+            await asyncio.sleep(REST_S)
+            return
         # These gangs were requeued late in the last iteration, or postponed by it.
         if self.leads and (self.cache.pending.gangs or self._gangs.intake.is_under_way):
             self.cache.pending.wake.set()

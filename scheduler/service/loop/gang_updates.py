@@ -1,7 +1,7 @@
 """Runs the life cycle for the gangs that have changed, in the order in which they may claim capacity."""
 
 import math
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass, field
 
 from scheduler.gang import events
@@ -109,12 +109,31 @@ class GangSync:
             else:
                 core.run(outcomes.write_succeeded(core, gang, now), now)
 
-    def update_gangs(self, now: float) -> None:
-        """Reconcile the gangs to which something happened, or whose timers have run out."""
+    def update_gangs(self, now: float, has_time: Callable[[], bool] = lambda: True) -> None:
+        """Reconcile the gangs to which something happened, or whose timers have run out, while the turn has time."""
         core = self.core
         core.registry.wake(now)
         incomplete_gangs.holders_of_volumes(core).forget(now)
         core.run(self._inherited.count(), now)
+        if not self.intake.batch:
+            self._begin_batch(now)
+        for identity in self.intake.take(has_time):
+            core.budgets.update(now)  # the gang before may have preempted others
+            self._waiters.underived.pop(identity.key, None)
+            if absent := self._absent.pop(identity.key, None):
+                core.run(takeovers.queue(core, absent, now), now)
+            self._reconcile(identity, now)
+        if self.intake.batch:
+            return
+        core.run(self._inherited.count(), now)
+        for name, gang in self._inherited.heirs():
+            core.run(self._inherited.pass_on(name, gang), now)
+            self._reconcile(identities.base(gang.workload.identity), now)
+            core.registry.look_again(gang)  # to restore its protection from preemption, as after any adoption
+        report_excesses(core, self._inherited)
+
+    def _begin_batch(self, now: float) -> None:
+        core = self.core
         changed = core.cache.pending.take_gangs()
         self._follow_starts(changed, now)
         held, equals = core.machine.held, self._waiters.underived
@@ -137,18 +156,7 @@ class GangSync:
         placed = {
             key: (changed[key], intakes.Position(*at[:2], first.get(key, 0), *at[2:])) for key, at in turn.items()
         }
-        for identity in self.intake.next_gangs(placed, core.machine.queue.waiting):
-            core.budgets.update(now)  # the gang before may have preempted others
-            equals.pop(identity.key, None)
-            if absent := self._absent.pop(identity.key, None):
-                core.run(takeovers.queue(core, absent, now), now)
-            self._reconcile(identity, now)
-        core.run(self._inherited.count(), now)
-        for name, gang in self._inherited.heirs():
-            core.run(self._inherited.pass_on(name, gang), now)
-            self._reconcile(identities.base(gang.workload.identity), now)
-            core.registry.look_again(gang)  # to restore its protection from preemption, as after any adoption
-        report_excesses(core, self._inherited)
+        self.intake.next_gangs(placed, core.machine.queue.waiting)
 
     def _precedence(self, keys: Iterable[str]) -> dict[str, int]:
         """Return `intakes.precedence` for the gangs that a new leader has yet to queue."""

@@ -1,6 +1,7 @@
 """Takes the requests of Kueue's admission check, answers them, and reports what their gangs wait for."""
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from scheduler.cluster import mirror
@@ -37,6 +38,7 @@ class ReservationRequests:
     updates: gang_updates.GangSync
     asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
     _unreported: dict[str, float] = field(default_factory=dict)
+    left: int = field(default=0, init=False)
     _ended: set[str] = field(default_factory=set)
     _offered: dict[str, tuple[str, ...]] = field(default_factory=dict)
     _growing: dict[str, str] = field(default_factory=dict, kw_only=True)
@@ -64,11 +66,11 @@ class ReservationRequests:
             if any(gang.status.obstacle is not None for gang in reserved):
                 self.core.cache.pending.wake.set()
 
-    def take(self, now: float) -> None:
-        """Process the queued reservation requests and cancellations in order."""
-        requests = list(self.asked)
-        self.asked.clear()
-        for workload, reserver in requests:
+    def take(self, now: float, has_time: Callable[[], bool] = lambda: True) -> None:
+        """Process the queued reservation requests and cancellations in order, or those `left` by the last turn."""
+        self.left = count = self.left or len(self.asked)
+        while self.left and (self.left == count or has_time()):
+            (workload, reserver), self.left = self.asked.pop(0), self.left - 1
             if workload is not None:
                 self._reserve(workload, reserver, now)
                 self._end_prebuilt(workload, reserver, now)
