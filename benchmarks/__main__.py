@@ -12,7 +12,7 @@ import click
 from rich import console
 
 from benchmarks import assess, core, figure, first_answers, forecasts, gangs, host, node_health, openb, room
-from benchmarks.busy import event_times, preemption, statuses
+from benchmarks.busy import backlogs, event_times, preemption, statuses
 from benchmarks.cluster import churn, full_clusters, live, node_changes, starts, stock
 from benchmarks.gateway import hooks
 from benchmarks.node import driver
@@ -150,7 +150,9 @@ def run_simulator(former: Path | None, only: tuple[str, ...], check: bool) -> No
 
 @bench.command("busy")
 @click.option(
-    "--only", type=click.Choice(["events", "preemption", "statuses"]), help="Take one part, and write busy-PART.json."
+    "--only",
+    type=click.Choice(["backlogs", "events", "preemption", "statuses"]),
+    help="Take one part, and write busy-PART.json.",
 )
 @click.option(
     "--events", type=click.IntRange(50), default=event_times.EVENTS, show_default=True, help="Events to time."
@@ -163,6 +165,7 @@ def run_busy(only: str | None, events: int, check: bool) -> None:
         "events": event_times.measurements(events),
         "preemption": preemption.measurements(events),
         "statuses": statuses.measurements(),
+        "backlogs": backlogs.measurements(),
     }
     measurements = parts[only] if only else itertools.chain(*parts.values())
     finish(f"busy-{only}" if only else "busy", list(progress(figure.take("busy", measurements))), check)

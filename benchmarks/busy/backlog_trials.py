@@ -36,23 +36,33 @@ REST_S = 300.0
 
 
 class Backlog(mock_clusters.MockCluster):
-    """A cluster with device plugins, whose user submits Indexed Jobs of one-GPU pods."""
+    """A cluster whose user submits Jobs of one-GPU pods."""
 
     @property
     def gpus(self) -> int:
         return 8 * len(self.of("nodes"))
 
-    def add_job(self, name: str, size: int = 1) -> None:
-        pod = live.on_plugin(live.pod("", **({"min_member": "1"} if size > 1 else {})), 1)
-        notes = pod["metadata"]["annotations"]
-        template = {"metadata": {"annotations": notes}, "spec": {"containers": pod["spec"]["containers"]}}
-        spec = {"parallelism": size, "completions": size, "completionMode": "Indexed", "template": template}
-        uid = self.create("jobs.batch", {"metadata": {"name": name}, "spec": spec})["metadata"]["uid"]
-        owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": uid, "controller": True}
-        for number in range(size):
-            index = {well_known.COMPLETION_INDEX: str(number)}
-            own = {"labels": {"batch.kubernetes.io/job-name": name} | index, "annotations": notes | index}
-            self.create("pods", pod | {"metadata": {"name": f"{name}-{number}", "ownerReferences": [owner], **own}})
+    def add_job(self, name: str, size: int = 1, pods: int | None = None, **spec: object) -> None:
+        """Create a Job whose pods may start alone, with all or the first of its `pods`."""
+        pod = live.pod("", claim="one", **({"min_member": "1"} if size > 1 else {}))
+        pod = pod if self.of("resourceslices.resource.k8s.io") else live.on_plugin(pod, 1)
+        template = {"metadata": {"annotations": pod["metadata"]["annotations"]}, "spec": pod["spec"]}
+        spec = {"parallelism": size, "completions": size, "completionMode": "Indexed", "template": template} | spec
+        self.create("jobs.batch", {"metadata": {"name": name}, "spec": spec})
+        for number in range(size if pods is None else pods):
+            self.add_pod(name, number)
+
+    def add_pod(self, job: str, number: int, suffix: str = "") -> None:
+        item = self.store.of("jobs.batch")["default", job]
+        template, uid = item["spec"]["template"], item["metadata"]["uid"]
+        index = {well_known.COMPLETION_INDEX: str(number)} if item["spec"]["completionMode"] == "Indexed" else {}
+        metadata = {
+            "name": f"{job}-{number}{suffix}",
+            "labels": {"batch.kubernetes.io/job-name": job} | index,
+            "annotations": template["metadata"].get("annotations", {}) | index,
+            "ownerReferences": [{"apiVersion": "batch/v1", "kind": "Job", "name": job, "uid": uid, "controller": True}],
+        }
+        self.create("pods", {"metadata": metadata, "spec": template["spec"]})
 
     def add_jobs(self, count: int) -> None:
         first = len(self.of("jobs.batch"))
@@ -74,10 +84,10 @@ class Backlog(mock_clusters.MockCluster):
 
 
 @contextlib.asynccontextmanager
-async def cluster(nodes: int = NODES) -> AsyncIterator[Backlog]:
+async def cluster(nodes: int = NODES, driver: str = "device-plugin") -> AsyncIterator[Backlog]:
     """Serve an empty cluster, without a scheduler."""
     with tempfile.TemporaryDirectory() as folder:
-        async with live.cluster(Path(folder), f"hgx-h100={nodes}@device-plugin") as home:
+        async with live.cluster(Path(folder), f"hgx-h100={nodes}@{driver}") as home:
             backlog = Backlog(home, {"preempt": "execute", "audit_folder": f"{folder}/log"})
             backlog.install()
             backlog.patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: "true"}}})

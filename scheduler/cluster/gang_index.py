@@ -2,12 +2,13 @@
 
 import operator
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import KW_ONLY, dataclass, field, fields, replace
 from functools import cache
 from typing import Any, TypeVar
 
 from scheduler.cluster import mirror, pending_changes, plan_progress
+from scheduler.cluster.indexes import surplus_pods
 from scheduler.cluster.subscriptions import PUBLISHED_DEVICES, Subscriptions
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names
@@ -53,6 +54,7 @@ class GangIndex:
     _labelled: dict[tuple[str, str, str], set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _identity: dict[mirror.Key, observed_gangs.Identity] = field(default_factory=dict)
     _members: dict[str, dict[mirror.Key, pods.Pod]] = field(default_factory=dict)
+    _surplus: dict[str, surplus_pods.Surplus] = field(default_factory=dict)  # these pods are not in `_members`
     _known: dict[str, observed_gangs.Identity] = field(default_factory=dict)
     _named: dict[tuple[str, str], set[str]] = field(default_factory=lambda: defaultdict(set))
     _users: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
@@ -63,7 +65,7 @@ class GangIndex:
         """Update the indexes for a changed object of any kind, and queue the affected gangs for reconciliation."""
         self._notify(change)
         match change.kind:
-            case "pods":
+            case "pods" if not self._update_surplus(change):
                 self._pod(change.key, change.before, change.after)
             case "claims" if not _alike(change.before, change.after, "version", "finalizers"):
                 self._claim(change)
@@ -110,7 +112,8 @@ class GangIndex:
         owning = operators.registry().workloads.get(kind)
         if owning is None or change.after is None or _settings(change.before) == _settings(change.after):
             return []
-        members = self._members.get(owning.identity(*change.key).key, {})
+        self.end_surplus(gang := owning.identity(*change.key).key)
+        members = self._members.get(gang, {})
         leaving = (key for key, pod in members.items() if owning.is_independent(pod, self.objects))
         return [*self._standalone.get(change.key, ()), *leaving]
 
@@ -155,6 +158,8 @@ class GangIndex:
             self._regroup({key for keys in self._grouped.values() for key in keys})
         for each in operators.registry().gangs.values():
             if each.provisional and each.watches and each.watches[0].store == kind:
+                for gang in list(self._surplus):
+                    self.end_surplus(gang)
                 every = (entry for members in self._members.values() for entry in members.items())
                 self._regroup([key for key, pod in every if each.owner_name(pod) or _has_any(pod, each.grouping_keys)])
 
@@ -163,8 +168,51 @@ class GangIndex:
         return [self._members[self._identity[key].key][key] for key in sorted(self._naming(namespace, group))]
 
     def members(self, gang: str) -> list[pods.Pod]:
-        """Return the existing pods of a gang, sorted by name."""
+        """Return the existing pods of a gang, sorted by name, without its `surplus`."""
         return [pod for _, pod in sorted(self._members.get(gang, {}).items())]
+
+    def surplus(self, gang: str) -> Collection[pods.Pod]:
+        """Return the pods of a gang that are only counted; see `surplus_pods`."""
+        return self._surplus[gang].by_name.values() if gang in self._surplus else ()
+
+    def add_surplus(self, gang: str, equal: Sequence[pods.Pod], ahead: int) -> list[pods.Pod]:
+        """Make surplus of all but the first `ahead` of a gang's equal pods, and return those, or [] if there is none.
+
+        The newest pod stays a member too, because a gang's age is read from it.
+        """
+        if len(equal) + len(self.surplus(gang)) <= ahead or any(map(_for_quorum, equal[:1])):
+            return []
+        surplus, members = self._surplus.setdefault(gang, surplus_pods.Surplus()), self._members[gang]
+        for pod in equal:
+            surplus.add(pod)
+            del members[pod.namespace, pod.name]
+        first = surplus.take_first(ahead)
+        members.update(((pod.namespace, pod.name), pod) for pod in first)
+        if newest := max(equal, key=lambda pod: (pod.created, pod.uid), default=None):
+            self._leave_surplus((newest.namespace, newest.name))
+        return first
+
+    def end_surplus(self, gang: str) -> None:
+        """Make all pods of a gang members again."""
+        if surplus := self._surplus.pop(gang, None):
+            self._members[gang].update(((pod.namespace, pod.name), pod) for pod in surplus.by_name.values())
+
+    def _surplus_with(self, key: mirror.Key) -> surplus_pods.Surplus | None:
+        surplus = self._surplus.get(self._identity[key].key) if self._surplus and key in self._identity else None
+        return surplus if surplus and key[1] in surplus.by_name else None
+
+    def _leave_surplus(self, key: mirror.Key) -> None:
+        if surplus := self._surplus_with(key):
+            self._members[self._identity[key].key][key] = surplus.pop(key[1])
+
+    def _update_surplus(self, change: mirror.Change) -> bool:
+        """Return whether a surplus pod has changed in its condition at most. After any other change it is a member."""
+        surplus = self._surplus_with(change.key)
+        if surplus is None or not _alike(change.before, change.after, "version", "unbound"):
+            self._leave_surplus(change.key)
+            return False
+        surplus.by_name[change.key[1]], gang = change.after, self._identity[change.key].key
+        return self.progress.defer(gang, self._members[gang])
 
     def identities(self) -> list[observed_gangs.Identity]:
         """Return all gangs that have pods, sorted by key."""
@@ -222,10 +270,13 @@ class GangIndex:
         """Return a shallow copy to which what-if queries can add hypothetical gangs. It must not be fed watch events."""
         identity, members = dict(self._identity), dict(self._members)
         pending = pending_changes.PendingChanges(self.pending.wake, fleet_changed=self.pending.fleet_changed)
-        return replace(self, pending=pending, subscriptions=Subscriptions(), _identity=identity, _members=members)
+        copied = replace(self, pending=pending, subscriptions=Subscriptions(), _identity=identity, _members=members)
+        copied._surplus = dict(self._surplus)
+        return copied
 
     def suppose(self, gang: observed_gangs.Identity, members: Iterable[pods.Pod]) -> None:
         """Set the pods of a hypothetical gang. Call this only on a copy from `for_question`."""
+        self._surplus.pop(gang.key, None)
         self._members[gang.key] = {(pod.namespace, pod.name): pod for pod in members}
         self._identity.update(dict.fromkeys(self._members[gang.key], gang))
 
@@ -340,6 +391,8 @@ class GangIndex:
 
     def _remove_member(self, key: mirror.Key, gang: observed_gangs.Identity) -> None:
         self._members[gang.key].pop(key, None)
+        if not self._members[gang.key]:
+            self.end_surplus(gang.key)
         if gang.key in self._heeded:
             self.pending.add_gang(gang.key, gang)
         self._forget_empty(gang)
@@ -487,6 +540,7 @@ class GangIndex:
         for user in (*self._users.get(key, ()), *owners):
             if (gang := self._identity.get(user)) is None:
                 continue
+            self._leave_surplus(user)
             members = self._members[gang.key]
             if change.before is None and claim.rows is None and self._is_forming(gang.key, members[user]):
                 continue

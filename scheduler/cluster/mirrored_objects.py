@@ -81,6 +81,9 @@ class MirroredObjects(outlines.Objects):
     def members(self, gang: observed_gangs.Identity) -> Sequence[pods.Pod]:
         return self._cache.gangs.members(gang.key)
 
+    def surplus(self, gang: observed_gangs.Identity) -> int:
+        return len(self._cache.gangs.surplus(gang.key))
+
     def pods_with_label(self, label: str, value: str) -> Iterable[pods.Pod]:
         return self._cache.indexed.with_label(label, value)
 

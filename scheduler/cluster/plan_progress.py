@@ -64,7 +64,7 @@ class PlanProgress:
             return False
         lacks_pods = last is not None and len(members) - len(last.members) < min(each.missing for each in last.stages)
         others = reversed(members.values()) if pod.claims else ()  # without claims, the search would never end early
-        return (lacks_pods or any(map(self._lacks_claim, others))) and self._defer(gang, members)
+        return (lacks_pods or any(map(self._lacks_claim, others))) and self.defer(gang, members)
 
     def defers_pod(self, gang: str, before: pods.Pod, after: pods.Pod, members: Members) -> bool:
         """Defer reconciliation when a planned pod is ungated, nominated or bound while others still start. True if deferred."""
@@ -72,21 +72,21 @@ class PlanProgress:
             return False
         if _step(before) < _step(after):
             is_slowest = not self._has_pod_up_to(_step(before), members)
-            return self.defers_until_bound(gang, members) if is_slowest else self._defer(gang, members)
+            return self.defers_until_bound(gang, members) if is_slowest else self.defer(gang, members)
         # kube-scheduler nominates a node just before it binds a pod with claims. A preempting pod is also marked
         # unschedulable.
         is_nominated = after.ungated and not after.unbound and (before.nominated, after.nominated) == ("", after.pinned)
-        return is_nominated and self._defer(gang, members)
+        return is_nominated and self.defer(gang, members)
 
     def defers_claim(self, gang: str, change: mirror.Change, pod: pods.Pod, members: Members) -> bool:
         """Defer reconciliation for an expected update of a planned pod's claim while pods are unbound. True if deferred."""
         expected = change.before and change.after and _advances(change.before, change.after) and self._is_starting(pod)
-        return bool(expected) and self._has_pod_up_to(_UNGATED, members) and self._defer(gang, members)
+        return bool(expected) and self._has_pod_up_to(_UNGATED, members) and self.defer(gang, members)
 
     def defers_until_bound(self, gang: str, members: Members) -> bool:
         """Defer reconciliation if the gang only waits for kube-scheduler to bind its pods. True if deferred."""
         only_planned = all(self._is_starting(pod) and not pod.unbound for pod in members.values())
-        return only_planned and self._has_pod_up_to(_UNGATED, members) and self._defer(gang, members)
+        return only_planned and self._has_pod_up_to(_UNGATED, members) and self.defer(gang, members)
 
     def cancel(self, gang: str) -> None:
         """Cancel a gang's deferral timer, because the gang is about to be reconciled or no longer exists."""
@@ -106,7 +106,7 @@ class PlanProgress:
         # The pods advance roughly in order, so the search ends soonest from the back.
         return any(_step(pod) <= step and self._is_starting(pod) for pod in reversed(members.values()))
 
-    def _defer(self, gang: str, members: Members) -> bool:
+    def defer(self, gang: str, members: Members) -> bool:
         if gang not in self._timers:
             wait_s = max(DEFER_S, min(DEFER_POD_S * (len(members) + self.under_way), DEFER_MAX_S))
             self._timers[gang] = asyncio.get_running_loop().call_later(wait_s, self._expire, gang)

@@ -246,7 +246,7 @@ class Explain:
         key = planned or next((stage.key for stage in stages if _has(stage, pod)), identity.key)
         if key in self.loop.tracked:
             return self.loop.tracked[key]
-        return next((gang for gang in self._recognised(identity) if _has(gang, pod)), None)
+        return next((gang for gang in self._recognised(identity) if gang.workload.surplus or _has(gang, pod)), None)
 
     def line(self, tracked: tracked_gangs.TrackedGang) -> answer_types.GangLine:
         """Summarize a gang as a list row: state, pod and GPU counts, placement and status message."""

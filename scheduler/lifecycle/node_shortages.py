@@ -4,7 +4,6 @@ cluster-autoscaler and Karpenter add nodes for pods whose condition PodScheduled
 the condition only, and kube-scheduler does not evaluate gated pods: so Muster writes it, and the pods keep their gate.
 """
 
-import functools
 import math
 from collections.abc import Mapping
 
@@ -68,6 +67,7 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
         gated += (pod for pod in companions if pod.unbound or refusal.fact("Companions", "count"))
     planned = gang.planned
     unplanned = [pod for pod in gated if pod.uid not in planned]
+    unplanned += ctx.cache.gangs.surplus(gang.key)
     yield from _ask_for_nodes(ctx, gang, gated, unplanned, now)
     if gang.status.conditions_at != now:  # Otherwise they are getting the message as unschedulable pods.
         yield from wait_conditions.explain(gang, gated if gang.key in ctx.writes.late else unplanned, now)
@@ -137,12 +137,12 @@ def _hints(ctx: Context, gang: TrackedGang) -> Mapping[str, node_selection.Terms
 def _show(ctx: Context, gang: TrackedGang, gated: list[pods.Pod], since: float, now: float) -> Step[None]:
     """Mark `gated` pods unschedulable once they have waited long enough after `since`, or schedule a wake-up for then."""
     alone = len(ctx.members(gang.key)) == 1 and not gang.workload.missing
-    text = functools.partial(scheduler_signs.no_nodes, gang.status.message, alone)
+    text, own_text = (scheduler_signs.no_nodes(gang.status.message, alone, has_gate) for has_gate in (True, False))
     hints = _hints(ctx, gang) if gated and now >= since + SHOW_S else {}
     stale = [
         pod
         for pod in gated
-        if pod.unbound != text(not pod.binds_directly) or hints.get(pod.uid, pod.hints) != pod.hints
+        if pod.unbound != (own_text if pod.binds_directly else text) or hints.get(pod.uid, pod.hints) != pod.hints
     ]
     show_at = max(since + SHOW_S, gang.status.retry_at + patience.BEHIND_S)
     if all(pod.unbound for pod in stale):

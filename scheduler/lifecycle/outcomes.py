@@ -170,6 +170,8 @@ def _is_start_deferred(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a gang has to be reconciled before its first plan is written."""
     if any(not pod.node for pod in ctx.view.companions(gang.workload)):
         return True  # pods without devices go first: kube-scheduler may have no capacity for them
+    if gang.workload.surplus:
+        return True  # the cluster may have grown, so that it has been given devices for those pods too
     if gang.workload.share is not None:
         return True  # it starts only with other gangs of its group
     # The capacity may come from a member of its own that has just gone, and the gang was not read since.

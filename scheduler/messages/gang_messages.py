@@ -108,7 +108,7 @@ def running(gang: tracked_gangs.TrackedGang) -> str:
         return ""
     planned = {pod.uid for pod in gang.plan.pods}  # lost pods stay in the plan until they are replaced
     present = [member.pod.uid in planned for member in gang.workload.members if not member.pod.gone]
-    running, waiting = sum(present), max(len(present) - sum(present), 1)
+    running, waiting = sum(present), max(len(present) + gang.workload.surplus - sum(present), 1)
     if not running:
         return f"{reasons.counted(waiting, 'pod waits', 'pods wait')}: "
     needed = gang.workload.gang.minimum - running if gang.workload.gang else 0
@@ -459,7 +459,7 @@ def vanished(kept_s: float) -> str:
 
 def deleted(gang: tracked_gangs.TrackedGang, some: Sequence[pods.Pod]) -> str:
     """Format "N of M pods are deleted"."""
-    members = reasons.counted(len(gang.workload.members), "pod")
+    members = reasons.counted(gang.workload.present, "pod")
     return f"{len(some)} of {members} {'is' if len(some) == 1 else 'are'} deleted"
 
 

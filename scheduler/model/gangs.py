@@ -1,5 +1,6 @@
 """The all-or-nothing set of pods that JobSets, Kueue Workloads, PodGroups and annotated pods all become."""
 
+import bisect
 import itertools
 import math
 from collections import Counter
@@ -562,6 +563,14 @@ class Gang:
                 yield rank, role, index
                 rank += 1
 
+    def ranks_of(self, wanted: Iterable[int]) -> Iterator[tuple[int, Role, int]]:
+        """Yield only some of `ranks`, at a cost that does not depend on the gang's size."""
+        ordered, start = sorted(wanted), 0
+        for role in self.roles:
+            own = ordered[bisect.bisect_left(ordered, start) : bisect.bisect_left(ordered, start + role.count)]
+            yield from ((rank, role, rank - start) for rank in own)
+            start += role.count
+
 
 def _problems(gang: Gang) -> Iterator[str]:
     """Yield a message for each validation error in a gang."""
@@ -668,12 +677,11 @@ def left(gang: Gang, ranks: Collection[int]) -> Gang:
 
 def subset(gang: Gang, ranks: Iterable[int]) -> Gang:
     """Return `gang` reduced to the pods in `ranks`. A role keeps its segments if its remaining pods fill whole ones."""
-    wanted, roles, start = set(ranks), [], 0
-    for role in gang.roles:
-        if indices := [index for index in range(role.count) if start + index in wanted]:
-            segment = None if role.segment and len(indices) % role.segment.size else role.segment
-            roles.append(replace(role, count=len(indices), segment=segment, places=role.places_of(indices)))
-        start += role.count
+    wanted, roles = set(ranks), []
+    for role, own in itertools.groupby(gang.ranks_of(wanted), key=lambda each: each[1]):
+        indices = [index for _, _, index in own]
+        segment = None if role.segment and len(indices) % role.segment.size else role.segment
+        roles.append(replace(role, count=len(indices), segment=segment, places=role.places_of(indices)))
     return replace(gang, roles=tuple(roles), min_member=min(gang.min_member, len(wanted)))
 
 

@@ -153,6 +153,9 @@ class ObservedGang:
         The reason why a life cycle hold blocks the gang, used instead of `waiting_for`.
     companions : tuple of Member
         The pods of `Gang.companions`, which have no rank.
+    surplus : int
+        The number of pods that are part of `gang` but not of `members`. They are gated, and rank behind more equal pods
+        than the cluster could run.
     """
 
     identity: Identity
@@ -173,6 +176,12 @@ class ObservedGang:
     error: ValueError | None = field(default=None, compare=False, repr=False)
     held: Cause | None = None
     companions: tuple[Member, ...] = ()
+    surplus: int = 0
+
+    @property
+    def present(self) -> int:
+        """Return the number of existing pods."""
+        return len(self.members) + self.surplus
 
     @property
     def lone(self) -> bool:
@@ -190,7 +199,7 @@ class ObservedGang:
     @property
     def needed(self) -> int:
         """Return the minimum number of pods that must run together, even while the gang is incomplete."""
-        return self.gang.minimum if self.gang else self.min_member or len(self.members) + self.missing
+        return self.gang.minimum if self.gang else self.min_member or self.present + self.missing
 
     @property
     def complete(self) -> bool:

@@ -71,6 +71,10 @@ class Objects:
         """Return whether pods in a namespace are allowed to run under a tenant other than its default."""
         return True
 
+    def surplus(self, gang: observed_gangs.Identity) -> int:
+        """Return how many waiting pods a gang has beyond its `members`; see `ObservedGang.surplus`."""
+        return 0
+
     def members(self, gang: observed_gangs.Identity) -> Sequence[pods.Pod]:
         """Return the pods of a gang and of the gangs that its workload starts after it. `gang` must be the first of these."""
         return ()

@@ -183,10 +183,10 @@ def _workload(
         bare = replace(bare, members=members, within=(*near, *by_kueue))
         if not gang_roles:
             return replace(bare, waiting_for=NOTHING_LEFT)
-        size = sum(role.count for role in gang_roles)
+        size, present = sum(role.count for role in gang_roles), len(members) + objects.surplus(outline.identity)
         short = tuple(roles.below_minimums(gang_roles))
-        short += (outline.lacks,) if outline.lacks and len(members) >= size else ()
-        waits = "; ".join(dict.fromkeys(_waiting(outline, gang_roles, size, len(members), short)))
+        short += (outline.lacks,) if outline.lacks and present >= size else ()
+        waits = "; ".join(dict.fromkeys(_waiting(outline, gang_roles, size, present, short)))
         gated = (member.pod for member in members if names.GATE in member.pod.gates)
         lacks = pod_quorums.lacking(gated, everyone, objects)
         if (
@@ -201,7 +201,7 @@ def _workload(
         return replace(
             bare,
             gang=gang and follower_templates.with_later_stages(gang, outline, objects, foresee),
-            missing=size - len(members),
+            missing=size - present,
             waiting_for=waits or lacks,
             unbindable=bool(lacks),
             role_is_short=bool(short),

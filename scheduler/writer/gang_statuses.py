@@ -53,7 +53,7 @@ def pod_counts(gang: tracked_gangs.TrackedGang, cache: caches.ClusterCache) -> g
         has_node = cache.live.node(pod.node) is not None if pod.node else pod.uid in planned
         if has_node and not (pod.gone or pod.deleting):
             placed += 1 + followers
-    size = workload.gang.size if workload.gang else len(workload.members) + workload.missing
+    size = workload.gang.size if workload.gang else workload.present + workload.missing
     operator = operators.of(workload.identity)
     if operator.has_minimum and gang.plan is not None:
         # The gang of a PodGroup is the pods that exist, so only its minimum shows that one is missing.

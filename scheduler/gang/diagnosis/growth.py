@@ -9,7 +9,7 @@ import numpy as np
 from scheduler.gang.constraints import replacements
 from scheduler.gang.diagnosis import probes, relaxations, shortfalls
 from scheduler.gang.queries import placing, refilling
-from scheduler.model import gangs
+from scheduler.model import gangs, requests
 from scheduler.model.causes import Cause
 from scheduler.model.reasons import Reason, Rejection
 from scheduler.placement import alternatives, engine
@@ -45,9 +45,17 @@ class GrowthProbe(probes.Probe):
         )
 
     @cached_property
+    def unplaced(self) -> list[tuple[gangs.Role, int]]:
+        """The roles that have unplaced pods, with the number of those."""
+        running = Counter(role.name for _, role, _ in self.asked.ranks_of(self.running))
+        return [(role, count) for role in self.asked.roles if (count := role.count - running[role.name])]
+
+    @cached_property
     def new(self) -> gangs.Gang:
         """The unplaced pods as a separate gang, without topology or inter-pod constraints."""
-        counts = Counter(role.request for rank, role, _ in self.asked.ranks() if rank not in self.running)
+        counts = Counter[requests.PodRequest]()
+        for role, count in self.unplaced:
+            counts[role.request] += count
         roles = (gangs.Role(f"new-{turn}", counts[pod], replace(pod, caps=())) for turn, pod in enumerate(counts))
         return gangs.Gang(self.gang.name, tuple(roles))
 
@@ -67,7 +75,7 @@ def in_usable_domain(probe: GrowthProbe, refusal: Rejection) -> Rejection:
         return shortfalls.in_usable_domain(probes.Probe(probe.machine, probe.gang), refusal)
     tree, asked = probe.fleet.tree, probe.asked
     named = trees.vertices(tree).get(refusal.nearest, 0) if refusal.level else 0
-    roles = [role for rank, role, _ in asked.ranks() if rank not in probe.running]
+    roles = [role for role, _ in probe.unplaced]
     ways = {way for role in roles for way in (role.request, *role.request.alternatives)}
     if not named or not roles or tree.sums(probe.when_empty(*ways))[named]:
         return refusal

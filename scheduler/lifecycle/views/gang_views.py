@@ -3,11 +3,12 @@
 import contextlib
 import functools
 from collections.abc import Container, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from scheduler.claims import device_catalog, needs, pod_requests
 from scheduler.cluster import caches, fleet, mirrored_objects, ownership, shared_claims, unpinned_pods
+from scheduler.lifecycle.views import large_jobs
 from scheduler.model import annotations, gangs, names, node_constraints, requests
 from scheduler.node_rules import (
     binding_limits,
@@ -38,9 +39,10 @@ MOST_ODD = 32
 
 @dataclass(slots=True, eq=False)
 class GangView:
-    """Derives gangs and pod requests from the cluster cache."""
+    """Derives gangs and pod requests from the cluster cache. Only the control loop's view `sets_surplus`."""
 
     cache: caches.ClusterCache
+    sets_surplus: bool = field(default=False, kw_only=True)
 
     def context(self, compiled: fleet.Compiled) -> framework.Context:
         """Return the cluster data that the rules which restrict a pod's nodes, like kube-scheduler's filters, read."""
@@ -53,9 +55,21 @@ class GangView:
 
         Pods that request none of Muster's devices form no gang.
         """
-        with self.cache.unchanged():
-            seen = list(self._see(identity, compiled, without))
-        yield from seen
+
+        def derive() -> list[observed_gangs.ObservedGang]:
+            surplus = self.objects.surplus(identity)
+            with self.cache.unchanged():
+                stages = self._see(identity, compiled, without)
+                return [replace(each, surplus=surplus) if surplus else each for each in stages]
+
+        if self.sets_surplus and not without:
+            asked, hopeless = (functools.partial(ask, compiled=compiled) for ask in (self.submitted, _is_hopeless))
+            ahead = large_jobs.update_surplus(self.cache, identity, asked, hopeless)
+            if ahead and large_jobs.stand_for_surplus(ahead, seen := derive()):
+                yield from seen
+                return
+            self.cache.gangs.end_surplus(identity.key)
+        yield from derive()
 
     def _see(
         self, identity: observed_gangs.Identity, compiled: fleet.Compiled, without: Container[str]

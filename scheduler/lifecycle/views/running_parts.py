@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from scheduler.cluster import fleet
-from scheduler.lifecycle.views import gang_views, held_devices, workload_priorities
+from scheduler.lifecycle.views import gang_views, held_devices, large_jobs, workload_priorities
 from scheduler.model import annotations, gangs, requests
 from scheduler.workloads import identities, model_gangs, observed_gangs, operators, outlines, recognition, roles
 
@@ -56,7 +56,7 @@ def present(
 
     part = _part(view, workload, there, compiled)
     if part is None or part.gang is None or not operators.of(workload.identity).is_group:
-        return part
+        return part and large_jobs.with_surplus(part, workload.surplus)
     least = workload.gang.minimum if workload.gang is not None else workload.min_member or math.inf
     return part if part.gang.size >= least else None  # below the minimum, the pods would stay unbound or idle
 
@@ -120,7 +120,7 @@ def _closed_up(
         replace(member, rank=rank, role=name, number=member.written_rank)
         for rank, (member, name) in enumerate(zip(left, names, strict=True))
     )
-    return replace(workload, gang=gang, members=members, missing=0, waiting_for="", held=None, problem="")
+    return replace(workload, gang=gang, members=members, missing=0, surplus=0, waiting_for="", held=None, problem="")
 
 
 def _of_pods(

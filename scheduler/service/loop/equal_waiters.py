@@ -60,7 +60,7 @@ class EqualWaiters:
         asked = tuple(map(self._asked, members))
         labels = frozenset(pod.labels.get(names.TENANT) for pod in members)
         tenant = (identity.namespace, labels) if self.ctx.machine.ledger.quotas else None
-        return None if None in asked else (identity.kind, asked, tenant)
+        return None if None in asked or self.ctx.cache.gangs.surplus(key) else (identity.kind, asked, tenant)
 
     def _asked(self, pod: pods.Pod) -> Hashable:
         """Return a key for the pod's device requests, or None unless it has only Muster's gate and its own unallocated claims."""

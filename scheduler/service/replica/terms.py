@@ -202,7 +202,7 @@ class Term:
         make = self._journal if self.number else self._machine  # a standby's decisions are not logged
         loop = self._loop = control_loop.ControlLoop(
             self.cache,
-            gang_views.GangView(self.cache),
+            gang_views.GangView(self.cache, sets_surplus=True),
             self._settings(),
             make,
             executor,

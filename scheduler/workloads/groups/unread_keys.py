@@ -137,7 +137,7 @@ def _is_whole(workload: observed_gangs.ObservedGang, pod: pods.Pod, group: str) 
     except ValueError:
         return False
     if least is not None:
-        return least <= len(workload.members) + workload.missing
+        return least <= workload.present + workload.missing
     return identity.kind != identities.STANDALONE and operators.of(identity).owns_group(identity, pod, group)
 
 

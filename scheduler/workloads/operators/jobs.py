@@ -152,7 +152,7 @@ class Job(interfaces.WorkloadOperator):
         spec = item.get("spec") or {}
         uid = item["metadata"].get("uid", "")
         status, own = item.get("status") or {}, [member for member in members if member.owner.uid in (uid, "")]
-        left = work(spec, status, own, where)
+        left = work(spec, status, own, where, objects.surplus(identity))
         if 0 < (granted := _granted(own, uid, objects)) < len(left.slots):
             own = [member for member in own if well_known.KUEUE_ELASTIC_GATE not in member.gates]
             left = replace(work({**defaulted(spec), "parallelism": granted}, status, own, where), stride=left.stride)
@@ -436,8 +436,10 @@ def _places(left: RemainingPods, objects: outlines.Objects) -> int:
     return kueue_domains.count_of_places(living[0], objects) if living and len(left.slots) < left.full else 0
 
 
-def work(spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], where: str) -> RemainingPods:
-    """Compute which pods a Job must run now, from its spec, its status and its existing pods (`members`).
+def work(
+    spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], where: str, surplus: int = 0
+) -> RemainingPods:
+    """Compute which pods a Job must run now, from its spec, its status and its existing pods (`members` and `surplus`).
 
     A succeeded pod counts as completed even before the Job's status shows it.
     """
@@ -456,7 +458,7 @@ def work(spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], wher
         slots = _indices(_unfinished(completions, status, indexed_pods), parallelism, indexed_pods)
     else:
         indexed_pods = tuple(outlines.IndexedPod(None, member) for member in members)
-        slots = range(_count(spec, status, members, parallelism, completions))
+        slots = range(_count(spec, status, members, parallelism, completions, surplus))
     return RemainingPods(tuple(slots), indexed_pods, indexed, max(parallelism, completions), full)
 
 
@@ -537,11 +539,11 @@ def _stays(pod: pods.Pod) -> bool:
 
 
 def _count(
-    spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], parallelism: int, completions: int
+    spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], parallelism: int, completions: int, surplus: int
 ) -> int:
     """Return how many pods a non-indexed Job should run now. Bound pods beyond the limit count until they are deleted."""
     succeeded = max(int(status.get("succeeded") or 0), sum(map(outlines.has_succeeded, members)))
     if succeeded and spec.get("completions") is None:
-        return sum(not member.gone for member in members)  # a work queue that is nearly empty
+        return surplus + sum(not member.gone for member in members)  # a work queue that is nearly empty
     wanted = parallelism if spec.get("completions") is None else min(parallelism, completions - succeeded)
     return max(0, wanted, sum(map(_stays, members)))

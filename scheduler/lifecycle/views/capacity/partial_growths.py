@@ -120,7 +120,8 @@ def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int)
     """
     assert seen.gang is not None
     steps = {role.name: role.segment.size for role in seen.gang.roles if role.segment and _has_segments(role)}
-    segments = {rank: (role.name, index // steps.get(role.name, 1)) for rank, role, index in seen.gang.ranks()}
+    ranks = seen.gang.ranks_of(member.rank for member in seen.members)
+    segments = {rank: (role.name, index // steps.get(role.name, 1)) for rank, role, index in ranks}
     begun = {segments[member.rank] for member in seen.members if member.pod.uid in had}
     stay = [member for member in seen.members if segments[member.rank] in begun]
     running = {member.role for member in stay} | {member.pod.group for member in stay} - {""}
@@ -137,7 +138,8 @@ def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int)
             (several[0].role, several[0].pod.group)
         )
         fewest = max(_needed(seen, several) if together else optional.get(several[0].role, 1), least - len(stay))
-        if counts := _counts_to_try(several, fewest, steps):
+        surplus = seen.surplus if several[0].role == seen.gang.roles[-1].name else 0
+        if counts := _counts_to_try(several, fewest, steps, surplus):
             yield [tuple(sorted([*stay, *several[:count]], key=lambda member: member.rank)) for count in counts]
     if len(stay) >= least and any(member.pod.uid not in had for member in stay):
         yield [tuple(stay)]
@@ -145,10 +147,13 @@ def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int)
         yield [seen.members[: len(had)]]  # the quota may allow only as many replacements as there were pods
 
 
-def _counts_to_try(several: list[observed_gangs.Member], fewest: int, segment_sizes: dict[str, int]) -> list[int]:
+def _counts_to_try(
+    several: list[observed_gangs.Member], fewest: int, segment_sizes: dict[str, int], surplus: int
+) -> list[int]:
     """Return how many of the new pods `several` to try: all, then half as many each time, down to `fewest`.
 
     Every count fills whole segments, whose sizes are given by role. The result is empty if there are too few pods.
+    No count that needs `surplus` pods can fit.
     """
     role = several[0].role
     step = segment_sizes.get(role, 1)
@@ -157,9 +162,9 @@ def _counts_to_try(several: list[observed_gangs.Member], fewest: int, segment_si
     fewest += -fewest % step  # round up to whole segments
     if fewest > len(several):
         return []
-    whole = len(several) // step
+    whole = (len(several) + surplus) // step
     halves = ((whole >> shift) * step for shift in range(whole.bit_length()))
-    return [*(count for count in halves if count > fewest), fewest]
+    return [*(count for count in halves if fewest < count <= len(several)), fewest]
 
 
 def _needed(seen: observed_gangs.ObservedGang, several: list[observed_gangs.Member]) -> int:

@@ -12,7 +12,7 @@ from fractions import Fraction
 from scheduler.cluster import caches, fleet
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.lifecycle.views import gang_views, running_parts
-from scheduler.model import names, quantities
+from scheduler.model import gangs, names, quantities
 from scheduler.model.causes import Cause
 from scheduler.model.claims import MAX_RESULTS
 from scheduler.objects import claims, device_classes, pods
@@ -58,6 +58,9 @@ def allowed_part(
     if not seen.missing or seen.within or seen.share or seen.unbindable or seen.role_is_short:
         return None
     there = {member.rank for member in seen.members if not member.pod.deleting}
+    if seen.surplus and len(there) == len(seen.members) and max(there) < seen.present:
+        first_pods = replace(seen, gang=gangs.first(gang, seen.present), missing=0, waiting_for="", held=None)
+        return first_pods if seen.present >= gang.minimum else None
     first = itertools.takewhile(lambda place: place[0] in there, gang.ranks())  # only the last may be left out
     ends = (rank + 1 for rank, role, index in first if not (role.segment and (index + 1) % role.segment.size))
     count = max(ends, default=0)
@@ -84,9 +87,9 @@ def lasting_shortage(view: gang_views.GangView, workload: observed_gangs.Observe
         alike = resource in COUNTS or operators.of(workload.identity).uniform
         needed = sum(each, Fraction(0))
         if alike:
-            needed += workload.missing * min(each)
+            needed += (workload.surplus + workload.missing) * min(each)
         if needed > quantities.parse(most):
-            size = len(living) + workload.missing
+            size = len(living) + workload.surplus + workload.missing
             return Cause.of("ResourceQuotaTooSmall", quota=name, size=size, resource=resource, hard=most)
     own = _used_up_alone(_of_namespace(view.cache, workload), living) if workload.missing else None
     return own and Cause.of("ResourceQuotaUsedAlone", causes=(own,))

@@ -47,7 +47,8 @@ def victims(ctx: Context, gang: TrackedGang, reason: effects.Eviction) -> list[P
         return deleted(
             gang, reason, plan_members.preempted_with(ctx.cache, gang.workload, ctx.machine.foreign.is_overfull)
         )
-    return deleted(gang, reason, plan_members.evicted_with(ctx.cache, gang.workload))
+    surplus = () if reason.rule.requeues else ctx.cache.gangs.surplus(gang.key)
+    return deleted(gang, reason, (*plan_members.evicted_with(ctx.cache, gang.workload), *surplus))
 
 
 def deleted(gang: TrackedGang, reason: effects.Eviction, members: Iterable[Pod]) -> list[Pod]:
