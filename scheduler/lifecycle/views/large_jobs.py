@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from scheduler.cluster import caches
 from scheduler.cluster.indexes import surplus_pods
-from scheduler.model import gangs
+from scheduler.model import annotations, gangs
 from scheduler.objects import pods
-from scheduler.workloads import observed_gangs, outlines, roles
+from scheduler.workloads import observed_gangs, roles
 from scheduler.workloads.groups import group_labels
 from scheduler.workloads.operators import jobs
 
@@ -32,7 +32,7 @@ def update_surplus(
     try:
         request = request_of(example)
         # The bounds are constant, so that the engine has cached its answers.
-        counts = range(outlines.MAX_PODS)
+        counts = range(annotations.MAX_PODS)
         ahead = bisect.bisect(counts, False, 1, key=lambda n: hopeless(gangs.Gang("", (gangs.Role("", n, request),))))
         equal = [pod for pod, alike in waiting if alike == common]
         return index.add_surplus(key, equal, ahead) if roles.has_devices(request) else []
