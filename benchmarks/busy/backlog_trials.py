@@ -151,6 +151,9 @@ async def jobs(trial: Trial, size: int, repeats: int) -> None:
     for _ in range(repeats):
         site.add_jobs(ARRIVALS)
         await trial.measure("Job arrives", ARRIVALS)
+    site.add_tenant("first")  # It turns fair sharing on, so it concerns every gang.
+    await trial.measure("first Tenant")
+    await trial.rest()
     for number in range(repeats):
         site.add_tenant(f"other-{number}")
         await trial.measure("unrelated Tenant")

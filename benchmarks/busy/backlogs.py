@@ -23,7 +23,13 @@ from tests.support import live, mock_clusters
 
 RELEASE = "9960d510"
 SIZES = {"sweep": 10_000, "jobs": 5000}
-EVENTS = {"label on a waiting pod": "sweep", "pod ends": "sweep", "Job arrives": "jobs", "unrelated Tenant": "jobs"}
+EVENTS = {
+    "label on a waiting pod": "sweep",
+    "pod ends": "sweep",
+    "Job arrives": "jobs",
+    "first Tenant": "jobs",
+    "unrelated Tenant": "jobs",
+}
 REPEATS = 2
 """Few, because the release takes up to half a minute for one."""
 

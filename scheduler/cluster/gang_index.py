@@ -208,7 +208,7 @@ class GangIndex:
     def _update_surplus(self, change: mirror.Change) -> bool:
         """Return whether a surplus pod has changed in its condition at most. After any other change it is a member."""
         surplus = self._surplus_with(change.key)
-        if surplus is None or not _alike(change.before, change.after, "version", "unbound"):
+        if surplus is None or not _alike(change.before, change.after, "version", "unbound", "gate_message"):
             self._leave_surplus(change.key)
             return False
         surplus.by_name[change.key[1]], gang = change.after, self._identity[change.key].key

@@ -67,8 +67,7 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
         gated += (pod for pod in companions if pod.unbound or refusal.fact("Companions", "count"))
     planned = gang.planned
     unplanned = [pod for pod in gated if pod.uid not in planned]
-    unplanned += ctx.cache.gangs.surplus(gang.key)
-    yield from _ask_for_nodes(ctx, gang, gated, unplanned, now)
+    yield from _ask_for_nodes(ctx, gang, gated, [*unplanned, *ctx.cache.gangs.surplus(gang.key)], now)
     if gang.status.conditions_at != now:  # Otherwise they are getting the message as unschedulable pods.
         yield from wait_conditions.explain(gang, gated if gang.key in ctx.writes.late else unplanned, now)
 

@@ -63,8 +63,10 @@ class Prospects:
         return not self.ledger.entitled(gang) and self._may_claim(gang, later=True)
 
     def _may_claim(self, gang: gangs.Gang, later: bool) -> bool:
-        if not borrowers.may_claim(self.ledger, gang, self.claimed_share):
-            return False
+        return borrowers.may_claim(self.ledger, gang, self.claimed_share) and self.is_below_share(gang, later)
+
+    def is_below_share(self, gang: gangs.Gang, later: bool) -> bool:
+        """Return whether its tenant's share leaves a gang a claim. The answer holds for its equals too."""
         least = quotas.minimum(gang)
         return self._is_below_share(gang.tenant, self.ledger.dearest_model(least), quotas.gpu_milli(least), later)
 

@@ -6,6 +6,7 @@ import cProfile
 import pytest
 
 from benchmarks.busy import backlog_trials
+from scheduler.lifecycle import wait_conditions
 from scheduler.lifecycle.views import large_jobs
 from scheduler.model import names
 from scheduler.service.loop import control_loop, gang_updates
@@ -115,6 +116,7 @@ def urgent(site):
     ],
 )
 def test_a_job_fares_the_same_if_its_surplus_is_only_counted(driver, spec, steps, monkeypatch):
+    monkeypatch.setattr(wait_conditions, "MOST_PODS", 4)  # fewer than the GPUs, as in a real cluster
     expected, none = played(with_history(spec, steps), 2, driver)
     monkeypatch.setattr(large_jobs, "MANY", 10)
     seen, surplus = played(with_history(spec, steps), 2, driver)
