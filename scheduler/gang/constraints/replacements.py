@@ -267,14 +267,14 @@ def _unbound(gang: gangs.Gang, group: _Group, grants: Kept) -> tuple[str, ...]:
 
 def _nodes(gang: gangs.Gang, role: gangs.Role, grants: Kept) -> list[int]:
     """Return the node index of each pod of `role` that has a grant."""
-    return [grants[rank].node for rank, other, _ in gang.ranks() if other is role and rank in grants]
+    return [grants[rank].node for rank, other, _ in gang.ranks_of(grants) if other is role]
 
 
 def _beside(tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: Kept) -> tuple[list[int], str]:
     """Return the nodes of the placed pods in a role's co-location group, and the level that the group requires or ""."""
     group = next((roles for roles in gang.groups if role.name in [other.name for other in roles]), ())
     own = {other.name for other in group}
-    nodes = [grants[rank].node for rank, other, _ in gang.ranks() if other.name in own and rank in grants]
+    nodes = [grants[rank].node for rank, other, _ in gang.ranks_of(grants) if other.name in own]
     return nodes, domain_capacity.shared(tree, group).required if nodes else ""
 
 

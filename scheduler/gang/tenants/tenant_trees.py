@@ -134,6 +134,14 @@ class Tree:
         own = [(name, model) for name in self[tenant].path for model in self[name].bounded]
         return own + [(ROOT, model) for model in self.withheld_models]
 
+    def is_same_for(self, tenants: Iterable[str], other: "Tree") -> bool:
+        """Return whether two trees of Tenant objects differ only in tenants without quota, apart from these and their parents."""
+        limited = (
+            name for tree in (self, other) for name, node in tree.nodes.items() if {*node.limits.values()} - {OPEN}
+        )
+        names = {*limited, *(name for tenant in tenants for name in self[tenant].path)}
+        return self.fair and other.fair and all(self[name] == other[name] for name in names)
+
     def sides(self, one: str, other: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return the paths of two tenants below their lowest common ancestor."""
         left, right = self[one].path, self[other].path

@@ -435,13 +435,17 @@ class ControlLoop:
 
     def reconfigure(self, event: events.Event, now: float) -> None:
         """Apply a configuration event and re-evaluate the waiting gangs. Call this only within a loop iteration."""
+        machine, before = self.machine, self.machine.ledger.tree
         self.core.decide(event, now)
         self._name_tenants()
+        self.core.registry.fleet_changed()  # gangs that were rejected for good are evaluated again
+        active = *machine.queue.of_tenant, *machine.held.tenants()
+        if isinstance(event, events.TenantsChanged) and machine.ledger.tree.is_same_for(active, before):
+            return
         for gang in self.tracked.values():
             # A changed idle time limit needs a new warning, and a gang that has become resumable needs a check.
             if gang.status.inactivity or resumable_jobs.applies_to(self.core, gang):
                 self.core.registry.look_again(gang)
-        self.core.registry.fleet_changed()  # gangs that were rejected for good are evaluated again
         self.offer_search.forget()
         self.core.capacity_appeared = True
 

@@ -30,13 +30,16 @@ class StatusRefreshes:
 
     outdated: set[str] = field(default_factory=set)
     _refreshed_at: dict[str, float] = field(default_factory=dict)
+    _followed: tuple[int, int] = (0, 0)
 
     def update(self, queue: queues.Queue, changed: bool, now: float) -> None:
         """Follow the queue. A new gang has got its status on arrival. All are outdated if the cluster has `changed`."""
-        for name in self._refreshed_at.keys() - queue.waiting.keys():
-            del self._refreshed_at[name]
-            self.outdated.discard(name)
-        self._refreshed_at.update(dict.fromkeys(sorted(queue.waiting.keys() - self._refreshed_at.keys()), now))
+        if self._followed != (version := (queue.added, len(queue.waiting))):
+            self._followed = version
+            for name in self._refreshed_at.keys() - queue.waiting.keys():
+                del self._refreshed_at[name]
+                self.outdated.discard(name)
+            self._refreshed_at.update(dict.fromkeys(sorted(queue.waiting.keys() - self._refreshed_at.keys()), now))
         if changed:
             self.outdated = set(queue.waiting)
 
