@@ -125,6 +125,7 @@ class Trial:
         await asyncio.sleep(COUNTED_S)
         assert self.turns and len(self.site.bound()) == self.site.gpus, f"{name}: the scheduler has not followed"
         self.costs[name].append(sum(self.turns) / events)
+        print(f"{name}, {len(self.site.pods())} pods: {self.costs[name][-1]:.1f} in {len(self.turns)} turns")
         self.turns = None
 
 

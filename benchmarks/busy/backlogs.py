@@ -13,6 +13,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent import futures
 from pathlib import Path
 
 from benchmarks import figure
@@ -30,23 +31,34 @@ EVENTS = {
     "first Tenant": "jobs",
     "unrelated Tenant": "jobs",
 }
-REPEATS = 2
-"""Few, because the release takes up to half a minute for one."""
+REPEATS = 3
+"""The release gets only one event of each kind, because it takes up to half a minute for it."""
 
 TIMEOUT_S, CALL_S, PATIENCE_S = 2.0, 0.1, 900.0
 """The webhook's timeout in the chart, the pause between calls, and how long the scheduler may take for a step."""
 
 
-@functools.cache
-def _costs(play: str, size: int, release: str = "") -> dict[str, float]:
+def _trial(play: str, size: int, release: str) -> dict[str, float]:
     with tempfile.TemporaryDirectory() as folder:
         if release:
             if problem := former_release.lacking(release):
                 raise figure.Missing(problem)
             former_release.unpack(release, Path(folder))
-        argv = [sys.executable, "-P", backlog_trials.__file__, play, str(size), str(REPEATS)]
+        argv = [sys.executable, "-P", backlog_trials.__file__, play, str(size), str(1 if release else REPEATS)]
         env = os.environ | {"PYTHONPATH": folder if release else str(Path(__file__).parents[2])}
         return dict(json.loads(subprocess.run(argv, env=env, stdout=subprocess.PIPE, check=True).stdout))
+
+
+@functools.cache
+def _trials() -> dict[tuple[str, int, str], futures.Future[dict[str, float]]]:
+    """Run all trials side by side, so that they meet the same speed of a shared machine."""
+    cases = [(play, *each) for play, size in SIZES.items() for each in ((size, RELEASE), (size, ""), (size // 10, ""))]
+    with futures.ThreadPoolExecutor(len(cases)) as pool:
+        return {case: pool.submit(_trial, *case) for case in cases}
+
+
+def _costs(play: str, size: int, release: str = "") -> dict[str, float]:
+    return _trials()[play, size, release].result()
 
 
 def _is_answered(port: int, path: str, body: str | None = None) -> bool:

@@ -26,7 +26,6 @@ def calls(turn):
 def test_ten_times_the_backlog_is_at_most_twice_the_work(play, monkeypatch):
     monkeypatch.setattr(large_jobs, "MANY", 10)
     monkeypatch.setattr(backlog_trials, "ARRIVALS", 5)
-    monkeypatch.setattr(backlog_trials, "REST_S", 10.0)
     small, large = (backlog_trials.costs(play, size, 1, calls, nodes=1) for size in (25, 250))
     assert small and all(large[event] <= 2 * small[event] for event in small), (small, large)
 
