@@ -2,6 +2,7 @@
 
 import asyncio
 import cProfile
+import re
 
 import pytest
 
@@ -60,7 +61,9 @@ async def settled(site):
         for pod in site.pods()
     }
     for record in site.of(mock_clusters.RECORDS):
-        seen[record["metadata"]["name"]] = [record["status"].get(key) for key in ("phase", "message", "pods")]
+        # Pods are deleted concurrently, and the message names the first.
+        message = re.sub(r"\S+, which is being deleted", "", record["status"].get("message", ""))
+        seen[record["metadata"]["name"]] = record["status"]["phase"], record["status"].get("pods"), message
     return seen
 
 
