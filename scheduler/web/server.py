@@ -4,7 +4,9 @@ kube-scheduler keeps one HTTP/1.1 connection open and takes every status but 200
 length, connections stay, and a refusal is a 400 with one sentence.
 """
 
+import asyncio
 import time
+import types
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
@@ -121,9 +123,10 @@ class Routes:
 
     async def exposed(self, request: Request) -> Response:
         """Serve the metrics in Prometheus's text format."""
-        return Response(
-            exposition.generate_latest(self.metrics.registry), headers={"Content-Type": exposition.CONTENT_TYPE_LATEST}
-        )
+        # Collectors read the loop's state. Encoding a series for each pod takes far longer, and need not block it.
+        families = list(self.metrics.registry.collect())
+        body = await asyncio.to_thread(exposition.generate_latest, types.SimpleNamespace(collect=lambda: families))
+        return Response(body, headers={"Content-Type": exposition.CONTENT_TYPE_LATEST})
 
     def answer(self, verb: str, deciding: extenders.Decisions, body: bytes | bytearray) -> bytes:
         """Decode an extender request body, run `verb`, and return the encoded response. Raises `BadRequest`."""
