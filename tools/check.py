@@ -70,7 +70,7 @@ SCENARIOS_OF = {
     "placement/evictions/": "preemption",
     "placement/": "starting",
     "policies/": "documents",
-    "service/": "episodes starting waiting",
+    "service/": "episodes starting waiting defects",
     "snapshot/": "device_plugin",
     "web/": "starting agreement",
     "workloads/services": "services",

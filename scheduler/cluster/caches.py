@@ -1,5 +1,6 @@
 """The scheduler's cluster cache: mirrored API objects, the node inventory and the indexes derived from them."""
 
+import asyncio
 import contextlib
 import copy
 import functools
@@ -14,12 +15,14 @@ from scheduler.cluster import (
     claimed_resources,
     fleet,
     gang_index,
+    gaps,
     mirror,
     mirrored_objects,
     node_volumes,
     pending_changes,
     plan_indexes,
     plan_progress,
+    quarantines,
     subscriptions,
 )
 from scheduler.cluster.indexes import kueue_workloads, named_schedulers, pod_sets, pod_terms, pod_twins, service_index
@@ -82,7 +85,7 @@ KUEUE_KINDS = (
 """The kinds that the Kueue admission check needs."""
 
 _OWN_KINDS = (
-    mirror.Kind("nodes", _core("nodes"), nodes.read, required=True, missing=nodes.missing),
+    mirror.Kind("nodes", _core("nodes"), nodes.read, required=True, missing=nodes.missing, keeps_last=True),
     mirror.Kind("namespaces", _core("namespaces"), read_labels, required=True),
     mirror.Kind(
         "pods",
@@ -93,42 +96,38 @@ _OWN_KINDS = (
         skimmed=pods.Skimmed,
         is_idle=pods.is_idle,
         twin=pod_twins.read,
+        keeps_last=True,
     ),
-    mirror.Kind("claims", (paths.of(RESOURCE, "resourceclaims"),), claims.read, required=True),
+    mirror.Kind("claims", (paths.of(RESOURCE, "resourceclaims"),), claims.read, required=True, keeps_last=True),
     mirror.Kind("templates", (paths.of(RESOURCE, "resourceclaimtemplates"),), read_template, required=True),
     mirror.Kind("classes", (paths.of(RESOURCE, "deviceclasses"),), device_classes.read, required=True),
     mirror.Kind("slices", (paths.of(RESOURCE, "resourceslices"),), resource_slices.read, required=True),
     mirror.Kind("volumeclaims", _core("persistentvolumeclaims"), volumes.read_claim),
     mirror.Kind("volumes", _core("persistentvolumes"), volumes.read_volume),
     mirror.Kind("storageclasses", _each("storage.k8s.io", "storageclasses", "v1"), volumes.read_class),
-    mirror.Kind("limitranges", _core("limitranges"), mirror.raw, spare=True),
-    mirror.Kind("resourcequotas", _core("resourcequotas"), mirror.raw, spare=True),
-    mirror.Kind("runtimeclasses", _each("node.k8s.io", "runtimeclasses", "v1"), mirror.raw, spare=True),
-    mirror.Kind("csinodes", _each("storage.k8s.io", "csinodes", "v1"), volumes.read_limits, spare=True),
-    mirror.Kind(
-        "volumeattachments", _each("storage.k8s.io", "volumeattachments", "v1"), volumes.read_attachment, spare=True
-    ),
-    mirror.Kind("csidrivers", _each("storage.k8s.io", "csidrivers", "v1"), volumes.read_driver, spare=True),
-    mirror.Kind(
-        "csistoragecapacities", _each("storage.k8s.io", "csistoragecapacities", "v1"), volumes.read_capacity, spare=True
-    ),
+    mirror.Kind("limitranges", _core("limitranges"), mirror.raw),
+    mirror.Kind("resourcequotas", _core("resourcequotas"), mirror.raw),
+    mirror.Kind("runtimeclasses", _each("node.k8s.io", "runtimeclasses", "v1"), mirror.raw),
+    mirror.Kind("csinodes", _each("storage.k8s.io", "csinodes", "v1"), volumes.read_limits),
+    mirror.Kind("volumeattachments", _each("storage.k8s.io", "volumeattachments", "v1"), volumes.read_attachment),
+    mirror.Kind("csidrivers", _each("storage.k8s.io", "csidrivers", "v1"), volumes.read_driver),
+    mirror.Kind("csistoragecapacities", _each("storage.k8s.io", "csistoragecapacities", "v1"), volumes.read_capacity),
     mirror.Kind(
         "taintrules", _each("resource.k8s.io", "devicetaintrules", "v1", "v1beta2", "v1alpha3"), taint_rules.read
     ),
     mirror.Kind("topologies", _each("kueue.x-k8s.io", "topologies", "v1beta2", "v1beta1"), fleet.read_topology),
-    mirror.Kind("statefulsets", _each("apps", "statefulsets", "v1"), service_specs.read_stateful_set, spare=True),
-    mirror.Kind("deployments", _each("apps", "deployments", "v1"), service_specs.read_deployment, spare=True),
+    mirror.Kind("statefulsets", _each("apps", "statefulsets", "v1"), service_specs.read_stateful_set),
+    mirror.Kind("deployments", _each("apps", "deployments", "v1"), service_specs.read_deployment),
     mirror.Kind(
         "sandboxwarmpools",
         _each("extensions.agents.x-k8s.io", "sandboxwarmpools", "v1beta1"),
         service_specs.read,
-        spare=True,
     ),
-    mirror.Kind("priorityclasses", _each("scheduling.k8s.io", "priorityclasses", "v1"), read_priority, spare=True),
+    mirror.Kind("priorityclasses", _each("scheduling.k8s.io", "priorityclasses", "v1"), read_priority),
     mirror.Kind("budgets", _each("policy", "poddisruptionbudgets", "v1"), mirror.raw),
     mirror.Kind("inferencepools", _each("inference.networking.k8s.io", "inferencepools", "v1"), mirror.raw),
     mirror.Kind("workloads.raw", _each("kueue.x-k8s.io", "workloads", *kueue.VERSIONS), mirror.raw),
-    mirror.Kind(kueue.QUEUES, _each(kueue.GROUP, kueue.QUEUES, *kueue.VERSIONS), kueue.read_queue, spare=True),
+    mirror.Kind(kueue.QUEUES, _each(kueue.GROUP, kueue.QUEUES, *kueue.VERSIONS), kueue.read_queue),
     *KUEUE_KINDS,
 )
 
@@ -141,7 +140,6 @@ def watched() -> tuple[mirror.Kind, ...]:
             _each(each.group, each.plural, *each.versions),
             each.read,
             each.required,
-            each.spare,
             label=each.label,
         )
         for store, each in operators.registry().stores.items()
@@ -196,6 +194,7 @@ class ClusterCache:
     options: fleet.Options = field(default_factory=fleet.Options)
     _: KW_ONLY
     is_background: Callable[[object], bool] | None = None
+    quarantine: quarantines.Quarantine = field(default_factory=quarantines.Quarantine)
     listeners: list[Callable[[mirror.Change], None]] = field(default_factory=list)
     pending: pending_changes.PendingChanges = field(init=False)
     plans: plan_indexes.PlanIndex = field(init=False)
@@ -218,6 +217,7 @@ class ClusterCache:
     zone_labels: Counter[frozenset[str]] = field(default_factory=Counter)
     schedulers: named_schedulers.NamedSchedulers = field(default_factory=named_schedulers.NamedSchedulers, init=False)
     _answers: dict[Hashable, Any] | None = field(default=None, init=False)
+    _new_gaps: asyncio.Event = field(default_factory=asyncio.Event, init=False)
 
     def __post_init__(self) -> None:
         self.pending = self.gangs.pending
@@ -227,7 +227,14 @@ class ClusterCache:
         )
         self.claim_index = claim_indexes.ClaimIndex(self.live, self.pending)
         listener = functools.partial(self._listed, self.is_background) if self.is_background else self.changed
-        self.store = mirror.Mirror(self.api, watched(), listener, serving=self._serving)
+        self.store = mirror.Mirror(
+            self.api,
+            watched(),
+            listener,
+            serving=self._serving,
+            quarantine=self.quarantine,
+            gaps_changed=self._gaps_changed,
+        )
         self.gangs.objects = mirrored_objects.MirroredObjects(self)
         self.gangs.progress = plan_progress.PlanProgress(
             lambda uid: uid in self.plans.planned, self._reconcile, self.store
@@ -239,6 +246,13 @@ class ClusterCache:
     def listen(self, *listeners: Callable[[mirror.Change], None]) -> None:
         """Call these functions for every later change, after the indexes are updated."""
         self.listeners += listeners
+
+    def listen_in_task(self, listener: Callable[[mirror.Change], None]) -> None:
+        """Like `listen`, but only until the current task ends. A side task that starts again would pile listeners up."""
+        listeners, task = self.listeners, asyncio.current_task()
+        assert task is not None
+        listeners.append(listener)
+        task.add_done_callback(lambda _: listeners.remove(listener))
 
     def drop_listeners(self) -> None:
         """Remove all change listeners, because the leadership term that registered them has ended."""
@@ -287,6 +301,18 @@ class ClusterCache:
     def _serving(self, kind: str) -> None:
         self.gangs.served(kind)
         self.pending.wake.set()
+
+    def _gaps_changed(self, shrunk: bool) -> None:
+        self._refresh_nodes(self.live.set_uncounted(dict(gaps.uncounted_nodes(self.store))))
+        if shrunk:
+            self.gangs.mark_all()
+        self._new_gaps.set()
+        self.pending.wake.set()
+
+    async def await_gaps(self) -> None:
+        """Wait until the mirror's gaps have changed since the last call."""
+        await self._new_gaps.wait()
+        self._new_gaps.clear()
 
     def rewind(self, uncounted: dict[str, pods.Pod]) -> None:
         """Mark all cached state as unprocessed for a new control loop. Of the pods, only `uncounted` (by UID) are marked."""

@@ -219,6 +219,7 @@ class Fleet:
     _topology: topologies.Topology | None = None
     _closed: dict[str, str] = field(default_factory=dict)
     _faulty: dict[str, str] = field(default_factory=dict, init=False)
+    _uncounted: dict[str, str] = field(default_factory=dict, init=False)
     _taints: dict[str, tuple[tainted_devices.Tainted, ...]] = field(default_factory=dict)
     _unexamined: set[str] = field(default_factory=set)  # nodes whose entry in `_taints` may be outdated
     _device_taints: dict[tuple[str, str], tuple[node_constraints.Taint, ...]] = field(default_factory=dict)
@@ -304,6 +305,11 @@ class Fleet:
             self._faulty[node] = why
         return changed
 
+    def set_uncounted(self, kinds: dict[str, str]) -> set[str]:
+        """Make the nodes unschedulable of which an object of some kind is left out, and return those that changed."""
+        before, self._uncounted = self._uncounted, kinds
+        return {node for node, _ in before.items() ^ kinds.items()}
+
     def compile(
         self, chosen: scoring_policies.ScoringPolicy, expected: targets.TargetWorkload | None = None, seed: int = 0
     ) -> Compiled:
@@ -337,6 +343,7 @@ class Fleet:
             entrances={
                 name: taints
                 for name in closed
+                if name not in self._uncounted
                 if name not in self._faulty or self._facts.nodes[name].unschedulable
                 if name not in self._decoder.gaps and (taints := nodes.entrance(self._facts.nodes[name]))
             },
@@ -634,6 +641,8 @@ class Fleet:
 
     def _why_closed(self, node: nodes.Node) -> str:
         """Return the reason why a node is unschedulable, or "" if it is schedulable."""
+        if node.name in self._uncounted and not node.away:
+            return f"its free capacity is unknown, because Muster has set one of the {self._uncounted[node.name]} aside"
         if node.name in self._decoder.gaps and not node.away:
             error = self._decoder.gaps[node.name]
             return WITHDRAWN if error is None else f"{FLAWED}: {error}"

@@ -6,11 +6,12 @@ import functools
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, NamedTuple
 
 import structlog
 
+from scheduler.cluster import quarantines
 from scheduler.common.apiserver import bursts, client, errors, served_versions, watch
 
 ABSENT_S = 30.0
@@ -24,6 +25,9 @@ GATHER_S = 0.05
 
 FEW = client.PAGE
 """A kind with at most this many objects is resynced with a list. A watch may need two seconds to prove it is current."""
+
+OPTIONAL_S = 10.0
+"""How long a start waits for an optional kind whose list makes no progress, once the required kinds are listed."""
 
 Key = tuple[str, str]
 """Namespace and name."""
@@ -42,11 +46,12 @@ class Kind:
     read : callable
         Converts an object to its cached form, and raises ValueError if it is unreadable.
     required : bool
-        Every server has this kind, so a 404 is an error.
-    spare : bool
-        The kind only improves placement. Startup tries to list it once, because the RBAC permission may be missing.
-    binding : bool
-        With `spare`: the objects impose restrictions, so startup skips the kind only if the permission is missing.
+        Every server has this kind, so a 404 is an error, and nothing starts without it. `gaps` says what waits for
+        any other kind.
+    keeps_last : bool
+        An object that becomes unreadable keeps its last readable version, because its absence would free devices.
+    withholds : bool
+        Whether the mirror leaves out quarantined objects. Otherwise their readers do.
     missing : callable
         Returns a placeholder for a deleted object that may be recreated, or None to drop the object at once.
     label : str
@@ -67,18 +72,15 @@ class Kind:
     paths: tuple[str, ...]
     read: Callable[[dict[str, Any]], Any]
     required: bool = False
-    spare: bool = False
-    binding: bool = field(default=False, kw_only=True)
+    _: KW_ONLY
     missing: Callable[[Any], Any] = lambda _: None
     label: str = ""
     can_wait: Callable[[dict[str, Any]], bool] = lambda _: False
     skimmed: type | None = None
     is_idle: Callable[[dict[str, Any]], bool] = lambda _: False
     twin: Callable[[bytes, dict[str, Any], Callable[[dict[str, Any]], Any]], Any] = lambda *_: None
-
-    def is_given_up(self, failure: watch.Interrupted) -> bool:
-        """Return whether startup should continue without this kind after its initial list failed."""
-        return self.spare and (failure.forbidden or not self.binding)
+    keeps_last: bool = False
+    withholds: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +96,11 @@ class Change:
 @dataclass(frozen=True, slots=True)
 class _Unreadable:
     problem: str
+    item: dict[str, Any]
+
+
+class _Forbidden(Exception):
+    """The RBAC permission to list an optional kind is missing."""
 
 
 class _Position(NamedTuple):
@@ -117,11 +124,17 @@ class Mirror:
         Called with the kind's name for every watch event, for metrics.
     serving : callable
         Called with the kind's name when the server starts or stops serving it.
+    gaps_changed : callable
+        Called when `unavailable` or `left_out` has changed, with whether one of them has shrunk.
 
     Attributes
     ----------
     unreadable : dict
         The decoding error of each skipped object, by kind and key.
+    left_out : dict
+        Those objects as the server sent them. Quarantined objects are among them.
+    unavailable : set of str
+        The optional kinds that may be served, but could not be listed.
     trouble : dict
         The current watch error, by kind.
     served : dict
@@ -149,6 +162,13 @@ class Mirror:
     _advancing: set[str] = field(default_factory=set, init=False)
     _positions: dict[str, _Position] = field(default_factory=dict, init=False)
     _breaks: Counter[str] = field(default_factory=Counter, init=False)
+    quarantine: quarantines.Quarantine = field(default_factory=quarantines.Quarantine, kw_only=True)
+    gaps_changed: Callable[[bool], None] = field(default=lambda _: None, kw_only=True)
+    left_out: dict[tuple[str, Key], dict[str, Any]] = field(default_factory=dict, init=False)
+    unavailable: set[str] = field(default_factory=set, init=False)
+    _required: asyncio.Event = field(default_factory=asyncio.Event, init=False)
+    _failure: Exception | None = field(default=None, init=False)
+    _failed: asyncio.Event = field(default_factory=asyncio.Event, init=False)
 
     def __post_init__(self) -> None:
         self.versions = served_versions.ServedVersions(self.api, self.versions_s)
@@ -158,7 +178,7 @@ class Mirror:
 
     @property
     def synced(self) -> bool:
-        """Return whether every kind was listed once, or is not served."""
+        """Return whether every kind was listed once, is not served or is unavailable."""
         return self._all.is_set()
 
     async def wait_synced(self, timeout_s: float) -> None:
@@ -167,21 +187,28 @@ class Mirror:
         Raises
         ------
         TimeoutError
-            Names the kinds that are stuck, and why.
+            Names the required kinds that are stuck, and why.
         """
-        waited_s = 0.0
-        while not self.synced:
-            self._advancing.clear()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(timeout_s):
-                    await self._all.wait()
+        waited_s, required = 0.0, {kind.name for kind in self.kinds if kind.required}
+        while not required <= self._synced:
             waited_s += timeout_s
-            late = sorted({kind.name for kind in self.kinds} - self._synced)
-            if stuck := [name for name in late if name not in self._advancing or self._breaks[name] >= watch.TRIES]:
+            if stuck := sorted(required & await self._stuck(self._required, timeout_s)):
                 why = "; ".join(f"{name}: {self.trouble.get(name, 'no answer yet')}" for name in stuck)
                 raise TimeoutError(f"not listed after {waited_s:g} s: {why}")
-            if late:
-                log.info("still listing", kinds=late)
+        while not self.synced:
+            for name in await self._stuck(self._all, min(timeout_s, OPTIONAL_S)):
+                self._go_without(name)
+
+    async def _stuck(self, listed: asyncio.Event, timeout_s: float) -> set[str]:
+        """Wait for `listed`. After a timeout, return the kinds whose lists have made no progress or keep failing."""
+        self._advancing.clear()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await listed.wait()
+                return set()
+        late = sorted({kind.name for kind in self.kinds} - self._synced)
+        log.info("still listing", kinds=late)
+        return {name for name in late if name not in self._advancing or self._breaks[name] >= watch.TRIES}
 
     def set_kinds(self, kinds: Iterable[Kind]) -> None:
         """Choose the kinds that the next `run` watches."""
@@ -196,6 +223,8 @@ class Mirror:
 
         Creations of objects that can be ignored until they change (`Kind.is_idle`) stay deferred.
         """
+        if self._failure is not None:  # The indexes may be half changed.
+            raise self._failure
         self._burst.take_all()
 
     def hurry(self) -> bool:
@@ -220,6 +249,9 @@ class Mirror:
                 group.create_task(self.versions.run(), name="watch API versions")
                 for kind in self.kinds:
                     group.create_task(self._follow(kind), name=f"watch {kind.name}")
+                await self._failed.wait()
+                assert self._failure is not None
+                raise self._failure
         finally:
             self._burst.close()
             self._newcomers.close()
@@ -230,7 +262,10 @@ class Mirror:
         """Mark a stopped mirror as unsynced, until its next run has caught up with all earlier writes."""
         self._synced.clear()
         self._all.clear()
+        self._required.clear()
         self._breaks.clear()
+        for name in self.unavailable:
+            self._note_synced(name)
 
     async def _follow(self, kind: Kind) -> None:
         """Watch one kind forever in its first served API version, retrying while it is not served.
@@ -241,8 +276,13 @@ class Mirror:
         running = asyncio.get_running_loop()
         since: float | None = None
         while True:
-            if self._may_have(kind) and await self._watched(kind):
-                since = None
+            try:
+                if self._may_have(kind) and await self._watched(kind):
+                    since = None
+                    continue
+            except _Forbidden:
+                self._go_without(kind.name)
+                await self.versions.wait(self.absent_s)
                 continue
             since = running.time() if since is None else since
             if kind.required:
@@ -251,7 +291,7 @@ class Mirror:
                 if running.time() >= since + self.absent_s:
                     self._positions.pop(kind.name, None)
                     self._replace(kind, {})
-                self._note_synced(kind)
+                self._note_listed(kind.name)
             await self.versions.wait(self.absent_s)
 
     def _may_have(self, kind: Kind) -> bool:
@@ -268,10 +308,14 @@ class Mirror:
             events = watch.follow(self.api, path, gather_s=GATHER_S, skimmed=kind.skimmed, project=project, **only)
             try:
                 async for event in events:
-                    is_new = kind.name not in self.served or kind.name not in self._synced
-                    if isinstance(event, watch.Interrupted) and is_new and kind.is_given_up(event):
-                        self._refused(kind, event.cause)
-                        return False
+                    if isinstance(event, watch.Interrupted) and not kind.required and not self._is_listed(kind):
+                        self.trouble[kind.name] = event.cause
+                        if event.forbidden:  # The server checks permissions before it looks for the kind.
+                            if await self._is_installed(path):
+                                raise _Forbidden
+                            break
+                        if kind.name in self._synced and self._breaks[kind.name] >= watch.TRIES:
+                            self._go_without(kind.name)
                     # A failed request does not show whether the kind is served.
                     if not isinstance(event, watch.Interrupted) and kind.name not in self.served:
                         self.served[kind.name] = path
@@ -289,12 +333,34 @@ class Mirror:
                 return True
         return False
 
+    def _is_listed(self, kind: Kind) -> bool:
+        return kind.name in self.served and kind.name in self._synced and kind.name not in self.unavailable
+
+    async def _is_installed(self, path: str) -> bool:
+        """Return False if discovery, which needs no permission, shows that a collection does not exist."""
+        try:
+            return bool(await self._discover(path))
+        except errors.FAILED as error:
+            return not isinstance(error, errors.NotFound)
+
+    async def api_kind(self, name: str) -> str:
+        """Return the ``kind`` of a store's objects, which lists omit, or "" if the server does not answer."""
+        try:
+            return await self._discover(self.served[name]) if name in self.served else ""
+        except errors.FAILED:
+            return ""
+
+    async def _discover(self, path: str) -> str:
+        version, _, plural = path.rpartition("/")
+        resources = (await self.api.get(version)).get("resources") or ()
+        return next((each["kind"] for each in resources if each["name"] == plural), "")
+
     async def _resumed(self, kind: Kind, path: str) -> str:
         """Catch up on a kind's missed events, and return the resourceVersion to watch from, or "" if a list is needed."""
         position = self._positions.get(kind.name)
         if position is None or (position.path, position.restores) != (path, self.api.restores):
             return ""
-        if kind.name not in self.served:
+        if kind.name not in self.served or kind.name in self.unavailable:
             return ""
         if kind.name in self._synced:
             return position.version
@@ -312,7 +378,7 @@ class Mirror:
             return ""
         self.catch_up()
         self._newcomers.take_all()
-        self._note_synced(kind)
+        self._note_listed(kind.name)
         return self._positions[kind.name].version
 
     def _advance(self, kind: Kind, path: str, event: watch.Event) -> None:
@@ -337,7 +403,7 @@ class Mirror:
         match event:
             case watch.Listed(items):
                 self._replace(kind, dict(items))
-                self._note_synced(kind)
+                self._note_listed(kind.name)
             case watch.Changed(item):
                 self._take(kind, item, functools.partial(self._put, kind, _key(item), event), event.new)
             case watch.Deleted(item):
@@ -346,6 +412,7 @@ class Mirror:
                 self.trouble[kind.name] = cause
                 self._breaks[kind.name] += 1
                 level = logging.WARNING if wait_s else logging.INFO  # an immediate restart is normal
+                level = logging.DEBUG if kind.name in self.unavailable else level
                 log.log(level, "watch interrupted", kind=kind.name, cause=cause, again_in_s=round(wait_s, 1))
                 return
         self.trouble.pop(kind.name, None)
@@ -367,18 +434,33 @@ class Mirror:
         else:
             self._burst.add(about, take)
 
-    def _refused(self, kind: Kind, cause: str) -> None:
-        """Record that an optional kind cannot be listed, and log a warning the first time."""
-        if kind.name not in self.trouble:
-            log.warning("plans are made without a kind", kind=kind.name, cause=cause)
-        self.trouble[kind.name] = cause
+    def _go_without(self, name: str) -> None:
+        if name not in self.unavailable:
+            cause = self.trouble.get(name, "no answer yet")
+            log.warning("a kind cannot be listed; decisions that need it wait", kind=name, cause=cause)
+            self.unavailable.add(name)
+            self.gaps_changed(False)
+        self._note_synced(name)
+
+    def _read(self, kind: Kind, key: Key, change: watch.Changed) -> Any:
+        if kind.withholds and (site := self.quarantine.site(kind.name, *key)):
+            problem = f"internal error: {site}"
+        else:
+            try:
+                return (change.line and kind.twin(change.line, change.item, kind.read)) or kind.read(change.whole())
+            except Exception as error:  # Decoding changes no state, so the term can go on.
+                problem = f"{type(error).__name__}: {error}"
+        try:
+            return _Unreadable(problem, raw(change.whole()))
+        except ValueError:
+            return _Unreadable(problem, change.item)
 
     def _read_listed(self, kind: Kind, version: str, item: dict[str, Any]) -> tuple[Key, Any]:
         """Decode a listed object into (key, value). An unchanged object reuses the cached value to save memory."""
         item.setdefault("apiVersion", version)  # list items lack the field, unlike watch events
         self._advancing.add(kind.name)
         key = _key(item)
-        before, after = self[kind.name].get(key), _read(kind, watch.Changed(item))
+        before, after = self[kind.name].get(key), self._read(kind, key, watch.Changed(item))
         return key, before if before == after else after
 
     def _replace(self, kind: Kind, present: Mapping[Key, Any]) -> None:
@@ -386,21 +468,25 @@ class Mirror:
         if kind.name in self.served or self[kind.name]:  # deferred events are older than the list
             self.catch_up()
             self._newcomers.take_all()
-        for key in [key for key in self[kind.name] if key not in present]:
+        known = (*self[kind.name], *(key for name, key in self.left_out if name == kind.name))
+        for key in [key for key in known if key not in present]:
             self._miss(kind, key)
         for key, after in present.items():
             self._put_read(kind, key, after)
 
     def _put(self, kind: Kind, key: Key, change: watch.Changed) -> None:
-        self._put_read(kind, key, _read(kind, change))
+        self._put_read(kind, key, self._read(kind, key, change))
 
     def _put_read(self, kind: Kind, key: Key, after: Any) -> None:
         if isinstance(after, _Unreadable):
-            log.error("object left out", kind=kind.name, object="/".join(key).lstrip("/"), problem=after.problem)
-            self.unreadable[kind.name, key] = after.problem
-            self._drop(kind, key, keep_problem=True)
+            if self.unreadable.get((kind.name, key)) != after.problem:
+                log.error("object left out", kind=kind.name, object="/".join(key).lstrip("/"), problem=after.problem)
+            self.unreadable[kind.name, key], self.left_out[kind.name, key] = after.problem, after.item
+            if not kind.keeps_last:
+                self._drop(kind, key, keep_problem=True)
+            self.gaps_changed(False)
             return
-        self.unreadable.pop((kind.name, key), None)
+        self._forget_problem(kind, key)
         if timer := self._missing.pop((kind.name, key), None):
             timer.cancel()
         self._keep(kind, key, after)
@@ -410,7 +496,21 @@ class Mirror:
         before = store.get(key)
         if before is not after and before != after:
             store[key] = after
-            self.listener(Change(kind.name, key, before, after))
+            self._notify(Change(kind.name, key, before, after))
+
+    def _notify(self, change: Change) -> None:
+        """Call the listener. If it fails, `run` does too, since a timer or a request would swallow the exception."""
+        try:
+            self.listener(change)
+        except Exception as error:
+            self._failure = self._failure or error
+            self._failed.set()
+            raise
+
+    def _forget_problem(self, kind: Kind, key: Key) -> None:
+        if self.left_out.pop((kind.name, key), None):
+            del self.unreadable[kind.name, key]
+            self.gaps_changed(True)
 
     def _miss(self, kind: Kind, key: Key) -> None:
         """Handle a deletion. An object that may be recreated is replaced by a placeholder and dropped after `missing_s`."""
@@ -427,15 +527,26 @@ class Mirror:
 
     def _drop(self, kind: Kind, key: Key, keep_problem: bool = False) -> None:
         if not keep_problem:
-            self.unreadable.pop((kind.name, key), None)
+            self._forget_problem(kind, key)
         if timer := self._missing.pop((kind.name, key), None):
             timer.cancel()
         before = self._stores.setdefault(kind.name, {}).pop(key, None)
         if before is not None:
-            self.listener(Change(kind.name, key, before, None))
+            self._notify(Change(kind.name, key, before, None))
 
-    def _note_synced(self, kind: Kind) -> None:
-        self._synced.add(kind.name)
+    def _note_listed(self, name: str) -> None:
+        """Record that all objects of a kind are known, because it was listed or is not served."""
+        self._breaks.pop(name, None)
+        self._note_synced(name)
+        if name in self.unavailable:
+            log.info("a kind is no longer unavailable", kind=name)
+            self.unavailable.remove(name)
+            self.gaps_changed(True)
+
+    def _note_synced(self, name: str) -> None:
+        self._synced.add(name)
+        if not self._required.is_set() and all(kind.name in self._synced for kind in self.kinds if kind.required):
+            self._required.set()
         if len(self._synced) == len(self.kinds):
             self._all.set()
 
@@ -444,13 +555,6 @@ def raw(item: dict[str, Any]) -> dict[str, Any]:
     """Remove `managedFields` from an object and return it otherwise unchanged."""
     item.get("metadata", {}).pop("managedFields", None)
     return item
-
-
-def _read(kind: Kind, change: watch.Changed) -> Any:
-    try:
-        return (change.line and kind.twin(change.line, change.item, kind.read)) or kind.read(change.whole())
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        return _Unreadable(f"{type(error).__name__}: {error}")
 
 
 def _version(path: str) -> str:

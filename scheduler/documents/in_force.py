@@ -41,6 +41,9 @@ class Documents:
         kinds = cache.store.kinds
         cache.store.set_kinds((*kinds, *(kind for kind in registry.WATCHED if kind not in kinds)))
         self.pending |= {kind for store, kind in _BY_STORE.items() if cache.store[store]}
+        for suspect, entry in cache.quarantine.entries.items():
+            if suspect.kind in _BY_STORE:
+                self.resources[_BY_STORE[suspect.kind]].quarantined[suspect.name] = entry.failure.site
         cache.listen(self._take)
         self._wake = cache.pending.wake
 

@@ -35,11 +35,14 @@ class Objects(Generic[Value]):
         Each object's last accepted version, oldest object first.
     problems : dict of name to str
         Why an object's current spec is rejected.
+    quarantined : dict of name to str
+        The exception that each of these objects has caused. Only an earlier version of it can be in force.
     """
 
     kind: interfaces.Kind[Value]
     accepted: dict[str, Version[Value]] = field(default_factory=dict)
     problems: dict[str, str] = field(default_factory=dict)
+    quarantined: dict[str, str] = field(default_factory=dict)
 
     def values(self) -> dict[str, Value]:
         """Return the last valid parsed spec of each custom resource, by name."""
@@ -67,6 +70,8 @@ class Objects(Generic[Value]):
     def _accept(self, name: str, item: JsonDict, accepted: dict[str, Version[Value]]) -> str:
         """Validate an object's current spec and store it in `accepted`. Return the error message, or "" on success."""
         metadata, spec = item["metadata"], spec_of(item)
+        if site := self.quarantined.get(name):
+            return f"{self.kind.name} {name}: set aside after an internal error ({site}); the scheduler's log has the cause"
         try:
             value = self.kind.read_object(name, spec)
             self.kind.check(name, value, {other: each.value for other, each in accepted.items() if other != name})
@@ -84,7 +89,7 @@ class Objects(Generic[Value]):
         generation = status.get("acceptedGeneration", 0)
         if own is not None and own.uid == uid and own.generation >= generation:
             return own
-        if "accepted" in status:
+        if "accepted" in status and not (name in self.quarantined and status["accepted"] == spec_of(item)):
             with contextlib.suppress(bad_input.BadInput):  # a later release may have written it
                 return Version(uid, generation, status["accepted"], self.kind.read_object(name, status["accepted"]))
         return None

@@ -6,11 +6,11 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from scheduler.claims import needs
-from scheduler.cluster import caches, fleet, mirror
+from scheduler.cluster import caches, fleet, gaps, mirror
 from scheduler.kueue import check_controller, workload_gang
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.views import gang_views
-from scheduler.messages import reservation_answer
+from scheduler.messages import reservation_answer, step_messages
 from scheduler.model import gangs, node_constraints
 from scheduler.objects import kueue
 from scheduler.workloads import identities, observed_gangs, operators, outlines
@@ -134,7 +134,11 @@ class Reservations:
             )
             return
         try:
+            if cause := gaps.of_check(self.cache.store, workload):
+                raise outlines.NotYet(step_messages.text(cause))
             gang = workload_gang.of(workload, self.loop.view, self.loop.compiled)
+            if cause := self.loop.view.suspension(gang.identity):
+                raise outlines.NotYet(step_messages.text(cause))
         except outlines.NotYet as missing:
             self._wait(workload, until, reservation_answer.Wait(f"waiting for {missing}", NOT_YET_S))
             return

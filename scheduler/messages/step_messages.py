@@ -20,6 +20,14 @@ def awaited(gang: TrackedGang) -> str:
     return workload.waiting_for or text(workload.held) or counted(workload.missing, "more pod")
 
 
+def set_aside(where: str, cause: Cause) -> str:
+    return f"{where} is set aside, and its running pods keep their devices; it is waiting for {text(cause)}"
+
+
+def left_out(problem: str) -> str:
+    return f"Muster has set this object aside until it changes, and running pods keep their devices; {problem}"
+
+
 def unknown_scheduler(scheduler: str) -> str:
     """Format the warning that a scheduler may not exist, because it has never bound or refused a pod."""
     return (
@@ -53,6 +61,10 @@ wording.define(
     ),
     LargerQuota="a larger quota of tenant {tenant}",
     TimeLimitExceeded=_exceeded,
+    GangQuarantined="another attempt after an internal error of Muster ({site}); change or recreate it, and report that",
+    NamespaceQuarantined="another attempt after many gangs of its namespace met an internal error of Muster ({site})",
+    KindUnavailable="the API server to list {kind} for Muster; the scheduler's log has the error",
+    ObjectLeftOut="{kind}/{name}, which Muster cannot handle; the scheduler's log has the error",
     JobStopped="{where} was evicted with the reason {code} and does not start again; recreate it",
     LargerFleet="a larger cluster",
     GroupLacksCapacity=_other_gangs,

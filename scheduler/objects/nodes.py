@@ -7,6 +7,9 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names, node_constraints, plugin_resources, quantities
 from scheduler.objects import images, node_selection, pod_resources
 
+MAX_AMOUNT = pod_resources.MAX_AMOUNT >> 2
+"""A node counts with at most this much of any resource, so that no oversized request fits, and sums fit in 64 bits."""
+
 
 @dataclass(frozen=True, slots=True, order=True)
 class Taint:
@@ -104,13 +107,15 @@ def read(item: JsonObject) -> Node:
             uid=metadata.get("uid", ""),
             version=metadata.get("resourceVersion", ""),
             labels=tuple(sorted((metadata.get("labels") or {}).items())),
-            cpu_milli=quantities.milli(allocatable.get("cpu", 0)),
-            memory_mib=quantities.mib(allocatable.get("memory", 0)),
-            max_pods=int(quantities.parse(allocatable.get("pods", 110))),
+            cpu_milli=_capped(quantities.milli(allocatable.get("cpu", 0))),
+            memory_mib=_capped(quantities.mib(allocatable.get("memory", 0))),
+            max_pods=_capped(int(quantities.parse(allocatable.get("pods", 110)))),
             extended=_extended(allocatable),
             resources=tuple(
                 sorted(
-                    (key, quantities.mib(value)) for key, value in allocatable.items() if pod_resources.is_bytes(key)
+                    (key, _capped(quantities.mib(value)))
+                    for key, value in allocatable.items()
+                    if pod_resources.is_bytes(key)
                 )
             ),
             unschedulable=bool(spec.get("unschedulable")),
@@ -192,5 +197,11 @@ def _taints(spec: JsonObject, effects: Collection[str]) -> tuple[Taint, ...]:
     return tuple(sorted(Taint(item["key"], item.get("value") or "", item["effect"]) for item in items))
 
 
+def _capped(amount: int) -> int:
+    return min(amount, MAX_AMOUNT)
+
+
 def _extended(allocatable: JsonObject) -> tuple[tuple[str, int], ...]:
-    return tuple(sorted((name, int(quantities.parse(value))) for name, value in allocatable.items() if "/" in name))
+    return tuple(
+        sorted((name, _capped(int(quantities.parse(value)))) for name, value in allocatable.items() if "/" in name)
+    )

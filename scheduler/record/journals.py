@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import json
 import re
 import zlib
 from collections.abc import Callable, Iterator
@@ -97,7 +98,14 @@ class Journal:
     def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
         """Pass an event to the scheduler's state machine, log it with the resulting actions, and return those actions."""
         name = self._attempt(lambda: self._before(event)) or ""
-        done = self.machine.handle(event, now)
+        try:
+            done = self.machine.handle(event, now)
+        except Exception as error:
+            # Without a newline, every release's replay skips the line as truncated.
+            last = json.dumps({"failed": events.describe(event), "error": repr(error)}).encode()
+            self._attempt(lambda: self._write(last))
+            self.ended = True
+            raise
         self._number += 1
         self._attempt(lambda: self._write(encode(self._number, now, event, name, done, self.machine)))
         return done

@@ -28,8 +28,9 @@ from scheduler.model import plugin_resources
 from scheduler.service import explanation
 from scheduler.service.config import Config
 from scheduler.service.loop import control_loop
+from scheduler.service.metrics import failures
 from scheduler.service.metrics import meters as metering
-from scheduler.service.replica import certificates, elections, extender_answers, memory_uses, servers, terms
+from scheduler.service.replica import certificates, defects, elections, extender_answers, memory_uses, servers, terms
 from scheduler.service.tracing import context, startup
 from scheduler.web.extender_api import extenders
 from scheduler.writer import fenced_client, lease, observers
@@ -39,6 +40,9 @@ if TYPE_CHECKING:
 
 LEASE: dict[str, Any] = {}
 """Overrides for the timings of `lease.Lease`, which tests use to speed up elections."""
+
+MOST_FAILURES = 3
+"""A leader resigns after so many failed terms in a row that no object explains."""
 
 log = structlog.get_logger()
 
@@ -73,10 +77,12 @@ class Scheduler:
     _latest: fenced_client.Latest = field(init=False)
     _standby: control_loop.ControlLoop | None = field(default=None, init=False)
     _mounted: files.Files = field(init=False)
+    errors: defects.Defects = field(default_factory=defects.Defects, init=False)
 
     def __post_init__(self) -> None:
         plugin_resources.configure(self.config.extra_accelerators)
-        self.meters = metering.new(lambda: self.loop, lambda: self.leading)
+        failed = failures.Failures(self.errors.counts, self.errors.quarantine)
+        self.meters = metering.new(lambda: self.loop, lambda: self.leading, failed)
         self.tracing = startup.begin(self.config.otlp_endpoint, self.identity, self.meters.registry, os.environ)
         self._answers = extender_answers.ExtenderAnswers(lambda: self.loop)
         self._latest = fenced_client.unopposed
@@ -146,7 +152,32 @@ class Scheduler:
             await loop.catch_up()
 
     async def _term(self, number: int, leads: Callable[[], bool] = fenced_client.always) -> None:
-        """Run until leadership changes or this is cancelled: as the leader if `number` is positive, otherwise as a standby."""
+        """Run until leadership changes or this is cancelled: as the leader if `number` is positive, otherwise as a standby.
+
+        After an exception, and to try quarantined objects again, a new term begins with a new cache. It keeps the Lease,
+        because another replica would have to find the same objects first.
+        """
+        while True:
+            term = self._new_term(number, leads)
+            try:
+                # A task of its own, because a TaskGroup cancels the task that it runs in.
+                await asyncio.create_task(self._run_term(term), name="term")
+            except Exception as error:
+                self._standby = None
+                if not self.errors.contain(error, term.cache, term.documents, term.began):
+                    raise
+                if number and self.config.leader_elect and self.errors.in_a_row[defects.TERM] >= MOST_FAILURES:
+                    raise elections.Resigned("its terms keep failing") from None
+            else:
+                if not term.retries:
+                    return
+                self._standby = None
+                for suspect in term.retries:
+                    log.info("trying a quarantined object again", kind=suspect.kind, object=suspect.key)
+                    self.errors.quarantine.release(suspect)
+            await asyncio.sleep(self.errors.pause_s(defects.TERM))
+
+    def _new_term(self, number: int, leads: Callable[[], bool]) -> terms.Term:
         standby, self._standby = self._standby, None
         observer = self._observer() if number else observers.Observer()
         term = terms.Term(
@@ -160,10 +191,15 @@ class Scheduler:
             latest=self._latest,
             mounted=self._mounted,
             standby=standby,
+            errors=self.errors,
         )
         term.cache.listen(lambda change: self._answers.changed(term.cache, change))
         term.cache.store.report_events(self.meters.watches.heard)
         self.meters.watches.began()
+        return term
+
+    async def _run_term(self, term: terms.Term) -> None:
+        number, standby = term.number, term.standby
         async with term.synced() as loop:
             self.loop = loop
             self.live = True

@@ -17,7 +17,7 @@ def watch(
     failure: watched_kinds.Failure | None = None,
 ) -> watched_kinds.WatchedKind[JsonObject]:
     """Build an optional watch for a workload CRD. Without the RBAC permission, Muster places its pods individually."""
-    return watched_kinds.WatchedKind(group, f"{kind.lower()}s", versions, purpose, kind, spare=True, failure=failure)
+    return watched_kinds.WatchedKind(group, f"{kind.lower()}s", versions, purpose, kind, failure=failure)
 
 
 class CustomWorkload(interfaces.WorkloadOperator):

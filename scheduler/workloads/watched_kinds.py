@@ -67,7 +67,7 @@ class WatchedKind(Generic[Value]):
         The name in the mirror and in metrics, if it differs from `plural`.
     read : callable
         Converts an object to its cached form.
-    required, spare, label
+    required, label
         As in `mirror.Kind`.
     pod_group : callable
         Returns the pod group of an object's pods and how many of them run at once, which determines their gang.
@@ -84,7 +84,6 @@ class WatchedKind(Generic[Value]):
     affects: Affects = Affects.OWNED
     read: Callable[[JsonDict], Value] = _whole
     required: bool = False
-    spare: bool = False
     label: str = ""
     pod_group: Callable[[JsonObject | None], tuple[str, int]] = lambda _: ("", 0)
     failure: Failure | None = None

@@ -189,6 +189,14 @@ class Reason(enum.Enum):
     Remedy: If its pods need each other, suspend and resume the job, or recreate it.
     """
 
+    SET_ASIDE = ("SetAside", "Warning", "Reading")
+    """Muster met an internal error with this object, or cannot read it or something that it depends on. Running pods
+    keep their devices.
+
+    Object: a gang's first pod and its controller, or the node or other object
+    Remedy: The scheduler's log has the error. A change to the object makes Muster try again.
+    """
+
     SCHEDULER_ABSENT = ("SchedulerAbsent", "Warning", "Reading")
     """A pod of a managed namespace has waited for 30 seconds or more, and the scheduler in its `schedulerName` has
     neither bound nor refused it or a later pod. That scheduler is probably not installed, or down.

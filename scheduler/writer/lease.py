@@ -112,7 +112,8 @@ class Lease:
                 raise Lost(f"not renewed for {self.renew_s:g} s")
             check()
             try:
-                async with asyncio.timeout(max(0.1, self.renew_s - (self.clock() - renewed))):
+                # As in client-go, an unanswered request leaves time for another.
+                async with asyncio.timeout(max(0.1, min(self.renew_s / 2, self.renew_s - (self.clock() - renewed)))):
                     before = self.clock()
                     if not (await self._write(self.term) or await self._try()):
                         self.until = 0.0
@@ -120,7 +121,9 @@ class Lease:
                     renewed, self.until = before, before + self.renew_s
             except errors.FAILED as error:
                 log.warning("lease not renewed", problem=f"{type(error).__name__}: {error}")
-                if isinstance(error, errors.ApiError) and error.retry_after_s is not None:
+                if isinstance(error, TimeoutError):
+                    pause_s = min(pause_s, SOON_S)
+                elif isinstance(error, errors.ApiError) and error.retry_after_s is not None:
                     pause_s = min(pause_s, max(error.retry_after_s, SOON_S))
 
     async def release(self) -> None:

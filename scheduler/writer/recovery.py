@@ -20,7 +20,7 @@ from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.model import names
 from scheduler.model.claims import Allocation
 from scheduler.objects import claims, pods, resource_slices
-from scheduler.workloads import plans
+from scheduler.workloads import identities, plans
 from scheduler.writer import fenced_client, gang_placement, plan_writer, pod_writer
 
 LISTS = (
@@ -198,7 +198,7 @@ async def recover(writer: plan_writer.PlanWriter) -> int:
     store = await writer.caught_up() if writer.caught_up else None
     there = await (Cluster.mirrored(writer.fenced, every, store) if store else Cluster.read(writer.fenced, every))
     begun = await _touch_begun(writer.fenced, there.read_claims)
-    planned = [(item, there.compare(plan)) for item, plan in recorded if plan is not None]
+    planned = [(item, there.compare(plan)) for item, plan in recorded if plan and not (store and _stays(plan, store))]
     unfinished = [known for _, known in planned if not known.finished]
     published = await _published(writer.fenced, unfinished)
     writer = dataclasses.replace(
@@ -217,6 +217,16 @@ async def recover(writer: plan_writer.PlanWriter) -> int:
     if store and (begun or unfinished):
         store.invalidate()  # the mirror lacks these writes, and any delayed writes that preceded a stamp
     return len(unfinished)
+
+
+def _stays(plan: plans.Plan, store: mirror.Mirror) -> bool:
+    """Return whether a plan's recovery has failed before, or would take an object that is left out for a deleted one."""
+    space = plan.identity.namespace
+    for pod in plan.pods if store.left_out else ():
+        own = ("pods", (space, pod.name)), *(("claims", (space, claim.name)) for claim in pod.claims)
+        if any(each in store.left_out for each in own):
+            return True
+    return store.quarantine.ignores(space, identities.base(plan.identity).name)
 
 
 async def _published(api: fenced_client.FencedClient, unfinished: Sequence[KnownPlan]) -> Published:

@@ -15,6 +15,14 @@ Remedy: Correct the field that the message names. For most kinds of workload you
     pod template.
 """
 
+SET_ASIDE = "SetAside"
+"""Muster met an internal error with this gang, or cannot read something that the gang depends on. Its running pods keep
+their devices, and its other pods wait.
+
+Remedy: The message names the cause, and the scheduler's log has the error. A change to the workload makes Muster try
+    again.
+"""
+
 WAITS_FOR_DEVICES = "WaitsForDevices"
 """No node publishes devices of the DeviceClass that the gang requests. This is normal in a cluster that scales up from
 zero GPU nodes.

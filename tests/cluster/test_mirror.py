@@ -201,9 +201,9 @@ async def test_a_required_kind_that_is_missing_keeps_it_unsynced_and_reports_it(
             await watched.wait_synced(0.5)
 
 
-@pytest.mark.parametrize("spare", [True, False])
-async def test_a_kind_that_may_not_be_listed_holds_nobody_up_if_plans_only_get_better_by_it(
-    api: client.Client, monkeypatch: pytest.MonkeyPatch, spare: bool
+@pytest.mark.parametrize("optional", [True, False])
+async def test_a_kind_that_may_not_be_listed_holds_nobody_up_unless_it_is_required(
+    api: client.Client, monkeypatch: pytest.MonkeyPatch, optional: bool
 ) -> None:
     """The rights of an older installation may lack it."""
     original = client.Client.projected
@@ -214,9 +214,9 @@ async def test_a_kind_that_may_not_be_listed_holds_nobody_up_if_plans_only_get_b
         return await original(self, path, project, **params)
 
     monkeypatch.setattr(client.Client, "projected", refuse)
-    kind = mirror.Kind("secrets", (paths.of("v1", "secrets"),), mirror.raw, spare=spare)
+    kind = mirror.Kind("secrets", (paths.of("v1", "secrets"),), mirror.raw, required=not optional)
     async with mirrored(api, kind, nodes()) as (watched, _):
-        if spare:
+        if optional:
             await watched.wait_synced(patient(10))
         else:
             with pytest.raises(TimeoutError, match=r"secrets: .*forbidden"):

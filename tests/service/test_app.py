@@ -162,7 +162,7 @@ async def test_what_a_pod_asks_for_is_looked_up_again_when_its_class_changes(hom
         await home.until(barred)
 
 
-async def test_a_replica_that_can_not_follow_the_cluster_any_more_ends(
+async def test_a_replica_that_can_not_follow_the_cluster_any_more_answers_nobody(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with replica(home, "one") as first:
@@ -177,9 +177,10 @@ async def test_a_replica_that_can_not_follow_the_cluster_any_more_ends(
 
         monkeypatch.setattr(control_loop.ControlLoop, "turn", lambda self: broken() if not self.leads else None)
         other.loop.cache.pending.wake.set()
-        async with asyncio.timeout(live.WAIT_S):
-            with pytest.raises(ExceptionGroup):
-                await standing
+        await home.until(lambda: true(lambda: other.errors.counts["term"] > 1))
+        assert other.decisions() is None and not standing.done()
+        standing.cancel()
+        await asyncio.gather(standing, return_exceptions=True)
 
 
 async def test_a_fabric_file_says_where_the_machines_stand(home: live.Cluster, tmp_path: Path) -> None:

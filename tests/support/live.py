@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import functools
 import time
+import traceback
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from dataclasses import dataclass, field, fields
@@ -19,6 +20,7 @@ from scheduler.documents import definitions, registry
 from scheduler.model import names
 from scheduler.service import app, config
 from scheduler.service.loop import control_loop
+from scheduler.service.replica import defects
 from scheduler.workloads import derivations, recognition
 from scheduler.writer import background_writes
 from tests.patience import patient
@@ -112,6 +114,19 @@ def compared(reuse: Callable[..., derivations.Derivation | None]) -> Callable[..
         return reused
 
     return both
+
+
+def uncontained(count: Callable[..., None]) -> Callable[..., None]:
+    """Have an exception end the scheduler, and so the test, unless the test has injected it."""
+
+    @functools.wraps(count)
+    def strict(self: defects.Defects, part: str, error: BaseException, **facts: object) -> None:
+        *_, (frame, _) = traceback.walk_tb(error.__traceback__)
+        if isinstance(error, AssertionError) or not Path(frame.f_code.co_filename).name.startswith("test_"):
+            raise error
+        count(self, part, error, **facts)
+
+    return strict
 
 
 @dataclass(repr=False)  # pytest would print the whole scheduler for a test that fails, which takes minutes
@@ -318,4 +333,5 @@ async def furnish(api: client.Client, bodies: Iterable[tuple[nodes.Body, ...]]) 
 
 
 control_loop.ControlLoop.turn = checked(control_loop.ControlLoop.turn)  # type: ignore[method-assign]
+defects.Defects.count = uncontained(defects.Defects.count)  # type: ignore[method-assign]
 derivations.reuse = compared(derivations.reuse)

@@ -173,3 +173,22 @@ async def test_a_standby_leads_after_the_lease_of_a_dead_leader_was_deleted(
     led = waiting.done() and waiting.result()
     await end(waiting)
     assert led == 2
+
+
+@pytest.mark.usefixtures("virtual_time")
+async def test_one_unanswered_renewal_does_not_lose_the_lease(
+    api: client.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    own = lease.Lease(api, "default", "muster", "first", clock=asyncio.get_running_loop().time)
+    await own.acquire()
+
+    async def hang_once(*_: Any) -> None:
+        monkeypatch.undo()
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(client.Client, "replace", hang_once)
+    keeping = asyncio.create_task(own.keep())
+    for _ in range(lease.LEASE_S):
+        await asyncio.sleep(1)
+        assert own.held()
+    await end(keeping)

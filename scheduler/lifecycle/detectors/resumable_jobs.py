@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from scheduler.cluster import gaps
 from scheduler.gang import events
 from scheduler.gang.queries import resumable_gangs
 from scheduler.lifecycle.actions import Decide, Do, Step, Task
@@ -45,7 +46,8 @@ def _survives(ctx: Context, gang: TrackedGang) -> bool:
 def _may_be_protected(ctx: Context, members: list[pods.Pod]) -> bool:
     """Return whether a budget or a cooldown could protect pods once they run. Only then does the machine learn of it."""
     has_cooldown = any(each.cooldown_s(pod) for pod in members for each in operators.registry().schedulers)
-    return has_cooldown or disruption_budgets.select_any(ctx.stored("budgets"), members)
+    may_have_budget = bool(members) and gaps.lacks_budgets(ctx.cache.store, members[0].namespace)
+    return has_cooldown or may_have_budget or disruption_budgets.select_any(ctx.stored("budgets"), members)
 
 
 def restarts_on(ctx: Context, gang: TrackedGang) -> node_constraints.NodeConstraints:

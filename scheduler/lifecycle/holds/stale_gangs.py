@@ -7,7 +7,7 @@ import itertools
 import math
 from dataclasses import dataclass, field, replace
 
-from scheduler.cluster import caches
+from scheduler.cluster import caches, gaps
 from scheduler.gang import effects
 from scheduler.gang.queries import refilling
 from scheduler.lifecycle import actions, patience
@@ -145,6 +145,8 @@ def budgets_against_restart(ctx: Context, gang: TrackedGang, workload: ObservedG
     if gang.plan is None or workload.gang is None or gang.count_ranked(workload) >= workload.gang.minimum:
         return []
     space = workload.identity.namespace
+    if gaps.lacks_budgets(ctx.cache.store, space):
+        return ["(unknown)"]
     budgets = {key: budget for key, budget in ctx.stored("budgets").items() if key[0] == space}
     if budgets and ctx.victims:  # the disruption controller may not have counted these evictions yet
         there = ctx.cache.indexed.in_namespace(space)

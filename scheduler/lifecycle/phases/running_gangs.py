@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from scheduler.cluster import gaps
 from scheduler.gang import events
 from scheduler.lifecycle import cooldowns, patience, tracked_gangs, transitions
 from scheduler.lifecycle.actions import Decide, Do, Requeue, Step, Task, WakeAt
@@ -130,14 +131,15 @@ def sync_terminating(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 def sync_unevictable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Update in the decision machine whether the gang is exempt from preemption, and from moves.
 
-    It is exempt from preemption during a protected period after its start, or if its pods would get stuck terminating.
+    It is exempt from preemption during a protected period after its start, if its pods would get stuck terminating, or
+    while its disruption budgets are unknown.
     """
     holding = ctx.holding(gang)
     if holding is None:
         return
     if (left_s := cooldowns.ends_at(gang.workload) - ctx.wall_clock()) > 0:
         yield WakeAt(gang, now + left_s + patience.BEHIND_S)
-    stuck = ctx.overdue.hangs(gang.workload)
+    stuck = ctx.overdue.hangs(gang.workload) or gaps.lacks_budgets(ctx.cache.store, gang.workload.identity.namespace)
     exempt = stuck or left_s > 0, left_s > 0 and not stuck
     if exempt != (holding.hangs, holding.cooldown):
         yield Decide(events.GangHangs(gang.key, *exempt))

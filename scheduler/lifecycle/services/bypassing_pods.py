@@ -44,7 +44,7 @@ def count(ctx: Context, name: str, changed: Sequence[pods.Pod], now: float) -> S
         ctx.foreign.retained.update(before)
         return None
     members = [pod for pod in live if gang_name(pod) == name and _bypasses(ctx, pod)]
-    gang = _gang(ctx, name, members)
+    gang = hidden_gang(ctx, name, members)
     if gang is None:
         yield from forget(ctx, name)
         return None
@@ -83,7 +83,7 @@ def _bypasses(ctx: Context, pod: pods.Pod) -> bool:
     return not device_ownership.manages_any([pod], cache)  # Otherwise its gang is adopted.
 
 
-def _gang(ctx: Context, name: str, members: Sequence[pods.Pod]) -> gangs.Gang | None:
+def hidden_gang(ctx: Context, name: str, members: Sequence[pods.Pod]) -> gangs.Gang | None:
     roles = tuple(gangs.Role(pod.name, 1, _request(ctx, pod)) for pod in members)
     if not any(map(quotas.role_milli, roles)):
         return None

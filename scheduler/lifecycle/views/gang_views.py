@@ -2,7 +2,7 @@
 
 import contextlib
 import functools
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -10,6 +10,7 @@ from scheduler.claims import device_catalog, needs, pod_requests
 from scheduler.cluster import caches, fleet, mirrored_objects, ownership, shared_claims, unpinned_pods
 from scheduler.lifecycle.views import large_jobs
 from scheduler.model import annotations, gangs, names, node_constraints, requests
+from scheduler.model.causes import Cause
 from scheduler.node_rules import (
     binding_limits,
     device_ownership,
@@ -43,6 +44,7 @@ class GangView:
 
     cache: caches.ClusterCache
     sets_surplus: bool = field(default=False, kw_only=True)
+    suspension: Callable[[observed_gangs.Identity], Cause | None] = field(default=lambda _: None, init=False)
 
     def context(self, compiled: fleet.Compiled) -> framework.Context:
         """Return the cluster data that the rules which restrict a pod's nodes, like kube-scheduler's filters, read."""
@@ -53,8 +55,13 @@ class GangView:
     ) -> Iterator[observed_gangs.ObservedGang]:
         """Yield a gang for each separately scheduled part of the workload `identity`, ignoring the pod UIDs in `without`.
 
-        Pods that request none of Muster's devices form no gang.
+        Pods that request none of Muster's devices form no gang. Of a suspended gang, only the pods are read.
         """
+        if cause := self.suspension(identity):
+            own = enumerate(self.cache.gangs.members(identity.key))
+            members = tuple(observed_gangs.Member(rank, "", rank, pod) for rank, pod in own)
+            yield observed_gangs.ObservedGang(identity, pods.Owner(), None, members, held=cause)
+            return
 
         def derive() -> list[observed_gangs.ObservedGang]:
             surplus = self.objects.surplus(identity)

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from scheduler.cluster import mirror
+from scheduler.cluster import gaps, mirror
 from scheduler.gang import events
 from scheduler.lifecycle import context, patience, tracked_gangs
 from scheduler.lifecycle.detectors import resumable_jobs
@@ -84,7 +84,7 @@ class BudgetUpdates:
         if gang.key not in machine.held:
             return
         members = plan_members.evicted_with(self.core.cache, gang.workload)
-        broken = disruption_budgets.broken(budgets, members)
+        broken = disruption_budgets.broken(budgets, members) + gaps.lacks_budgets(self.core.cache.store, namespace)
         if not (broken or budgets or had or gang.key in machine.records.broken_budgets):
             return
         covering = {f"{namespace}/{budget['metadata']['name']}": budget for budget in budgets}

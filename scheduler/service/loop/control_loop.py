@@ -246,7 +246,7 @@ class ControlLoop:
                 self._flush()
                 await asyncio.sleep(0)
         except asyncio.CancelledError:
-            await self._close()
+            await self.close()
             raise
 
     def _beginning(self, runs: tuple[run_times.KnownRuns, ...]) -> Iterator[None]:
@@ -285,8 +285,12 @@ class ControlLoop:
         await self._gangs.intake.done.wait()
 
     def untracked(self) -> list[observed_gangs.Identity]:
-        """Return the gangs whose first reconciliation after startup is postponed, and that are not tracked yet."""
-        return [gang for gang in self._gangs.intake.postponed if gang.key not in self.tracked]
+        """Return the suspended gangs, and the untracked ones whose first reconciliation after startup is postponed."""
+        postponed = (gang for gang in self._gangs.intake.postponed if gang.key not in self.tracked)
+        return [*postponed, *(gang for gang, _ in self._gangs.suspended.reported.values())]
+
+    def is_suspended(self, key: str) -> bool:
+        return key in self._gangs.suspended
 
     def retire(self) -> None:
         """Free most of a stopped loop's memory.
@@ -305,16 +309,17 @@ class ControlLoop:
                 await self._sleep()
                 self.turn()
         finally:
-            await self._close()
+            await self.close()
 
     def _flush(self) -> None:
         """Write the decision log, before the tasks run that carry out its effects."""
         if isinstance(self.journal, journals.Journal):
             self.journal.flush()
 
-    async def _close(self) -> None:
+    async def close(self) -> None:
+        """Cancel the writes and close the decision log, also of a loop that failed to begin."""
         await self.executor.close()
-        if isinstance(self.journal, journals.Journal):
+        if hasattr(self, "core") and isinstance(self.journal, journals.Journal):
             self.journal.close()
 
     def turn(self) -> None:

@@ -131,6 +131,7 @@ class Executor:
     failed_nodes: dict[str, Counter[str]] = field(default_factory=dict, init=False)
     _terms: dict[str, str] = field(default_factory=dict, init=False)
     _still_gated: set[str] = field(default_factory=set, init=False)
+    _defect: BaseException | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
         self.reports = gang_reports.GangReports(
@@ -208,7 +209,9 @@ class Executor:
         return self.unbegun.pop(gang.task)
 
     def take_done(self) -> list[WriteResult]:
-        """Return the results of writes since the last call."""
+        """Return the results of writes since the last call, or raise the exception that left a plan half written."""
+        if self._defect is not None:
+            raise self._defect
         done, self._done = self._done, []
         return done
 
@@ -392,7 +395,13 @@ class Executor:
 
     def _write_by(self, gang: tracked_gangs.TrackedGang, task: asyncio.Task[None]) -> None:
         gang.task = task
+        task.add_done_callback(self._note_defect)
         self.tasks.keep(task)
+
+    def _note_defect(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) and not isinstance(error, fenced_client.Fenced):
+            self._defect = error
+            self.cache.pending.wake.set()
 
     async def _write(
         self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None, overdue: Overdue

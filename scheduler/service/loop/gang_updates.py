@@ -21,7 +21,7 @@ from scheduler.lifecycle.services import replica_positions
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.messages import report_messages, unplanned_devices
 from scheduler.objects import pods
-from scheduler.service.loop import decisions, equal_waiters, executors, intakes
+from scheduler.service.loop import decisions, equal_waiters, executors, intakes, suspensions
 from scheduler.workloads import identities, observed_gangs, operators, outlines
 from scheduler.workloads.groups import batch_pod_groups
 from scheduler.writer import kubernetes_events
@@ -53,8 +53,11 @@ class GangSync:
     _inherited: inherited_claims.ClaimInheritance = field(init=False)
     _subgroups: stale_gangs.SubgroupEvictions = field(init=False)
     _waiters: equal_waiters.EqualWaiters = field(init=False)
+    suspended: suspensions.Suspensions = field(init=False)
 
     def __post_init__(self) -> None:
+        self.suspended = suspensions.Suspensions(self.core)
+        self.core.view.suspension = self.suspended.cause
         self._inherited = inherited_claims.ClaimInheritance(self.core)
         self._subgroups = stale_gangs.SubgroupEvictions(self.core)
         self._waiters = equal_waiters.EqualWaiters(self.core)
@@ -65,6 +68,8 @@ class GangSync:
         for service in core.cache.services.with_templates():
             replica_positions.restore(core, service, now)
         for identity in list(core.cache.pending.gangs.values()):
+            if self.suspended.step(identity, now):
+                continue
             for workload in map(core.priorities.apply, self._waiters.see(identity)):
                 if workload.evicted:
                     self._await(takeovers.of_evicted(core, workload))
@@ -80,6 +85,7 @@ class GangSync:
     def find_missing(self, now: float) -> None:
         """Derive at startup what owners are about to recreate. Call this once all usage has been counted."""
         core, recorded = self.core, self.core.executor.writer.records.take_owned()
+        recorded = [each for each in recorded if not self.suspended.cause(each.identity)]
         for each in recorded:
             if gang := core.registry.gangs.get(each.identity.key):
                 core.run(awaited_pods.restore(core, gang, each.nodes), now)
@@ -88,7 +94,7 @@ class GangSync:
             self._await(takeovers.of_service(core, service, now))
 
     def _await(self, absent: Iterable[takeovers.Absent]) -> None:
-        for each in absent:
+        for each in (each for each in absent if not self.suspended.cause(each.workload.identity)):
             if not identities.parents(identity := each.workload.identity):  # Later stages come with their first.
                 self._absent[identity.key] = each
                 self.core.registry.mark(identity)
@@ -135,6 +141,7 @@ class GangSync:
     def _begin_batch(self, now: float) -> None:
         core = self.core
         changed = core.cache.pending.take_gangs()
+        changed = {key: gang for key, gang in changed.items() if not self.suspended.step(gang, now)}
         self._follow_starts(changed, now)
         held, equals = core.machine.held, self._waiters.underived
         # Running gangs come first, because they may have waited for the free capacity since before this leader. The
@@ -192,10 +199,13 @@ class GangSync:
 
     def _reconcile(self, identity: observed_gangs.Identity, now: float) -> None:
         core = self.core
+        if self.suspended.step(identity, now):
+            return
         core.run(reconcile.ungate_strays(core, identity), now)
         core.cache.gangs.unsubscribe_started(identity.key)
         seen = list(core.view.see(identity, core.compiled))
         core.run(reconcile.stages(core, identity, seen, now), now)
+        self.suspended.settle(identity, now)
         core.run(self._subgroups.step(identity, now), now)
         core.run(reconcile.update_terms(core, seen), now)
         self._report_unranked(identity, seen, now)

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 
 import prometheus_client
 
-from scheduler.cluster import caches
+from scheduler.cluster import caches, quarantines
 from scheduler.service.loop import control_loop
-from scheduler.service.metrics import cluster, requests, watches, work
+from scheduler.service.metrics import cluster, failures, requests, watches, work
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -20,7 +20,11 @@ class Meters:
     work: work.EventCounters
 
 
-def new(loop: Callable[[], control_loop.ControlLoop | None], leading: Callable[[], bool]) -> Meters:
+def new(
+    loop: Callable[[], control_loop.ControlLoop | None],
+    leading: Callable[[], bool],
+    errors: failures.Failures | None = None,
+) -> Meters:
     """Create a registry with all of the scheduler's metrics.
 
     Parameters
@@ -35,6 +39,7 @@ def new(loop: Callable[[], control_loop.ControlLoop | None], leading: Callable[[
     prometheus_client.ProcessCollector(registry=own)
     meters = Meters(own, requests.Requests(own), watches.Watches(own, lambda: cache(loop())), work.EventCounters(own))
     cluster.Cluster(loop, leading).register(own)
+    own.register(errors or failures.Failures({}, quarantines.Quarantine()))
     return meters
 
 

@@ -70,10 +70,20 @@ class Watches(registry.Collector):
         cache, now = self._cache(), time.monotonic()
         objects = {kind.name: len(cache.store[kind.name]) for kind in cache.store.kinds} if cache else {}
         unreadable = Counter(kind for kind, _ in cache.store.unreadable) if cache else Counter()
-        ages = ((kind, now - self._broken.get(kind, now)) for kind in objects)
+        unavailable = cache.store.unavailable if cache else set()
+        required = {kind.name for kind in caches.KINDS if kind.required}
+        watched = required | (cache.store.served.keys() - unavailable) if cache else set()
+        ages = ((kind, now - self._broken.get(kind, now) if kind in watched else 0.0) for kind in objects)
+        yield gauge(
+            "muster_mirror_unavailable",
+            "1 while an optional kind cannot be listed. The decisions that need it wait.",
+            ["kind"],
+            ((kind, int(kind in unavailable)) for kind in objects),
+        )
         yield gauge(
             "muster_mirror_age_seconds",
-            "Time since the watch of a kind was interrupted. 0 while the watch is open.",
+            "Time since the watch of a kind was interrupted. 0 while the watch is open, and for a kind that is not "
+            "installed or was never listed.",
             ["kind"],
             ages,
         )
@@ -81,7 +91,7 @@ class Watches(registry.Collector):
         counts = ((kind, unreadable[kind]) for kind in objects)
         yield gauge(
             "muster_mirror_unreadable_objects",
-            "Objects that are ignored because they cannot be parsed. The log names them.",
+            "Objects that are ignored because they cannot be parsed or are quarantined. The log names them.",
             ["kind"],
             counts,
         )

@@ -113,6 +113,8 @@ class Accountant(observers.Listener):
         except asyncio.CancelledError:
             await self._save_last()
             raise
+        finally:
+            self._began = self._loop.clock()  # for a restart after an exception
 
     async def _count(self) -> None:
         await asyncio.sleep(READ_S)  # a new leader writes its first plans before every node is read

@@ -46,7 +46,7 @@ async def _supply_usual(api: client.Client, cache: caches.ClusterCache) -> None:
         if change.kind == "namespaces" and change.after != change.before:
             namespaces.put_nowait(change.key[1])
 
-    cache.listen(changed)
+    cache.listen_in_task(changed)
     for _, namespace in cache.store["namespaces"]:
         namespaces.put_nowait(namespace)
     while True:
@@ -71,7 +71,7 @@ async def _supply_named(api: client.Client, cache: caches.ClusterCache) -> None:
             for pod in cache.store["pods"].values():  # pods may still need the deleted template
                 look(pod)
 
-    cache.listen(changed)
+    cache.listen_in_task(changed)
     for pod in [pod for pod in cache.store["pods"].values() if pod.claims]:
         look(pod)
     while True:

@@ -17,7 +17,14 @@ RunTerm = Callable[[int, Callable[[], bool]], Coroutine[Any, Any, None]]
 STUCK_S = 60.0
 """A leader stops renewing its Lease when its event loop is blocked this long. The liveness probe has the same timeout."""
 
+YIELD_S = 5.0
+"""How long a leader that has resigned leaves the Lease to the other replicas."""
+
 log = structlog.get_logger()
+
+
+class Resigned(lease.Lost):
+    """The leader's terms keep failing, and another replica may do better."""
 
 
 @dataclass(slots=True, eq=False)
@@ -86,7 +93,8 @@ async def take_part(candidate: Candidate, run: RunTerm) -> None:
     """Take part in leader election, alternating between standby and leader, until cancelled."""
     while True:
         number = await _stand_by(candidate, run)
-        await _lead(candidate, run, number)
+        if await _lead(candidate, run, number):
+            await asyncio.sleep(YIELD_S)
 
 
 async def _stand_by(candidate: Candidate, run: RunTerm) -> int:
@@ -103,8 +111,9 @@ async def _stand_by(candidate: Candidate, run: RunTerm) -> int:
         await _stop(standing)
 
 
-async def _lead(candidate: Candidate, run: RunTerm, number: int) -> None:
-    """Lead until the Lease is lost, then give it back."""
+async def _lead(candidate: Candidate, run: RunTerm, number: int) -> bool:
+    """Lead until the Lease is lost, then give it back. Return whether the leader has resigned."""
+    resigned = False
     leading = asyncio.create_task(run(number, candidate.held), name="leader")
     keeping = asyncio.create_task(candidate.keep(), name="lease")
     try:
@@ -113,11 +122,13 @@ async def _lead(candidate: Candidate, run: RunTerm, number: int) -> None:
             task.result()
     except* (lease.Lost, fenced_client.Fenced) as lost:
         log.warning("no longer the leader", because="; ".join(_causes(lost)))
+        resigned = lost.subgroup(Resigned) is not None
     finally:
         await _stop(keeping)
         await _stop(leading)
         with contextlib.suppress(Exception):
             await candidate.release()
+    return resigned
 
 
 def _causes(error: BaseException) -> Iterator[str]:

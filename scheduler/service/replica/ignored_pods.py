@@ -24,7 +24,7 @@ async def report(cache: caches.ClusterCache, record: missed_pods.Record) -> None
         if index.unanswered:
             some.set()
 
-    cache.listen(changed)
+    cache.listen_in_task(changed)
     while True:
         if not index.unanswered:
             some.clear()

@@ -38,14 +38,20 @@ async def keep(loop: control_loop.ControlLoop) -> None:
     expected_then: set[str] | None = None
     while True:
         recorded = {key for key, gang in loop.tracked.items() if gang.status.recorded}
-        expected = recorded | {key for key in there if key in known} | loop.core.declines.gangs.keys()
+        expected = (
+            recorded
+            | {key for key in there if key in known or loop.is_suspended(key)}
+            | loop.core.declines.gangs.keys()
+        )
         writer.records.forget_gone(known)
         listed = None
         if (expected != expected_then and loop.clock() >= relist_at) or await _count(writer) != len(expected):
             listed = await _listed(writer)
         if listed is not None:
             there, relist_at, expected_then = _keys(listed), loop.clock() + RELIST_S, expected
-            await recovery.sweep(writer.fenced, known, listed)
+            await recovery.sweep(
+                writer.fenced, known, [each for each in listed if not loop.is_suspended(*_keys([each]))]
+            )
             await restore(writer, loop.tracked, listed)
         await asyncio.sleep(max(LOOK_S, len(listed or ()) / PER_SECOND))
 

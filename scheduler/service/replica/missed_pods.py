@@ -55,7 +55,7 @@ class MissedPods:
 
     async def run(self) -> None:
         """Evict pods that missed the webhook whenever it is reachable again, until cancelled."""
-        self.cache.listen(self._changed)
+        self.cache.listen_in_task(self._changed)
         for key, pod in self.cache.store["pods"].items():
             if pod.extended:
                 self._changed(mirror.Change("pods", key, None, pod))

@@ -14,7 +14,7 @@ from typing import Any
 import structlog
 
 from scheduler import policies
-from scheduler.cluster import caches, fleet, mirror, node_domains
+from scheduler.cluster import caches, fleet, mirror, node_domains, quarantines
 from scheduler.common.apiserver import client, errors
 from scheduler.documents import files, in_force, statuses
 from scheduler.documents.kinds import fabric, quotas, scoring
@@ -32,6 +32,7 @@ from scheduler.service.replica import (
     admission_plugins,
     claim_templates,
     debt_records,
+    defects,
     fault_records,
     forecasts,
     ignored_pods,
@@ -89,6 +90,13 @@ class Term:
         The configuration files, as earlier terms of this process have read them.
     standby : ControlLoop, optional
         The loop of the preceding standby term, whose mirror this term reuses.
+
+    Attributes
+    ----------
+    began : bool
+        Whether the control loop has taken its first turn.
+    retries : list of Suspect
+        The quarantined objects for whose next attempt the term is `over`.
     """
 
     config: Config
@@ -103,11 +111,18 @@ class Term:
     latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
     mounted: files.Files | None = field(default=None, kw_only=True)
     standby: control_loop.ControlLoop | None = field(default=None, kw_only=True)
+    errors: defects.Defects = field(default_factory=defects.Defects, kw_only=True)
+    began: bool = field(default=False, init=False)
+    retries: list[quarantines.Suspect] = field(default_factory=list, init=False)
+    _ended: bool = field(default=False, init=False)
     documents: in_force.Documents = field(init=False)
     _loop: control_loop.ControlLoop | None = field(default=None, init=False, repr=False)
 
     def __post_init__(self) -> None:
-        self.cache = self.standby.cache if self.standby else caches.ClusterCache(self.api, self._options())
+        if self.standby:
+            self.cache = self.standby.cache
+        else:
+            self.cache = caches.ClusterCache(self.api, self._options(), quarantine=self.errors.quarantine)
         self.cache.drop_listeners()
         self.cache.listen(self.observer.changed)
         self.documents = in_force.Documents(self.mounted or files.Files.of(dict(self.config)))
@@ -122,7 +137,7 @@ class Term:
             self.api,
             self.number,
             self._device_class,
-            self.leads,
+            lambda: not self._ended and self.leads(),  # The next term may have the same Lease.
             self.cache.pod,
             self.observer,
             self.cache.live.binding_conditions,
@@ -145,8 +160,13 @@ class Term:
             await admission_plugins.update(self.api, self.cache)
             await node_autoscalers.update(self.api, self.cache, self.config.node_autoscaler)
             await self.cache.store.wait_synced(self.config.sync_s)
-            async with self._controlled(writer) as loop:
-                yield loop
+            try:
+                async with self._controlled(writer) as loop:
+                    yield loop
+            finally:
+                self._ended = True
+                if self._loop is not None:
+                    await self._loop.close()
 
     async def _caught_up(self) -> mirror.Mirror:
         """Return the watch cache once it reflects all writes so far. A standby's cache catches up, and a new one lists."""
@@ -180,7 +200,8 @@ class Term:
         hasty = fenced_client.FencedClient(
             self.api, self.number, writer.leads, patience_s=0.0, fenced=self.observer.fenced
         )
-        runs, past_use = await run_time_records.restore(hasty, self.config.namespace) if self.number else ((), ())
+        remembers = bool(self.number) and not self.errors.quarantine.site(quarantines.HISTORY)
+        runs, past_use = await run_time_records.restore(hasty, self.config.namespace) if remembers else ((), ())
         past_faults = await fault_records.restore(hasty, self.config.namespace) if self.number else {}
         tracked: dict[str, tracked_gangs.TrackedGang] = {}
         check: check_controller.Controller  # it asks the loop, whose executor answers it, so it is created last
@@ -213,7 +234,7 @@ class Term:
             past_use=past_use,
             past_faults=past_faults,
         )
-        if self.number:
+        if remembers:
             loop.past_drains = await debt_records.restore(hasty, self.config.namespace)
             loop.past_mix = await pod_mixes.restore(hasty, self.config.namespace)
         monitors = bool(self.number and self.config.prometheus)
@@ -227,41 +248,55 @@ class Term:
             inadmissible_workloads.report(self.cache, recorder.record)
         loop.turn()
         self._log_fleet(loop.compiled)
+        self.began = True
+        api, cache, space = self.api, self.cache, self.config.namespace
+        jobs: dict[str, defects.Job] = {
+            "recorder": recorder.run,
+            "admission plugins": lambda: admission_plugins.follow(api, cache),
+            "node autoscaler": lambda: node_autoscalers.follow(api, cache, self.config.node_autoscaler),
+            "document files": lambda: self.documents.mounted.follow(
+                self.documents.changed, hasty if self.number else None
+            ),
+            "quarantine": self._end_for_retries,
+        }
+        if self.number:
+            accountant = accountants.Accountant(hasty, space, loop)
+            jobs |= {
+                "kueue": check.run,
+                "document statuses": lambda: statuses.keep(hasty, loop, self.documents),
+                "lost records": lambda: _after_intake(loop, lost_records.keep),
+                "faults": lambda: fault_records.keep(hasty, space, loop),
+                "prices of the pod mix": lambda: pod_mixes.price(loop),
+                "GPU-hours": accountant.run,
+                "forecasts": lambda: _after_intake(loop, _forecast),
+                "claim templates": lambda: claim_templates.supply(api, cache),
+                "missed pods": lambda: missed_pods.MissedPods(
+                    cache, loop.request_eviction, record=recorder.record
+                ).run(),
+                "webhook probes": lambda: webhook_probes.follow(api, cache, space, self.config.service),
+                "ignored pods": lambda: ignored_pods.report(cache, recorder.record),
+                "objects left out": lambda: defects.report(cache, recorder.record),
+            }
+        elif self.config.audit_folder:
+            jobs["packed fleet"] = lambda: _keep_packed(loop)
+        if remembers:
+            jobs["run times and past use"] = lambda: run_time_records.keep(hasty, space, loop)
+            jobs["debts"] = lambda: debt_records.keep(hasty, space, loop)
+            jobs["pod mix"] = lambda: pod_mixes.keep(hasty, space, loop)
+        if monitors:
+            jobs["GPU activity"] = lambda: self._monitor(loop, accountant)
+            jobs["pauses"] = lambda: pauses.keep(hasty, space, loop, paused)
         async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(recorder.run(), name="recorder")]
-            tasks.append(group.create_task(admission_plugins.follow(self.api, self.cache), name="admission plugins"))
-            detecting = node_autoscalers.follow(self.api, self.cache, self.config.node_autoscaler)
-            tasks.append(group.create_task(detecting, name="node autoscaler"))
-            if self.number:
-                tasks.append(group.create_task(check.run(), name="kueue"))
-                tasks.append(group.create_task(statuses.keep(hasty, loop, self.documents), name="document statuses"))
-                tasks.append(group.create_task(_after_intake(loop, lost_records.keep), name="lost records"))
-                keeping = run_time_records.keep(hasty, self.config.namespace, loop)
-                tasks.append(group.create_task(keeping, name="run times and past use"))
-                tasks.append(group.create_task(fault_records.keep(hasty, self.config.namespace, loop), name="faults"))
-                tasks.append(group.create_task(debt_records.keep(hasty, self.config.namespace, loop), name="debts"))
-                tasks.append(group.create_task(pod_mixes.keep(hasty, self.config.namespace, loop), name="pod mix"))
-                tasks.append(group.create_task(pod_mixes.price(loop), name="prices of the pod mix"))
-                accountant = accountants.Accountant(hasty, self.config.namespace, loop)
-                tasks.append(group.create_task(accountant.run(), name="GPU-hours"))
-                tasks.append(group.create_task(_after_intake(loop, _forecast), name="forecasts"))
-                tasks.append(group.create_task(claim_templates.supply(self.api, self.cache), name="claim templates"))
-                missed = missed_pods.MissedPods(self.cache, loop.request_eviction, record=recorder.record)
-                tasks.append(group.create_task(missed.run(), name="missed pods"))
-                probing = webhook_probes.follow(self.api, self.cache, self.config.namespace, self.config.service)
-                tasks.append(group.create_task(probing, name="webhook probes"))
-                tasks.append(group.create_task(ignored_pods.report(self.cache, recorder.record), name="ignored pods"))
-            elif self.config.audit_folder:
-                tasks.append(group.create_task(_keep_packed(loop), name="packed fleet"))
-            if monitors:
-                tasks.append(group.create_task(self._monitor(loop, accountant), name="GPU activity"))
-                tasks.append(group.create_task(pauses.keep(hasty, self.config.namespace, loop, paused), name="pauses"))
+            tasks = [group.create_task(self.errors.keep_running(name, job)) for name, job in jobs.items()]
             tasks.append(group.create_task(loop.run(), name="control loop"))
-            following = self.documents.mounted.follow(self.documents.changed, hasty if self.number else None)
-            tasks.append(group.create_task(following, name="document files"))
             yield loop
             for task in tasks:
                 task.cancel()
+
+    async def _end_for_retries(self) -> None:
+        self.retries = await self.errors.await_retries(self.cache)
+        if self.retries:
+            self.over.set()
 
     async def _monitor(self, loop: control_loop.ControlLoop, accountant: accountants.Accountant) -> None:
         periods = trends.Periods(*map(time_limits.duration_s, (self.config.idle_after, self.config.idle_startup)))

@@ -191,9 +191,7 @@ def watch(api_version: str, kind: str, alias: str) -> watched_kinds.WatchedKind[
     """Build the optional watch for another scheduler's PodGroups."""
     (group, version), purpose = api_version.split("/"), "The pods that name one are a gang."
     affects = watched_kinds.Affects.LABELLED
-    return watched_kinds.WatchedKind(
-        group, "podgroups", (version,), purpose, kind, alias, affects, without_status, spare=True
-    )
+    return watched_kinds.WatchedKind(group, "podgroups", (version,), purpose, kind, alias, affects, without_status)
 
 
 def without_status(item: dict[str, Any]) -> JsonDict:

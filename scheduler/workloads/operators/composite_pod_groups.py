@@ -28,7 +28,6 @@ class CompositePodGroup(interfaces.GroupOperator):
             "The PodGroups below one are a gang.",
             KIND,
             affects=watched_kinds.Affects.NAMESPACE,
-            spare=True,
         ),
     )
     native = nested = whole_roles = True

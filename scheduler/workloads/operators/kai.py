@@ -98,7 +98,6 @@ TOPOLOGIES = watched_kinds.WatchedKind(
     alias="topologies.kai.scheduler",
     affects=watched_kinds.Affects.GROUPS,
     read=read_aliases,
-    spare=True,
 )
 
 

@@ -59,7 +59,6 @@ NETWORKS = watched_kinds.WatchedKind(
     "The node label of the layer in which a gang of Koordinator has to stay.",
     affects=watched_kinds.Affects.GROUPS,
     read=read_layers,
-    spare=True,
 )
 
 

@@ -54,7 +54,6 @@ REVISIONS = watched_kinds.WatchedKind[JsonObject](
     ("v1",),
     "The templates of a LeaderWorkerSet's replicas that are not updated yet. Only revisions with its label are asked for.",
     alias="revisions",
-    spare=True,
     label=NAME,
 )
 

@@ -76,7 +76,6 @@ QUEUES = watched_kinds.WatchedKind(
     alias="queues.scheduling.volcano.sh",
     affects=watched_kinds.Affects.GROUPS,
     read=read_state,
-    spare=True,
 )
 HYPER_NODES = watched_kinds.WatchedKind(
     "topology.volcano.sh",
@@ -85,7 +84,6 @@ HYPER_NODES = watched_kinds.WatchedKind(
     "The tier that a PodGroup of Volcano names by its number.",
     affects=watched_kinds.Affects.TIERS,
     read=read_tier,
-    spare=True,
 )
 
 

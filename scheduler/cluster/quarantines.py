@@ -1,0 +1,147 @@
+"""The objects that a replica has set aside after an exception, and when it tries them again. They outlast its terms."""
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from scheduler.common.apiserver import backoffs
+
+GANGS, ALL_GANGS, HISTORY = "gangs", "all-gangs", "history"
+"""The suspects that are no watched kind: a gang, all gangs of a namespace, and what earlier leaders have learned."""
+
+CHANGED = backoffs.Backoff(5.0, 600.0)
+"""The pause before a changed object is tried again. An object that keeps changing must not keep ending terms."""
+
+UNCHANGED = backoffs.Backoff(120.0, 6 * 3600.0)
+"""The same for an unchanged object. The exception may have depended on a state that has passed."""
+
+MANY = 10
+"""So many gangs that fail at one line quarantine their namespace. A sweep would otherwise cost a term for each job."""
+
+FORGET_S = 86_400.0
+"""The pauses start afresh after this long without a failure."""
+
+
+class Suspect(NamedTuple):
+    """Something that may have caused an exception. `kind` is a store of the mirror, or one of the three above."""
+
+    kind: str
+    namespace: str = ""
+    name: str = ""
+
+    @property
+    def key(self) -> str:
+        return f"{self.namespace}/{self.name}".strip("/")
+
+
+class Failure(NamedTuple):
+    """An exception. `site` has its type and line, and `suspects` begins with the likeliest."""
+
+    site: str
+    suspects: Sequence[Suspect]
+    at: float
+
+
+@dataclass(slots=True)
+class Entry:
+    """Why an object is quarantined.
+
+    Attributes
+    ----------
+    state : object
+        What the first review saw of the object. It is empty if the object did not exist.
+    is_ignored : bool
+        A gang failed even in quarantine, so its plan is not recovered and its tenant not charged.
+    """
+
+    failure: Failure
+    state: object = None
+    is_ignored: bool = False
+
+
+@dataclass(slots=True, eq=False)
+class Quarantine:
+    """The quarantined objects. Whoever adds or releases one must begin a new term with a new cache."""
+
+    entries: dict[Suspect, Entry] = field(default_factory=dict)
+    _failures: Counter[Suspect] = field(default_factory=Counter)
+    _failed_at: float = 0.0
+
+    def site(self, kind: str, namespace: str = "", name: str = "") -> str:
+        """Return the exception for which an object is quarantined, or ""."""
+        entry = self.entries.get(Suspect(kind, namespace, name)) if self.entries else None
+        return entry.failure.site if entry else ""
+
+    def ignores(self, namespace: str, gang: str) -> bool:
+        entry = self.entries.get(Suspect(GANGS, namespace, gang))
+        return entry is not None and entry.is_ignored
+
+    def add(self, failure: Failure) -> Suspect | None:
+        """Quarantine the likeliest suspect and return it, or None if none is left."""
+        if failure.at > self._failed_at + FORGET_S:
+            self._failures = Counter(self.entries.keys())
+        self._failed_at = failure.at
+        left = (each for each in failure.suspects if each not in self.entries or self._may_ignore(each))
+        chosen = self._instead_of_last(failure) or next(left, None)
+        if chosen is None:
+            return None
+        if chosen in self.entries:
+            self.entries[chosen].is_ignored = True
+            return chosen
+        alike = sum(each[:2] == chosen[:2] for each in self._by_site().get(failure.site, ()))
+        if chosen.kind == GANGS and alike >= MANY and not self.site(ALL_GANGS, chosen.namespace):
+            chosen = Suspect(ALL_GANGS, chosen.namespace)
+        self.entries[chosen] = Entry(failure)
+        self._failures[chosen] += 1
+        return chosen
+
+    def review(self, state_of: Callable[[Suspect], object], now: float) -> list[Suspect]:
+        """Forget the gangs that are gone, and return the objects to try again.
+
+        Of the unchanged objects that failed at one line, one goes first. If it fails again, the others wait with it.
+        """
+        due = []
+        for suspect, entry in list(self.entries.items()):
+            state = state_of(suspect)
+            if entry.state is None:
+                entry.state = state
+            elif suspect.kind == GANGS and entry.state and not state:
+                del self.entries[suspect], self._failures[suspect]
+            elif state != entry.state and now >= entry.failure.at + CHANGED.pause_s(self._failures[suspect]):
+                due.append(suspect)
+        for several in self._by_site().values():
+            failures = 1 + sum(self._failures[each] - 1 for each in several)
+            if now >= self.entries[several[-1]].failure.at + UNCHANGED.pause_s(failures):
+                due.append(several[0])
+        return list(dict.fromkeys(due))
+
+    def release(self, suspect: Suspect) -> None:
+        self.entries.pop(suspect, None)
+
+    def _may_ignore(self, suspect: Suspect) -> bool:
+        return suspect.kind == GANGS and not self.entries[suspect].is_ignored
+
+    def _instead_of_last(self, failure: Failure) -> Suspect | None:
+        """If the last quarantine has not helped, end it, and return the gang that was present at both failures.
+
+        A gang that fails on every node would otherwise get them all quarantined.
+        """
+        last = next(reversed(self.entries), None)
+        if (
+            last is None
+            or last.kind in (GANGS, ALL_GANGS)
+            or (before := self.entries[last].failure).site != failure.site
+        ):
+            return None
+        for each in failure.suspects:
+            if each.kind == GANGS and each in before.suspects and each not in self.entries:
+                self.release(last)
+                return each
+        return None
+
+    def _by_site(self) -> dict[str, list[Suspect]]:
+        found: dict[str, list[Suspect]] = {}
+        for suspect, entry in self.entries.items():
+            found.setdefault(entry.failure.site, []).append(suspect)
+        return found

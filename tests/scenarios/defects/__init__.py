@@ -1,0 +1,1 @@
+"""One failure stops only what depends on it."""
