@@ -64,6 +64,63 @@ groups:
             The scheduler cannot open a watch. Either the API server is unreachable, or the ServiceAccount may not watch
             this kind. Search the log for "watch interrupted".
 
+      - alert: MusterKindUnavailable
+        expr: max by (cluster, kind) (muster_mirror_unavailable) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The scheduler cannot list {{ $labels.kind }}
+          description: >-
+            Decisions that need this kind wait, and all others go on. The log has the API server's error. Check the
+            kind's conversion webhook, and the ServiceAccount's permissions.
+
+      - alert: MusterQueueBlocked
+        expr: >-
+          max by (cluster, kind)
+          (muster_mirror_unavailable{kind=~"tenants|reservations"} and on (cluster, instance) muster_leader == 1) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: No gang starts, because the leader cannot list {{ $labels.kind }}
+          description: Every start depends on this kind. Check its CRD, and the ServiceAccount's permissions.
+
+      - alert: MusterObjectsQuarantined
+        expr: max by (cluster, kind) (muster_quarantined_objects) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: The scheduler has set aside {{ $value }} {{ $labels.kind }} after an internal error
+          description: >-
+            Running pods keep their GPUs, and other gangs still start. The log names each object, which is tried again
+            when it changes. Report the traceback as a bug.
+
+      - alert: MusterInternalErrors
+        # The first error of a side task begins a series, which is no increase.
+        expr: >-
+          increase(muster_internal_errors_total[10m]) > 0
+          or (muster_internal_errors_total > 0 unless last_over_time(muster_internal_errors_total[1h] offset 10m))
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} restarted its part {{ $labels.part }} after an internal error"
+          description: >-
+            The part `term` is scheduling itself. Any other is a side task, without which gangs still start. Report the
+            traceback in the log as a bug.
+
+      - alert: MusterSchedulingRestarts
+        # The retries of an object that was set aside count too, but soon become rare.
+        expr: max by (cluster) (increase(muster_internal_errors_total{part="term"}[5m])) >= 3
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Scheduling keeps restarting after internal errors
+          description: >-
+            Gangs start late or not at all. The log has the tracebacks. Remove the objects that it names, or run
+            `kubectl muster bypass` to let pods start without Muster.
+
       - alert: MusterApiRefuses
         expr: sum by (cluster, verb, resource, code) (increase(muster_api_requests_total{code=~"401|403|422"}[10m])) >= 3
         labels:
