@@ -1,4 +1,7 @@
-"""For a pod without a plan, the extender refuses only what a gang needs, and its scores yield to soft constraints."""
+"""For a pod without a plan, the extender refuses only what a gang needs, and its scores yield to soft constraints.
+
+PYTEST_DONT_REWRITE: a failed assertion would take minutes to print the whole scheduler.
+"""
 
 import asyncio
 import json
