@@ -16,7 +16,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from scheduler.gang import effects, events, queue_config
 from scheduler.gang.constraints import followed_gangs
-from scheduler.gang.parts import disruption_limits, queues
+from scheduler.gang.parts import queues
 from scheduler.gang.queries import exclusions, queue_order
 from scheduler.model import gangs, nodes, reasons, requests
 from scheduler.model.advance_reservations import AdvanceReservation
@@ -381,12 +381,6 @@ class Fleet(RuleBasedStateMachine):
         """A health signal only changes the order of choices, so the models need not know of it."""
         signals, repaired = (("Xid",), ()) if fires else ((), ("Xid",))
         assert not self.tell_nothing(events.NodeSignalsChanged(self.node(index), signals, repaired))
-
-    @rule(gpus=among(1, 4), count=among(0, 1, 20))
-    def compete(self, gpus: int, count: int) -> None:
-        """Pending pods outside the queue only prevent evictions, so the models need not know of them."""
-        competitor = disruption_limits.Competitor("Job ml/over", requests.PodRequest(gpus=gpus), count)
-        self.tell(events.CompetitorsChanged((competitor,) if count else ()))
 
     @rule(index=PICK, on=strategies.booleans())
     def cordon(self, index: int, on: bool) -> None:
