@@ -20,6 +20,7 @@ from pathlib import Path
 
 import pytest
 
+from scheduler.cluster import plan_progress
 from scheduler.common import heap
 from scheduler.model import names
 from scheduler.service.loop import control_loop
@@ -112,11 +113,11 @@ class Trial:
     costs: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
     turns: list[float] | None = None
 
-    async def rest(self) -> None:
+    async def rest(self, seconds: float = REST_S) -> None:
         await asyncio.sleep(COUNTED_S)
         for name in self.site.bound():
             self.site.set_phase(name, "Running")
-        await asyncio.sleep(REST_S)
+        await asyncio.sleep(seconds)
         heap.settle()
 
     async def measure(self, name: str, events: int = 1) -> None:
@@ -140,6 +141,7 @@ async def sweep(trial: Trial, size: int, repeats: int) -> None:
     for number in range(repeats):
         site.set_phase(f"sweep-{number}", "Succeeded")
         await trial.measure("pod ends")
+        await trial.rest(plan_progress.DEFER_MAX_S)
 
 
 async def jobs(trial: Trial, size: int, repeats: int) -> None:
