@@ -70,7 +70,8 @@ class GangView:
                 return [replace(each, surplus=surplus) if surplus else each for each in stages]
 
         if self.sets_surplus and not without:
-            asked, hopeless = (functools.partial(ask, compiled=compiled) for ask in (self.submitted, _is_hopeless))
+            asked = functools.partial(self.submitted, compiled=compiled)
+            hopeless = functools.partial(_is_hopeless, compiled=compiled)
             ahead = large_jobs.update_surplus(self.cache, identity, asked, hopeless)
             if ahead and large_jobs.stand_for_surplus(ahead, seen := derive()):
                 yield from seen
