@@ -51,3 +51,7 @@ def with_plan_index(init: Callable[..., None]) -> Callable[..., None]:
         init(self, cache, *args, **{"plan_index": cache.plans, **kwargs})
 
     return call
+
+
+spare = property(lambda kind: not kind.required)
+"""A start goes on without any kind that is not required."""
