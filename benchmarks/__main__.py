@@ -14,7 +14,7 @@ from rich import console
 from benchmarks import assess, core, figure, first_answers, forecasts, gangs, host, node_health, openb, room
 from benchmarks.busy import backlogs, event_times, preemption, statuses
 from benchmarks.cluster import churn, full_clusters, live, node_changes, starts, stock
-from benchmarks.gateway import hooks
+from benchmarks.gateway import defaults, hooks
 from benchmarks.node import driver
 from benchmarks.queues import lending, mixed_fleets, placement, resumable_waits, steady_waits
 from benchmarks.rivals import contest, contestants, results, rows
@@ -179,12 +179,15 @@ def run_driver(check: bool) -> None:
 
 
 @bench.command("gateway")
+@click.option(
+    "--limits", "has_limits", is_flag=True, help="Measure overload, bursts and a chain with a picker instead."
+)
 @click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
-def run_gateway(check: bool) -> None:
+def run_gateway(check: bool, has_limits: bool) -> None:
     """Take Muster's hooks behind a real Envoy: latency beside Envoy alone, processor time, a burst of connections."""
-    made = hooks.Bench()
+    made = hooks.Bench() if has_limits else defaults.Bench()
     figures = list(progress(figure.take("gateway", made.measurements())))
-    finish("gateway", figures, check, runs=made.runs)
+    finish("gateway-limits" if has_limits else "gateway", figures, check, runs=made.runs)
 
 
 @bench.command("stock")

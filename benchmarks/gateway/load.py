@@ -32,7 +32,7 @@ class Connection:
     def __init__(self, port: int) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.socket.setblocking(False)
+        self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)  # so that a large request does not block
         self.answer, self.due = b"", 0.0
 
 
@@ -64,7 +64,7 @@ class Load:
 
     def send(self, connection: Connection, due: float) -> None:
         connection.due = due
-        connection.socket.send(self.request)
+        connection.socket.sendall(self.request)
 
     def receive(self, wait: float) -> None:
         """Take the answers that come within a time."""
@@ -147,11 +147,13 @@ def main(words: Sequence[str] | None = None) -> None:
     parser.add_argument("seconds", type=float)
     parser.add_argument("--burst", type=int, default=0)
     parser.add_argument("--token", type=Path)
-    parser.add_argument("--body", default="")
+    parser.add_argument("--body", default="", help="JSON, or @FILE")
     chosen = parser.parse_args(words)
+    if chosen.body.startswith("@"):
+        chosen.body = Path(chosen.body[1:]).read_text()
     lines = [f"{'POST' if chosen.body else 'GET'} {chosen.path} HTTP/1.1", "host: models.example.org"]
     lines += [f"authorization: Bearer {chosen.token.read_text().strip()}"] if chosen.token else []
-    lines += [f"content-length: {len(chosen.body)}"] if chosen.body else []
+    lines += ["content-type: application/json", f"content-length: {len(chosen.body.encode())}"] if chosen.body else []
     load = Load(chosen.port, "\r\n".join([*lines, "", chosen.body]).encode())
     began = time.process_time()
     if chosen.burst:
