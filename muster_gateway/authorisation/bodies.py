@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+import msgspec
+
 from muster_gateway.authorisation import forms
 
 KEYS = ("model", "method", "params", "jsonrpc")
@@ -156,6 +158,30 @@ class _Object(dict[str, Any]):
     keys_written: list[str]
 
 
+class _Key:
+    """A key that equals no other, so that a decoded object keeps repeated ones."""
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+
+
+_TOP_LEVEL = msgspec.json.Decoder(dict[_Key, msgspec.Raw], dec_hook=lambda kind, text: _Key(text))
+
+
+def _decoded(body: bytes) -> Any:
+    """Decode JSON. Of an object, only the values of `KEYS` are built: a conversation is just checked for its syntax."""
+    try:
+        members = _TOP_LEVEL.decode(body)
+    except ValueError:  # no object, or a dialect that servers in Python accept, with NaN for example
+        return json.loads(body, object_pairs_hook=_object)
+    if not body.isascii():
+        body.decode(errors="surrogatepass")  # msgspec does not validate the strings that it skips
+    return _object(
+        (key.text, _VALUE.decode(str(value, errors="surrogatepass")) if key.text in KEYS else None)
+        for key, value in members.items()
+    )
+
+
 def read(body: bytes) -> Body:
     """Read a whole body that is JSON."""
     if not body:
@@ -163,7 +189,7 @@ def read(body: bytes) -> Body:
     if not body.strip(b" \t\r\n"):  # more may follow
         return BLANK
     try:
-        content = json.loads(body, object_pairs_hook=_object)
+        content = _decoded(body)
     except (ValueError, RecursionError):
         return Body(ambiguous=f"the body is not JSON, {UNKNOWN}")
     if isinstance(content, list):
@@ -176,6 +202,9 @@ def _object(pairs: Iterable[tuple[str, Any]]) -> _Object:
     content = _Object(items)
     content.keys_written = [key for key, _ in items]
     return content
+
+
+_VALUE = json.JSONDecoder(object_pairs_hook=_object)
 
 
 def _doubt(content: _Object, keys: tuple[str, ...]) -> str:
