@@ -15,6 +15,7 @@ import fcntl
 import math
 import os
 import secrets
+import tempfile
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -71,6 +72,7 @@ class Journal:
         self._room = 0
         self._waiting = _Batch()
         self._closed = False
+        self._has_failed = False
 
     @classmethod
     def open(cls, folder: Path, worker_name: str, *, durable: bool = True) -> Journal:
@@ -130,6 +132,18 @@ class Journal:
             self._waiting.is_due = True
             asyncio.get_running_loop().call_soon(self._write_waiting)  # with all records of this turn of the loop
 
+    def problem(self) -> str:
+        """Return why records can't be written, or "". After a failure it tests the disk, since no more records may come."""
+        if self._has_failed:
+            try:
+                with tempfile.TemporaryFile(dir=self._folder, prefix=".") as trial:
+                    files.write_all(trial.fileno(), bytes(2 * ROOM))
+                    os.fdatasync(trial.fileno())
+            except OSError as error:
+                return error.strerror or str(error)
+            self._has_failed = False
+        return ""
+
     def close(self) -> None:
         """Write what waits and give the file to the keeper."""
         if not self._closed:
@@ -147,6 +161,7 @@ class Journal:
             self._write_now(b"".join(batch.frames))
         except OSError as problem:
             error = problem
+        self._has_failed = error is not None
         for written in batch.written:
             try:
                 written(error)

@@ -16,7 +16,7 @@ from muster_gateway.authorisation.knowledge import Knowledge
 from muster_gateway.costs import open_requests, token_counts
 from muster_gateway.endpoints import envoy_configs
 from muster_gateway.policies import approval_uses, approvals, policy_documents, rate_limits, request_details
-from muster_gateway.policies.compiled_policies import AMBIGUOUS, CompiledPolicy, Verdict
+from muster_gateway.policies.compiled_policies import AMBIGUOUS, FOREIGN_POOL, CompiledPolicy, Verdict
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals import api_keys
 from muster_gateway.principals.principals import ANONYMOUS, Credentials, Principal, UnknownPrincipal
@@ -63,6 +63,8 @@ class Decider:
         Of this program; each gives out its part of a rate.
     decided : callable
         Called with hook, decision and seconds, once the decision is on record.
+    hold : callable
+        Holds a request while an unknown key is fetched; see `KeyRequests.hold`.
     """
 
     knowledge: Knowledge
@@ -72,6 +74,7 @@ class Decider:
     ask: Callable[[Decision, GatewayRequest, policy_documents.Approval, float], None]
     replicas: int = 1
     decided: Callable[[str, Decision, float], None] = lambda hook, decision, seconds: None
+    hold: Callable[[str, Callable[[], None]], bool] = lambda owner, again: False
 
     async def decide(
         self, request: GatewayRequest, now: float, hook: str = "authorisation", asserted: Principal | None = None
@@ -109,6 +112,9 @@ class Decider:
             answer(unread)
             return
         decision = self._decided(policy, request, now, asserted)
+        if decision.key_owner and self.hold(decision.key_owner, lambda: self.begin(request, time.time(), answer, hook)):
+            return
+        is_charged = decision.outcome == "allowed"
         if decision.challenges:
             issuers = policy.document.spec.trust.issuers
             decision = dataclasses.replace(
@@ -118,6 +124,8 @@ class Decider:
         def record(decision: Decision) -> None:
             def written(error: OSError | None) -> None:
                 final = decision if error is None else _unlogged(decision, request, policy, error)
+                if is_charged and final.is_retriable:
+                    self._refund(policy, decision, request, now)
                 self.decided(hook, final, time.perf_counter() - began)
                 answer(final)
 
@@ -126,7 +134,9 @@ class Decider:
 
         if decision.ticket and decision.outcome == "allowed":
             approval = self.knowledge.approvals.answers[decision.ticket]
-            self.uses.take(decision.ticket, approval, lambda use: record(_used(decision, use)))
+            self.uses.take(
+                decision.ticket, approval, lambda use: record(_used(decision, use)), request.credentials.request_id
+            )
         else:
             record(decision)
 
@@ -173,7 +183,7 @@ class Decider:
         if (until := known.over_rate.get(tenant, 0.0)) > case.now:
             return case.refused("limited", f"tenant {tenant} is over its tokens per minute", until - case.now)
         decision = self._routed(case, is_away) if case.request.pool else case.allowed()
-        if decision.outcome == "allowed" and rule.rate is not None and (wait := self._wait(case, rule.rate)):
+        if decision.outcome == "allowed" and rule.rate is not None and (wait := self._wait(case, decision, rule.rate)):
             return case.refused("limited", f"over {rule.rate.requests:g} requests in {rule.rate.per_s:g} s", wait)
         return decision
 
@@ -184,17 +194,19 @@ class Decider:
             return case.refused("unavailable", f"the endpoints are not known: {AWAY}", 1.0)
         choice = self.knowledge.hint(pool, tenant, request.near)
         if not choice.endpoints and choice.owner not in ("", tenant):
-            return case.refused("denied", f"pool {pool} belongs to another tenant")
+            return dataclasses.replace(
+                case.refused("denied", f"pool {pool} belongs to another tenant"), rule=FOREIGN_POOL
+            )
         # A pod that starts later is safe if Envoy has it confirmed, or if admission gives it this tenant.
         if choice.known and (envoy_configs.is_extended(request.context) or (choice.owner and not choice.endpoints)):
             return case.allowed(known=choice.known)
         if not choice.endpoints:
             reason = f"pool {pool} has no healthy endpoint for tenant {tenant or 'none'}"
             remedy = "; to let requests wait for one, give the pool a tenant in the policy" if choice.known else ""
-            return case.refused("unavailable", reason + remedy, 1.0)
+            return dataclasses.replace(case.refused("unavailable", reason + remedy, 1.0), is_final=True)
         if choice.header is None and request.context.get("hint") == "header":
             reason = f"the endpoints of pool {pool} do not fit into a header; configure the hint by ext_proc"
-            return case.refused("unavailable", reason)
+            return dataclasses.replace(case.refused("unavailable", reason), is_final=True)
         return case.allowed(choice.header or "")
 
     def _approved(self, case: _Case, approval: policy_documents.Approval) -> Decision | str:
@@ -219,13 +231,23 @@ class Decider:
         self.ask(dataclasses.replace(refused, details=details), request, approval, case.now)
         return refused
 
-    def _wait(self, case: _Case, rate: policy_documents.Rate) -> float:
+    def _wait(self, case: _Case, decision: Decision, rate: policy_documents.Rate) -> float:
         """Return the seconds until the rate allows the request."""
+        return self.rates.take(*self._bucket(decision, rate), case.now, case.request.credentials.request_id)
+
+    def _refund(self, policy: CompiledPolicy, decision: Decision, request: GatewayRequest, now: float) -> None:
+        """Take a request off its rate, because the replica that gets the retry counts it."""
+        rate = next((rule.rate for rule in policy.document.spec.rules if rule.name == decision.rule), None)
+        if rate is not None:
+            self.rates.refund(*self._bucket(decision, rate), now, request.credentials.request_id)
+
+    def _bucket(self, decision: Decision, rate: policy_documents.Rate) -> tuple[str, rate_limits.Bucket]:
+        """Return the key of a request's bucket, and this replica's part of the rate."""
         share = 1 / self.replicas
         size = (rate.burst or rate.requests) * share
         bucket = rate_limits.Bucket(size=max(1.0, size), per_s=rate.requests / rate.per_s * share)
-        whose = {"principal": case.principal.id, "tenant": case.verdict.tenant, "rule": ""}[rate.each]
-        return self.rates.take(f"{case.verdict.rule.name} {whose}", bucket, case.now)
+        whose = {"principal": decision.principal.id, "tenant": decision.tenant, "rule": ""}[rate.each]
+        return f"{decision.rule} {whose}", bucket
 
 
 @dataclass(frozen=True, slots=True)
@@ -288,7 +310,14 @@ def _unidentified(number: str, request: GatewayRequest, error: UnknownPrincipal)
     if error.reason == "keys-away":
         return Decision(number, "unavailable", pool=request.pool, reason=str(error))
     challenges = headers.challenges(request.credentials.authorization, error.token_error)
-    return Decision(number, "unauthenticated", pool=request.pool, reason=str(error), challenges=challenges)
+    return Decision(
+        number,
+        "unauthenticated",
+        pool=request.pool,
+        key_owner=error.key_owner,
+        reason=str(error),
+        challenges=challenges,
+    )
 
 
 def _used(decision: Decision, use: approval_uses.Use) -> Decision:
@@ -327,6 +356,7 @@ def _record(
         "tenant": decision.tenant,
         "ticket": decision.ticket,
         "traceparent": request.traceparent,
+        **({"request_id": request.credentials.request_id} if request.credentials.request_id else {}),
         "principal": {
             "id": principal.id,
             "kind": principal.kind,

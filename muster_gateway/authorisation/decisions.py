@@ -52,6 +52,10 @@ class Decision:
         It is refused for the size of its body.
     details : mapping
         What the ticket covers beside the fields that rules read.
+    is_final : bool
+        It is unavailable for a reason that all replicas share.
+    key_owner : str
+        The issuer or trust domain whose known keys lack that of the token.
     slot : int
         The slot of time in which it was allowed, by which reports are reconciled.
     estimated_input : int or None
@@ -78,11 +82,18 @@ class Decision:
     slot: int = 0
     estimated_input: int | None = None
     known: str = ""
+    is_final: bool = False
+    key_owner: str = ""
 
     @property
     def status(self) -> int:
         """Return the HTTP status."""
         return 413 if self.is_too_large else STATUS[self.outcome]
+
+    @property
+    def is_retriable(self) -> bool:
+        """Return whether another replica may be able to decide."""
+        return self.outcome == "unavailable" and not self.is_final
 
     def accounting(self) -> dict[str, str]:
         """Return the numbers that the access log has to bring back for the accounts."""

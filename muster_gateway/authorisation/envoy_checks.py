@@ -12,7 +12,7 @@ import structlog
 from muster_gateway.authorisation import bodies, client_requests, headers, picked_endpoints, refusals
 from muster_gateway.authorisation.deciders import Decider
 from muster_gateway.authorisation.decisions import Decision
-from muster_gateway.endpoints.envoy_configs import UNCONFIRMED, VERIFIED
+from muster_gateway.endpoints.envoy_configs import RETRY_HEADER, UNCONFIRMED, VERIFIED
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
 from muster_gateway.protocols.authz import authz_pb2, authz_pb2_grpc
@@ -36,25 +36,35 @@ class Authorization(authz_pb2_grpc.AuthorizationServicer):
         try:
             if UNCONFIRMED in (metadata := request.attributes.metadata_context.filter_metadata):
                 return await self._confirmed(
-                    {name: _value(each) for name, each in metadata[UNCONFIRMED].fields.items()}
+                    {name: _value(each) for name, each in metadata[UNCONFIRMED].fields.items()}, context
                 )
             policy = self._decider.knowledge.policy
             asked = read(request.attributes, policy is not None and policy.reads_body, _begun_trace(context))
             decision = await self._decider.decide(asked, time.time())
+            if decision.is_retriable:
+                await _request_retry(context)
             return answered(decision, asked.headers, asked.traceparent, asked)
         except Exception:
             log.exception("a check failed")
             raise
 
-    async def _confirmed(self, asked: Mapping[str, str]) -> authz_pb2.CheckResponse:
+    async def _confirmed(
+        self, asked: Mapping[str, str], context: grpc.aio.ServicerContext[Any, Any]
+    ) -> authz_pb2.CheckResponse:
         """Answer the check that follows the picker."""
         allowed = Decision(asked["decision"], "allowed", tenant=asked["tenant"], pool=asked["pool"])
         refused = await picked_endpoints.refusal(self._decider.knowledge, allowed, asked["picked"])
         if refused is None:
             return authz_pb2.CheckResponse()
+        await _request_retry(context)  # this replica may lag behind the picker
         answer = answered(refused, {})
         answer.ClearField("dynamic_metadata")  # the access log has to report the request that was allowed
         return answer
+
+
+async def _request_retry(context: grpc.aio.ServicerContext[Any, Any] | None) -> None:
+    if context is not None:
+        await context.send_initial_metadata(((RETRY_HEADER, "true"),))
 
 
 def _begun_trace(context: grpc.aio.ServicerContext[Any, Any] | None) -> str:
@@ -76,6 +86,7 @@ def read(attributes: authz_pb2.AttributeContext, with_body: bool, traceparent: s
         proof=sent.get("dpop", ""),
         target=(http.method, http.host, http.path.partition("?")[0]),
         verified=_claims(attributes.metadata_context.filter_metadata),
+        request_id=headers.request_id(sent, route),
     )
     message = client_requests.Message(http.method, http.host, http.path, sent, content)
     return client_requests.read(message, body, credentials, dict(route), route.get("pool", ""), traceparent)

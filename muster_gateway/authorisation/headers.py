@@ -44,6 +44,11 @@ def authorization(sent: Mapping[str, str]) -> str:
     return next((f"Bearer {key}" for key in keys if api_keys.is_meant(key) or key.startswith("eyJ")), "")
 
 
+def request_id(sent: Mapping[str, str], route: Mapping[str, str]) -> str:
+    """Return the gateway's own ID of a request, "" on a route where the client may have written the header."""
+    return sent.get(envoy_configs.REQUEST_HEADER, "") if envoy_configs.is_extended(route) else ""
+
+
 def given(decision: Decision) -> Iterator[tuple[str, str]]:
     """Yield the headers that go on to the server with an allowed request."""
     yield DECISION, decision.id

@@ -76,6 +76,12 @@ def response(decision: Decision, request: GatewayRequest) -> tuple[int, Mapping[
     if decision.outcome == "allowed":
         return 200, *answered(decision, request.headers, request.traceparent)
     refusal = refusals.of(decision, request)
+    if decision.outcome == "unavailable" and envoy_configs.is_extended(request.context):
+        return (
+            envoy_configs.ASK_ANOTHER if decision.is_retriable else envoy_configs.UNAVAILABLE,
+            refusal.headers,
+            refusal.body,
+        )
     return envoy_configs.ANSWERED if refusal.status == 200 else refusal.status, refusal.headers, refusal.body
 
 
@@ -115,16 +121,17 @@ def read(method: str, target: str, sent: Mapping[str, str], body: bodies.Body, c
     written, mark, query = target.partition("?")
     _, prefix, namespace, pool, *rest = written.split("/", 4)
     path, host = "/" + "".join(rest), sent.get("host", "")
+    named = "" if "-" in (namespace, pool) else f"{namespace}/{pool}"
+    route = envoy_configs.route_context(named, "header") if prefix.endswith(envoy_configs.EXTENDED_SUFFIX) else {}
     credentials = Credentials(
         authorization=headers.authorization(sent),
         forwarded=sent.get("x-forwarded-client-cert", ""),
         proof=sent.get("dpop", ""),
         target=(method, host, path),
         is_described=prefix.removesuffix(envoy_configs.EXTENDED_SUFFIX) == envoy_configs.MTLS_PREFIX[1:],
+        request_id=headers.request_id(sent, route),
     )
     message = client_requests.Message(method, host, path + mark + query, sent, content)
-    named = "" if "-" in (namespace, pool) else f"{namespace}/{pool}"
-    route = envoy_configs.route_context(named, "header") if prefix.endswith(envoy_configs.EXTENDED_SUFFIX) else {}
     return client_requests.read(message, body, credentials, route, named, "")
 
 

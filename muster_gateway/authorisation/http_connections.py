@@ -28,7 +28,7 @@ LONGEST_METHOD = 16
 
 FIRST_LINES = {
     status: f"HTTP/1.1 {status} {http.HTTPStatus(status).phrase}"
-    for status in (*STATUS.values(), envoy_configs.ANSWERED, 413, 500)
+    for status in (*STATUS.values(), *envoy_configs.FOR_CLIENTS, 413, 500)
 }
 
 log = structlog.get_logger()

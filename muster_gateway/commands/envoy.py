@@ -22,6 +22,8 @@ with lazy_imports.deferred():
 WORKERS = (("127.0.0.1", 9460), ("127.0.0.1", 9461))
 """Where `muster-gateway run` answers beside Envoy by default."""
 
+GRPC_PORT, HTTP_PORT = 9450, 9451
+
 SERVICE = "muster-gateway.muster-system.svc"
 
 FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
@@ -83,8 +85,8 @@ def check(file: Path, policy: Path | None) -> int:
     type=AddressType(),
     multiple=True,
     help=(
-        "Address of a muster-gateway worker. Repeat it for each worker. Defaults to ports 9460 and 9461 on "
-        "127.0.0.1, or on --muster-name if --muster-ca is set."
+        "gRPC address of a muster-gateway worker. Repeat it for each worker of each replica. Without --over-http, "
+        "Envoy then authorises over gRPC, which takes twice the CPU time."
     ),
 )
 @click.option(
@@ -145,7 +147,10 @@ def check(file: Path, policy: Path | None) -> int:
     "--over-http",
     type=AddressType(),
     multiple=True,
-    help="Address of Muster's HTTP port. Envoy then authorises over HTTP instead of gRPC, which halves the CPU time.",
+    help=(
+        "Address of a replica's HTTP port. Repeat it for each replica. Defaults to port 9451 on 127.0.0.1, or on the "
+        "chart's headless Service if --muster-ca is set."
+    ),
 )
 @click.option(
     "--body-bytes",
@@ -168,8 +173,12 @@ def example(workers: tuple[envoy_configs.Address, ...], **given: Any) -> None:
     """Print a complete Envoy configuration that calls Muster."""
     _check_options(given)
     ca, name, own, tls, client_ca = map(given.pop, ("muster_ca", "muster_name", "muster_client", "tls", "client_ca"))
+    host = re.sub(r"^muster-gateway\.", "muster-gateway-replicas.", name) if ca else WORKERS[0][0]
+    # Under a name that is not the chart's, the HTTP port is not known.
+    if not (workers or given["over_http"] or given["hint"] == "ext_proc" or host == name):
+        workers, given["over_http"] = ((host, GRPC_PORT),), ((host, HTTP_PORT),)
     gateway = envoy_configs.Gateway(
-        workers=workers or tuple((name if ca else host, port) for host, port in WORKERS),
+        workers=workers or tuple((host, port) for _, port in WORKERS),
         log_file="/dev/stdout",
         tls=envoy_configs.ClientCertificates(tls[0], tls[1], client_ca) if tls else None,
         muster_tls=envoy_configs.MusterTls(ca, name, *own or ()) if ca else None,

@@ -32,6 +32,8 @@ PERIODIC, POST = 5, 3
 GATEWAY_USAGE = "io.envoy.ai_gateway"
 """Namespace of Envoy AI Gateway's own count of tokens."""
 
+MOVE_S = 10.0
+
 TRANSIT_S = 2.0
 """An entry about a running request has no duration, and is at most this old on arrival: Envoy sends entries every second."""
 
@@ -94,23 +96,31 @@ class AccessLogs(access_log_pb2_grpc.AccessLogServiceServicer):
     ----------
     record : callable
         Gets the requests of a message that were let pass; it must not wait.
+    is_ready : callable
+        Whether this worker can record and charge them.
     """
 
-    def __init__(self, record: Callable[[Sequence[ServedRequest]], None]) -> None:
-        self._record = record
+    def __init__(
+        self, record: Callable[[Sequence[ServedRequest]], None], is_ready: Callable[[], bool] = lambda: True
+    ) -> None:
+        self._record, self._is_ready = record, is_ready
 
     async def StreamAccessLogs(  # noqa: N802
         self,
         request_iterator: AsyncIterator[access_log_pb2.StreamAccessLogsMessage],
         context: grpc.aio.ServicerContext[Any, Any],
     ) -> access_log_pb2.StreamAccessLogsResponse:
-        """Read the log until Envoy ends it."""
+        """Read the log until Envoy ends it, or until Envoy had better send it to another replica."""
+        # Ending a stream can lose a message. One that begins here although we are not ready has no better place yet.
+        earliest = time.monotonic() + (0.0 if self._is_ready() else MOVE_S)
         async for message in request_iterator:
             requests = list(read(message))
             for request in requests:
                 if request.is_outside_hint:
                     OUTSIDE_HINT.labels(request.tenant, request.pool).inc()
             self._record(requests)
+            if not self._is_ready() and time.monotonic() >= earliest:
+                break
         return access_log_pb2.StreamAccessLogsResponse()
 
 

@@ -68,6 +68,7 @@ class ServedRequests:
     _uses: list[tuple[Any, ...]] = field(default_factory=list)
     _flush: asyncio.TimerHandle | None = None
     _tasks: set[asyncio.Task[None]] = field(default_factory=set)
+    _unwritten: list[Mapping[str, Any]] = field(default_factory=list)
     _allowed: Counter[tuple[str, int]] = field(default_factory=Counter)
     _running: dict[str, float] = field(default_factory=dict)  # by decision, until when its use was handed over
 
@@ -101,6 +102,9 @@ class ServedRequests:
                 )
             records.append(_record(request, endpoint) | {"outside_hint": is_outside})
         self._send_soon()
+        self._write_soon(records)
+
+    def _write_soon(self, records: Sequence[Mapping[str, Any]]) -> None:
         if not records:
             return
         task = asyncio.create_task(self._write(records))
@@ -109,10 +113,10 @@ class ServedRequests:
 
     async def finish(self) -> None:
         """Hand over what waits, before the worker ends."""
-        await asyncio.gather(*self._tasks)
         if self._flush is not None:
             self._flush.cancel()
             self._send()
+        await asyncio.gather(*self._tasks)
 
     def _use(self, request: access_logs.ServedRequest, endpoint: pool_views.Endpoint) -> tuple[Any, ...]:
         """Return the fields of a `Report`, for the part of a request that is new."""
@@ -144,6 +148,11 @@ class ServedRequests:
     def _send(self) -> None:
         """Hand over what waits; the keeper may be starting, or busy for a moment."""
         self._flush = None
+        if self._unwritten and self.journal.problem():
+            self._send_soon()
+        else:
+            self._write_soon(self._unwritten)
+            self._unwritten = []
         try:
             if self._allowed:
                 counts = [(*key, count) for key, count in self._allowed.items()]
@@ -153,14 +162,16 @@ class ServedRequests:
                 self._socket.sendto(orjson.dumps(self._uses[:TOGETHER]), str(self.keeper))
                 del self._uses[:TOGETHER]
         except OSError:
-            self._flush = asyncio.get_running_loop().call_later(FLUSH_S, self._send)
+            self._send_soon()
 
     async def _write(self, records: Sequence[Mapping[str, Any]]) -> None:
         try:
             await self.journal.append_all(records, RECORD_S)
         except OSError as error:
+            self._unwritten += records[: MOST - len(self._unwritten)]  # until the disk has space again
+            self._send_soon()
             decisions = [record["decision"] for record in records]
-            log.warning("it is not on record where requests were served", decisions=decisions, problem=str(error))
+            log.warning("it is not yet on record where requests were served", decisions=decisions, problem=str(error))
 
 
 def _record(request: access_logs.ServedRequest, endpoint: pool_views.Endpoint) -> dict[str, Any]:

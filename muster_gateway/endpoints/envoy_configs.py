@@ -63,6 +63,20 @@ RESOURCE_METADATA = "/.well-known/oauth-protected-resource"
 ANSWERED = 203
 """Over HTTP, 200 lets a request pass. So Muster sends its own documents with this status, and Envoy turns it into 200."""
 
+ASK_ANOTHER, UNAVAILABLE = 409, 424
+"""Stand for 503 over HTTP, where Envoy would drop the reason of a 5xx. It retries the first (``retriable-4xx``)."""
+
+FOR_CLIENTS = {ANSWERED: 200, ASK_ANOTHER: 503, UNAVAILABLE: 503}
+
+RETRY_HEADER = "x-envoy-ratelimited"
+"""Makes Envoy retry a check over gRPC. Unlike an error status, it lets the last attempt's reason reach the client."""
+
+REQUEST_HEADER = "x-muster-request"
+"""Envoy's own ID of a request, by which Muster recognises a retry. Clients can choose ``x-request-id``."""
+
+READY_PATH = "/readyz"
+ATTEMPTS = 4
+
 BUFFER_BYTES = 1 << 20
 """As much of a body Envoy keeps unless the listener says otherwise; it refuses more with 413."""
 
@@ -167,7 +181,10 @@ def route_context(pool: str, hint: str) -> dict[str, str]:
 
 
 def is_extended(context: Mapping[str, str]) -> bool:
-    """Return whether a route promises what this configuration does: it has new endpoints confirmed."""
+    """Return whether a route promises what this configuration does.
+
+    It has new endpoints confirmed, sets `REQUEST_HEADER`, and changes the statuses of `FOR_CLIENTS`.
+    """
     return context.get("muster") == "v2"
 
 
@@ -183,7 +200,7 @@ def bootstrap(gateway: Gateway) -> Value:
     if gateway.over_http:
         clusters.append(_cluster("muster-http", gateway.over_http))
     for cluster in clusters[1:]:
-        cluster["outlier_detection"] = _ejection()
+        cluster |= _health(is_grpc=cluster["name"] == "muster")
     if gateway.muster_tls is not None:
         for cluster, protocol in zip(clusters[1:], ("h2", "http/1.1"), strict=False):
             cluster["transport_socket"] = _muster_tls(gateway.muster_tls, protocol)
@@ -254,8 +271,11 @@ def _mcp_route(gateway: Gateway, filters: Iterable[str]) -> Value:
 
 
 def _own_answers() -> Value:
-    status = {"op": "EQ", "value": {"default_value": ANSWERED, "runtime_key": "muster.answered"}}
-    return {"mappers": [{"filter": {"status_code_filter": {"comparison": status}}, "status_code": 200}]}
+    mappers = []
+    for sent, meant in FOR_CLIENTS.items():
+        status = {"op": "EQ", "value": {"default_value": sent, "runtime_key": f"muster.status_{sent}"}}
+        mappers.append({"filter": {"status_code_filter": {"comparison": status}}, "status_code": meant})
+    return {"mappers": mappers}
 
 
 def token_filter() -> Value:
@@ -281,6 +301,7 @@ def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
             "mutations": {
                 "request_mutations": [
                     *removed,
+                    {"append": {"header": {"key": REQUEST_HEADER, "value": "%UNIQUE_ID%"}}},
                     *([{"append": length}] if gateway.over_http else []),
                     {"append": plain},  # tokens can't be counted in a compressed answer
                     {"remove": PICKER_TEST_HEADER},
@@ -333,36 +354,39 @@ def _confirmation(gateway: Gateway) -> Value:
 
 
 def _retries(gateway: Gateway) -> Value:
-    """Return the retries of a check that reached no worker. Repeating any other could use up an approval or a rate."""
+    """Return the retries of a check that a worker did not answer, or could not decide."""
     other = {"@type": f"{TYPES}.retry.host.previous_hosts.v3.PreviousHostsPredicate"}
     policy = {
-        "retry_on": "connect-failure,refused-stream",
-        "num_retries": 4,
+        "retry_on": "connect-failure,refused-stream,reset,retriable-4xx,envoy-ratelimited",
+        "num_retries": ATTEMPTS - 1,
         # Envoy also uses max_interval as the timeout of each attempt.
-        "retry_back_off": {"base_interval": "0.01s", "max_interval": _patience(gateway)},
+        "retry_back_off": {"base_interval": "0.01s", "max_interval": _patience(gateway, 1)},
         "retry_host_predicate": [{"name": "other-worker", "typed_config": other}],
-        "host_selection_retry_max_attempts": 4,
+        "host_selection_retry_max_attempts": 16,
     }
     return {"retry_policy": policy}
 
 
-def _ejection() -> Value:
-    """Return when Envoy avoids a worker: while it can't be reached, but not for a 503 that is its decision."""
-    return {
-        "split_external_local_origin_errors": True,
-        "consecutive_local_origin_failure": 2,
-        "enforcing_consecutive_5xx": 0,
-        "enforcing_success_rate": 0,
-        "max_ejection_percent": 100,
+def _health(is_grpc: bool) -> Value:
+    """Return the settings by which Envoy avoids the replicas that are not ready, unless none is."""
+    check: Value = {
+        "timeout": "2s",
         "interval": "1s",
-        "base_ejection_time": "5s",
-        "max_ejection_time": "30s",
+        "no_traffic_interval": "1s",
+        "unhealthy_threshold": 2,
+        "healthy_threshold": 1,
+    }
+    check |= {"grpc_health_check": {}} if is_grpc else {"http_health_check": {"path": READY_PATH}}
+    return {
+        "health_checks": [check],
+        "common_lb_config": {"healthy_panic_threshold": {"value": 1}},
+        "ignore_health_on_host_removal": True,
     }
 
 
-def _patience(gateway: Gateway) -> str:
+def _patience(gateway: Gateway, attempts: int = ATTEMPTS) -> str:
     """Return how long Envoy waits for a decision. A busy machine needs some time for a large body."""
-    return f"{1 + gateway.body_bytes // (4 << 20)}s"
+    return f"{attempts * (2 + gateway.body_bytes // (16 << 20))}s"
 
 
 def _asked_over_http(gateway: Gateway, pool: str) -> Value:
@@ -534,7 +558,7 @@ def _cluster(name: str, addresses: Iterable[Address], is_grpc: bool = False) -> 
         "name": name,
         "type": "STATIC" if all(_is_ip(host) for host, _ in listed) else "STRICT_DNS",
         "connect_timeout": "1s",
-        "circuit_breakers": {"thresholds": [dict.fromkeys(BREAKERS, OPEN_REQUESTS)]},
+        "circuit_breakers": {"thresholds": [dict.fromkeys((*BREAKERS, "max_retries"), OPEN_REQUESTS)]},
         "load_assignment": {
             "cluster_name": name,
             "endpoints": [{"lb_endpoints": [{"endpoint": {"address": _socket(address)}} for address in listed]}],
@@ -543,11 +567,13 @@ def _cluster(name: str, addresses: Iterable[Address], is_grpc: bool = False) -> 
     if cluster["type"] == "STRICT_DNS":
         cluster["dns_lookup_family"] = "V4_PREFERRED"
     if is_grpc:
+        # Without pings, the stream of the access log would stay with a hung replica.
+        pings = {"connection_keepalive": {"interval": "2s", "timeout": "8s"}} if name == "muster" else {}
         options = f"{TYPES}.upstreams.http.v3.HttpProtocolOptions"
         cluster["typed_extension_protocol_options"] = {
             "envoy.extensions.upstreams.http.v3.HttpProtocolOptions": {
                 "@type": options,
-                "explicit_http_config": {"http2_protocol_options": {}},
+                "explicit_http_config": {"http2_protocol_options": pings},
             }
         }
     return cluster

@@ -11,7 +11,7 @@ from muster_gateway.endpoints.envoy_parts import Part, type_of
 from muster_gateway.policies.policy_documents import PolicySpec
 
 DEFAULT_BREAKER, DEFAULT_IDLE_S, CLIENT_S = 1024, 300.0, 600.0
-CHART_PORTS = (443, 9450, *range(9460, 9524))
+CHART_PORTS = (443, 9450, 9451, *range(9460, 9524))
 GRPC_LOG = ".HttpGrpcAccessLogConfig"
 
 
@@ -128,7 +128,8 @@ def _of_cluster(cluster: Part, holds_requests: bool) -> Iterator[Fault]:
         yield Fault((*cluster.place, "circuit_breakers"), problem, remedy)
     addresses = (part.at("socket_address") for part in envoy_parts.walk(cluster, is_dump=False))
     is_chart = any(
-        str(each.get("address")).startswith("muster-gateway.") and each.get("port_value") in CHART_PORTS
+        str(each.get("address")).startswith(("muster-gateway.", "muster-gateway-replicas."))
+        and each.get("port_value") in CHART_PORTS
         for each in addresses
     )
     if is_chart and not (cluster.get("transport_socket") or cluster.get("transport_socket_matches")):

@@ -156,7 +156,7 @@ class PoolWatches:
                 except errors.ApiError:  # the kind is gone
                     mirror.items = {}
             is_logged = True
-            mirror.is_settled, mirror.stale_since = True, None
+            mirror.is_settled, mirror.stale_since, mirror.is_reported = True, None, False
             self._changed.set()
             await self._versions.wait(ABSENT_S)
 

@@ -16,8 +16,8 @@ Use = Literal["taken", "used up", "unknown"]
 class Uses(Protocol):
     """Counts them."""
 
-    def take(self, ticket: str, answer: Answer, taken: Callable[[Use], None]) -> None:
-        """Take one use of an approval, and call `taken` with what came of it."""
+    def take(self, ticket: str, answer: Answer, taken: Callable[[Use], None], request_id: str = "") -> None:
+        """Take one use of an approval, and call `taken` with what came of it. Retries of one request share a use."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +26,7 @@ class TableUses:
 
     table: rate_limits.RateTable
 
-    def take(self, ticket: str, answer: Answer, taken: Callable[[Use], None]) -> None:
+    def take(self, ticket: str, answer: Answer, taken: Callable[[Use], None], request_id: str = "") -> None:
         """Take one use; `taken` is called at once."""
         bucket = rate_limits.Bucket(size=answer.uses, per_s=0.0)
-        taken("used up" if self.table.take(f"{ticket} {answer.until}", bucket, time.time()) else "taken")
+        taken("used up" if self.table.take(f"{ticket} {answer.until}", bucket, time.time(), request_id) else "taken")

@@ -21,6 +21,9 @@ QUOTE = "put the whole expression in single quotes"
 NO_RULE = policy_documents.Rule(name="none", when="true", effect="deny", reason="no rule of the policy allows it")
 AMBIGUOUS = policy_documents.Rule(name="ambiguous", when="true", effect="deny")
 
+FOREIGN_POOL = "(pool)"
+"""Stands for the rule where the rules allow a request, but its pool is another tenant's."""
+
 
 @dataclass(frozen=True, slots=True)
 class Verdict:

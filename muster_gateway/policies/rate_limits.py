@@ -12,6 +12,7 @@ from pathlib import Path
 from muster_gateway import shared_tables
 
 SLOT = struct.Struct("<Qdd")  # key, tokens, time of the last look
+TAKEN = struct.Struct("<Q")  # a recent request that took a token; these slots follow the buckets
 SLOTS = 1 << 16
 PROBES = 8
 
@@ -32,18 +33,32 @@ class RateTable(shared_tables.SharedTable):
     """
 
     def __init__(self, path: Path) -> None:
-        super().__init__(path, SLOT.size * SLOTS)
+        super().__init__(path, (SLOT.size + TAKEN.size) * SLOTS)
 
-    def take(self, key: str, bucket: Bucket, now: float) -> float:
-        """Take a token and return 0, or return the seconds after which there will be one (infinity for never)."""
-        number = shared_tables.number(key)
+    def take(self, key: str, bucket: Bucket, now: float, request_id: str = "") -> float:
+        """Take a token and return 0, or return the seconds after which there will be one (infinity for never).
+
+        All retries with one `request_id` take one token together.
+        """
+        number, (own, request) = shared_tables.number(key), _taken(key, request_id)
         with self:
+            if request_id and TAKEN.unpack_from(self._table, own) == (request,):
+                return 0.0
             place, tokens = self._find(number, bucket, now)
-            left = tokens - 1 if tokens >= 1 else tokens
-            SLOT.pack_into(self._table, place, number, left, now)
+            SLOT.pack_into(self._table, place, number, tokens - 1 if tokens >= 1 else tokens, now)
+            if tokens >= 1:
+                TAKEN.pack_into(self._table, own, request)
         if tokens >= 1:
             return 0.0
         return (1 - tokens) / bucket.per_s if bucket.per_s else float("inf")
+
+    def refund(self, key: str, bucket: Bucket, now: float, request_id: str = "") -> None:
+        """Put back the token that a request took."""
+        number = shared_tables.number(key)
+        with self:
+            place, tokens = self._find(number, bucket, now)
+            SLOT.pack_into(self._table, place, number, tokens + 1, now)
+            TAKEN.pack_into(self._table, _taken(key, request_id)[0], 0)
 
     def _find(self, number: int, bucket: Bucket, now: float) -> tuple[int, float]:
         """Return the place of a bucket and its tokens."""
@@ -57,3 +72,9 @@ class RateTable(shared_tables.SharedTable):
             if quiet > longest:
                 oldest, longest = place, quiet
         return oldest, bucket.size
+
+
+def _taken(key: str, request_id: str) -> tuple[int, int]:
+    """Return where a request is noted, and its number."""
+    number = shared_tables.number(f"{key} {request_id}")
+    return SLOT.size * SLOTS + number % SLOTS * TAKEN.size, number

@@ -116,20 +116,23 @@ class KeySet:
     ----------
     until : float
         When the keys are too old to count, in seconds since 1970.
+    owner : str
+        Their issuer or trust domain.
     """
 
     keys: Mapping[tuple[str, str], Any]
     until: float
+    owner: str = ""
 
     @classmethod
-    def load(cls, keys: JwkSet, until: float, uses: Iterable[str | None]) -> KeySet:
+    def load(cls, keys: JwkSet, until: float, uses: Iterable[str | None], owner: str = "") -> KeySet:
         """Read the keys for some uses; entries of kinds that are not known are left out, as RFC 7517 asks."""
         chosen = [key for key in keys if key.get("use") in uses]
         named = {name: value for key in chosen for name, value in _usable(key)}
         algorithms = [algorithm for _, algorithm in named]
         # An issuer may leave the ID out of its tokens while only one of its keys fits (OpenID Connect Core, 10.1).
         alone = {("", name[1]): value for name, value in named.items() if algorithms.count(name[1]) == 1}
-        return cls(alone | named, until)
+        return cls(alone | named, until, owner)
 
     def check_age(self, now: float) -> None:
         """Return if the keys still count.
@@ -165,7 +168,9 @@ class KeySet:
         else:
             keys = [key for key in (self.keys.get((token.key_id, token.algorithm)),) if key is not None]
         if not keys:
-            raise UnknownPrincipal("unknown-key", "the token is signed with a key that its issuer does not publish")
+            raise UnknownPrincipal(
+                "unknown-key", "the token is signed with a key that its issuer does not publish", self.owner
+            )
         if not any(VERIFIERS[token.algorithm].verify(token.signed, key, token.signature) for key in keys):
             raise UnknownPrincipal("bad-signature", "the signature of the token is wrong")
 

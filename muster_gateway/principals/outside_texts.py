@@ -15,7 +15,10 @@ from muster_gateway.principals.trust_documents import KeySource
 from scheduler.common.apiserver import client
 
 FILE_S, CONFIG_MAP_S, ADDRESS_S = 2.0, 30.0, 60.0
-"""How often a source is read again. A key set is not asked again for a key that it lacks: any client could cause that."""
+"""How often a source is read again."""
+
+REQUESTED_S = 5.0
+"""The least time between two reads for an unknown key ID, which any client can cause."""
 
 ANSWER_S = 10.0
 LARGEST = 4 << 20

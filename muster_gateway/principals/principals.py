@@ -82,6 +82,8 @@ class Credentials:
         then.
     verified : mapping
         Claims of a token that the gateway has verified itself and not passed on.
+    request_id : str
+        Made by the gateway, and the same in each retry of one check; "" if the gateway makes none.
     """
 
     peer: str = ""
@@ -92,6 +94,7 @@ class Credentials:
     target: tuple[str, str, str] = field(default=("", "", ""), compare=False)
     is_described: bool = False
     verified: Mapping[str, Any] = field(default_factory=dict)
+    request_id: str = field(default="", compare=False)
 
 
 class UnknownPrincipal(ValueError):
@@ -103,9 +106,12 @@ class UnknownPrincipal(ValueError):
         One word for metrics, such as ``expired``; the message says more and never holds a credential.
     token_error : str
         What OAuth calls it (RFC 6750, 3.1); "" where the client's token is not the reason.
+    key_owner : str
+        The issuer or trust domain whose known keys lack the token's; "" for other reasons.
     """
 
-    def __init__(self, reason: str, message: str) -> None:
+    def __init__(self, reason: str, message: str, key_owner: str = "") -> None:
         super().__init__(message)
         self.reason = reason
         self.token_error = ""
+        self.key_owner = key_owner

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass, field
@@ -21,6 +22,7 @@ from scheduler.common.apiserver.backoffs import Backoff
 log = structlog.get_logger()
 
 LEAST_HOLD_S = 60.0
+POLL_S = 0.1
 PAUSES = Backoff(0.5, 30.0, jitter=0.3)
 
 Kind = Literal["trustDomains", "issuers", "imageSignatures"]
@@ -38,7 +40,21 @@ class _Known:
     hold_s: float
     sets: dict[Owner, dict[str, Any]]
     awaited: set[Owner]
+    is_requested: Callable[[str], bool]
     changed: asyncio.Event = field(default_factory=asyncio.Event)
+    requested_at: dict[Owner, float] = field(default_factory=dict)
+
+    async def pause(self, owner: Owner, seconds: float) -> None:
+        """Wait until a source is due, or until a worker misses one of its keys."""
+        clock = asyncio.get_running_loop().time
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await asyncio.sleep(self.requested_at.get(owner, -math.inf) + outside_texts.REQUESTED_S - clock())
+                while True:
+                    if self.is_requested(owner[1]):
+                        self.requested_at[owner] = clock()
+                        return
+                    await asyncio.sleep(POLL_S)
 
     def learn(self, owner: Owner, place: str, answer: Answer) -> None:
         content, lasting_s = answer
@@ -77,6 +93,7 @@ async def follow(
     publish: Publish,
     hold_s: float = 86_400.0,
     last: Mapping[str, Any] | None = None,
+    is_requested: Callable[[str], bool] = lambda owner: False,
 ) -> None:
     """Follow the sources of a policy until cancelled, and publish all keys whenever some have changed.
 
@@ -86,6 +103,8 @@ async def follow(
         How long the last keys of a source count while it is away; at least a minute.
     last : mapping, optional
         What was published last: sources that are away when the keeper starts go on with it.
+    is_requested : callable
+        Whether a key of an issuer or trust domain was missed since the last call.
 
     Notes
     -----
@@ -95,7 +114,7 @@ async def follow(
     sources |= {("issuers", issuer.issuer): issuer.keys for issuer in trust.issuers}
     sources |= {("imageSignatures", source.place): source for source in trust.image_signatures}
     hold_s = max(hold_s, LEAST_HOLD_S)
-    known = _Known(hold_s, _still_right(last or {}, sources), set(sources))
+    known = _Known(hold_s, _still_right(last or {}, sources), set(sources), is_requested)
     async with aiohttp.ClientSession(trust_env=True) as session, asyncio.TaskGroup() as group:
         for owner, source in sources.items():
             group.create_task(_follow(owner, source, Outside(api, session), known))
@@ -117,7 +136,7 @@ async def _follow(owner: Owner, source: KeySource, outside: Outside, known: _Kno
     failures = 0
     while True:
         try:
-            async for answer in _answers(owner, source, outside):
+            async for answer in _answers(owner, source, outside, known):
                 if failures:
                     log.info("a source of the policy can be read again", of=owner[1])
                 failures = 0
@@ -131,14 +150,14 @@ async def _follow(owner: Owner, source: KeySource, outside: Outside, known: _Kno
                     cause=_cause(error),
                 )
             known.heard(owner)
-        await asyncio.sleep(PAUSES.pause_s(failures))
+        await known.pause(owner, PAUSES.pause_s(failures))
 
 
 def _cause(error: Exception) -> str:
     return f"{type(error).__name__}: {error}"
 
 
-async def _answers(owner: Owner, source: KeySource, outside: Outside) -> AsyncIterator[Answer]:
+async def _answers(owner: Owner, source: KeySource, outside: Outside, known: _Known) -> AsyncIterator[Answer]:
     """Yield what a source says, each time that it is read."""
     kind, name = owner
     if source.workload_api:
@@ -147,4 +166,4 @@ async def _answers(owner: Owner, source: KeySource, outside: Outside) -> AsyncIt
     while True:
         text, lasting_s = await outside_texts.read(source, outside)
         yield {"text": text.decode()} if kind == "imageSignatures" else {"keys": key_sets.read(text)}, lasting_s
-        await asyncio.sleep(lasting_s)
+        await known.pause(owner, lasting_s)

@@ -62,15 +62,26 @@ class TrustStore:
         domains, issuers = {}, {}
         for domain in trust.trust_domains:
             keys, until = _published(bundles, "trustDomains", domain.name)
-            tokens = key_sets.KeySet.load(keys, until, ("jwt-svid",))
+            tokens = key_sets.KeySet.load(keys, until, ("jwt-svid",), domain.name)
             domains[domain.name] = KnownDomain(tokens, tuple(key_sets.roots(keys)), domain.bearer_tokens)
         for issuer in trust.issuers:
             keys, until = _published(bundles, "issuers", issuer.issuer)
             audiences = frozenset((*trust.audiences, *issuer.audiences))
-            issuers[issuer.issuer] = KnownIssuer(issuer, key_sets.KeySet.load(keys, until, (None, "sig")), audiences)
+            issuers[issuer.issuer] = KnownIssuer(
+                issuer, key_sets.KeySet.load(keys, until, (None, "sig"), issuer.issuer), audiences
+            )
         gateways = frozenset(trust.gateways)
         by_digest = {key.sha256: key for key in trust.api_keys}
         return cls(frozenset(trust.audiences), gateways, trust.delegation_depth, domains, issuers, api_keys=by_digest)
+
+    @property
+    def until(self) -> float:
+        """Return when the last keys are too old to count; never if no keys are needed to recognise somebody."""
+        sets = [
+            *(domain.tokens for domain in self.domains.values()),
+            *(issuer.keys for issuer in self.issuers.values()),
+        ]
+        return max(keys.until for keys in sets) if sets and not self.api_keys else float("inf")
 
     def domain(self, name: str) -> KnownDomain:
         """Return a trust domain of the policy.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import os
 import shutil
 import time
@@ -26,6 +27,7 @@ from muster_gateway.workers import (
     approval_objects,
     audit_logs,
     certificates,
+    key_requests,
     operations,
     policy_files,
     state_files,
@@ -141,7 +143,9 @@ class Keeper:
         if former is None or former.document.spec.trust != policy.document.spec.trust:
             if self._trust is not None:
                 self._trust.cancel()
-            self._keys = self._keys or state_files.read(self.run_folder, "trust")
+            self._keys = (
+                self._keys or state_files.read(self.run_folder, "trust") or state_files.read(self.audit.folder, "trust")
+            )
             self._trust = asyncio.create_task(self._follow_keys(policy), name="keys")
         self._has_policy.set()
 
@@ -151,8 +155,16 @@ class Keeper:
         def publish(keys: Mapping[str, Any]) -> None:
             self._keys = keys
             self.publish("trust", keys, time.time())
+            try:  # a new pod has a new run folder, but the same disk
+                state_files.publish(self.audit.folder, "trust", keys, time.time())
+            except OSError as error:
+                log.warning("the keys can't be stored for the next start", problem=str(error))
 
-        await trust_sources.follow(spec.trust, self.api, publish, spec.degradation.identity_provider_s, self._keys)
+        hold_s, is_requested = (
+            spec.degradation.identity_provider_s,
+            functools.partial(key_requests.take, self.run_folder),
+        )
+        await trust_sources.follow(spec.trust, self.api, publish, hold_s, self._keys, is_requested)
 
     async def _follow_endpoints(self) -> None:
         if self.api is not None:

@@ -23,7 +23,7 @@ def app(supervisor: supervisors.Supervisor, registry: prometheus_client.Collecto
     async def readyz(request: Request) -> Response:
         if supervisor.is_ready:
             return Response(b"ok\n", media_type=TEXT)
-        return Response(b"workers are starting\n", 503, media_type=TEXT)
+        return Response(b"a worker is starting, hangs or cannot decide; see the log\n", 503, media_type=TEXT)
 
     async def metrics(request: Request) -> Response:
         workers = prometheus_client.CollectorRegistry()

@@ -27,6 +27,7 @@ class Endings:
 
     used: used_tokens.UsedTokens
     uids: frozenset[str] = frozenset()
+    request_id: str = ""
 
     def is_gone(self, uid: str) -> bool:
         """Return whether a pod has ended."""
@@ -34,7 +35,7 @@ class Endings:
 
     def take(self, name: str, until: float, now: float) -> None:
         """Return if what counts once is used for the first time; raise `UnknownPrincipal` afterwards."""
-        self.used.take(name, until, now)
+        self.used.take(name, until, now, self.request_id)
 
 
 @dataclass(slots=True, eq=False)
@@ -45,12 +46,15 @@ class PublishedKnowledge:
     ----------
     hints : Hints or None
         None until endpoints were published.
+    keys_until : float
+        When the last keys are too old to count.
     """
 
     hooks: webhooks.Webhooks
     endings: Endings
     known: knowledge.Knowledge = field(default_factory=knowledge.Knowledge)
     hints: hints.Hints | None = None
+    keys_until: float = 0.0
     _bundles: Mapping[str, Any] = field(default_factory=lambda: NO_KEYS)
     _view: Mapping[str, Any] | None = None
 
@@ -104,9 +108,10 @@ class PublishedKnowledge:
         )
 
         def authenticate(credentials: Credentials, now: float) -> Principal:
-            return authentications.authenticate(store, credentials, endings, now)
+            own = Endings(endings.used, endings.uids, credentials.request_id)
+            return authentications.authenticate(store, credentials, own, now)
 
-        self.known.authenticate = authenticate
+        self.known.authenticate, self.keys_until = authenticate, store.until
 
     def _choose(self) -> None:
         """Choose endpoints by the present policy and view."""

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import sys
+import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -25,6 +26,8 @@ LONG_S = 30.0
 
 TRIES = 5
 STOP_S = 10.0
+HUNG_S = 10.0
+"""A worker that has not reported for this long is not ready."""
 
 log = structlog.get_logger()
 
@@ -53,8 +56,11 @@ class Supervisor:
 
     @property
     def is_ready(self) -> bool:
-        """Return whether all workers answer."""
-        return all(path.exists() for path in self._ready.values())
+        """Return whether all workers can decide."""
+        try:
+            return all(time.time() - path.stat().st_mtime < HUNG_S for path in self._ready.values())
+        except FileNotFoundError:
+            return False
 
     async def run(self) -> None:
         """Keep all workers until cancelled.

@@ -30,7 +30,16 @@ from muster_gateway.principals.possession import used_tokens
 from muster_gateway.protocols.access_log import access_log_pb2_grpc
 from muster_gateway.protocols.authz import authz_pb2_grpc
 from muster_gateway.protocols.ext_proc import ext_proc_pb2_grpc
-from muster_gateway.workers import approval_counts, certificates, meters, published_knowledge, state_files, tickets
+from muster_gateway.workers import (
+    approval_counts,
+    certificates,
+    key_requests,
+    meters,
+    published_knowledge,
+    readiness,
+    state_files,
+    tickets,
+)
 from scheduler.common import tasks
 from scheduler.common.telemetry import logs
 
@@ -40,7 +49,7 @@ HEADERS_BYTES = 1 << 20
 """The size allowance for everything in a check request other than the body."""
 
 KNOWN_S = 10.0
-"""A worker is ready when it knows endpoints and keys, or after this: some requests need none."""
+"""A worker waits this long for endpoints and keys before it first reports its readiness."""
 
 log = structlog.get_logger()
 
@@ -79,15 +88,18 @@ class Worker:
             tickets.Tickets(run_folder / tickets.FOLDER).ask,
             self.config.replicas,
             decided,
+            key_requests.KeyRequests(run_folder, published.known).hold,
         )
+        ready = readiness.Readiness(published, journal)
         services = _Services(
             envoy_checks.Authorization(decider),
             endpoint_hooks.ExternalProcessor(lambda: published.hints),
-            access_logs.AccessLogs(served.served),
+            access_logs.AccessLogs(served.served, lambda: not ready.problem),
+            ready,
         )
         servers = [self._envoy_server(services, port, is_shared) for port, is_shared in self._ports()]
         address = self.config.host, self.config.http_port
-        web = http_programs.server(decider, address, certificates.files(self.config), hooks.routes())
+        web = http_programs.server(decider, address, certificates.files(self.config), [ready.route(), *hooks.routes()])
         try:
             async with asyncio.TaskGroup() as group:
                 for server in servers:
@@ -99,7 +111,7 @@ class Worker:
                     await asyncio.sleep(0.01)
                 gc.collect()
                 gc.freeze()  # a look at all that was loaded would hold requests up for 50 ms, again and again
-                (run_folder / f"ready-{self.number}").touch()
+                group.create_task(ready.report(run_folder / f"ready-{self.number}"))
                 log.info("answering", worker=self.number, pid=os.getpid())
         finally:
             web.should_exit = True
@@ -119,7 +131,11 @@ class Worker:
     def _envoy_server(self, services: _Services, port: int, is_shared: bool) -> grpc.aio.Server:
         longest = bodies.LONGEST + HEADERS_BYTES
         server = grpc.aio.server(
-            options=[("grpc.so_reuseport", int(is_shared)), ("grpc.max_receive_message_length", longest)]
+            options=[
+                ("grpc.so_reuseport", int(is_shared)),
+                ("grpc.max_receive_message_length", longest),
+                ("grpc.http2.max_ping_strikes", 0),  # Envoy finds a hung worker by pings
+            ]
         )
         services.add_to(server)
         certificates.listen(server, self.config.host, port, certificates.files(self.config))
@@ -141,12 +157,14 @@ class _Services:
     authorization: envoy_checks.Authorization
     processor: endpoint_hooks.ExternalProcessor
     logs: access_logs.AccessLogs
+    ready: readiness.Readiness
 
     def add_to(self, server: grpc.aio.Server) -> None:
         """Let a server offer them."""
         authz_pb2_grpc.add_AuthorizationServicer_to_server(self.authorization, server)
         ext_proc_pb2_grpc.add_ExternalProcessorServicer_to_server(self.processor, server)
         access_log_pb2_grpc.add_AccessLogServiceServicer_to_server(self.logs, server)
+        server.add_generic_rpc_handlers((self.ready.service(),))
 
 
 async def _until_left_alone(task: asyncio.Task[None]) -> None:

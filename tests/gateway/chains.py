@@ -10,7 +10,7 @@ import json
 import sys
 import time
 import urllib.request
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -130,13 +130,14 @@ def cluster(port: int) -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def running(
+def running(  # noqa: PLR0913
     folder: Path,
     picker: int = 0,
     models: int = 0,
     policy: str = POLICY,
     settings: tuple[str, ...] = (),
     over_http: bool = False,
+    others: Sequence[tuple[int, int]] = (),
     **envoy_settings: Any,
 ) -> Iterator[Chain]:
     """Run a chain until the end of the block.
@@ -151,6 +152,8 @@ def running(
         Further options of ``muster-gateway run``; one that names an API server takes the place of the file.
     over_http : bool
         Whether Envoy asks over HTTP instead of gRPC.
+    others : sequence of tuple
+        The gRPC port and the HTTP port of each further replica, which the caller starts.
     envoy_settings
         Further fields of `envoy_configs.Gateway`.
     """
@@ -189,8 +192,8 @@ def running(
         config = envoy_configs.bootstrap(
             envoy_configs.Gateway(
                 listener=("127.0.0.1", clients),
-                workers=tuple(("127.0.0.1", port) for port in own),
-                over_http=(("127.0.0.1", web),) if over_http else (),
+                workers=tuple(("127.0.0.1", port) for port in (*own, *(other[0] for other in others))),
+                over_http=tuple(("127.0.0.1", port) for port in (web, *(other[1] for other in others)) if over_http),
                 servers=tuple((address, models) for address in SERVERS),
                 picker=("127.0.0.1", picker) if picker else None,
                 pool=POOL,

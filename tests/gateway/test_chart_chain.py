@@ -146,6 +146,7 @@ def started(folder: Path) -> Iterator[Site]:
             folder,
             *(f"--listener=127.0.0.1:{first}", "--tls", str(own.cert), str(own.key), f"--muster-ca={ca}"),
             *(f"--worker=127.0.0.1:{replica.worker}" for replica in running),
+            *(f"--over-http=127.0.0.1:{replica.http}" for replica in running),
             *(f"--server={address}:{models}" for address in chains.SERVERS),
             *(f"--pool={chains.POOL}", f"--picker=127.0.0.1:{picker}", f"--mcp-server=127.0.0.1:{tools}"),
         )

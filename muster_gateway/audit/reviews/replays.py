@@ -54,6 +54,8 @@ def by_rules(record: Mapping[str, Any], policy: str) -> str | None:
         tuple(principal.get("actors") or ()),
         claims=principal.get("claims") or {},
     )
+    if record.get("rule") == compiled_policies.FOREIGN_POOL:
+        return "denied"
     verdict = _compiled(policy).verdict(who, GatewayRequest(**{name: request[name] for name in _READ & request.keys()}))
     before: str = record["outcome"]
     if verdict.reason:

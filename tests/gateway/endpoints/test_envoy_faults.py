@@ -304,7 +304,8 @@ def test_the_printed_example_is_right(tmp_path, capsys):
 def test_the_example_needs_neither_pool_nor_picker_and_finds_the_chart(capsys):
     assert cli.main(["envoy", "example", "--server", "tools.ml:80", "--muster-ca", "ca.crt"]) == 0
     printed = yaml.safe_load(capsys.readouterr().out)
-    assert "hint" not in filters(printed) and "address: muster-gateway.muster-system.svc" in yaml.dump(printed)
+    assert "hint" not in filters(printed) and "address: muster-gateway-replicas.muster-system.svc" in yaml.dump(printed)
+    assert "http_service" in filters(printed)["authorisation"]
     assert cli.main(["envoy", "example", "--server", "tools.ml:80", "--picker", "epp:9002"]) == 2
 
 

@@ -16,6 +16,21 @@ spec:
     - {name: worker-{{ $number }}, port: {{ add 9460 $number }}, targetPort: worker-{{ $number }}}
     {{- end }}
 ---
+# Envoy finds each replica here. It checks their health itself, and if none is ready, it still gets the decisions that are possible.
+apiVersion: v1
+kind: Service
+metadata:
+  name: muster-gateway-replicas
+  namespace: {{ .Release.Namespace }}
+  labels: {app.kubernetes.io/name: muster-gateway}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: muster-gateway}
+  ports:
+    - {name: https, port: 9451, targetPort: http}
+    - {name: envoy, port: 9450, targetPort: envoy}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
