@@ -3,12 +3,15 @@
 The expressions say what `pool_members` and `gpu_requirements` say; a test holds both against a real API server. An admission
 policy can't check signatures and keeps no record. It gives pods no decision id either, since CEL has no request id; the
 scheduler gives one to those that it places.
+
+The objects for requirements exist also while the policy has none, and then match no pod. So applying them ends earlier
+requirements, and the gateway can fill in later ones without the permission to create objects.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from muster_gateway.admission import gpu_requirements
 from muster_gateway.policies.policy_documents import GatewayPolicy, PolicySpec, Requirements
@@ -21,6 +24,7 @@ ADMISSION = "admissionregistration.k8s.io/v1"
 MUTATE_PATH, VALIDATE_PATH = "/admission/mutate-pods", "/admission/validate-pods"
 APPROVALS_PATH = "/admission/validate-approvals"
 SERVICE = "muster-gateway"
+NAMESPACE = "muster-system"
 TIMEOUT_S = 5
 
 CREATED = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}
@@ -37,9 +41,9 @@ ANSWERED = {
 }
 
 
-def policies(policy: GatewayPolicy) -> list[JsonDict]:
+def policies(policy: GatewayPolicy, namespace: str = NAMESPACE) -> list[JsonDict]:
     """Return the admission policies with their bindings, for servers with MutatingAdmissionPolicy v1 (1.36 and later)."""
-    return [*pool_policy(policy.spec), *requirement_policy(policy.spec)]
+    return [*pool_policy(policy.spec), *requirement_policy(policy.spec, namespace)]
 
 
 def webhooks(policy: GatewayPolicy, namespace: str, signatures_only: bool = False) -> list[JsonDict]:
@@ -59,10 +63,9 @@ def webhooks(policy: GatewayPolicy, namespace: str, signatures_only: bool = Fals
         hook["matchConditions"] = [{"name": "not-of-muster", "expression": _others(namespace)}]
         made.append(_object("MutatingWebhookConfiguration", POOLS) | {"webhooks": [hook]})
     required = [item for item in spec.requirements if item.image_keys or not signatures_only]
-    if required:
-        hook = _webhook("requirements.muster.dev", namespace, VALIDATE_PATH, CHANGED)
-        hook["matchConditions"] = _conditions(item for requirement in required for item in requirement.namespaces)
-        made.append(_object("ValidatingWebhookConfiguration", REQUIREMENTS) | {"webhooks": [hook]})
+    hook = _webhook("requirements.muster.dev", namespace, VALIDATE_PATH, CHANGED)
+    hook["matchConditions"] = _conditions(required, namespace)
+    made.append(_object("ValidatingWebhookConfiguration", REQUIREMENTS) | {"webhooks": [hook]})
     if not signatures_only:
         hook = _webhook("approvals.muster.dev", namespace, APPROVALS_PATH, [ANSWERED])
         made.append(_object("ValidatingWebhookConfiguration", APPROVALS) | {"webhooks": [hook]})
@@ -204,7 +207,9 @@ variables.priorityClass == ''
 def _images(pod: str) -> str:
     kinds = ("containers", "initContainers", "ephemeralContainers")
     image = "has(c.image) ? c.image : ''"
-    return "\n+ ".join(f"(has({pod}.spec.{kind}) ? {pod}.spec.{kind}.map(c, {image}) : [])" for kind in kinds)
+    lists = dict.fromkeys(kinds, f"map(c, {image})")
+    lists["volumes"] = "filter(v, has(v.image)).map(v, has(v.image.reference) ? v.image.reference : '')"
+    return "\n+ ".join(f"(has({pod}.spec.{kind}) ? {pod}.spec.{kind}.{images} : [])" for kind, images in lists.items())
 
 
 def _asks(kind: str) -> str:
@@ -224,19 +229,20 @@ HAS_NEW_IMAGES = (
 )
 
 
-def _conditions(namespaces: Iterable[str]) -> list[JsonDict]:
+def _conditions(required: Sequence[Requirements], namespace: str) -> list[JsonDict]:
     """Return for which pods there is something to check; without them each change of each pod would wait for it."""
+    # The cluster's own pods and Muster's have to start while the webhook is down.
+    is_system = f"request.namespace in ['kube-system', {_text(namespace)}]"
+    without_gpus = f"{_is_in([item for item in required if item.all_pods])} && !({is_system})"
     return [
-        {"name": "namespace", "expression": _matches("request.namespace", gpu_requirements.any_of(namespaces))},
-        {"name": "asks-for-gpus", "expression": ASKS_FOR_GPUS},
+        {"name": "namespace", "expression": _is_in(required)},
+        {"name": "is-covered", "expression": f"({without_gpus})\n|| {ASKS_FOR_GPUS}"},
         {"name": "has-new-images", "expression": HAS_NEW_IMAGES},
     ]
 
 
-def requirement_policy(spec: PolicySpec) -> list[JsonDict]:
+def requirement_policy(spec: PolicySpec, namespace: str = NAMESPACE) -> list[JsonDict]:
     """Return the policy that refuses pods which lack something, and its binding."""
-    if not spec.requirements:
-        return []
     policy = _object("ValidatingAdmissionPolicy", REQUIREMENTS)
     message = (
         "'pod ' + (has(object.metadata.name) && object.metadata.name != '' ? object.metadata.name"
@@ -246,12 +252,12 @@ def requirement_policy(spec: PolicySpec) -> list[JsonDict]:
     policy["spec"] = {
         "failurePolicy": "Fail",
         "matchConstraints": {"resourceRules": CHANGED},
-        "matchConditions": _conditions(item for requirement in spec.requirements for item in requirement.namespaces),
+        "matchConditions": _conditions(spec.requirements, namespace),
         "variables": [{"name": name, "expression": text} for name, text in _requirement_variables(spec).items()],
         "validations": [
             {
                 "expression": "size(variables.lacks) == 0",
-                "message": "the pod lacks what its namespace requires of pods with GPUs",
+                "message": "the pod lacks what its namespace requires",
                 "messageExpression": message,
                 "reason": "Forbidden",
             }
@@ -264,8 +270,8 @@ def requirement_policy(spec: PolicySpec) -> list[JsonDict]:
 
 def _requirement_variables(spec: PolicySpec) -> dict[str, str]:
     """Return the variables; ``lacks`` is the list of `gpu_requirements.faults`."""
-    known = [namespace for item in spec.requirements if item.known_identity for namespace in item.namespaces]
-    signed = [namespace for item in spec.requirements if item.image_keys for namespace in item.namespaces]
+    known = [item for item in spec.requirements if item.known_identity]
+    signed = [item for item in spec.requirements if item.image_keys]
     account = f"spec.serviceAccountName ' + variables.account + ' {gpu_requirements.ACCOUNT}"
     unpinned = f"'image ' + image + ' {gpu_requirements.UNPINNED}'"
     forms = (
@@ -273,13 +279,14 @@ def _requirement_variables(spec: PolicySpec) -> dict[str, str]:
         for form in gpu_requirements.forms(spec)
     )
     lacks = [
-        f"(variables.isNew && {_is_in(known)} && !variables.belongs ? ['{account}'] : [])",
+        f"(variables.isNew && {_applies(known)} && !variables.belongs ? ['{account}'] : [])",
         *(_sandbox(item) for item in spec.requirements if item.runtime_classes),
-        f"({_is_in(signed)} ? variables.images.filter(image, !(image in variables.former)"
+        f"({_applies(signed)} ? variables.images.filter(image, !(image in variables.former)"
         f" && !image.matches({_text(gpu_requirements.DIGEST)})).map(image, {unpinned}) : [])",
     ]
     return {
         "isNew": "request.operation == 'CREATE'",
+        "hasGpus": ASKS_FOR_GPUS,
         "account": "has(object.spec.serviceAccountName) ? object.spec.serviceAccountName : ''",
         "sandbox": "has(object.spec.runtimeClassName) ? object.spec.runtimeClassName : ''",
         "images": _images("object"),
@@ -289,13 +296,17 @@ def _requirement_variables(spec: PolicySpec) -> dict[str, str]:
     }
 
 
-def _is_in(namespaces: Sequence[str]) -> str:
+def _applies(required: Sequence[Requirements]) -> str:
+    return f"(variables.hasGpus ? {_is_in(required)} : {_is_in([item for item in required if item.all_pods])})"
+
+
+def _is_in(required: Sequence[Requirements]) -> str:
+    namespaces = [namespace for item in required for namespace in item.namespaces]
     return _matches("request.namespace", gpu_requirements.any_of(namespaces)) if namespaces else "false"
 
 
 def _sandbox(item: Requirements) -> str:
     classes = ", ".join(map(_text, item.runtime_classes))
-    lack = (
-        f"\"spec.runtimeClassName '\" + variables.sandbox + \"': {gpu_requirements.SANDBOX} \" + [{classes}].join(', ')"
-    )
-    return f"(variables.isNew && {_is_in(item.namespaces)} && !(variables.sandbox in [{classes}]) ? [{lack}] : [])"
+    remedy = _text(f"': {gpu_requirements.sandbox_remedy(item)}")
+    lack = f'"spec.runtimeClassName \'" + variables.sandbox + {remedy}'
+    return f"(variables.isNew && {_applies([item])} && !(variables.sandbox in [{classes}]) ? [{lack}] : [])"

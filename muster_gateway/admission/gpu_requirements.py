@@ -1,4 +1,4 @@
-"""What namespaces require of pods that ask for GPUs: a known identity, signed images, a sandbox; pure.
+"""What namespaces require of pods with GPUs, or of all pods: a known identity, signed images, a sandbox; pure.
 
 `api_server_policies` says the same in CEL, word for word, but for signatures.
 
@@ -31,6 +31,17 @@ def applying(spec: PolicySpec, namespace: str) -> list[Requirements]:
     return [item for item in spec.requirements if re.fullmatch(any_of(item.namespaces), namespace)]
 
 
+def of_pod(pod: Pod, namespace: str, spec: PolicySpec) -> list[Requirements]:
+    """Return the requirements that a pod has to meet."""
+    return [item for item in applying(spec, namespace) if item.all_pods or asks_for_gpus(pod)]
+
+
+def sandbox_remedy(item: Requirements) -> str:
+    """Return what a pod with another runtime class is told."""
+    remedy = "all pods run in a sandbox here, set one of" if item.all_pods else SANDBOX
+    return f"{remedy} {', '.join(item.runtime_classes)}"
+
+
 def any_of(patterns: Iterable[str]) -> str:
     """Return a regular expression for names of which ``*`` stands for any characters; Go reads it the same way."""
     return "|".join(".*".join(re.escape(part) for part in pattern.split("*")) for pattern in patterns)
@@ -48,8 +59,8 @@ def asks_for_gpus(pod: Pod) -> bool:
 
 def new_images(pod: Pod, former: Pod | None) -> list[str]:
     """Return the images that the pod did not have before, each as often as it is there."""
-    known = {container.image for container in former.containers()} if former else set()
-    return [container.image for container in pod.containers() if container.image not in known]
+    known = set(former.images() if former else ())
+    return [image for image in pod.images() if image not in known]
 
 
 def faults(pod: Pod, former: Pod | None, namespace: str, spec: PolicySpec) -> list[str]:
@@ -60,9 +71,7 @@ def faults(pod: Pod, former: Pod | None, namespace: str, spec: PolicySpec) -> li
     former : Pod or None
         The pod before the change; None for a new one.
     """
-    required = applying(spec, namespace)
-    if not required or not asks_for_gpus(pod):
-        return []
+    required = of_pod(pod, namespace, spec)
     lacks = []
     if former is None:
         account = pod.spec.service_account_name
@@ -71,7 +80,7 @@ def faults(pod: Pod, former: Pod | None, namespace: str, spec: PolicySpec) -> li
         sandbox = pod.spec.runtime_class_name or ""
         for item in required:
             if item.runtime_classes and sandbox not in item.runtime_classes:
-                lacks.append(f"spec.runtimeClassName '{sandbox}': {SANDBOX} {', '.join(item.runtime_classes)}")
+                lacks.append(f"spec.runtimeClassName '{sandbox}': {sandbox_remedy(item)}")
     if any(item.image_keys for item in required):
         images = (image for image in new_images(pod, former) if not re.search(DIGEST, image))
         lacks += [f"image {image} {UNPINNED}" for image in images]

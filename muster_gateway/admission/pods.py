@@ -31,6 +31,18 @@ class Container(msgspec.Struct):
     resources: Resources | None = None
 
 
+class ImageSource(msgspec.Struct):
+    """The image of a volume."""
+
+    reference: str = ""
+
+
+class Volume(msgspec.Struct):
+    """A volume of any kind."""
+
+    image: ImageSource | None = None
+
+
 class Spec(msgspec.Struct, rename="camel"):
     """What decides about the pod."""
 
@@ -43,6 +55,7 @@ class Spec(msgspec.Struct, rename="camel"):
     priority_class_name: str = ""
     priority: int | None = None
     preemption_policy: str | None = None
+    volumes: list[Volume] | None = None
 
 
 class Pod(msgspec.Struct):
@@ -60,3 +73,8 @@ class Pod(msgspec.Struct):
         """Yield the containers of all kinds."""
         for listed in (self.spec.containers, self.spec.init_containers, self.spec.ephemeral_containers):
             yield from listed or ()
+
+    def images(self) -> list[str]:
+        """Return the images of containers and volumes."""
+        mounted = [volume.image.reference for volume in self.spec.volumes or () if volume.image]
+        return [container.image for container in self.containers()] + mounted

@@ -1,4 +1,4 @@
-"""The webhooks of the API server: pods of pools are marked, pods with GPUs are held against what their namespace requires.
+"""The webhooks of the API server: pods of pools are marked, and pods are held against what their namespace requires.
 
 Each verdict is on record before it is given. A dry run leaves no record.
 """
@@ -112,9 +112,9 @@ class Webhooks:
         spec = policy.document.spec
         pod = reviews.decoded(asked.object, Pod, "request.object")
         former = reviews.decoded(asked.old_object, Pod, "request.oldObject") if asked.operation == "UPDATE" else None
-        required = gpu_requirements.applying(spec, asked.namespace)
+        required = gpu_requirements.of_pod(pod, asked.namespace, spec)
         images = gpu_requirements.new_images(pod, former)
-        if not required or not images or not gpu_requirements.asks_for_gpus(pod):
+        if not required or not images:
             return admission_review.allowed(asked.uid)
         lacks = gpu_requirements.faults(pod, former, asked.namespace, spec)
         if not lacks:  # a registry need not be asked about a pod that is refused anyway
@@ -171,7 +171,7 @@ class _Verdict:
                 "operation": asked.operation,
                 "service_account": pod.spec.service_account_name,
                 "runtime_class": pod.spec.runtime_class_name or "",
-                "images": [container.image for container in pod.containers()],
+                "images": pod.images(),
             },
         }
 

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from muster_gateway.authorisation import bodies, forms
-from muster_gateway.policies import spellings
+from muster_gateway.policies import model_routes, spellings
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
 
@@ -20,12 +20,6 @@ OVERRIDES = frozenset(
     ("x-http-method-override", "x-http-method", "x-method-override", "x-original-url", "x-rewrite-url")
 )
 """Headers by which web frameworks replace the method or the path."""
-
-INFERENCE = re.compile(
-    r"(/v\d/(chat/completions(/batch)?|completions|responses|messages|embed|embeddings|rerank|score|generate|audio/\w+)"
-    r"|^/(invocations|generate|pooling|classify|rerank|score))/?$"
-)
-"""Routes of model servers. To a request that names no model, vLLM answers with the one that it was started with."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,9 +46,9 @@ def read(
         doubt = "a header or query parameter overrides the method or the path; send the request without it"
     unread = body.ambiguous or _disagreement(body, parameters, sent)
     action = body.action
-    is_plain = message.method == "POST" and message.content and body is not bodies.NOT_READ and not (action or unread)
-    if is_plain and INFERENCE.search(path):
-        action, unread = "infer", "the request names no model, so the server would choose one; name it in the body"
+    is_plain = message.method in bodies.WRITING and message.content and body is not bodies.NOT_READ
+    if is_plain and not (action or unread) and model_routes.runs_model(path, bool(pool)):
+        action, unread = "infer", model_routes.UNNAMED
     near = route.get("near", "")
     return GatewayRequest(
         method=message.method,

@@ -123,8 +123,11 @@ class Evaluations:
         texts = {
             key: value if isinstance(value, str) else orjson.dumps(value).decode() for key, value in context.items()
         }
+        verb = _text(action, "action", "name")
         request = GatewayRequest(
-            action=_text(action, "action", "name"),
+            action=verb,
+            unread="resource.properties names no model" if verb == "infer" and "model" not in facts else "",
+            is_whole=True,
             pool=facts.get("pool", ""),
             model=facts.get("model", ""),
             tool=facts.get("tool", ""),

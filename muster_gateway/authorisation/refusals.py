@@ -76,7 +76,12 @@ def _content(decision: Decision, request: GatewayRequest) -> Mapping[str, Any]:
         error = {"code": decision.status, "message": message, "data": explanation}
         number = orjson.Fragment(msgspec.json.encode(call.id))  # may have more than 64 bits
         return {"jsonrpc": "2.0", "id": number, "error": error}
-    if "/v1/" in request.path or request.model or "OpenAI" in request.headers.get("user-agent", ""):
+    if (
+        "/v1/" in request.path
+        or request.action == "infer"
+        or request.model
+        or "OpenAI" in request.headers.get("user-agent", "")
+    ):
         error = {"message": message, "type": OPENAI_TYPES[decision.status], "param": None, "code": decision.outcome}
         return {**explanation, "error": error | ({"ticket": decision.ticket} if decision.ticket else {})}
     return explanation

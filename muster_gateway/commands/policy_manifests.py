@@ -56,11 +56,10 @@ def manifests(policy: Path, by: str, namespace: str) -> None:
     """Print a policy's rules about pods as manifests for `kubectl apply -f -`."""
     document = compiled_policies.read(policy).document
     if by == "policies":
-        objects = api_server_policies.policies(document)
+        objects = api_server_policies.policies(document, namespace)
         objects += api_server_policies.webhooks(document, namespace, signatures_only=True)
     else:
         objects = api_server_policies.webhooks(document, namespace)
-    if not objects:
+    if not document.spec.pools and not document.spec.requirements:
         click.echo(f"muster-gateway: {policy} says nothing of pods: it has no pools and no requirements", err=True)
-        return
     click.echo(HEADS[by] + yaml.dump_all(objects, Dumper=_Dumper, sort_keys=False, width=10_000), nl=False)

@@ -14,6 +14,7 @@ import prometheus_client
 from muster_gateway.costs import token_counts
 from muster_gateway.costs.token_counts import Tokens
 from muster_gateway.endpoints.envoy_configs import AUTHORISATION, DECISION_HEADER, HINT, SUBSET, USAGE
+from muster_gateway.policies import model_routes
 from muster_gateway.protocols.access_log import access_log_pb2, access_log_pb2_grpc
 
 OUTSIDE_HINT = prometheus_client.Counter(
@@ -173,7 +174,7 @@ def _seconds(duration: Any) -> float:
 def _tokens(entry: access_log_pb2.HTTPAccessLogEntry, decision: Any, has_pool: bool) -> Tokens | None:
     """Return the tokens that a request has used so far."""
     path, status = urllib.parse.unquote(entry.request.path.partition("?")[0]), entry.response.response_code.value
-    if token_counts.NO_MODEL.search(path):
+    if model_routes.NO_MODEL.search(path):
         return Tokens()
     if status == 101:  # nothing reads the frames of a WebSocket
         return None
@@ -192,7 +193,7 @@ def _tokens(entry: access_log_pb2.HTTPAccessLogEntry, decision: Any, has_pool: b
     if USAGE not in metadata:
         return None
     estimate = _number(decision, "input") or entry.request.request_body_bytes // token_counts.BYTES_PER_TOKEN
-    is_inference = 200 <= status < 300 and (has_pool or bool(token_counts.MODEL.search(path)))
+    is_inference = 200 <= status < 300 and model_routes.runs_model(path, has_pool)
     return token_counts.of_response(numbers(USAGE), estimate, is_inference)
 
 

@@ -12,17 +12,6 @@ MEDIUM_TOKENS = 1000
 
 AUDIO_TOKENS_PER_S = 25
 
-NO_MODEL = re.compile(
-    r"/(mcp|count_tokens|input_tokens|(de)?tokenize|render|cancel|files|batches|(un)?load_lora_adapter|ping)/?$"
-)
-"""Paths at which no model runs, although the response may have a usage, such as that of an earlier request."""
-
-MODEL = re.compile(
-    r"/(completions(/batch)?|responses(/compact)?|v\d/messages|embed|embeddings|rerank|score|pooling|classify"
-    r"|generate(_stream)?|invocations|audio/(transcriptions|translations|speech)|images/(generations|edits))/?$"
-)
-"""Paths at which a model runs, also on a route that names no pool."""
-
 _BASE64 = rb"[\w+/\\-]{256}"
 _MEDIA = {  # by first word, which is much faster to search for than a choice of words
     b"data": re.compile(rb'data(?::[\w/\\.+;=-]{0,100};base64,|"\s*:\s*")' + _BASE64),

@@ -146,7 +146,7 @@ class Pool(_Frozen):
 
 
 class Requirements(_Frozen):
-    """What pods of some namespaces need before they may ask for GPUs.
+    """What pods of some namespaces need to be admitted.
 
     Attributes
     ----------
@@ -158,12 +158,15 @@ class Requirements(_Frozen):
         PEM public keys; each image is named by its digest and signed with one of them.
     runtime_classes : list of str
         One of these sandboxed runtime classes.
+    all_pods : bool
+        Whether this also applies to pods that request no GPU.
     """
 
     namespaces: Annotated[list[str], pydantic.Field(min_length=1)]
     known_identity: bool = False
     image_keys: list[str] = []
     runtime_classes: list[str] = []
+    all_pods: bool = False
 
 
 class Degradation(_Frozen):

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal
 import pydantic
 from pydantic import alias_generators
 
-from muster_gateway.policies import spellings
+from muster_gateway.policies import model_routes, spellings
 from muster_gateway.policies.compiled_policies import CompiledPolicy, Verdict
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.policies.policy_documents import PolicyError
@@ -55,8 +55,11 @@ class ExampleRequest(_Frozen):
     def request(self) -> GatewayRequest:
         """Return the value that rules read, as the gateway makes it of such a request."""
         path, doubt = spellings.read(self.path.partition("?")[0])
-        read = {"host": spellings.host(self.host), "path": path, "ambiguous": doubt}
+        read: dict[str, Any] = {"host": spellings.host(self.host), "path": path, "ambiguous": doubt}
         unread = "" if self.body_known else "the body is not known"
+        if self.action == "infer" and not self.model:
+            unread = model_routes.UNNAMED
+            read["is_whole"] = self.body_known
         return GatewayRequest(**self.model_dump(exclude={"body_known"}) | read, unread=unread)
 
 

@@ -6,7 +6,7 @@ import dataclasses
 import urllib.parse
 from typing import Protocol
 
-from muster_gateway.principals import api_keys, bearer_tokens, spiffe_ids, token_claims, x509_svids
+from muster_gateway.principals import api_keys, audiences, bearer_tokens, spiffe_ids, token_claims, x509_svids
 from muster_gateway.principals.forwarded_certificates import ClientCertificate
 from muster_gateway.principals.possession import key_proofs
 from muster_gateway.principals.principals import ANONYMOUS, Credentials, Principal, UnknownPrincipal
@@ -64,6 +64,8 @@ def _with_token(
     subject = _subject(store, credentials, now)
     if subject is None:
         return workload.principal if workload else ANONYMOUS
+    if subject.audiences:
+        audiences.check(subject.audiences, store.servers, credentials.target)
     if subject.principal.pod_uid and endings.is_gone(subject.principal.pod_uid):
         raise UnknownPrincipal("pod-gone", "the pod to which the token is bound has ended")
     if subject.keys:

@@ -55,13 +55,18 @@ def _recognised(
         return _jwt_svid(store, claims, token, now)
     issuer = store.issuer(token_claims.text(claims, "iss"))
     end = token_claims.expiry(claims, now)
-    token_claims.check_audience(claims, issuer.audiences)
+    audiences = token_claims.check_audience(claims, issuer.audiences)
     if token is not None:
         issuer.keys.verify(token, now)
     until = min(end + token_claims.SKEW_S, issuer.keys.until)
     if issuer.issuer.kind == "ServiceAccount":
-        return Proof(_service_account(claims, end), until, bearer=issuer.issuer.bearer_tokens)
-    return Proof(_user(claims, issuer, store.delegation_depth, end), until, bearer=issuer.issuer.bearer_tokens)
+        return Proof(_service_account(claims, end), until, bearer=issuer.issuer.bearer_tokens, audiences=audiences)
+    return Proof(
+        _user(claims, issuer, store.delegation_depth, end),
+        until,
+        bearer=issuer.issuer.bearer_tokens,
+        audiences=audiences,
+    )
 
 
 def _jwt_svid(
@@ -71,7 +76,7 @@ def _jwt_svid(
     domain = store.domain(workload.trust_domain)
     keys = domain.tokens
     end = token_claims.expiry(claims, now)
-    token_claims.check_audience(claims, store.audiences)
+    audiences = token_claims.check_audience(claims, store.audiences)
     if token is not None:
         if not token.header.keys() <= JWT_SVID_HEADERS:
             raise UnknownPrincipal("malformed", "a JWT-SVID has no other headers than alg, kid and typ")
@@ -82,7 +87,9 @@ def _jwt_svid(
         keys.verify(token, now, tries_all=True)  # the standard lets it leave out the name of its key
     actors = token_claims.actors(claims, str(workload), store.delegation_depth)
     principal = Principal(str(workload), "workload", "jwt-svid", actors, expires=end)
-    return Proof(principal, min(end + token_claims.SKEW_S, keys.until), bearer=domain.bearer_tokens)
+    return Proof(
+        principal, min(end + token_claims.SKEW_S, keys.until), bearer=domain.bearer_tokens, audiences=audiences
+    )
 
 
 def _service_account(claims: Mapping[str, Any], end: float) -> Principal:

@@ -32,6 +32,8 @@ class Proof:
         How often the token counts for a client that does not prove more: ``always``, ``once`` or ``never``.
     number : str
         Of the token among all of its issuer (``jti``).
+    audiences : tuple of str
+        Those of a token that the policy accepts. They are compared with each request, because proofs are cached.
     """
 
     principal: Principal
@@ -40,6 +42,7 @@ class Proof:
     keys: Mapping[str, str] = field(default_factory=dict)
     bearer: Bearer = "always"
     number: str = ""
+    audiences: tuple[str, ...] = ()
 
 
 @dataclass(slots=True, eq=False)

@@ -76,8 +76,8 @@ def _time(claims: Mapping[str, Any], name: str) -> float:
     return float(value)
 
 
-def check_audience(claims: Mapping[str, Any], audiences: Set[str]) -> None:
-    """Return if the token is made out for one of `audiences`.
+def check_audience(claims: Mapping[str, Any], audiences: Set[str]) -> tuple[str, ...]:
+    """Return those of `audiences` for which the token is made out, at least one.
 
     Raises
     ------
@@ -89,6 +89,7 @@ def check_audience(claims: Mapping[str, Any], audiences: Set[str]) -> None:
         raise UnknownPrincipal("no-audience", "the token has no audience (aud)")
     if audiences.isdisjoint(named):
         raise UnknownPrincipal("wrong-audience", "the token is for another audience (aud)")
+    return tuple(name for name in dict.fromkeys(named) if name in audiences)
 
 
 def actors(claims: Mapping[str, Any], issuer: str, deepest: int) -> tuple[str, ...]:

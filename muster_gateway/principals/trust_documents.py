@@ -118,6 +118,7 @@ class Trust(_Frozen):
     """
 
     audiences: list[str] = ["muster-gateway"]
+    gateway_audiences: list[str] = pydantic.Field([], description="Audiences that are URLs, but name the whole gateway")
     trust_domains: list[TrustDomain] = []
     issuers: list[Issuer] = []
     gateways: list[str] = []

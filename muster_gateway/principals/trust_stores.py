@@ -12,7 +12,8 @@ from typing import Any
 
 from cryptography import x509
 
-from muster_gateway.principals import key_sets
+from muster_gateway.principals import audiences, key_sets
+from muster_gateway.principals.audiences import Server
 from muster_gateway.principals.principals import UnknownPrincipal
 from muster_gateway.principals.proofs import Proofs
 from muster_gateway.principals.trust_documents import ApiKey, Bearer, Issuer, Trust
@@ -55,6 +56,7 @@ class TrustStore:
     issuers: Mapping[str, KnownIssuer]
     proofs: Proofs = field(default_factory=Proofs)
     api_keys: Mapping[str, ApiKey] = field(default_factory=dict)
+    servers: Mapping[str, Server] = field(default_factory=dict)
 
     @classmethod
     def load(cls, trust: Trust, bundles: Mapping[str, Any]) -> TrustStore:
@@ -66,13 +68,21 @@ class TrustStore:
             domains[domain.name] = KnownDomain(tokens, tuple(key_sets.roots(keys)), domain.bearer_tokens)
         for issuer in trust.issuers:
             keys, until = _published(bundles, "issuers", issuer.issuer)
-            audiences = frozenset((*trust.audiences, *issuer.audiences))
+            accepted = frozenset((*trust.audiences, *issuer.audiences))
             issuers[issuer.issuer] = KnownIssuer(
-                issuer, key_sets.KeySet.load(keys, until, (None, "sig"), issuer.issuer), audiences
+                issuer, key_sets.KeySet.load(keys, until, (None, "sig"), issuer.issuer), accepted
             )
         gateways = frozenset(trust.gateways)
         by_digest = {key.sha256: key for key in trust.api_keys}
-        return cls(frozenset(trust.audiences), gateways, trust.delegation_depth, domains, issuers, api_keys=by_digest)
+        return cls(
+            frozenset(trust.audiences),
+            gateways,
+            trust.delegation_depth,
+            domains,
+            issuers,
+            api_keys=by_digest,
+            servers=audiences.servers(trust),
+        )
 
     @property
     def until(self) -> float:

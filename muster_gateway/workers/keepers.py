@@ -23,6 +23,7 @@ from muster_gateway.endpoints import pool_watches
 from muster_gateway.policies import compiled_policies, policy_checks
 from muster_gateway.principals import trust_sources
 from muster_gateway.workers import (
+    admission_objects,
     approval_files,
     approval_objects,
     audit_logs,
@@ -100,6 +101,7 @@ class Keeper:
                 await self._has_policy.wait()
                 group.create_task(self._follow_endpoints())
                 group.create_task(self._follow_approvals())
+                group.create_task(self._follow_admission())
                 workers = group.create_task(self.supervisor.run())
                 group.create_task(self.accounts.run(self.run_folder, lambda: self._present().document.spec, workers))
                 group.create_task(certificates.publish_ca(self.config, self.api))
@@ -185,6 +187,12 @@ class Keeper:
     def _devices_s(self) -> float:
         """Return for how long old facts about devices count."""
         return self._present().document.spec.degradation.scheduler_s
+
+    async def _follow_admission(self) -> None:
+        drift = admission_objects.drift_gauge(self.registry)
+        if self.api is not None:
+            objects = admission_objects.AdmissionObjects(self.api, self.config.namespace)
+            await objects.run(lambda: self._present().document, drift.set)
 
     async def _follow_approvals(self) -> None:
         if self.api is None:

@@ -10,7 +10,7 @@ from dra_driver.metrics import dcgm, otel, own, work
 from muster_gateway.authorisation import decisions
 from muster_gateway.costs import access_logs, gpu_accounts
 from muster_gateway.policies import policy_documents
-from muster_gateway.workers import meters, policy_files
+from muster_gateway.workers import admission_objects, meters, policy_files
 from muster_gateway.workers.spans import exports
 from scheduler.gang import events
 from scheduler.model import activities
@@ -107,6 +107,7 @@ def gateway(folder: Path) -> list[metrics_core.Metric]:
         costs.close(now, policy)
     access_logs.OUTSIDE_HINT.labels("documented", "ml/chat")
     exports.counter(registry)
+    admission_objects.drift_gauge(registry)
     policy_files.fault_gauge(registry)
     policy_files.rejected_gauge(registry)
     families = (*registry.collect(), *access_logs.OUTSIDE_HINT.collect(), *access_logs.UNDECIDED.collect())

@@ -76,6 +76,16 @@ groups:
           summary: The gateway's new policy is invalid, so the previous one is still in effect
           description: >-
             A replica that restarts now cannot start. `muster-gateway policy check` names the line and its remedy.
+      - alert: MusterAdmissionDrift
+        expr: max by (cluster) (muster_gateway_admission_drift) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The API server does not admit pods as the gateway's policy says
+          description: >-
+            The log of muster-gateway names each admission object that differs. Apply the output of `muster-gateway
+            policy manifests`, and delete the objects that are left over (docs/reference/gateway-pods.md).
       - alert: MusterTokenBudgetLow
         expr: >-
           (sum by (cluster, tenant, over) (muster_gateway_budget_used_tokens)

@@ -76,4 +76,7 @@ def test_a_policy_without_pools_and_requirements_says_nothing_of_pods(tmp_path: 
     path.write_text(f"apiVersion: muster.dev/v1alpha1\nkind: GatewayPolicy\nmetadata: {{name: a}}\n{rules}\n")
     assert cli.main(["policy", "manifests", str(path)]) == 0
     said = capsys.readouterr()
-    assert said.out == "" and "says nothing of pods" in said.err
+    assert "says nothing of pods" in said.err
+    checks, _, registered = yaml.safe_load_all(said.out)
+    for part in (checks["spec"], *registered["webhooks"]):  # applying them ends earlier requirements
+        assert part["matchConditions"][0]["expression"] == "false"

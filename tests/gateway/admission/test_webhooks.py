@@ -7,6 +7,7 @@ import json
 
 import pytest
 
+from muster_gateway.policies import compiled_policies
 from tests.gateway.admission import setups
 from tests.gateway.admission.webhook_calls import SPACE, Api, review
 
@@ -78,6 +79,23 @@ def test_an_image_without_a_signature_is_refused(api) -> None:
     assert "can't be checked" in api.ask("validate-pods", review(pod))["status"]["message"]
     api.hooks.signatures = Unsigned()
     assert api.ask("validate-pods", review(pod))["status"]["message"].endswith(f"{setups.DIGEST}: no signature by KEY")
+
+
+def test_a_tool_without_gpus_needs_a_signed_volume_where_all_pods_are_covered(api) -> None:
+    class OnlyTheModel:
+        async def fault(self, image, keys) -> str:
+            return "" if image == setups.DIGEST else "unsigned"
+
+    def refusal(image: str) -> str:
+        pod = setups.pod(volumes=[{"name": "a", "emptyDir": {}}, {"name": "b", "image": {"reference": image}}])
+        return api.ask("validate-pods", review(pod)).get("status", {}).get("message", "")
+
+    api.hooks.signatures = OnlyTheModel()
+    assert not refusal("data:1")
+    api.hooks.policy = compiled_policies.load("p", api.hooks.policy.text.replace("[KEY]", "[KEY], allPods: true"))
+    assert not refusal(setups.DIGEST), "the other entry is still only about GPUs"
+    assert "data:1 has a mutable tag" in refusal("data:1")
+    assert refusal(f"data@sha256:{'0' * 64}").endswith("unsigned")
 
 
 def test_of_a_pod_that_is_there_only_new_images_count(api) -> None:

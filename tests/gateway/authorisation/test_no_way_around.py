@@ -6,6 +6,7 @@ import json
 import pytest
 from hypothesis import example, given, settings, strategies
 
+from muster_gateway.authorisation import envoy_checks
 from muster_gateway.policies import approvals, request_details
 from muster_gateway.workers import approval_files, approval_objects, tickets
 from tests.gateway.authorisation import checks, setups
@@ -104,6 +105,8 @@ def plus(*more: tuple[str, str], **changed) -> Sent:
         plus(body=b'{"jsonrpc":"2.0","method":"call-tool"}'),
         plus(body=b'{"messages":[]}'),
         plus(body=b'{"model":"","messages":[]}'),
+        *(plus(target=path, body=b'{"prompt":"a"}') for path in ("/chat/completions", "/a/completion", "/infill")),
+        plus(method="PUT", target="/generate", body=b'{"text":"a"}'),
         plus(target="/openai/v1/embeddings/", body=b'{"input":"a"}'),
     ],
 )
@@ -133,6 +136,14 @@ def test_a_request_without_a_model_is_refused_only_by_rules_about_models(decider
     assert (
         checks.answer(deciders["a list of what is denied"], dataclasses.replace(sent, target="/v1/files")).status == 0
     )
+
+
+@pytest.mark.parametrize(("path", "rule"), [("/a/new/route", "ambiguous"), ("/tokenize", "all")])
+def test_any_route_of_a_pool_may_run_its_default_model(deciders, path, rule) -> None:
+    asked = checks.check(Sent(target=path, body=b'{"prompt":"a"}')).attributes
+    asked.context_extensions["pool"] = "ml/chat"
+    policy = deciders["a list of what is denied"].knowledge.policy
+    assert policy.verdict(setups.PEOPLE["Bearer planner"], envoy_checks.read(asked, True)).rule.name == rule
 
 
 def ticket(decider, sent: Sent) -> str:

@@ -80,6 +80,7 @@ SAMPLES: dict[str, dict[str, tuple[float | None, float]]] = {
     "MusterRequestsUnreported": {'muster_gateway_unreported_seconds{pool="ml/chat"}': (5, 121)},
     "MusterRequestsIncomplete": {'muster_gateway_incomplete_requests_total{pool="ml/chat",missing="hint"}': (0, 9)},
     "MusterRequestsLost": {'muster_gateway_lost_requests_total{pool="ml/chat"}': (None, 1)},
+    "MusterAdmissionDrift": {"muster_gateway_admission_drift": (0, 1)},
     "MusterPolicyRejected": {"muster_gateway_policy_rejected": (0, 1)},
     "MusterAccountsStale": {"muster_gateway_accounts_age_seconds": (2, 61)},
     "MusterPolicyFaults": {"muster_gateway_policy_faults": (0, 1)},

@@ -26,6 +26,20 @@ rules:
   - apiGroups: [muster.dev]
     resources: [gangplacements]
     verbs: [get, list, watch]
+  # Compares the objects of `policy manifests` with the policy, and updates those of its requirements.
+  - apiGroups: [admissionregistration.k8s.io]
+    resources:
+      - mutatingadmissionpolicies
+      - mutatingadmissionpolicybindings
+      - mutatingwebhookconfigurations
+      - validatingadmissionpolicies
+      - validatingadmissionpolicybindings
+      - validatingwebhookconfigurations
+    verbs: [list]
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [validatingadmissionpolicies, validatingwebhookconfigurations]
+    resourceNames: [muster-gateway-requirements]
+    verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
