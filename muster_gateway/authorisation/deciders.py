@@ -10,12 +10,20 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from muster_gateway.authorisation import headers
+from muster_gateway.authorisation import bodies, headers
 from muster_gateway.authorisation.decisions import Decision, Outcome
 from muster_gateway.authorisation.knowledge import Knowledge
 from muster_gateway.costs import open_requests, token_counts
 from muster_gateway.endpoints import envoy_configs
-from muster_gateway.policies import approval_uses, approvals, policy_documents, rate_limits, request_details
+from muster_gateway.policies import (
+    approval_uses,
+    approvals,
+    mcp_calls,
+    policy_documents,
+    rate_limits,
+    request_details,
+    scopes,
+)
 from muster_gateway.policies.compiled_policies import AMBIGUOUS, FOREIGN_POOL, CompiledPolicy, Verdict
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals import api_keys
@@ -25,6 +33,9 @@ READING = ("GET", "HEAD", "OPTIONS")
 
 ASK_AGAIN_S = 30.0
 """For those who wait for a person."""
+
+LONGEST_NAME = 2048
+"""Characters that the log keeps of a name which no rule has read."""
 
 AWAY = "the API server is unreachable"
 
@@ -115,11 +126,9 @@ class Decider:
         if decision.key_owner and self.hold(decision.key_owner, lambda: self.begin(request, time.time(), answer, hook)):
             return
         is_charged = decision.outcome == "allowed"
-        if decision.challenges:
-            issuers = policy.document.spec.trust.issuers
-            decision = dataclasses.replace(
-                decision, login=tuple(each.issuer for each in issuers if each.kind == "User")
-            )
+        if decision.outcome in ("unauthenticated", "denied"):
+            issuers, first_scopes = policy.login()
+            decision = dataclasses.replace(decision, login=issuers, login_scopes=first_scopes)
 
         def record(decision: Decision) -> None:
             def written(error: OSError | None) -> None:
@@ -134,11 +143,15 @@ class Decider:
 
         if decision.ticket and decision.outcome == "allowed":
             approval = self.knowledge.approvals.answers[decision.ticket]
-            self.uses.take(
-                decision.ticket, approval, lambda use: record(_used(decision, use)), request.credentials.request_id
-            )
+            take = self.uses.resume if mcp_calls.is_later_round(request.content) else self.uses.take
+            take(decision.ticket, approval, lambda use: record(_used(decision, use)), request.credentials.request_id)
         else:
             record(decision)
+
+    def paused(self, ticket: str) -> None:
+        """Allow one more round of an approved call, whose server has requested input."""
+        if approval := self.knowledge.approvals.answers.get(ticket):
+            self.uses.pause(ticket, approval)
 
     def _decided(
         self, policy: CompiledPolicy, request: GatewayRequest, now: float, asserted: Principal | None
@@ -226,7 +239,7 @@ class Decider:
         if state == "approved":
             return name
         if state == "denied":
-            return case.refused("denied", f"{answers.answers[name].by} did not approve it")
+            return case.refused("denied", f"{answers.answers[name].by} did not approve it", ticket=name)
         refused = case.refused("awaits-approval", "a person has to approve this", ASK_AGAIN_S, name)
         self.ask(dataclasses.replace(refused, details=details), request, approval, case.now)
         return refused
@@ -281,16 +294,17 @@ class _Case:
         )
 
     def forbidden(self) -> Decision:
-        """Return what a rule denies; another token may help where the rule reads who asks."""
+        """Return what a rule denies; it has a challenge if a login or a scope would help."""
         refused = self.refused("denied", self.verdict.reason)
         if self.request.is_too_large and self.verdict.rule is AMBIGUOUS:
             refused = dataclasses.replace(refused, is_too_large=True)
         if self.principal is ANONYMOUS:
             return dataclasses.replace(refused, outcome="unauthenticated", challenges=headers.challenges())
-        if not (self.verdict.is_about_principal and self.principal.has_token):
+        if not self.verdict.missing_scopes:
             return refused
         shown = self.request.credentials.authorization
-        return dataclasses.replace(refused, challenges=headers.challenges(shown, "insufficient_scope"))
+        needed = (*scopes.held(self.principal), *self.verdict.missing_scopes)
+        return dataclasses.replace(refused, challenges=headers.challenges(shown, "insufficient_scope"), scopes=needed)
 
     def refused(self, outcome: Outcome, reason: str, retry_after_s: float = 0.0, ticket: str = "") -> Decision:
         return Decision(
@@ -324,9 +338,13 @@ def _used(decision: Decision, use: approval_uses.Use) -> Decision:
     """Return what becomes of an approved action."""
     if use == "taken":
         return decision
-    outcome: Outcome = "denied" if use == "used up" else "unavailable"
-    reason = "the approval is used up" if use == "used up" else f"the uses of the approval are not known: {AWAY}"
-    wait = 0.0 if use == "used up" else 1.0
+    outcome: Outcome = "unavailable" if use == "unknown" else "denied"
+    reason = {
+        "used up": "the approval is used up",
+        "not paused": "the gateway has not reported that the server of the approved call requested more input",
+        "unknown": f"the uses of the approval are not known: {AWAY}",
+    }[use]
+    wait = 1.0 if use == "unknown" else 0.0
     return dataclasses.replace(decision, outcome=outcome, reason=reason, retry_after_s=wait, endpoints="")
 
 
@@ -376,5 +394,18 @@ def _record(
             "unread": request.unread,
             "context": request.context,
             **({"is_whole": True} if request.unread and request.is_whole else {}),
+            **({"is_later_round": True} if decision.ticket and mcp_calls.is_later_round(request.content) else {}),
+            **_names(request, policy),
         },
     }
+
+
+def _names(request: GatewayRequest, policy: CompiledPolicy) -> dict[str, str]:
+    """Return the names in a body that an auditor needs and the rules did not."""
+    names = {"action": request.action}
+    if request.target and request.content and not policy.reads_body:
+        body = bodies.handed_over(request.content, request.method, request.headers)
+        names = {"action": body.action, "model": body.model, "tool": body.tool}
+    if names["action"].startswith(("resources/", "prompts/")):
+        names["resource"] = mcp_calls.resource(request.content)
+    return {kind: name[:LONGEST_NAME] for kind, name in names.items() if name and not getattr(request, kind, "")}

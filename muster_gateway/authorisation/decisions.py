@@ -10,6 +10,15 @@ from muster_gateway.principals.principals import ANONYMOUS, Principal
 
 Outcome = Literal["allowed", "unauthenticated", "denied", "awaits-approval", "limited", "unavailable"]
 
+Remedy = Literal["log-in", "request-scopes", "await-approval", "retry", "none"]
+
+REMEDIES: Mapping[Outcome, Remedy] = {
+    "unauthenticated": "log-in",
+    "awaits-approval": "await-approval",
+    "limited": "retry",
+    "unavailable": "retry",
+}
+
 STATUS: Mapping[Outcome, int] = {
     "allowed": 200,
     "unauthenticated": 401,
@@ -46,8 +55,10 @@ class Decision:
         Endpoint of the partner that was chosen already.
     challenges : str
         Header ``www-authenticate``: which credentials would help, and what is wrong with the token.
-    login : tuple of str
-        Issuers at which a client without a valid token can log in.
+    login, login_scopes : tuple of str
+        Issuers at which a client without a valid token can log in, and the scopes to request there.
+    scopes : tuple of str
+        Of a token with which it would be allowed. They include the present ones, since a new token replaces the old one.
     is_too_large : bool
         It is refused for the size of its body.
     details : mapping
@@ -84,6 +95,8 @@ class Decision:
     known: str = ""
     is_final: bool = False
     key_owner: str = ""
+    login_scopes: tuple[str, ...] = ()
+    scopes: tuple[str, ...] = ()
 
     @property
     def status(self) -> int:
@@ -95,15 +108,27 @@ class Decision:
         """Return whether another replica may be able to decide."""
         return self.outcome == "unavailable" and not self.is_final
 
+    @property
+    def remedy(self) -> Remedy:
+        """Return what the client can do about a refusal."""
+        return "request-scopes" if self.scopes else REMEDIES.get(self.outcome, "none")
+
+    def sentence(self) -> str:
+        """Return the reason, with the names by which a person can look it up."""
+        names = (("ticket", self.ticket), ("rule", self.rule), ("decision", self.id))
+        return f"{self.reason} ({', '.join(f'{kind} {name}' for kind, name in names if name)})"
+
     def accounting(self) -> dict[str, str]:
-        """Return the numbers that the access log has to bring back for the accounts."""
-        return {name: str(number) for name, number in (("slot", self.slot), ("input", self.estimated_input)) if number}
+        """Return what the access log has to bring back for the accounts, and for the rounds of an approved call."""
+        values = {"slot": self.slot, "input": self.estimated_input, "ticket": self.ticket}
+        return {name: str(value) for name, value in values.items() if value}
 
     def explanation(self) -> dict[str, str]:
-        """Return what the client reads: a word, the reason, the rule and the decision's id."""
+        """Return what the client reads: a word, the reason, the remedy, the rule and the decision's id."""
         fields = {
             "error": "" if self.outcome == "allowed" else self.outcome,
             "message": self.reason,
+            "remedy": "" if self.outcome == "allowed" else self.remedy,
             "rule": self.rule,
             "ticket": self.ticket,
             "decision": self.id,

@@ -75,7 +75,9 @@ def response(decision: Decision, request: GatewayRequest) -> tuple[int, Mapping[
     """Return status, headers and content of the answer."""
     if decision.outcome == "allowed":
         return 200, *answered(decision, request.headers, request.traceparent)
-    refusal = refusals.of(decision, request)
+    refusal = refusals.of(decision, request, envoy_configs.is_extended(request.context))
+    if refusal.is_tool_result:
+        return envoy_configs.TOOL_RESULT, refusal.headers, refusal.body
     if decision.outcome == "unavailable" and envoy_configs.is_extended(request.context):
         return (
             envoy_configs.ASK_ANOTHER if decision.is_retriable else envoy_configs.UNAVAILABLE,

@@ -16,7 +16,7 @@ with lazy_imports.deferred():
     import orjson
 
     from muster_gateway.audit import checkpoints, integrations, logs
-    from muster_gateway.audit.reviews import proofs, searches, verifications
+    from muster_gateway.audit.reviews import proofs, replicas, searches, verifications
 
 FIELDS = ("tenant", "rule", "pool", "gang", "pod", "node", "domain", "claim", "endpoint", "status", "reason", "message")
 """Fields of any hook that say something by themselves, in this order."""
@@ -91,29 +91,52 @@ def print_key(places: Sequence[str]) -> None:
 
 @command.command()
 @click.argument("decision")
-@PLACES
+@click.argument("places", nargs=-1, metavar="[LOG]...")
+@click.option(
+    "--namespace",
+    "-n",
+    default="",
+    help="Search every replica in this namespace, with `kubectl exec`. LOG is then a path in the pods, by default the chart's.",
+)
 @click.option(
     "--json", "as_json", is_flag=True, help="Print complete records with their proofs, one JSON object per line."
 )
-def find(decision: str, places: Sequence[str], as_json: bool) -> int:
-    """Show all decisions about a request, from the gateway to the GPU."""
-    opened = _open(places)
-    entries = searches.find(opened, decision)
+def find(decision: str, places: Sequence[str], as_json: bool, namespace: str = "") -> int:
+    """Show all decisions about a request, from the gateway to the GPU.
+
+    DECISION can also be a ticket, to show its answer and the requests that needed it.
+    """
+    if not (places or namespace):
+        raise click.UsageError("Give a LOG or --namespace.")
+    pods = replicas.Replicas.listed(namespace, places) if namespace else None
+    opened = [] if pods else _open(places)
+    entries = searches.follow(pods.search, decision) if pods else searches.find(opened, decision)
+    unread = pods.unread if pods else {}
+    for pod, problem in unread.items():
+        click.echo(f"{pod} could not be searched, so records may be missing: {problem}", err=True)
     if not entries:
         click.echo(f"no log has decision {decision}", err=True)
         return 1
     if as_json:
-        by_name = {log.files.name: log for log in opened}
-        for entry in entries:
-            proof = None if entry.index == searches.UNSIGNED else proofs.prove(by_name[entry.log], entry.index)
-            click.echo(orjson.dumps({"log": entry.log, "record": entry.record, "proof": proof}))
+        _print_json(entries, opened)
     else:
         _print_table([("TIME", "HOOK", "OUTCOME", "WHAT"), *(_row(entry.record) for entry in entries)])
     for entry in entries:
         if entry.index == searches.UNSIGNED:
             problem = f"the record of hook {entry.record.get('hook')!r} is only in a journal, so it has no proof yet"
             click.echo(f"{entry.log}: {problem}; start the replica that writes this log", err=True)
-    return 0
+    return 1 if unread else 0
+
+
+@command.command(name="records")
+@PLACES
+@click.option(
+    "--decision", "decisions", multiple=True, required=True, help="A decision ID or a ticket. Can be repeated."
+)
+def print_records(places: Sequence[str], decisions: Sequence[str]) -> None:
+    """Print the records with these IDs as JSON. `find --namespace` runs this in each replica."""
+    opened = _open(places)
+    _print_json(searches.search(opened, decisions), opened)
 
 
 @command.command()
@@ -146,7 +169,7 @@ def confirm(file: BinaryIO, key: Path) -> int:
 @PLACES
 @click.option("--decision", default="", help="Replay only the requests with this decision ID.")
 def replay(places: Sequence[str], decision: str) -> int:
-    """Evaluate recorded requests again under the policies that were in force."""
+    """Evaluate recorded requests again under the policies and approvals that were in force."""
     from muster_gateway.audit.reviews import replays  # rules need the library for CEL, which takes its time
 
     result = replays.replay(_open(places), decision=decision)
@@ -156,6 +179,14 @@ def replay(places: Sequence[str], decision: str) -> int:
         f"{result.same} the same, {len(result.different)} different, {result.undecided} need more than the policy"
     )
     return 1 if result.different else 0
+
+
+def _print_json(entries: Sequence[searches.Match], opened: Sequence[logs.Log]) -> None:
+    by_name = {log.files.name: log for log in opened}
+    for entry in entries:
+        is_signed = entry.index != searches.UNSIGNED
+        proof = (entry.proof or proofs.prove(by_name[entry.log], entry.index)) if is_signed else None
+        click.echo(orjson.dumps({"log": entry.log, "record": entry.record, "proof": proof}))
 
 
 def _row(record: Mapping[str, Any]) -> tuple[str, str, str, str]:
@@ -192,6 +223,12 @@ def summary(record: Mapping[str, Any]) -> str:
     parts: list[str] = []
     if who := (record.get("principal") or {}).get("id"):
         parts.append(str(who))
+    request = record.get("request") or {}
+    if request.get("action") and not (request.get("tool") or request.get("model")):
+        parts.append(str(request["action"]))
+    parts += [f"{name} {request[name]}" for name in ("tool", "model", "resource") if request.get(name)]
+    if request.get("arguments"):
+        parts.append(f"arguments {orjson.dumps(request['arguments']).decode()}")
     parts += [f"{name} {record[name]}" for name in FIELDS if record.get(name)]
     if "input_tokens" in record:
         note = " (estimate)" if record.get("tokens_from") == "estimate" else ""

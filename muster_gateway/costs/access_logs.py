@@ -67,6 +67,8 @@ class ServedRequest:
         Whether the hint reached the place where endpoint pickers read it, or none was needed.
     slot : int
         In which it was allowed, see `open_requests`.
+    paused_ticket : str
+        Of an approved MCP call that the server answered with a request for input.
     """
 
     decision: str
@@ -83,6 +85,7 @@ class ServedRequest:
     tokens: Tokens | None = Tokens()
     has_hint: bool = True
     slot: int = 0
+    paused_ticket: str = ""
 
     @property
     def is_successful(self) -> bool:
@@ -99,12 +102,17 @@ class AccessLogs(access_log_pb2_grpc.AccessLogServiceServicer):
         Gets the requests of a message that were let pass; it must not wait.
     is_ready : callable
         Whether this worker can record and charge them.
+    paused : callable
+        Gets each `ServedRequest.paused_ticket`.
     """
 
     def __init__(
-        self, record: Callable[[Sequence[ServedRequest]], None], is_ready: Callable[[], bool] = lambda: True
+        self,
+        record: Callable[[Sequence[ServedRequest]], None],
+        is_ready: Callable[[], bool] = lambda: True,
+        paused: Callable[[str], None] = lambda ticket: None,
     ) -> None:
-        self._record, self._is_ready = record, is_ready
+        self._record, self._is_ready, self._paused = record, is_ready, paused
 
     async def StreamAccessLogs(  # noqa: N802
         self,
@@ -117,6 +125,8 @@ class AccessLogs(access_log_pb2_grpc.AccessLogServiceServicer):
         async for message in request_iterator:
             requests = list(read(message))
             for request in requests:
+                if request.paused_ticket:
+                    self._paused(request.paused_ticket)
                 if request.is_outside_hint:
                     OUTSIDE_HINT.labels(request.tenant, request.pool).inc()
             self._record(requests)
@@ -149,6 +159,7 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
             busy = (start + _seconds(common.time_to_first_upstream_tx_byte), start + answered if answered else end)
         needs_hint = not _text(decision, "known")
         is_hinted = needs_hint and bool(pool and endpoint) and SUBSET in hint and not is_running
+        is_paused = not is_running and USAGE in metadata and "paused" in metadata[USAGE].fields
         yield ServedRequest(
             decision=_text(decision, "decision"),
             tenant=_text(decision, "tenant"),
@@ -164,6 +175,7 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
             tokens=_tokens(entry, decision, bool(pool)),
             has_hint=SUBSET in hint or not needs_hint,
             slot=_number(decision, "slot"),
+            paused_ticket=_text(decision, "ticket") if is_paused else "",
         )
 
 

@@ -63,10 +63,14 @@ RESOURCE_METADATA = "/.well-known/oauth-protected-resource"
 ANSWERED = 203
 """Over HTTP, 200 lets a request pass. So Muster sends its own documents with this status, and Envoy turns it into 200."""
 
+TOOL_RESULT = 422
+"""Over HTTP: the status of a refusal that is worded as a tool result, which a route that `is_extended` turns into 200.
+It is an error status, because a gateway that takes any 2xx for an allow would run the tool."""
+
 ASK_ANOTHER, UNAVAILABLE = 409, 424
 """Stand for 503 over HTTP, where Envoy would drop the reason of a 5xx. It retries the first (``retriable-4xx``)."""
 
-FOR_CLIENTS = {ANSWERED: 200, ASK_ANOTHER: 503, UNAVAILABLE: 503}
+FOR_CLIENTS = {ANSWERED: 200, TOOL_RESULT: 200, ASK_ANOTHER: 503, UNAVAILABLE: 503}
 
 RETRY_HEADER = "x-envoy-ratelimited"
 """Makes Envoy retry a check over gRPC. Unlike an error status, it lets the last attempt's reason reach the client."""
@@ -229,7 +233,7 @@ def _connections(gateway: Gateway) -> Value:
     filters = {name: config for name, config in _filters(gateway).items() if config is not None}
     routes = [_route(gateway, {"prefix": "/"}, "models", gateway.pool)]
     if gateway.mcp_servers:
-        routes.insert(0, _mcp_route(gateway, filters))
+        routes[:0] = [_mcp_route(gateway, filters, path) for path in (MCP_PATH, RESOURCE_METADATA)]
     return {
         "@type": f"{TYPES}.filters.network.http_connection_manager.v3.HttpConnectionManager",
         "stat_prefix": "clients",
@@ -261,8 +265,8 @@ def _route(gateway: Gateway, match: Value, cluster: str, pool: str) -> Value:
     }
 
 
-def _mcp_route(gateway: Gateway, filters: Iterable[str]) -> Value:
-    route = _route(gateway, {"path_separated_prefix": MCP_PATH}, "mcp", "")
+def _mcp_route(gateway: Gateway, filters: Iterable[str], path: str) -> Value:
+    route = _route(gateway, {"path_separated_prefix": path}, "mcp", "")
     route["route"]["hash_policy"] = [{"header": {"header_name": "x-muster-principal"}}]  # a session stays on its server
     for name in (name for name in filters if name in ("hint", "picker")):
         disabled = {"@type": "type.googleapis.com/envoy.config.route.v3.FilterConfig", "disabled": True}
@@ -468,7 +472,7 @@ def _logs(gateway: Gateway) -> Iterable[Value]:
                 "log_name": "muster",
                 "transport_api_version": "V3",
                 "grpc_service": {"envoy_grpc": {"cluster_name": "muster"}},
-                "buffer_flush_interval": "1s",
+                "buffer_flush_interval": "0.2s",  # the next round of an approved call waits for it
             },
         },
     }

@@ -1,7 +1,7 @@
 -- Notes the token usage of a response for Muster's access log. The response streams through; nothing is buffered.
 -- Only the fields listed here are read, and only at these places. Any other object may come from the client or the
 -- model. An array has the shape of its elements.
-local TEXT, CHUNK, INDEX, FINISH = 1, 2, 3, 4
+local TEXT, CHUNK, INDEX, FINISH, RESULT_TYPE = 1, 2, 3, 4, 5
 local USAGE = {
   prompt_tokens = "prompt", completion_tokens = "completion", total_tokens = "total", seconds = "seconds",
   input_tokens = "input", output_tokens = "output", image_tokens = "images",
@@ -14,6 +14,8 @@ local PLAIN = {
 }
 local CHOICE = {index = INDEX, finish_reason = FINISH}
 local EVENT = {usage = USAGE, message = {usage = USAGE}, response = {usage = USAGE}, choices = CHOICE, delta = CHUNK}
+-- An approved MCP call gets another round only if its server requests input.
+PLAIN.result, EVENT.result = {resultType = RESULT_TYPE}, {resultType = RESULT_TYPE}
 
 local NEWLINE, QUOTE, COLON, BACKSLASH, OPEN, CLOSE, ZERO, NINE, SPACE, D = ('\n":\\{}09 d'):byte(1, -1)
 local LONGEST_KEY = 32
@@ -70,6 +72,7 @@ local function read_string(s, text, at)
   if is_escaped then return stop + 1 end
   if stop > #text then return stop end
   s.in_string = false
+  if s.shape == RESULT_TYPE and s.word == "input_required" then s.counts.paused = 1 end
   return stop + 1
 end
 

@@ -58,7 +58,7 @@ def mistakes(expression: expressions.Expression, spec: policy_documents.PolicySp
             if remedy := _impossible(comparison, spec):
                 verb = "is never" if comparison.test == "equals" else f"never passes {comparison.test} with"
                 yield Mistake(f"{comparison.name} {verb} {json.dumps(comparison.text, ensure_ascii=False)}", remedy)
-        if (claim := _claim(node) or _tested_claim(node)) and (remedy := unknown_claim(claim, spec)):
+        if (claim := selected_claim(node) or _tested_claim(node)) and (remedy := unknown_claim(claim, spec)):
             yield Mistake(f"no principal has the claim {claim}", remedy)
         yield from _broken_pattern(node)
         yield from _contradiction(node)
@@ -108,7 +108,7 @@ def _text(node: cel_pb2.Expr) -> str | None:
     return node.constant.string_value if node.constant.HasField("string_value") else None
 
 
-def _claim(node: cel_pb2.Expr) -> str:
+def selected_claim(node: cel_pb2.Expr) -> str:
     """Return the claim that a node selects, in any of CEL's notations."""
     if node.select.operand.ident.name == CLAIMS:
         return node.select.field
@@ -124,7 +124,7 @@ def _tested_claim(node: cel_pb2.Expr) -> str:
 
 
 def _name(node: cel_pb2.Expr) -> str:
-    claim = _claim(node)
+    claim = selected_claim(node)
     return f"{CLAIMS}.{claim}" if claim else node.ident.name
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from muster_gateway.policies import expressions, policy_documents, tenants
+from muster_gateway.policies import expressions, policy_documents, scopes, tenants
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Principal
 from scheduler.common import document
@@ -35,12 +35,15 @@ class Verdict:
         Why it is denied, "" where it is allowed.
     is_about_principal : bool
         Whether somebody else may get another answer.
+    missing_scopes : tuple of str
+        With these further scopes, the same user would be allowed.
     """
 
     rule: policy_documents.Rule
     tenant: str
     reason: str = ""
     is_about_principal: bool = False
+    missing_scopes: tuple[str, ...] = ()
 
 
 @dataclass(slots=True, eq=False)
@@ -53,6 +56,8 @@ class CompiledPolicy:
         Of the document's text; audit records name it.
     reads_body : bool
         Whether a rule needs the body: for the model or the tool, or to show it to an approver.
+    wanted_scopes : tuple of str
+        Those that any rule wants.
     """
 
     document: policy_documents.GatewayPolicy
@@ -62,6 +67,16 @@ class CompiledPolicy:
     tenants: tenants.Tenants
     reads_body: bool
     _verdicts: dict[tuple[object, ...], Verdict] = field(default_factory=dict)
+    wanted_scopes: tuple[str, ...] = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.wanted_scopes = tuple(dict.fromkeys(scope for each in self.rules for scope in scopes.wanted(*each)))
+
+    def login(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
+        """Return the issuers at which users log in, and the scopes to request at first."""
+        issuers = [each for each in self.document.spec.trust.issuers if each.kind == "User"]
+        declared = tuple(dict.fromkeys(scope for each in issuers for scope in each.scopes))
+        return tuple(each.issuer for each in issuers), (declared or self.wanted_scopes) if issuers else ()
 
     def verdict(self, principal: Principal, request: GatewayRequest) -> Verdict:
         """Return what the first rule says whose expression is true.
@@ -74,8 +89,21 @@ class CompiledPolicy:
         if known is None:
             if len(self._verdicts) >= REMEMBERED:
                 self._verdicts.clear()
-            known = self._verdicts[key] = self._judged(principal, request)
+            known = self._verdicts[key] = self._with_missing_scopes(principal, request)
         return known
+
+    def _with_missing_scopes(self, principal: Principal, request: GatewayRequest) -> Verdict:
+        verdict = self._judged(principal, request)
+        if not verdict.reason or principal.evidence != "user-token":  # nobody else can request a scope
+            return verdict
+        held = scopes.held(principal)
+
+        def allows(further: Sequence[str]) -> bool:
+            claims = {**principal.claims, "scopes": [*held, *further]}
+            return not self._judged(replace(principal, claims=claims), request).reason
+
+        missing = [scope for scope in self.wanted_scopes if scope not in held]
+        return replace(verdict, missing_scopes=scopes.sufficient(missing, allows))
 
     def _judged(self, principal: Principal, request: GatewayRequest) -> Verdict:
         tenant = self.tenants.of(principal)
@@ -94,6 +122,9 @@ class CompiledPolicy:
                 if request.unread and rule.approval is not None and not request.is_whole:  # the approver sees the body
                     return _unread(rule, tenant, request)
                 denied = rule.effect == "deny"
+                if not denied and (missing := [scope for scope in rule.scopes if scope not in scopes.held(principal)]):
+                    reason = rule.reason or f"this needs the scope {' and '.join(missing)}"
+                    return Verdict(rule, tenant, reason, is_about_principal=True)
                 reason = (rule.reason or "the rule denies it") if denied else ""
                 return Verdict(rule, tenant, reason, expression.reads_principal)
         return Verdict(NO_RULE, tenant, NO_RULE.reason, is_about_principal=True)

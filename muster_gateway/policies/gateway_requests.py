@@ -23,7 +23,7 @@ class GatewayRequest:
     action : str
         ``infer``, ``call-tool``, or what an AuthZEN client names.
     arguments : str
-        Of a tool call, as canonical JSON. People see them before they agree to it; they are in no log.
+        Of a tool call, as canonical JSON. People see them before they agree to it; only their answer's record has them.
     near : str
         Endpoint of the partner that was chosen already, "" where there is none.
     ambiguous : str

@@ -93,7 +93,10 @@ def _of_rules(source: document.Document, policy: CompiledPolicy) -> Iterator[bad
             if getattr(rule, field):
                 problem = f"the rule denies, so its {field} never applies"
                 yield source.fault((*place, field), problem, remedy=f"remove `effect: deny`, or the {field}")
-        if rule.reason and "effect" not in rule.model_fields_set and not (rule.approval or rule.rate):
+        if rule.scopes and rule.effect == "deny":
+            problem = "the rule denies, whatever scopes a client has"
+            yield source.fault((*place, "scopes"), problem, remedy="remove `effect: deny`, or the scopes")
+        if rule.reason and "effect" not in rule.model_fields_set and not (rule.approval or rule.rate or rule.scopes):
             problem = "the rule has a reason for a refusal, but allows"
             yield source.fault((*place, "reason"), problem, remedy="add `effect: deny`, or `effect: allow`")
 

@@ -116,6 +116,9 @@ class Rule(_Frozen):
     objective: ObjectiveName = pydantic.Field("", description="InferenceObjective that the endpoint picker applies")
     rate: Rate | None = None
     approval: Approval | None = None
+    scopes: list[trust_documents.Scope] = pydantic.Field(
+        [], description="OAuth scopes that the client needs, all of them"
+    )
 
 
 class Partner(_Frozen):

@@ -5,6 +5,7 @@ A bucket holds tokens and fills at a steady rate.
 
 from __future__ import annotations
 
+import math
 import struct
 from dataclasses import dataclass
 from pathlib import Path
@@ -59,6 +60,19 @@ class RateTable(shared_tables.SharedTable):
             place, tokens = self._find(number, bucket, now)
             SLOT.pack_into(self._table, place, number, tokens + 1, now)
             TAKEN.pack_into(self._table, _taken(key, request_id)[0], 0)
+
+    def add(self, key: str, amount: int, now: float, request_id: str = "") -> bool:
+        """Change a count that starts at 0, once for each `request_id`. Return False if it would become negative."""
+        number, (own, request) = shared_tables.number(key), _taken(key, request_id)
+        with self:
+            if request_id and TAKEN.unpack_from(self._table, own) == (request,):
+                return True
+            place, found = self._find(number, Bucket(math.inf, 0.0), now)
+            count = amount + (0 if found == math.inf else found)
+            if count >= 0:
+                SLOT.pack_into(self._table, place, number, count, now)
+                TAKEN.pack_into(self._table, own, request)
+        return count >= 0
 
     def _find(self, number: int, bucket: Bucket, now: float) -> tuple[int, float]:
         """Return the place of a bucket and its tokens."""

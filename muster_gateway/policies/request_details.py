@@ -11,6 +11,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
+from muster_gateway.policies import mcp_calls
 from muster_gateway.policies.gateway_requests import GatewayRequest
 
 NAMES = ("target", "headers", "body", "context")
@@ -96,6 +97,11 @@ def shown(text: str) -> str:
     return "".join(sign if sign.isprintable() else sign.encode("unicode_escape").decode() for sign in text)
 
 
+def as_json(text: str) -> str:
+    r"""Return JSON that went through `shown` as JSON again. The escapes ``\x`` and ``\U``, which it lacks, become text."""
+    return re.sub(r"\\.", lambda escape: "\\" + escape[0] if escape[0][1] in "xU" else escape[0], text)
+
+
 def can_be_shown(request: GatewayRequest, details: Mapping[str, str]) -> bool:
     """Return whether an approver would see all of a request."""
     texts = (request.host, request.path, request.model, request.tool, request.action, request.arguments)
@@ -103,7 +109,7 @@ def can_be_shown(request: GatewayRequest, details: Mapping[str, str]) -> bool:
 
 
 def _body(request: GatewayRequest) -> str:
-    """Return the body; of a JSON-RPC call without its id, and nothing where tool and arguments say it all."""
+    """Return the body; of a JSON-RPC call without its id and round, and nothing where tool and arguments say it all."""
     text = request.content.decode(errors="surrogateescape")
     if request.method != "POST" or request.unread or request.action in ("", "infer"):
         return text
@@ -111,7 +117,10 @@ def _body(request: GatewayRequest) -> str:
         message = json.loads(request.content, object_pairs_hook=_Pairs, parse_float=_Number)
         if ("jsonrpc", "2.0") not in message:  # to other servers, id says what to act on
             return text
-        call = _Pairs((key, _parameters(value) if key == "params" else value) for key, value in message if key != "id")
+        omitted = mcp_calls.ROUND_KEYS if mcp_calls.is_later_round(request.content) else ()
+        call = _Pairs(
+            (key, _parameters(value, omitted) if key == "params" else value) for key, value in message if key != "id"
+        )
         parameters = dict(call).get("params")
         is_bare = request.tool and parameters and {key for key, _ in parameters} <= {"name", "arguments"}
         is_call = dict(call).keys() == {"jsonrpc", "method", "params"}
@@ -120,11 +129,13 @@ def _body(request: GatewayRequest) -> str:
         return text
 
 
-def _parameters(value: Any) -> Any:
+def _parameters(value: Any, omitted: Collection[str]) -> Any:
     if not isinstance(value, _Pairs):
         return value
     kept = _Pairs()
     for key, inner in value:
+        if key in omitted or (key in mcp_calls.ROUND_KEYS and inner is None):
+            continue
         if key != "_meta" or not isinstance(inner, _Pairs):
             kept.append((key, inner))
         elif meta := _Pairs(pair for pair in inner if not INCIDENTAL_META.fullmatch(pair[0])):

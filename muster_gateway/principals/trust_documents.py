@@ -51,6 +51,11 @@ class KeySource(_Frozen):
         return self
 
 
+SCOPE = r"^[\x21\x23-\x5b\x5d-\x7e]{1,255}$"
+"""No spaces, quotes or backslashes (RFC 6749, 3.3)."""
+
+Scope = Annotated[str, pydantic.Field(pattern=SCOPE)]
+
 Bearer = Literal["always", "once", "never"]
 """How often a token counts for a client that shows neither its key nor the certificate of its workload."""
 
@@ -78,11 +83,15 @@ class Issuer(_Frozen):
     bearer_tokens: Bearer = "always"
     claims: dict[Annotated[str, pydantic.Field(pattern=r"^[A-Za-z_]\w*$")], str] = {}
     """Further claims for rules, each with its name or dotted path in the token: ``{roles: realm_access.roles}``."""
+    scopes: list[Scope] = []
+    """What clients request when they first log in."""
 
     @pydantic.model_validator(mode="after")
     def _is_no_workload_api(self) -> Issuer:
         if self.keys.workload_api:
             raise ValueError("a Workload API has the keys of trust domains, not of issuers")
+        if self.scopes and self.kind != "User":
+            raise ValueError("only issuers of kind User have scopes")
         if self.claims and (self.kind != "User" or self.claims.keys() & {"namespace", "name"}):
             raise ValueError("only issuers of kind User have claims; namespace and name are those of service accounts")
         return self

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+import time
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import structlog
 
+from muster_gateway.policies import approval_uses
 from muster_gateway.policies.approval_uses import Use
 from muster_gateway.policies.approvals import Answer
 from muster_gateway.workers import approval_objects
@@ -18,6 +20,15 @@ from scheduler.model import names
 
 USES = "muster.dev/uses"
 """How many times the approved action has been performed.
+
+Kind: annotation
+Object: Approval
+Set by: Muster
+Values: a number
+"""
+
+PAUSED = "muster.dev/paused-calls"
+"""How many approved MCP calls may send another round, because their server has requested input.
 
 Kind: annotation
 Object: Approval
@@ -39,6 +50,8 @@ LATEST = 100
 ANSWER_S = 10.0
 """Gateways give up sooner. The use is then taken, since nobody knows what became of the request."""
 
+_Work = Callable[[client.Client], Awaitable[Use]]
+
 log = structlog.get_logger()
 
 
@@ -58,32 +71,62 @@ class ApprovalCounts:
 
     def take(self, ticket: str, answer: Answer, taken: Callable[[Use], None], request_id: str = "") -> None:
         """Take one use of an approval, and call `taken` once the API server has noted it."""
-        task = asyncio.create_task(self._take(ticket, answer, taken, request_id), name=f"use of {ticket}")
+        self._start(ticket, lambda api: count(api, self.namespace, ticket, answer, request_id), taken)
+
+    def pause(self, ticket: str, answer: Answer) -> None:
+        """Note a pause, for whichever replica gets the next round."""
+        self._start(
+            ticket, lambda api: count(api, self.namespace, ticket, answer, change=(PAUSED, 1)), lambda use: None
+        )
+
+    def resume(self, ticket: str, answer: Answer, taken: Callable[[Use], None], request_id: str = "") -> None:
+        """Take one pause, as soon as there is one."""
+        until = time.monotonic() + approval_uses.WAIT_S
+
+        async def poll(api: client.Client) -> Use:
+            while await count(api, self.namespace, ticket, answer, request_id, (PAUSED, -1)) != "taken":
+                if time.monotonic() >= until:
+                    return "not paused"
+                await asyncio.sleep(approval_uses.POLL_S)
+            return "taken"
+
+        self._start(ticket, poll, taken)
+
+    def _start(self, ticket: str, work: _Work, taken: Callable[[Use], None]) -> None:
+        task = asyncio.create_task(self._take(ticket, work, taken), name=f"use of {ticket}")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _take(self, ticket: str, answer: Answer, taken: Callable[[Use], None], request_id: str = "") -> None:
+    async def _take(self, ticket: str, work: _Work, taken: Callable[[Use], None]) -> None:
         use: Use = "unknown"
         try:
             async with (
                 asyncio.timeout(ANSWER_S),
                 await client.Client.connect(Path(self.kubeconfig) if self.kubeconfig else None) as api,
             ):
-                use = await count(api, self.namespace, ticket, answer, request_id)
+                use = await work(api)
         except (*errors.FAILED, ValueError) as error:
             log.warning("a use can't be counted", ticket=ticket, problem=str(error) or type(error).__name__)
         finally:
             taken(use)
 
 
-async def count(api: client.Client, namespace: str, ticket: str, answer: Answer, request_id: str = "") -> Use:
-    """Add a use to an Approval, unless all are taken or it has another answer by now.
+async def count(
+    api: client.Client,
+    namespace: str,
+    ticket: str,
+    answer: Answer,
+    request_id: str = "",
+    change: tuple[str, int] = (USES, 1),
+) -> Use:
+    """Change a count of an Approval, unless that exceeds its uses or is negative, or the answer is another by now.
 
     Raises
     ------
     ApiError
     """
     path = paths.of(names.API_VERSION, approval_objects.PLURAL, namespace, ticket)
+    key, amount = change
     while True:
         try:
             item = await api.get(path)
@@ -91,13 +134,13 @@ async def count(api: client.Client, namespace: str, ticket: str, answer: Answer,
             return "used up"
         known = approval_objects.is_answered(item) and Answer(**approval_objects.answer(item)) == answer
         annotations = item["metadata"].get("annotations") or {}
-        done, users = int(annotations.get(USES, "0")), annotations.get(USED_BY, "").split()
+        number, users = int(annotations.get(key, "0")) + amount, annotations.get(USED_BY, "").split()
         if known and request_id in users:
             return "taken"
-        if not known or done >= answer.uses:
+        if not known or not 0 <= number <= answer.uses:
             return "used up"
         noted = {USED_BY: " ".join([*users, request_id][-LATEST:])} if request_id else {}
-        changed = {"resourceVersion": item["metadata"]["resourceVersion"], "annotations": {USES: str(done + 1)} | noted}
+        changed = {"resourceVersion": item["metadata"]["resourceVersion"], "annotations": {key: str(number)} | noted}
         with contextlib.suppress(errors.Conflict):  # another request was quicker
             await api.patch(path, {"metadata": changed})
             return "taken"

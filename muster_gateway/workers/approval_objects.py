@@ -8,6 +8,7 @@ the clock of the person who answers may be wrong.
 from __future__ import annotations
 
 import asyncio
+import json
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -17,9 +18,10 @@ from typing import Any
 import orjson
 import structlog
 
+from muster_gateway.audit import records
 from muster_gateway.authorisation import bodies
 from muster_gateway.authorisation.deciders import Journal
-from muster_gateway.policies import request_details
+from muster_gateway.policies import mcp_calls, request_details
 from muster_gateway.workers import state_files, tickets
 from scheduler.common.apiserver import client, errors, paths, timestamps, watch
 from scheduler.common.apiserver.json_objects import JsonDict
@@ -40,7 +42,7 @@ MOST = 100
 
 LONGEST = request_details.LONGEST
 PRIVATE = ("arguments", *request_details.NAMES)
-"""What approvers see of a request and the audit log does not keep."""
+"""What approvers see of a request beside the fields that rules read."""
 
 Publish = Callable[[str, Any, float], None]
 
@@ -123,12 +125,25 @@ def record(item: JsonDict, now: float) -> dict[str, Any]:
         "tenant": spec.get("tenant", ""),
         "ticket": item["metadata"]["name"],
         "principal": {"id": spec["principal"], "actors": spec.get("actors") or []},
-        "request": {name: text for name, text in (spec.get("request") or {}).items() if name not in PRIVATE},
+        "request": _logged(spec.get("request") or {}),
         "by": given["by"],
         "answered": answered_at(item),
         "until": given["until"],
         "uses": given["uses"],
     }
+
+
+def _logged(request: Mapping[str, str]) -> dict[str, Any]:
+    """Return what was answered. Arguments are parsed, so that the log can remove secrets and prompts by their names."""
+    logged: dict[str, Any] = {name: text for name, text in request.items() if name not in PRIVATE}
+    if resource := mcp_calls.resource(request.get("body", "").encode()):
+        logged["resource"] = resource
+    if "arguments" in request:
+        try:
+            logged["arguments"] = json.loads(request_details.as_json(request["arguments"]))
+        except (ValueError, RecursionError):
+            logged["arguments"] = records.REMOVED
+    return logged
 
 
 @dataclass(slots=True, eq=False)

@@ -164,6 +164,7 @@ def running(  # noqa: PLR0913
     )
     (folder / "policy.yaml").write_text(policy.format(keys=folder / "keys.json"))
     clients, shared, web, operations, *own = ports.free(4 + WORKERS)
+    _, clients = envoy_settings.pop("listener", ("", clients))
     models = models or ports.one()
     (folder / "cluster.yaml").write_text(yaml.safe_dump(cluster(models)))
     parts = process.Group(folder)

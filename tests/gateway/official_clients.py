@@ -75,10 +75,9 @@ async def tool(url, key, name, arguments):
         http(key) as web,
         mcp.Client(streamable_http.streamable_http_client(f"{url}/mcp", http_client=web)) as client,
     ):
-        try:
-            return {"text": (await client.call_tool(name, arguments)).content[0].text}
-        except mcp.MCPError as error:
-            return {"message": str(error), "data": error.error.data}
+        result = await client.call_tool(name, arguments)
+        text = result.content[0].text
+        return {"message": text, "data": result.meta["dev.muster/refusal"]} if result.is_error else {"text": text}
 
 
 async def login(url):

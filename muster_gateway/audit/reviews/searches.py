@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -24,19 +24,31 @@ UNSIGNED = -1
 
 @dataclass(frozen=True, slots=True)
 class Match:
-    """A record and where it stands."""
+    """A record and where it stands; `proof` comes with a record from another machine."""
 
     log: str
     index: int
     record: dict[str, Any]
+    proof: dict[str, Any] | None = None
 
 
 def find(opened: Sequence[logs.Log], decision: str) -> list[Match]:
     """Return the records of a decision, and of those on which it rests, in the order of time."""
-    matches = [match for log in opened for match in _search(log, {decision})]
+    return follow(lambda decisions: search(opened, decisions), decision)
+
+
+def search(opened: Sequence[logs.Log], decisions: Collection[str]) -> list[Match]:
+    """Return the records that have one of these IDs as their decision or their ticket."""
+    return [match for log in opened for match in _search(log, decisions)]
+
+
+def follow(searched: Callable[[Collection[str]], Iterable[Match]], decision: str) -> list[Match]:
+    """Do what `find` does, with a function that works like `search`."""
+    matches = list(searched({decision}))
     records = [match.record for match in matches]
     if linked := {str(record[name]) for record in records for name in LINKS if record.get(name)} - {decision}:
-        matches += [match for log in opened for match in _search(log, linked) if _concerns(match.record, records)]
+        causes = (match for match in searched(linked) if match.record.get("decision") in linked)
+        matches += [match for match in causes if _concerns(match.record, records)]
     return sorted(_without_copies(matches), key=_place)
 
 
@@ -59,6 +71,9 @@ def _without_copies(records: Iterable[Match]) -> Iterable[Match]:
         if match.record.get("hook") in cluster_records.KINDS and "uid" in match.record:
             key, _ = cluster_records.identity(match.record)
             witnesses.setdefault(key, {}).setdefault(match.log, []).append(match)
+        elif match.record.get("hook") == "approval":
+            key = f"{match.record.get('ticket')} {match.record.get('until')}"
+            witnesses.setdefault(key, {}).setdefault(match.log, [match])
         else:
             yield match
     for logged in witnesses.values():
@@ -66,13 +81,14 @@ def _without_copies(records: Iterable[Match]) -> Iterable[Match]:
 
 
 def _search(log: logs.Log, decisions: Iterable[str]) -> Iterable[Match]:
-    signs = {decision: b'"decision":' + orjson.dumps(decision) for decision in decisions}
+    signs = {decision: orjson.dumps(decision) for decision in decisions}
     left = integrations.left_behind(Path(log.files.name)) if isinstance(log.files, logs.Folder) else ()
     found = []
     for index, entry in itertools.chain(log.all(), ((UNSIGNED, entry) for entry in left)):
         if any(sign in entry for sign in signs.values()):
             record = log.record(entry)
-            if record.get("decision") in signs and not (index == UNSIGNED and record in found):
+            is_meant = record.get("decision") in signs or (record.get("ticket") or None) in signs
+            if is_meant and not (index == UNSIGNED and record in found):
                 found.append(record)
                 yield Match(log.files.name, index, record)
 

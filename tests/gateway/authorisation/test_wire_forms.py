@@ -142,13 +142,13 @@ async def test_a_refusal_says_when_to_come_back(tmp_path) -> None:
     [
         ("", "/v1/chat", b"", ""),
         ("forged", "/v1/chat", b"", ', error="invalid_token"'),
-        ("stranger", "/v1/chat", b"", ', error="insufficient_scope"'),
+        ("stranger", "/v1/chat", b"", None),
         ("planner", "/v1/chat", b'{"model": "x-draft"}', None),
         ("planner", "/v1/..", b"", None),
     ],
 )
 async def test_a_refusal_says_whether_another_token_helps(tmp_path, who, path, body, error) -> None:
-    """Clients of OAuth fetch a new one then (RFC 6750, 3.1), which is in vain where the rule is the same for all."""
+    """Clients of OAuth fetch a new one then (RFC 6750, 3.1), which is in vain unless a scope is missing."""
     response = await answer(setups.decider(tmp_path), check(who=who, path=path, body=body))
     headers = {option.header.key: option.header.value for option in response.denied_response.headers}
     known = headers.get("www-authenticate")

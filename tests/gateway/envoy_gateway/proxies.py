@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -24,7 +23,7 @@ def bootstrap(
     port: int, endpoints: Mapping[str, Sequence[tuple[str, int]]], own: pki.Pair, muster_ca: Path
 ) -> dict[str, Any]:
     """Return the configuration; `endpoints` has models, tools, picker and muster."""
-    xds = json.loads(translations.XDS.read_text())
+    xds = translations.stored()
     [listener] = [each for each in xds["listeners"] if each["name"] == LISTENER]
     listener["address"] = _address("127.0.0.1", port)
     manager = listener["filter_chains"][0]["filters"][0]["typed_config"]

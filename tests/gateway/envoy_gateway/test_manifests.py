@@ -1,14 +1,12 @@
 """Envoy Gateway accepts the manifests, and `envoy check` its result. tests/gateway/test_chart_chain.py sends requests."""
 
-import json
-
 import yaml
 
 from muster_gateway.endpoints import envoy_configs, envoy_faults, envoy_limits, envoy_parts
 from muster_gateway.policies import policy_documents
 from tests.gateway.envoy_gateway import translations
 
-XDS = json.loads(translations.XDS.read_text())
+XDS = translations.stored()
 
 
 def test_the_translation_is_of_these_manifests() -> None:

@@ -3,7 +3,8 @@
     python -m tests.gateway.envoy_gateway.translations      # make envoy-gateway
 
 The translator takes up to 15 minutes of processor time to compile. So its output is kept in `xds.json`, with the digest of the
-manifests, and tests run a real Envoy with that.
+manifests, and tests run a real Envoy with that. The Lua script is left out of both: a patch copies it unread, so a change to
+it needs no new translation.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from typing import Any
 
 import yaml
 
+from muster_gateway.endpoints import envoy_parts
 from tests.testbed import build, versions
 from tests.testbed.parts import pki
 
@@ -32,9 +34,25 @@ SERVICES = {"muster-system/muster-gateway": 9450, "ml/chat-picker": 9002, "ml/to
 KINDS = {"Listener": "listeners", "RouteConfiguration": "routes", "Cluster": "clusters"}
 
 
+SCRIPT = '"(the script of the manifests)"'
+
+
+def _script() -> str:
+    """Return the script of the manifests as JSON."""
+    parts = envoy_parts.of({"items": list(yaml.safe_load_all(MANIFESTS.read_text()))})
+    [script] = filter(None, (part.get("inline_string") for part in parts))
+    return json.dumps(script)
+
+
 def digest() -> str:
-    """Return the digest of what the manifests say; comments do not count."""
-    return hashlib.sha256(json.dumps(list(yaml.safe_load_all(MANIFESTS.read_text()))).encode()).hexdigest()
+    """Return the digest of what the manifests say; comments and the script do not count."""
+    text = json.dumps(list(yaml.safe_load_all(MANIFESTS.read_text())))
+    return hashlib.sha256(text.replace(_script(), SCRIPT).encode()).hexdigest()
+
+
+def stored() -> Any:
+    """Return the translation, with the script."""
+    return json.loads(XDS.read_text().replace(SCRIPT, _script()))
 
 
 def translator() -> Path:
@@ -97,9 +115,8 @@ def main() -> None:
     said = json.loads(subprocess.run([translator()], input=text.encode(), stdout=subprocess.PIPE, check=True).stdout)
     kept = {KINDS[kind]: items for name, items in said["xds"].items() if (kind := name.rpartition(".")[2]) in KINDS}
     conditions = sorted(set(_conditions([said["resources"], said["patches"]])))
-    XDS.write_text(
-        json.dumps({"manifests": digest(), "conditions": conditions, **kept}, indent=1, sort_keys=True) + "\n"
-    )
+    text = json.dumps({"manifests": digest(), "conditions": conditions, **kept}, indent=1, sort_keys=True)
+    XDS.write_text(text.replace(_script(), SCRIPT) + "\n")
     print(*conditions, sep="\n")
 
 

@@ -90,7 +90,7 @@ async def test_a_ticket_is_asked_once_and_its_answer_reaches_the_workers(desk: D
         assert desk.state(time.time() + 700) == "open", "the API server's time counts, not that of who answers"
     [record] = desk.records.kept
     assert (record["hook"], record["outcome"], record["by"]) == ("approval", "approved", "alice")
-    assert abs(record["answered"] - time.time()) < 60 and "arguments" not in record["request"]
+    assert abs(record["answered"] - time.time()) < 60 and record["request"]["arguments"] == {"eur": 5}
 
 
 async def test_a_new_keeper_puts_no_answer_on_record_again(desk: Desk) -> None:
@@ -168,3 +168,25 @@ async def test_replicas_share_the_uses_of_an_approval(desk: Desk) -> None:
     other = dataclasses.replace(given, until=given.until + 1)
     assert await approval_counts.count(desk.api, "muster-system", NAME, other) == "used up"
     assert await approval_counts.count(desk.api, "muster-system", "t-gone", given) == "used up"
+
+
+async def test_a_pause_that_one_replica_notes_lets_one_round_pass_at_another(desk: Desk, monkeypatch) -> None:
+    async def connect(kubeconfig):
+        return contextlib.nullcontext(desk.api)
+
+    async with desk.open():
+        desk.ask(ticket(uses=3))
+        await until(desk.objects)
+        await desk.answer()
+        await until(lambda: desk.records.kept)
+    given = approvals.Answer(**approval_objects.answer((await desk.objects())[NAME]))
+    monkeypatch.setattr(approval_counts.client.Client, "connect", connect)
+    one, other = (approval_counts.ApprovalCounts("", "muster-system") for _ in range(2))
+    uses = asyncio.Queue()
+    for _ in range(2):  # a check and its retry
+        other.resume(NAME, given, uses.put_nowait, "round")
+    one.pause(NAME, given)
+    assert [await uses.get(), await uses.get()] == ["taken"] * 2
+    monkeypatch.setattr(approval_counts.approval_uses, "WAIT_S", 0.0)
+    other.resume(NAME, given, uses.put_nowait, "repeated by the client")
+    assert await uses.get() == "not paused"

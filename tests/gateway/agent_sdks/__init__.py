@@ -1,0 +1,1 @@
+"""Real agent SDKs and a real identity provider, behind the real Envoy."""
