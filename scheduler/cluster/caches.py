@@ -157,7 +157,7 @@ FLEET = ("nodes", "slices", "taintrules", "topologies", "csinodes")
 UNPUBLISHED = "pods use its devices, but none are published"
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, eq=False, repr=False)
 class ClusterCache:
     """The mirror of API objects and the indexes derived from it, which the mirror updates through `changed`.
 

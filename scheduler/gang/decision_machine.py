@@ -52,7 +52,7 @@ class MachineView(state_views.StateView, Protocol):
     def offer(self, name: str, now: float) -> eviction_offers.Offer | None: ...
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, eq=False, repr=False)
 class Machine(machine_state.MachineState):
     """Decides which gangs start on which devices, which wait, and which are evicted.
 

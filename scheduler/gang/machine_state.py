@@ -52,7 +52,7 @@ KNOWN = 1000
 """The maximum number of entries in the caches of `best_pace` and `usable`."""
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, eq=False, repr=False)
 class MachineState:
     """The settings and state from which gangs are scheduled: free capacity, queue, allocations, quotas and reservations.
 

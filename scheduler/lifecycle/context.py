@@ -37,7 +37,7 @@ class Writes(Protocol):
         """Return the UIDs of gated pods whose claims are being deallocated."""
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class Context:
     """The shared state that the functions which reconcile a gang (steps) get as their first argument.
 

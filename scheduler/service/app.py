@@ -47,7 +47,7 @@ MOST_FAILURES = 3
 log = structlog.get_logger()
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, eq=False, repr=False)
 class Scheduler:
     """One replica of the scheduler. It runs a sequence of terms, each a period as the leader or as a standby.
 

@@ -117,7 +117,7 @@ class Settings:
     scale_up_s: float = patience.NODE_S
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, eq=False, repr=False)
 class ControlLoop:
     """The control loop for one term, that is, one period as the leader or as a standby.
 

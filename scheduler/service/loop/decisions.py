@@ -34,7 +34,7 @@ TAKES_CAPACITY = events.Occupied | events.NodeCordoned
 """Events that reduce capacity, and so may change why the unplaced pods of running gangs wait."""
 
 
-@dataclass(eq=False, kw_only=True)
+@dataclass(eq=False, kw_only=True, repr=False)
 class Decisions(context.Context):
     """The state for reconciling gangs, plus the means to make, log and carry out scheduling decisions.
 
