@@ -571,7 +571,7 @@ def _settings(item: JsonObject | None) -> object:
 
 
 def _is_routine_update(before: pods.Pod, after: pods.Pod) -> bool:
-    """Return whether only a pod's resourceVersion changed, or the startup progress of a running pod.
+    """Return whether only a pod's resourceVersion or gate message changed, or the startup progress of a running pod.
 
     Progress does matter for a pod with a preemption cooldown, which begins when the pod starts.
     """
@@ -579,7 +579,7 @@ def _is_routine_update(before: pods.Pod, after: pods.Pod) -> bool:
     cools = any(key in after.labels or key in after.annotations for key in operators.registry().cooldown_keys)
     if runs and not cools:
         return _alike(before, after, "version", *pods.PROGRESS)
-    return _alike(before, after, "version")
+    return _alike(before, after, "version", "gate_message")
 
 
 def _got_claims(before: pods.Pod, after: pods.Pod) -> bool:

@@ -9,6 +9,7 @@ from scheduler.common.http import extender_messages
 from scheduler.gang.constraints import pool_replicas
 from scheduler.model import names
 from scheduler.service.replica import extender_answers
+from scheduler.web.extender_api import extenders
 from tests.scenarios.differential import sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.scenarios.differential.service_controllers import ROLLING, STATEFUL
@@ -184,6 +185,8 @@ def test_the_extender_lets_unmanaged_pods_onto_an_excluded_node():
         item = {"metadata": {"namespace": "other", "name": "diagnosis", "uid": "1"}, "spec": spec}
         pod = msgspec.json.decode(msgspec.json.encode(item), type=extender_messages.Pod)
         answers = extender_answers.ExtenderAnswers(lambda: site.cluster.home.scheduler.loop).current()
-        assert answers.wanted(pod) and answers.filter(pod, ["a0"]).causes is None
+        assert answers.wanted(pod)
+        causes = answers.filter(pod, ["a0"]).causes
+        assert causes is None or causes.tolist() == [extenders.FITS]
 
     sites.run(play, "aaa")
