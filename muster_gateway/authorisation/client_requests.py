@@ -73,6 +73,25 @@ def read(
     )
 
 
+def may_use_tokens(request: GatewayRequest) -> bool:
+    """Return whether a request can make a model work; in doubt it can."""
+    if not request.method:  # AuthZEN
+        return bool(request.model) or not request.tool
+    if request.headers.get("upgrade") or request.method == "CONNECT":
+        return True
+    if request.method not in bodies.WRITING:
+        return False
+    if model_routes.NO_MODEL.search(request.path):
+        return request.path.rstrip("/").endswith("/batches")  # its model runs after the response
+    if model_routes.runs_model(request.path, bool(request.pool)):
+        return True
+    # An MCP server can have any path, and the body is still unread if no rule needs it.
+    return (request.action or bodies.handed_over(request.content, request.method, request.headers).action) in (
+        "",
+        "infer",
+    )
+
+
 def _disagreement(body: bodies.Body, parameters: list[tuple[str, str]], sent: Mapping[str, str]) -> str:
     """Return how the query or a header contradicts the body, "" if none does."""
     if body is bodies.NOT_READ:

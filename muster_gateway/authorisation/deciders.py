@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from muster_gateway.authorisation import bodies, headers
+from muster_gateway.authorisation import bodies, client_requests, headers
 from muster_gateway.authorisation.decisions import Decision, Outcome
 from muster_gateway.authorisation.knowledge import Knowledge
 from muster_gateway.costs import open_requests, token_counts
@@ -191,9 +191,10 @@ class Decider:
                 return ticket
             case = dataclasses.replace(case, ticket=ticket)
         tenant = case.verdict.tenant
-        if (until := known.over_budget.get(tenant, 0.0)) > case.now:
+        until = known.over_budget.get(tenant, 0.0)
+        if until > case.now and (tenant not in known.only_tokens or client_requests.may_use_tokens(case.request)):
             return case.refused("limited", f"the budget of tenant {tenant} is used up", until - case.now)
-        if (until := known.over_rate.get(tenant, 0.0)) > case.now:
+        if (until := known.over_rate.get(tenant, 0.0)) > case.now and client_requests.may_use_tokens(case.request):
             return case.refused("limited", f"tenant {tenant} is over its tokens per minute", until - case.now)
         decision = self._routed(case, is_away) if case.request.pool else case.allowed()
         if decision.outcome == "allowed" and rule.rate is not None and (wait := self._wait(case, decision, rule.rate)):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -43,6 +43,8 @@ class Knowledge:
         None until the first one was read.
     over_budget : mapping of str to float
         Tenants that have used up a budget which refuses, and when its period ends.
+    only_tokens : set of str
+        Those of them that have no limit on GPU-hours, or are within it.
     over_rate : mapping of str to float
         Tenants that have used more than their tokens per minute, and when they are within the limit again.
     confirmed : dict of str to float
@@ -56,6 +58,7 @@ class Knowledge:
     over_budget: Mapping[str, float] = field(default_factory=dict)
     confirmed: dict[str, float] = field(default_factory=dict)
     over_rate: Mapping[str, float] = field(default_factory=dict)
+    only_tokens: Set[str] = frozenset()
 
     def age(self, topic: str, now: float) -> float:
         """Return for how long it is not known whether a topic's state is true: negative while it is, infinity if it never was."""
@@ -64,4 +67,9 @@ class Knowledge:
     def budgets(self, published: Mapping[str, Mapping[str, Any]]) -> None:
         """Take over what is used of the budgets."""
         self.over_budget = {tenant: float(state["until"]) for tenant, state in published.items() if state["refuse"]}
+        self.only_tokens = {
+            tenant
+            for tenant, state in published.items()
+            if "gpu_hours" not in state or state["used_gpu_hours"] < state["gpu_hours"]
+        }
         self.over_rate = {tenant: float(state.get("limited_until", 0.0)) for tenant, state in published.items()}

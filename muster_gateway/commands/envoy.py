@@ -138,6 +138,13 @@ def check(file: Path, policy: Path | None) -> int:
     help="Address of an MCP server for the path /mcp. Repeat it for each server.",
 )
 @click.option(
+    "--cors-origin",
+    "cors_origins",
+    multiple=True,
+    metavar="ORIGIN",
+    help="Origin whose pages may call the gateway, such as https://chat.example.org. Repeat it for each origin.",
+)
+@click.option(
     "--hint",
     type=click.Choice(["header", "ext_proc"]),
     default="header",
@@ -200,5 +207,9 @@ def _check_options(given: dict[str, Any]) -> None:
             raise click.UsageError(f"{options.flag(option)} needs {options.flag(needed)}")
     if given["pool"] and not re.fullmatch("[^/]+/[^/]+", given["pool"]):
         raise click.BadParameter("write NAMESPACE/NAME", param_hint="--pool")
+    for origin in given["cors_origins"]:
+        if not re.fullmatch(r"[a-z][a-z+-]*://[a-z0-9.:\[\]-]+", origin):
+            problem = f"{origin!r} is not SCHEME://HOST[:PORT] in lower case and without a path"
+            raise click.BadParameter(problem, param_hint="--cors-origin")
     if given["over_http"] and given["hint"] == "ext_proc":
         raise click.UsageError("--hint ext_proc needs the decision over gRPC; leave --over-http out")

@@ -27,8 +27,8 @@ UNDECIDED = prometheus_client.Counter(
     "Requests that Envoy refused before it asked Muster, or for which it got no answer.",
 )
 
-PERIODIC, POST = 5, 3
-"""Envoy's numbers for an entry about a request that still runs, and for the method."""
+PERIODIC, POST, OPTIONS = 5, 3, 7
+"""Envoy's numbers for an entry about a request that still runs, and for methods."""
 
 GATEWAY_USAGE = "io.envoy.ai_gateway"
 """Namespace of Envoy AI Gateway's own count of tokens."""
@@ -142,7 +142,8 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
         metadata = common.metadata.filter_metadata
         decision = metadata[AUTHORISATION].fields if AUTHORISATION in metadata else {}
         is_running = common.access_log_type == PERIODIC
-        if not is_running and not _text(decision, "decision"):
+        is_preflight = entry.request.request_method == OPTIONS and entry.response.response_code.value == 200
+        if not (is_running or is_preflight or _text(decision, "decision")):
             UNDECIDED.inc()
         if _text(decision, "outcome") != "allowed":
             continue

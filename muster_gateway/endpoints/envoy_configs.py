@@ -155,6 +155,8 @@ class Gateway:
         The picker serves TLS with a certificate that it has signed itself, as pickers do by default.
     mcp_servers : tuple of Address
         Get the requests for `MCP_PATH`.
+    cors_origins : tuple of str
+        Origins whose pages may call the gateway from a browser.
     """
 
     listener: Address
@@ -172,6 +174,7 @@ class Gateway:
     muster_tls: MusterTls | None = None
     picker_tls: bool = False
     mcp_servers: tuple[Address, ...] = ()
+    cors_origins: tuple[str, ...] = ()
 
     @property
     def verifies_clients(self) -> bool:
@@ -248,8 +251,21 @@ def _connections(gateway: Gateway) -> Value:
         "access_log": list(_logs(gateway)),
         "access_log_options": {"access_log_flush_interval": f"{REPORT_S}s"},
         "http_filters": [{"name": name, "typed_config": config} for name, config in filters.items()],
-        "route_config": {"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": routes}]},
+        "route_config": {"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": routes, **_cors(gateway)}]},
     }
+
+
+def _cors(gateway: Gateway) -> Value:
+    """Return the settings by which Envoy answers preflights, which have no credentials, and lets pages read refusals."""
+    policy = {
+        "@type": f"{TYPES}.filters.http.cors.v3.CorsPolicy",
+        "allow_origin_string_match": [{"exact": origin} for origin in gateway.cors_origins],
+        "allow_methods": "GET,POST,PUT,PATCH,DELETE",
+        "allow_headers": "authorization,*",  # the wildcard does not cover this one
+        "expose_headers": "*",
+        "max_age": "600",
+    }
+    return {"typed_per_filter_config": {"cors": policy}} if gateway.cors_origins else {}
 
 
 def _route(gateway: Gateway, match: Value, cluster: str, pool: str) -> Value:
@@ -313,6 +329,7 @@ def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
                 "response_mutations": answers,
             },
         },
+        "cors": {"@type": f"{TYPES}.filters.http.cors.v3.Cors"} if gateway.cors_origins else None,
         "authorisation": {
             "@type": f"{TYPES}.filters.http.ext_authz.v3.ExtAuthz",
             "transport_api_version": "V3",

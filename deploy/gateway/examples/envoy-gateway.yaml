@@ -241,23 +241,31 @@ spec:
                   input_tokens = "input", output_tokens = "output", image_tokens = "images",
                   cache_read_input_tokens = "cache_read", cache_creation_input_tokens = "cache_written",
                 }
+                local BLOCKS = {text = TEXT}
                 local PLAIN = {
                   usage = USAGE, meta = {billed_units = USAGE},
-                  text = TEXT, content = {text = TEXT}, output = {content = {text = TEXT}},
+                  text = TEXT, content = TEXT, output = {content = BLOCKS},
                   choices = {text = TEXT, message = {content = TEXT}},
                 }
                 local CHOICE = {index = INDEX, finish_reason = FINISH}
                 local EVENT = {usage = USAGE, message = {usage = USAGE}, response = {usage = USAGE}, choices = CHOICE, delta = CHUNK}
                 -- An approved MCP call gets another round only if its server requests input.
                 PLAIN.result, EVENT.result = {resultType = RESULT_TYPE}, {resultType = RESULT_TYPE}
+                -- llama.cpp counts each choice by itself. On its own routes, a choice is an object at the top level.
+                local TIMINGS = {prompt_n = "input", cache_n = "cache_read", predicted_n = "output"}
+                for _, top in ipairs({PLAIN, EVENT}) do
+                  top.timings, top.index, top.stop_type = TIMINGS, INDEX, FINISH
+                  top.tokens_evaluated, top.tokens_predicted = "prompt", "completion"
+                end
 
-                local NEWLINE, QUOTE, COLON, BACKSLASH, OPEN, CLOSE, ZERO, NINE, SPACE, D = ('\n":\\{}09 d'):byte(1, -1)
+                local NEWLINE, QUOTE, COLON, BACKSLASH, OPEN, CLOSE, LIST, ZERO, NINE, SPACE, D = ('\n":\\{}[09 d'):byte(1, -1)
                 local LONGEST_KEY = 32
                 local byte, find, max = string.byte, string.find, math.max
 
                 -- A stream may state its usage several times, or in parts. The counts never decrease.
                 local function end_usage(s)
                   local n, counts = s.numbers, s.counts
+                  s.numbers = {}
                   local output = n.completion or n.output or 0
                   local input = n.prompt or (n.input or 0) + (n.cache_read or 0) + (n.cache_written or 0) + (n.images or 0)
                   if input == 0 then input = max(0, (n.total or 0) - output) end
@@ -284,12 +292,18 @@ spec:
 
                 local function end_event(s)
                   local counts = s.counts
+                  if next(s.numbers) then end_usage(s) end
+                  if s.has_timings and s.has_usage then
+                    s.index = s.index or s.last_index -- the counts may follow their choice in an event of their own
+                    if s.listed > 1 then counts.output, counts.partial = s.output * s.listed, 1 end -- only the first is counted
+                  end
+                  s.last_index = s.index
                   if s.index and s.has_usage then add_choice(s) end
                   if s.has_finished and s.choices.count == 1 then counts.partial = 0 end
                   if s.is_chunk and not s.has_usage then
                     if counts.later then counts.later = counts.later + 1 else counts.chunks = (counts.chunks or 0) + 1 end
                   end
-                  s.is_chunk, s.has_usage, s.index = false, false, nil
+                  s.is_chunk, s.has_usage, s.has_timings, s.index = false, false, false, nil
                 end
 
                 -- Reads a string up to its next quote, or to the end of the text. Returns where to continue.
@@ -316,15 +330,19 @@ spec:
                   if sign == COLON and s.depth > 0 then
                     s.shape = s.path[s.depth][s.word]
                     if s.shape == CHUNK or s.shape == CHOICE then s.is_chunk = true end
+                    if s.shape == INDEX then s.index = 0 elseif s.shape == TIMINGS then s.has_timings = true end
                   elseif sign == CLOSE and s.depth > 0 then
                     s.shape, s.depth = s.path[s.depth], s.depth - 1
-                    if s.shape == USAGE then end_usage(s) elseif s.depth == 0 then end_event(s) end
+                    if s.shape == USAGE or s.shape == TIMINGS then end_usage(s) elseif s.depth == 0 then end_event(s) end
                   elseif type(shape) == "table" then
                     if sign == OPEN then
                       s.depth, s.shape = s.depth + 1, nil
                       s.path[s.depth] = shape
-                      if shape == USAGE then s.numbers = {} elseif shape == CHOICE then s.index = 0 end
+                      if shape == USAGE or shape == TIMINGS then s.numbers = {} elseif shape == CHOICE then s.index = 0 end
+                      if shape == PLAIN.choices then s.listed = s.listed + 1 end
                     end
+                  elseif sign == LIST and shape == TEXT and s.depth == 1 and s.word == "content" then
+                    s.shape = BLOCKS
                   elseif sign == OPEN then
                     s.foreign = 1
                   elseif type(shape) == "string" and sign >= ZERO and sign <= NINE then
@@ -378,6 +396,7 @@ spec:
                     path = {}, depth = 0, shape = is_stream and EVENT or PLAIN, foreign = 0, word = "", first = 1, counts = {},
                     is_stream = is_stream, line = is_stream and "new" or "data", in_string = false, is_chunk = false, has_usage = false,
                     most_input = 0, most_output = 0, choices = {count = 0, input = 0, output = 0, inputs = {}, outputs = {}},
+                    numbers = {}, listed = 0,
                   }
                   local noted = {}
                   local function note()

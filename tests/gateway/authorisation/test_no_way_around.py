@@ -146,6 +146,27 @@ def test_any_route_of_a_pool_may_run_its_default_model(deciders, path, rule) -> 
     assert policy.verdict(setups.PEOPLE["Bearer planner"], envoy_checks.read(asked, True)).rule.name == rule
 
 
+@pytest.mark.parametrize(
+    ("state", "without_tokens"),
+    [
+        ({"refuse": True}, "allowed"),
+        ({"refuse": True, "used_gpu_hours": 1, "gpu_hours": 2}, "allowed"),
+        ({"refuse": True, "used_gpu_hours": 2, "gpu_hours": 2}, "limited"),
+        ({"refuse": False, "limited_until": setups.NOW + 60}, "allowed"),
+    ],
+)
+def test_a_limit_on_tokens_blocks_only_what_may_use_them(tmp_path, state, without_tokens) -> None:
+    decider = setups.decider(tmp_path, HEAD % json.dumps([ALL]))
+    decider.knowledge.budgets({"": state | {"until": setups.NOW + 60}})
+    free = [Sent("GET", "/v1/models"), Sent(target="/v1/responses/1/cancel"), Sent("DELETE", "/v1/files/1")]
+    free += [Sent(target=path, body=call("read")) for path in ("/mcp", "/wiki")]
+    costly = [Sent(target=path, body=b"{}") for path in ("/completion", "/completion?/mcp", "/new", "/v1/batches")]
+    costly += [Sent(body=call("read")), plus(("upgrade", "websocket"), method="GET", target="/v1/realtime")]
+    for sent in free + costly:
+        checks.answer(decider, sent)
+        assert decider.journal.kept.pop()["outcome"] == (without_tokens if sent in free else "limited"), sent
+
+
 def ticket(decider, sent: Sent) -> str:
     checks.answer(decider, sent)
     return decider.journal.kept.pop()["ticket"]

@@ -281,3 +281,11 @@ async def test_who_may_ask_authzen_and_what(tmp_path, who, content, status, mess
         challenge = f'Bearer realm="muster-gateway"{error}' if status in (401, 403) else None
         assert response.headers.get("www-authenticate") == challenge
         assert message in (await response.json())["error"]
+
+
+async def test_authzen_inference_without_a_model_passes_no_rule_about_models(tmp_path) -> None:
+    question = {**QUESTION, "action": {"name": "infer"}, "resource": {"type": "pool", "id": "ml/chat"}}
+    async with client(setups.decider(tmp_path)) as web:
+        response = await web.post("/access/v1/evaluation", json=question, headers={"authorization": "Bearer gateway"})
+        answer = await response.json()
+    assert not answer["decision"] and "names no model" in answer["context"]["message"]
