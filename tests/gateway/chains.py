@@ -5,6 +5,7 @@ Model servers have an address of the loopback range each and one port, as pods o
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 import sys
@@ -17,6 +18,7 @@ from typing import Any
 
 import yaml
 
+from muster_gateway.audit import logs
 from muster_gateway.endpoints import envoy_configs
 from muster_gateway.principals import key_sets
 from tests.gateway.endpoints import objects
@@ -206,6 +208,17 @@ def running(  # noqa: PLR0913
         yield Chain(parts, folder, clients, web, models, domain, start, proxy, operations)
     finally:
         parts.close()
+
+
+async def served(chain: Chain, decision: str) -> dict[str, Any]:
+    """Wait for the record of how a request was served."""
+    async with asyncio.timeout(patient(20)):
+        while True:
+            [log] = logs.open_logs(str(chain.audit))
+            for _, entry in log.all():
+                if decision.encode() in entry and b'"hook":"served"' in entry:
+                    return log.record(entry)
+            await asyncio.sleep(0.2)
 
 
 def is_ready(port: int) -> bool:

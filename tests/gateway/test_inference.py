@@ -13,7 +13,6 @@ import aiohttp
 import pytest
 import yarl
 
-from muster_gateway.audit import logs
 from tests import patience
 from tests.gateway import chains, inference_servers
 from tests.testbed.machine import ports
@@ -53,23 +52,13 @@ async def web(chain: chains.Chain, servers: inference_servers.Servers) -> AsyncI
         yield session
 
 
-async def served(chain: chains.Chain, decision: str) -> dict[str, Any]:
-    async with asyncio.timeout(patience.patient(20)):
-        while True:
-            [log] = logs.open_logs(str(chain.audit))
-            for _, entry in log.all():
-                if decision.encode() in entry and b'"hook":"served"' in entry:
-                    return log.record(entry)
-            await asyncio.sleep(0.2)
-
-
 async def test_tokens_come_from_the_usage_or_are_estimated(chain: chains.Chain, web: aiohttp.ClientSession) -> None:
     async def counted(hangs_up: bool = False, **asked: Any) -> tuple[int, int, str]:
         body = json.dumps({"model": "llama", "max_tokens": 20} | asked).ljust(400)
         async with web.post("/v1/chat/completions", data=body, headers={"content-type": "application/json"}) as answer:
             await (answer.content.readline() if hangs_up else answer.read())
             answer.close()
-        record = await served(chain, answer.headers["x-muster-decision"])
+        record = await chains.served(chain, answer.headers["x-muster-decision"])
         return record["input_tokens"], record["output_tokens"], record["tokens_from"]
 
     plain, large, streamed, without, cut, early = await asyncio.gather(

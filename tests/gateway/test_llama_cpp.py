@@ -6,7 +6,6 @@ import aiohttp
 import pytest
 
 from tests.gateway import chains, tiny_models
-from tests.gateway.test_inference import served
 from tests.patience import patient
 from tests.testbed import build
 
@@ -62,14 +61,14 @@ async def test_the_charge_is_what_the_tokenizer_counts(chain) -> None:
         cases.append(("/completion", form | {"prompt": [PROMPT, "a"]}, (text + short, 2 * OUTPUT, "estimate")))
     answers = [post(chain, path, body | {"model": "tiny", "max_tokens": OUTPUT}) for path, body, _ in cases]
     assert [answer.body for answer in answers if answer.status != 200] == []
-    records = [await served(chain, answer.headers["x-muster-decision"]) for answer in answers]
+    records = [await chains.served(chain, answer.headers["x-muster-decision"]) for answer in answers]
     charges = [(record["input_tokens"], record["output_tokens"], record["tokens_from"]) for record in records]
     assert [(*case, charge) for case, charge in zip(cases, charges, strict=True) if case[2] != charge] == []
 
 
 async def test_output_is_estimated_if_the_client_hides_the_counts(chain) -> None:
     answer = post(chain, "/completion", TEXT | {"model": "tiny", "n_predict": OUTPUT, "response_fields": ["content"]})
-    record = await served(chain, answer.headers["x-muster-decision"])
+    record = await chains.served(chain, answer.headers["x-muster-decision"])
     assert (record["output_tokens"], record["tokens_from"]) == (len(answer.content()["content"]) // 4, "estimate")
 
 
