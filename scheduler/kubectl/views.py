@@ -69,7 +69,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
 
 
 def pod(paper: tables.Paper, answer: Answer) -> None:
-    """Print a pod's explanation: its state, its gang, and which nodes the extender allows."""
+    """Print a pod's explanation: its state, its gang, and on which nodes it fits."""
     paper.line(f"pod {answer['namespace']}/{answer['name']}", "bold")
     gang, member = answer["gang"], answer["member"]
     _facts(
@@ -89,9 +89,7 @@ def pod(paper: tables.Paper, answer: Answer) -> None:
     if answer["nodes"]:
         paper.line()
         best = f"; the best are {', '.join(answer['best'])}" if answer["best"] else ""
-        paper.line(
-            f"The extender allows it on {answer['feasible']} of {reasons.counted(answer['nodes'], 'node')}{best}."
-        )
+        paper.line(f"It fits on {answer['feasible']} of {reasons.counted(answer['nodes'], 'node')}{best}.")
     if answer["refused"]:
         rows = [[group["nodes"], ", ".join(group["examples"]), group["reason"]] for group in answer["refused"]]
         paper.table(["NODES", "SUCH AS", "REASON"], rows)

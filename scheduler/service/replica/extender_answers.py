@@ -49,7 +49,8 @@ class ExtenderAnswers:
                 PlannedNodes(loop),
                 extender_preemption.HoldersByPod(loop),
                 self.requested,
-                core.foreign.short,
+                # A standby does not count planned pods until they are bound, so it takes kube-scheduler's word.
+                core.foreign.short if loop.leads else core.snapshot.topology.row,
                 unhealthy=loop.health.excluded,
                 queued=functools.partial(_queued, loop),
             )
@@ -111,12 +112,15 @@ def _unmirrored_request(pod: extender_messages.Pod) -> requests.PodRequest | Non
 
 
 def _queued(loop: control_loop.ControlLoop, sent: extender_messages.Pod) -> answers.QueuedPod | None:
-    """Describe a pod in kube-scheduler's queue, which the mirror often has not seen yet. Return None if it is gated."""
+    """Describe a pod in kube-scheduler's queue, which the mirror often has not seen yet.
+
+    Return None if kube-scheduler has checked nothing: the pod is gated, or an explanation asks, which sends no spec.
+    """
     try:
         pod = loop.cache.pod_of(sent.metadata.uid) or pods.read(msgspec.to_builtins(sent))
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise extender_messages.BadRequest(f"pod {sent.key}: spec is malformed: {error!r}") from None
-    if pod.gates and (sent.spec is None or sent.spec.scheduling_gates):
+    if sent.spec is None or sent.spec.scheduling_gates:
         return None
     return answers.QueuedPod(
         has_claims=bool(pod.claims) and not pod.plugin_devices,

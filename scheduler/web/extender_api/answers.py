@@ -100,13 +100,13 @@ class Answers:
         By UID, for each pod that kube-scheduler may evict, the pods that must go with it. Other gang pods must not be
         evicted.
     short : Container
-        Nodes that other pods have overcommitted, so that a pod assigned there may lack CPU or memory.
+        Nodes that other pods may have overcommitted, so that a pod assigned there has to preempt them.
     wanted : callable
         Returns a pod's request for Muster's devices, or None.
     unhealthy : callable
         Returns the nodes that are closed only to Muster's gangs. They pass the filter for other pods, and rank last.
     queued : callable
-        Describes a pod in kube-scheduler's queue. Returns None for a gated pod, for which an explanation needs all checks.
+        Describes a pod in kube-scheduler's queue. Returns None for an explanation, which needs all checks.
     """
 
     snapshot: snapshots.Snapshot

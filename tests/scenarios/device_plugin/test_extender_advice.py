@@ -10,8 +10,10 @@ import pytest
 
 from scheduler.common.http import extender_messages
 from scheduler.model import names
+from scheduler.service import app
 from scheduler.web.extender_api import answers
 from tests.scenarios.differential import node_pools, sites
+from tests.scenarios.starting import test_takeovers
 from tests.support import mock_clusters, rights_cases
 from tests.support.operator_manifests import template
 
@@ -144,3 +146,36 @@ def test_a_malformed_rule_is_a_bad_request():
                 ranks(site, await queued(site, **spec))
 
     sites.run(play, "aaa")
+
+
+def test_an_explanation_counts_no_full_node():
+    async def play(site):
+        site.cluster.bind_foreign("old", "a1", 8)
+        asked = extender_messages.Pod(metadata=(await queued(site, mirrored=True)).metadata)
+        assert extender(site).filter(asked, NODES).failed == {"a1": answers.TAKEN}
+
+    sites.run(play, "aaa", managed=False)
+
+
+def test_a_standby_lets_a_planned_pod_preempt_one_pod_of_an_older_job(monkeypatch):
+    async def play(site):
+        home = site.cluster.home
+        await site.train("old", 2, 8)
+        await site.manage()
+        monkeypatch.setattr(node_pools, "schedule", lambda _: None)
+        await site.train("urgent", 1, 8, priority=1000)
+        [item] = site.cluster.pods("urgent")
+        pod = extender_messages.read_preemption(json.dumps({"Pod": item}).encode()).pod
+        node = extender(site).plans[pod.metadata.uid]
+        victims = {node: uids(site, node)}
+        await home.stop()
+        await home.start(leader_elect=True, preempt="execute")
+        await site.wait(4)
+        async with test_takeovers.second(home, monkeypatch) as standby:
+            await site.wait(2)
+            assert not standby.scheduler.leading
+            assert extender(site).preempt(pod, victims) == victims, "a new leader"
+            assert standby.scheduler.decisions().preempt(pod, victims) == victims, "a standby"
+
+    monkeypatch.setattr(app, "LEASE", {"lease_s": 600, "renew_s": 500.0, "retry_s": 0.5})
+    sites.run(play, "aa", managed=False, preempt="execute")
