@@ -7,6 +7,7 @@ from typing import NamedTuple
 import pytest
 
 from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.model import gangs
 from scheduler.placement import scorings
 from tests.placement import fleets
 from tests.support import small_core
@@ -159,3 +160,13 @@ def test_a_gang_waits_for_terminating_pods_rather_than_preempt_others():
     machine = cluster(*full(0, 0, 9))
     machine.handle(events.Ending("n2"), 0)
     assert not submit(machine, "urgent", 1, 8, priority=9)
+
+
+@pytest.mark.parametrize("checks", [1, 2, 3])
+def test_the_nodes_that_a_later_stage_will_preempt_on_are_reserved(checks):
+    machine, [role] = cluster(*full(*[-1] * checks)), gang("later", 2, GPUS).roles
+    staged = gangs.with_later_roles(gang("first", 1, GPUS, priority=5), [replace(role, name="later")])
+    machine.handle(events.GangSubmitted(staged), 1)
+    assert "first" in machine.held
+    assert submit(machine, "rival", 1, GPUS, priority=5) == []
+    machine.check_invariants()

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from scheduler.gang import effects, machine_state
-from scheduler.gang.constraints import followed_gangs, spread_placement
+from scheduler.gang.constraints import followed_gangs, replacements, spread_placement
 from scheduler.gang.parts import holdings, outboxes, queues, reserved_capacity
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
-from scheduler.gang.queries import placing, refilling, resumable_gangs
+from scheduler.gang.queries import placing, refilling, resumable_gangs, unplanned_victims
 from scheduler.gang.reservations import short_gangs
 from scheduler.model import gangs
 from scheduler.placement import placements
@@ -76,8 +76,18 @@ def reserve_for_followers(
         [nodes] = short_gangs.nodes_for(state.search, [(asked, by_rank)])
     if not nodes and state.foreign.ending:  # The workers of the group that it replaces may still be terminating.
         [nodes] = short_gangs.nodes_for(state.search.on(state.capacity.open_soon(whole)), [(asked, by_rank)])
+    nodes = nodes or _over_unplanned(state, asked, by_rank)
     key, until = reserved_capacity.ahead_of_equals(gang), now + short_gangs.LEADER_S
     _await(state, Reservation(Purpose.FOLLOWERS, gang, key, nodes, until=until), whole.size - len(by_rank))
+
+
+def _over_unplanned(state: machine_state.MachineState, gang: gangs.Gang, kept: replacements.Kept) -> frozenset[str]:
+    """Return the nodes on which a gang's missing pods fit once kube-scheduler has preempted unplanned pods for them."""
+    answer = unplanned_victims.place(
+        state, gang, lambda: replacements.fill(state.capacity.open_to(gang), gang, kept, state.scoring, state.tiers)
+    )
+    missing = [grant for rank, grant in enumerate(answer.grants if answer else ()) if rank not in kept]
+    return frozenset(state.capacity.nodes_of(missing))
 
 
 def await_followers(state: machine_state.MachineState, name: str, now: float, starting: bool = False) -> None:
