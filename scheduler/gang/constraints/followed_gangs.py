@@ -89,9 +89,13 @@ def _part(
     counts = Counter(role.name for rank, role, _ in gang.ranks() if rank in ranks)
     roles = tuple(replace(role, count=counts[role.name], places=()) for role in gang.roles if counts[role.name])
     part = replace(gang, roles=roles, min_member=0) if others else gang
-    for rank, role, _ in gang.ranks():
-        if rank in others and role.followers:
-            part = gangs.closed_to(part, node_masks.around(fleet, role.followers.level, [others[rank].node]), role.name)
+    apart: list[tuple[str, Sequence[str]]] = [(rule.level, rule.roles) for rule in gang.roles_apart]
+    apart += ((rule.label, rule.roles) for rule in gang.label_rules if rule.kind == "apart")
+    for role in gang.roles:
+        nodes = [others[rank].node for rank, own, _ in gang.ranks() if own is role and rank in others]
+        avoiding = {(level, name) for level, pair in apart if role.name in pair for name in pair if name != role.name}
+        for level, name in avoiding | ({(role.followers.level, role.name)} if role.followers else set()):
+            part = gangs.closed_to(part, node_masks.around(fleet, level, nodes), name)
     return part
 
 

@@ -7,7 +7,7 @@ from scheduler.workloads import well_known
 from scheduler.workloads.operators import jobsets
 from tests.scenarios.differential import job_controllers, sites
 from tests.scenarios.preemption import pod_owners
-from tests.support import scenarios
+from tests.support import mock_clusters, scenarios
 from tests.support.operator_manifests import template
 
 POOL = "example.com/pool"
@@ -112,3 +112,39 @@ def test_each_job_of_an_exclusive_jobset_gets_a_pool_that_holds_it(restarts):
         assert {key: pools[node] for key, node in owner.nodes().items()} == found
 
     sites.run(play, "aaabbb")
+
+
+def exclusive_affinity(job, key):
+    """Return the terms that JobSet's webhook gives the leader pod of a Job."""
+
+    def term(*expressions):
+        selector = {"matchExpressions": [{"key": jobsets.JOB_KEY} | each for each in expressions]}
+        return {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": key, "labelSelector": selector}]}
+
+    return {
+        "podAffinity": term({"operator": "In", "values": [job]}),
+        "podAntiAffinity": term({"operator": "Exists"}, {"operator": "NotIn", "values": [job]}),
+    }
+
+
+@pytest.mark.parametrize("key", [POOL, "topology.kubernetes.io/zone"])
+def test_a_leader_that_loses_its_domain_avoids_that_of_another_replicated_job(key):
+    async def play(site):
+        await label(site, "xyz")
+        owner, each = pod_owners.Owner(site), pod_owners.job_spec(2, 2)
+        spec = {"replicatedJobs": [{"name": job, "replicas": 1, "template": {"spec": each}} for job in "vw"]}
+        item = {"metadata": {"name": "set", "annotations": {jobsets.EXCLUSIVE: key}}, "spec": spec}
+        made = await pod_owners.custom(site, jobsets.API, jobsets.KIND, item)
+        for job in "vw":
+            labels = dict.fromkeys((jobsets.JOB_INDEX, jobsets.ATTEMPT, job_controllers.INDEX), "0")
+            labels |= {jobsets.NAME: "set", jobsets.REPLICATED_JOB: job, jobsets.JOB_KEY: job}
+            owner.add(job, template(2, restartPolicy="Never", affinity=exclusive_affinity(job, key)), labels, made)
+        await site.wait(5)
+        before = owner.nodes()
+        site.cluster.taint(before["v"], mock_clusters.CORDONED, True)
+        site.cluster.delete("pods", "v-0", 0)
+        await site.wait(10)
+        return before, owner.nodes()
+
+    before, after = sites.run(play, "abc")
+    assert after["w"] == before["w"] and len({*before.values(), *after.values()}) == 3
