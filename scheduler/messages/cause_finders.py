@@ -64,6 +64,7 @@ WAITING: tuple[waits.Finder, ...] = (
     device_holders.own_pods,
     cpu_holders.beside_free_gpus,
     unplanned_holders.not_preempted,
+    unplanned_holders.hold_quota,
     share_advice.rounded_up,
     gpu_modes.shared_otherwise,
     empty_domains.counted,

@@ -102,6 +102,7 @@ RULES = {
     "QueueBypassed": Rule(OF_CAPACITY, "wait, or have that workload recreated in a managed namespace"),
     "QueuePolicyForbids": Rule(OF_USE),
     "HeldByUnplannedPods": Rule(),
+    "QuotaOfUnplannedPods": Rule({Reason.QUOTA}),
     "NoProspect": Rule(OF_USE),
     # The gang's own rules.
     "AntiAffinityToTerminating": Rule(),

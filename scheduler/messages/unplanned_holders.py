@@ -1,4 +1,4 @@
-"""Names the unplanned pods of a lower priority whose devices a gang waits for, and why they are not preempted."""
+"""Names the unplanned pods of a lower priority whose devices or quota a gang waits for, and why they are not preempted."""
 
 import itertools
 from collections.abc import Iterator, Mapping
@@ -30,7 +30,11 @@ wording.define(
     HeldByUnplannedPods=lambda pods, obstacle: (
         f"lower-priority pods that Muster did not place hold the devices: {reasons.some(pods, NAMED)}; "
         + OBSTACLES[obstacle]
-    )
+    ),
+    QuotaOfUnplannedPods=lambda pods: (
+        f"lower-priority pods that Muster did not place hold the quota: {reasons.some(pods, NAMED)}; "
+        "they are not preempted for quota, so delete them or raise it"
+    ),
 )
 
 
@@ -55,6 +59,23 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if staying := {holder: pod for holder, pod in lower.items() if pod.node in nodes and holder not in able}:
         named = tuple(sorted({pod.key for pod in staying.values()}))
         yield Cause.of("HeldByUnplannedPods", pods=named, obstacle=_obstacle(wait, gang, staying))
+
+
+@waits.when({reasons.Reason.QUOTA})
+def hold_quota(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield a cause naming such pods of the gang's own tenant, as many as must go for the quota to allow it."""
+    machine, least = wait.machine, gangs.first(gang, gang.minimum)
+    own = [each for each in machine.records.hidden.values() if each.gang.tenant == gang.tenant]
+    if not own or gang.name in machine.held or machine.ledger.allows(least):
+        return
+    lower, trial, named = dict(_lower_priority(wait, gang)), machine.ledger.trial(), set[str]()
+    for each in sorted(own, key=lambda each: (each.gang.priority, each.gang.name)):
+        if keys := {lower[holder].key for holder in each.holders if holder in lower}:
+            named |= keys
+            trial.charge(each.gang, -1)
+            if trial.allows(least):
+                yield Cause.of("QuotaOfUnplannedPods", pods=tuple(sorted(named)))
+                return
 
 
 def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[tuple[str, pods.Pod]]:

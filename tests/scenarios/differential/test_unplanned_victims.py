@@ -137,3 +137,17 @@ def test_a_scheduler_that_does_not_preempt_costs_one_pod_for_the_node(monkeypatc
 
     monkeypatch.setattr(node_pools, "_preempt", lambda *_: "")
     sites.run(play, "a", preempt="execute")
+
+
+def test_the_message_names_the_pods_that_fill_the_tenants_own_quota():
+    async def play(site: sites.Site) -> None:
+        site.quota(8)
+        fill(site)
+        service = await site.serve("urgent", 1, 8, priority=1000)
+        await site.wait(4)
+        assert "hold the quota: default/check-a0" in status(site)
+        site.cluster.delete("pods", "check-a0", 0)
+        await site.wait(10)
+        assert service.ready()
+
+    sites.run(play, "a", preempt="execute")
