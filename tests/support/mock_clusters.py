@@ -210,6 +210,7 @@ class MockCluster:
             assert owner is not None
             reference = {"apiVersion": version, "kind": kind, "name": gang.name, "uid": owner["metadata"]["uid"]}
             pod["metadata"]["ownerReferences"] = [reference | {"controller": True}]
+            pod["spec"]["restartPolicy"] = "Never"  # Otherwise an unknown owner's pods are a service.
             if gang.kind == "job":
                 labels["batch.kubernetes.io/job-name"] = gang.name
         self.create("pods", pod)
