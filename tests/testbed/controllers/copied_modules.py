@@ -27,20 +27,22 @@ class Module:
     manifests: str
     edit: Callable[[Path], None] | None = None
 
-    def folder(self, report: build.Report = print) -> Path:
-        """Return the folder with the programs and the manifests. Build them unless the cache has them."""
+    def folder(self, report: build.Report = print, only: Sequence[str] = ()) -> Path:
+        """Return the folder with the manifests and the programs, or `only` some. Build those that the cache lacks."""
         files = [versions.LOCKS / f"{SHARED}.mod", *([Path(self.edit.__code__.co_filename)] if self.edit else [])]
         made = build.Source(self.part, self.part, files=tuple(files)).folder()
         with build.alone(made, report):
-            if not (made / "complete").exists():
+            if missing := [name for name in only or self.programs if not (made / name).exists()]:
                 report(f"building {self.part}")
-                shutil.rmtree(made, ignore_errors=True)
+                shutil.rmtree(made / "source", ignore_errors=True)
                 source = self.copy(made / "source")
-                packages = [f"./cmd/{name}" for name in self.programs]
-                self._go(source, "build", "-trimpath", "-ldflags=-s -w", "-o", f"{made}/", *packages)
-                shutil.move(source / self.manifests, made / self.manifests)
+                packages = [f"./cmd/{name}" for name in missing]
+                unoptimised = f"-gcflags={self.path}/...=-N -l -dwarf=false"
+                self._go(source, "build", "-trimpath", "-ldflags=-s -w", unoptimised, "-o", "built/", *packages)
+                shutil.copytree(source / self.manifests, made / self.manifests, dirs_exist_ok=True)
+                for name in missing:
+                    (source / "built" / name).rename(made / name)
                 shutil.rmtree(source)
-                (made / "complete").touch()
         return made
 
     def copy(self, source: Path) -> Path:

@@ -5,7 +5,14 @@ from pathlib import Path
 
 from tests.testbed.controllers import copied_modules
 
-SCALERS = ("scaler", "external_scaler", "cpu_memory_scaler", "kubernetes_workload_scaler", "kubernetes_resource_scaler")
+SCALERS = (
+    "scaler",
+    "external_scaler",
+    "cpu_memory_scaler",
+    "kubernetes_workload_scaler",
+    "kubernetes_resource_scaler",
+    "prometheus_scaler",
+)
 """The files of its package `scalers` that stay."""
 
 REMOVED = (
@@ -26,6 +33,8 @@ EDITS = (
     ("metricscollector/metricscollectors.go", r"^\tif enableOpenTelemetryMetrics {\n\t\totel.*?^\t}", ""),
     ("metricscollector/metricscollectors.go", r"\Z", 'const defaultNamespace = "default"'),
     ("scalers/authentication/authentication_helpers.go", r'^func .*|^\t(\w+ )?"(?!k8s\.io)[^\n]*', ""),
+    ("scalers/prometheus_scaler.go", r"^\tif !meta\.PrometheusAuth\.Disabled\(\) {.*?^\t}\n", ""),
+    ("scalers/prometheus_scaler.go", r'^\t"(errors|[^"\n]*/scalers/(aws|azure|gcp))"\n', ""),
 )
 """Files that call the removed ones or link a client themselves, each with a pattern and its replacement."""
 
