@@ -84,6 +84,13 @@ class Config(pydantic.BaseModel):
         0,
         description="Maximum local size in MiB of audit entries that are already in --audit-store. 0 keeps all entries.",
     )
+    audit_retention_days: Annotated[int, pydantic.Field(ge=0, le=36_500)] = pydantic.Field(
+        0,
+        description=(
+            "Delete audit entries from the local disk after this many days, but not before they are in --audit-store, "
+            "if that is set. 0 keeps all entries."
+        ),
+    )
     run_folder: str = pydantic.Field(
         "/run/muster-gateway", description="Directory for runtime state that the main process shares with its workers."
     )

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
+import gzip
+import hashlib
 import itertools
+import zlib
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent import futures
@@ -18,7 +22,10 @@ from scheduler.common import bad_input
 T = TypeVar("T")
 
 TRIMMED = "trimmed"
-"""File with the number of first entries that are only in the log's copy; their hashes are still here."""
+"""File with the number of first entries that were deleted here."""
+
+POLICIES = "policies.json"
+"""File with the texts of the policies whose entries were deleted."""
 
 
 class Files(Protocol):
@@ -92,10 +99,33 @@ class Log:
         """Return the entries below a tile of level 0."""
         return self._part("entries", number, tiles.decode_entries)
 
+    def is_trimmed(self, number: int) -> bool:
+        """Return whether the entries of a tile were deleted on purpose, perhaps since the log was opened."""
+        return number * trees.TILE < self.first or number * trees.TILE < Log.read(self.files).first
+
+    def kept_policies(self) -> dict[str, str]:
+        """Return the policies whose entries were deleted. The file is not signed, so their digests are computed."""
+        try:
+            texts = orjson.loads(self.files.read(POLICIES))
+            return {hashlib.sha256(text.encode()).hexdigest(): text for text in texts}
+        except (FileNotFoundError, ValueError, TypeError, AttributeError):
+            return {}
+
+    def _remaining(self, number: int) -> list[bytes]:
+        try:
+            return self.entries(number)
+        except FileNotFoundError:
+            if self.is_trimmed(number):
+                return []
+            raise
+        except ValueError as error:
+            path = tiles.path("entries", number, self.width(0, number))
+            raise bad_input.BadInput(str(error), file=f"{self.files.name}/{path}") from None
+
     def bundles(self, start: int = 0) -> Iterator[tuple[int, list[bytes]]]:
         """Return the entries from about `start` on, 256 at a time, with the index of the first of them."""
         numbers = range(max(start, self.first) // trees.TILE, -(-self.checkpoint.size // trees.TILE))
-        return zip((number * trees.TILE for number in numbers), self.each(self.entries, numbers), strict=True)
+        return zip((number * trees.TILE for number in numbers), self.each(self._remaining, numbers), strict=True)
 
     def all(self, start: int = 0) -> Iterator[tuple[int, bytes]]:
         """Return the entries from `start` on that are here, with their indices."""
@@ -125,17 +155,29 @@ class Log:
         width = self.width(level, number)
         path = tiles.path(level, number, width)
         try:
-            return decode(self.files.read(path))[:width]
+            return decode(self._read(level, number, width))[:width]
         except FileNotFoundError:
             if width == trees.TILE:
                 raise
         later = Log.read(self.files).width(level, number)
         for other in sorted({later, trees.TILE} - {width}):
             try:
-                return decode(self.files.read(tiles.path(level, number, other)))[:width]
+                return decode(self._read(level, number, other))[:width]
             except FileNotFoundError:
                 continue
         raise FileNotFoundError(2, "a file of the log is missing", f"{self.files.name}/{path}")
+
+    def _read(self, level: int | str, number: int, width: int) -> bytes:
+        """Return a tile's file. The plain one is tried first, because it goes only when the compressed one exists."""
+        path = tiles.path(level, number, width)
+        if level != "entries" or width < trees.TILE:
+            return self.files.read(path)
+        with contextlib.suppress(FileNotFoundError):
+            return self.files.read(path)
+        try:
+            return gzip.decompress(self.files.read(tiles.compressed_path(number)))
+        except (gzip.BadGzipFile, EOFError, zlib.error) as error:
+            raise ValueError(f"the compressed file is damaged: {error}") from None
 
 
 def open_logs(place: str) -> list[Log]:

@@ -1,7 +1,7 @@
 """The copy of a log in a bucket: files that never change are copied once, the checkpoint last.
 
 Each log has a folder of its own below the prefix, so that replicas, and a log that restarted on an empty disk, don't
-collide.
+collide. The copy is not compressed, so that any reader of tlog-tiles can use the bucket as it is.
 """
 
 from __future__ import annotations
@@ -10,8 +10,7 @@ import contextlib
 from concurrent import futures
 from pathlib import Path
 
-from muster_gateway.audit import buckets, checkpoints, integrations, logs, records, tiles, trees
-from scheduler.common import files
+from muster_gateway.audit import archives, buckets, checkpoints, integrations, logs, records, tiles, trees
 
 
 class Copy:
@@ -23,6 +22,11 @@ class Copy:
         self._prefix = buckets.Bucket(address)
         self._bucket: buckets.Bucket | None = None
         self._copied: checkpoints.Checkpoint | None = None
+
+    @property
+    def size(self) -> int:
+        """How many entries are known to be copied."""
+        return self._copied.size if self._copied else 0
 
     def step(self) -> int:
         """Copy what is new up to the latest checkpoint, and return the number of files.
@@ -49,6 +53,10 @@ class Copy:
             return 0
         with futures.ThreadPoolExecutor(bucket.parallel) as pool:
             written = sum(pool.map(lambda place: _write(bucket, log, place), tiles.places(size, start)))
+        if log.first > start:  # entries were deleted before this bucket was set
+            bucket.write(logs.TRIMMED, str(log.first).encode())
+            with contextlib.suppress(FileNotFoundError):
+                bucket.write(logs.POLICIES, self._log.read(logs.POLICIES))
         bucket.write(integrations.PUBLIC_KEY, self._log.read(integrations.PUBLIC_KEY))
         bucket.write(tiles.CHECKPOINT, log.note.encode())
         self._copied = log.checkpoint
@@ -69,22 +77,14 @@ class Copy:
             Bytes of entries that may stay.
         """
         log = logs.Log.read(self._log)
-        first, copied = log.first // trees.TILE, (self._copied.size if self._copied else 0) // trees.TILE
+        first, copied = log.first // trees.TILE, self.size // trees.TILE
         cut, kept = first, 0
         for number in reversed(range(first, copied)):
-            kept += (self._folder / tiles.path("entries", number)).stat().st_size
+            kept += sum(path.stat().st_size for path in archives.stored(self._folder, number))
             if kept > limit:
                 cut = number + 1
                 break
-        if cut > first:
-            files.replace(self._folder / logs.TRIMMED, str(cut * trees.TILE).encode())
-        start = cut
-        while start and (self._folder / tiles.path("entries", start - 1)).exists():
-            start -= 1  # before `first` too, if the last time was cut short
-        for number in range(start, cut):
-            large = filter(None, map(records.beside, log.entries(number)))
-            for path in (*map(tiles.large_path, large), tiles.path("entries", number)):
-                (self._folder / path).unlink(missing_ok=True)
+        archives.trim(self._folder, cut)
         return (cut - first) * trees.TILE
 
     def lock(self) -> buckets.Lock | None:
@@ -105,6 +105,8 @@ class Copy:
 def _write(bucket: buckets.Bucket, log: logs.Log, place: tiles.Place) -> int:
     """Copy a tile as it is under the log's checkpoint, after the large records that it names."""
     level, number, _ = place
+    if level in ("entries", 0) and number * trees.TILE < log.first:
+        return 0
     if isinstance(level, int):
         bucket.write(tiles.path(*place), tiles.encode_hashes(log.tile(level, number)))
         return 1

@@ -26,6 +26,11 @@ def path(level: int | str, number: int, width: int = trees.TILE) -> str:
     return f"tile/{level}/{digits}" + (f".p/{width}" if width < trees.TILE else "")
 
 
+def compressed_path(number: int) -> str:
+    """Return where the entries of a full tile lie once they are compressed."""
+    return f"{path('entries', number)}.gz"
+
+
 def large_path(digest: str) -> str:
     """Return where a record lies that is too large for the tree."""
     return f"large/{digest[:2]}/{digest}"

@@ -62,12 +62,12 @@ class Tree:
         """Return a tree that grows on its own."""
         return Tree(self.size, [list(row) for row in self.rows])
 
-    def append(self, leaf: bytes) -> list[Tile]:
-        """Add an entry by its hash, and return the tiles that are full now."""
+    def append(self, leaf: bytes, level: int = 0) -> list[Tile]:
+        """Add an entry by its hash, or at `level` 1 a whole tile of them, and return the tiles that are full now."""
         full: list[Tile] = []
-        added, level = leaf, 0
+        added, count = leaf, TILE**level
         while True:
-            if level == len(self.rows):
+            while level >= len(self.rows):
                 self.rows.append([])
             row = self.rows[level]
             row.append(added)
@@ -76,7 +76,7 @@ class Tree:
             full.append(Tile(level, self.size // TILE ** (level + 1), tuple(row)))
             added, level = full_hash(row), level + 1
             row.clear()
-        self.size += 1
+        self.size += count
         return full
 
     def unfinished(self) -> list[Tile]:

@@ -67,7 +67,7 @@ def verify(places: Sequence[str], key: Path | None, since: Path | None, quick: b
         report = check(log, public, before)
         outcome = f"{report.count} faults" if report.count else good
         if report.trimmed and not quick:
-            outcome += f"; the first {report.trimmed} are in the log's copy, and only their hashes were checked"
+            outcome += f"; the first {report.trimmed} were deleted here, and only their hashes were checked"
         click.echo(f"{report.name}: {report.checkpoint.size} entries, {outcome}")
         for fault in report.faults:
             click.echo(f"  {fault}")

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 import aiohttp
+import prometheus_client
 import structlog
 
 from muster_gateway.principals import key_sets, outside_texts, workload_bundles
@@ -24,6 +25,13 @@ log = structlog.get_logger()
 LEAST_HOLD_S = 60.0
 POLL_S = 0.1
 PAUSES = Backoff(0.5, 30.0, jitter=0.3)
+
+FAILING = prometheus_client.Gauge(
+    "muster_gateway_trust_source_failing",
+    "1 while the keys of an issuer or trust domain, or a list of image signatures, cannot be refreshed.",
+    ["source"],
+    registry=None,
+)
 
 Kind = Literal["trustDomains", "issuers", "imageSignatures"]
 Owner = tuple[Kind, str]
@@ -110,6 +118,7 @@ async def follow(
     -----
     The state is published again after a quarter of `hold_s` even if nothing has changed, since it says until when the keys count.
     """
+    FAILING.clear()
     sources: dict[Owner, KeySource] = {("trustDomains", domain.name): domain.bundle for domain in trust.trust_domains}
     sources |= {("issuers", issuer.issuer): issuer.keys for issuer in trust.issuers}
     sources |= {("imageSignatures", source.place): source for source in trust.image_signatures}
@@ -140,9 +149,11 @@ async def _follow(owner: Owner, source: KeySource, outside: Outside, known: _Kno
                 if failures:
                     log.info("a source of the policy can be read again", of=owner[1])
                 failures = 0
+                FAILING.labels(owner[1]).set(0)
                 known.learn(owner, source.place, answer)
         except Exception as error:  # what one source says, however odd, must not end the others
             failures += 1
+            FAILING.labels(owner[1]).set(1)
             if failures == 1:
                 log.warning(
                     "a source of the policy can't be read; its last answer counts for a while",

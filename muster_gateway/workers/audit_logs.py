@@ -3,21 +3,34 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+import prometheus_client
 import structlog
 
-from muster_gateway.audit import checkpoints, cluster_logs, integrations, journals
+from muster_gateway.audit import archives, checkpoints, cluster_logs, integrations, journals
 from muster_gateway.config import Config
 from muster_gateway.workers import cluster_watches
 from scheduler.common.apiserver import client
 
 INTEGRATE_S = 1.0
+ARCHIVE_S = 2.0
 COPY_S = 10.0
 
 log = structlog.get_logger()
+
+
+def watch_disk(registry: prometheus_client.CollectorRegistry, folder: Path) -> None:
+    """Export the size and the free space of the log's disk."""
+    prometheus_client.Gauge(
+        "muster_gateway_audit_disk_bytes", "Size of the file system that holds the audit log.", registry=registry
+    ).set_function(lambda: shutil.disk_usage(folder).total)
+    prometheus_client.Gauge(
+        "muster_gateway_audit_disk_free_bytes", "Space that is left for the audit log.", registry=registry
+    ).set_function(lambda: shutil.disk_usage(folder).free)
 
 
 class AuditLog:
@@ -37,11 +50,15 @@ class AuditLog:
         self.journal = journals.Journal.open(self.folder, "keeper")
         self._records = cluster_logs.ClusterLog(self.integrator, self.journal, time.time())
         self._store, self._limit = config.audit_store, config.audit_mib << 20
+        self._retention_s = config.audit_retention_days * 86_400
+        self._copied = 0
+        self._archiving = asyncio.Lock()
 
     async def run(self, api: client.Client | None) -> None:
         """Keep the log until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._integrate())
+            group.create_task(self._archive())
             if api is not None:
                 group.create_task(cluster_watches.follow(api, self._records))
             if self._store:
@@ -70,6 +87,23 @@ class AuditLog:
                     log.error("records stay in their journals: the audit log can't be written", problem=problem)
             await asyncio.sleep(INTEGRATE_S)
 
+    async def _archive(self) -> None:
+        """Compress full tiles, and delete those that are older than the retention."""
+        start, problem = 0, ""
+        while True:
+            try:
+                async with self._archiving:
+                    if self._retention_s:
+                        size = self._copied if self._store else self.integrator.size
+                        await asyncio.to_thread(archives.expire, self.folder, time.time() - self._retention_s, size)
+                    start = await asyncio.to_thread(archives.compress, self.folder, start)
+                problem = ""
+            except (OSError, checkpoints.CheckpointError) as error:
+                if str(error) != problem:
+                    problem = str(error)
+                    log.warning("old audit entries can't be compressed or deleted", problem=problem)
+            await asyncio.sleep(ARCHIVE_S)
+
     async def _copy(self) -> None:
         """Copy the log into its bucket, and say once whether the bucket keeps it from changes."""
         from muster_gateway.audit import stores  # the library takes 0.1 s to import
@@ -78,13 +112,15 @@ class AuditLog:
         while True:
             try:
                 await asyncio.to_thread(copy.step)
+                self._copied = copy.size
                 if self._limit:
-                    await asyncio.to_thread(copy.trim, self._limit)
+                    async with self._archiving:
+                        await asyncio.to_thread(copy.trim, self._limit)
                 if not is_told:
                     lock = await asyncio.to_thread(copy.lock)
                     log.info("the audit log is copied", store=self._store, lock=str(lock) if lock else "none")
                 problem, is_told = "", True
-            except (OSError, integrations.LogError) as error:
+            except (OSError, ValueError, integrations.LogError) as error:  # ValueError: a damaged tile
                 if str(error) != problem:
                     problem = str(error)
                     log.warning("the audit log is not copied", store=self._store, problem=problem)

@@ -90,6 +90,8 @@ class Keeper:
             writer=self.audit.integrator.checkpoint.origin,  # outlasts a restart, as the disk does
             store=self._ledger_store(),
         )
+        audit_logs.watch_disk(self.registry, self.audit.folder)
+        self.registry.register(trust_sources.FAILING)
         app = operations.app(self.supervisor, self.registry)
         web = listeners.new(app, self.config.host, self.config.operations_port)
         try:

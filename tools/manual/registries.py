@@ -10,7 +10,8 @@ from dra_driver.metrics import dcgm, otel, own, work
 from muster_gateway.authorisation import decisions
 from muster_gateway.costs import access_logs, gpu_accounts
 from muster_gateway.policies import policy_documents
-from muster_gateway.workers import admission_objects, meters, policy_files
+from muster_gateway.principals import trust_sources
+from muster_gateway.workers import admission_objects, audit_logs, meters, operations, policy_files
 from muster_gateway.workers.spans import exports
 from scheduler.gang import events
 from scheduler.model import activities
@@ -106,6 +107,9 @@ def gateway(folder: Path) -> list[metrics_core.Metric]:
     for now in range(0, 100, 10):
         costs.close(now, policy)
     access_logs.OUTSIDE_HINT.labels("documented", "ml/chat")
+    audit_logs.watch_disk(registry, Path())
+    trust_sources.FAILING.labels("documented")
+    registry.register(trust_sources.FAILING)
     exports.counter(registry)
     admission_objects.drift_gauge(registry)
     policy_files.fault_gauge(registry)

@@ -19,6 +19,47 @@ groups:
             the gateway's configuration from /config_dump on Envoy's admin port, and run `muster-gateway envoy check
             FILE`. It names the setting that loses the hint, and the remedy. The log of muster-gateway has the decision
             ID of each such request.
+      - alert: MusterGatewayUnavailable
+        expr: >-
+          sum without (hook, outcome, rule) (rate(muster_gateway_decisions_total{outcome="unavailable"}[5m]))
+          / sum without (hook, outcome, rule) (rate(muster_gateway_decisions_total[5m])) > 0.01
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "muster-gateway at {{ $labels.instance }} answers {{ $value | humanizePercentage }} of its checks with 503"
+          description: >-
+            These requests fail, unless Envoy repeats the check at another replica. The response names the cause, such
+            as a full audit disk, or a lost API server or identity provider (docs/reference/gateway.md).
+      - alert: MusterAuditDiskFilling
+        expr: predict_linear(muster_gateway_audit_disk_free_bytes[6h], 4 * 86400) < 0 and muster_gateway_audit_disk_bytes
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The audit disk of muster-gateway at {{ $labels.instance }} will be full within four days"
+          description: >-
+            A replica with a full disk allows no request. Enlarge its volume, or set `--audit-retention-days`
+            (docs/reference/audit-log.md#disk-space).
+      - alert: MusterAuditDiskAlmostFull
+        expr: muster_gateway_audit_disk_free_bytes / muster_gateway_audit_disk_bytes < 0.05
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The audit disk of muster-gateway at {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
+          description: >-
+            A replica with a full disk allows no request. Enlarge its volume now (docs/reference/audit-log.md#disk-space).
+      - alert: MusterKeysStale
+        expr: max by (cluster, source) (muster_gateway_trust_source_failing) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "muster-gateway cannot refresh the keys or signatures of {{ $labels.source }}"
+          description: >-
+            New keys are not accepted, and revoked ones still are. The last keys expire after the policy's
+            `degradation.identityProviderS`, and their clients then get 503. The log of muster-gateway has the cause.
       - alert: MusterRequestsUnreported
         expr: max by (cluster, pool) (muster_gateway_unreported_seconds) > 120
         labels:

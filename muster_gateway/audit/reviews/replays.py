@@ -122,6 +122,8 @@ def replay(opened: Sequence[logs.Log], replayer: Replayer = by_rules, decision: 
     """Decide all recorded requests again, or those of one decision."""
     texts, answers = policies(opened), _Answers(opened)
     result = Replay()
+    for log in opened:
+        texts |= log.kept_policies()
     for record in _requests(opened):
         is_meant = decision in ("", record.get("decision"))
         if not (is_meant or record.get("ticket")):  # other requests can use an approval up

@@ -19,6 +19,9 @@ from muster_gateway.audit.reviews import proofs
 SHOWN = 20
 """Faults that are shown; the others are only counted."""
 
+REWRITTEN = "the first {} entries are not those that were there before"
+EXPIRED = "the checkpoint at {} entries can't be checked, because those entries and their hashes were deleted"
+
 
 @dataclass(slots=True)
 class Report:
@@ -27,7 +30,7 @@ class Report:
     Attributes
     ----------
     trimmed : int
-        First entries that are only in the log's copy; here their hashes are checked.
+        First entries that were deleted here; only their hashes are checked.
     faults : list of str
         What is wrong, the first `SHOWN`.
     count : int
@@ -54,9 +57,9 @@ class _Computed:
     tree: trees.Tree = field(default_factory=trees.Tree)
     upper: list[trees.Tile] = field(default_factory=list)
 
-    def append(self, leaf: bytes) -> None:
-        """Add an entry by its hash."""
-        self.upper += [tile for tile in self.tree.append(leaf) if tile.level]
+    def append(self, leaf: bytes, level: int = 0) -> None:
+        """Add an entry by its hash, or at `level` 1 a whole tile of them."""
+        self.upper += [tile for tile in self.tree.append(leaf, level) if tile.level]
 
     def tiles(self) -> list[trees.Tile]:
         """Return all tiles above the entries' own hashes."""
@@ -117,7 +120,8 @@ def glance(log: logs.Log, key: ed25519.Ed25519PublicKey, since: Iterable[checkpo
     report, earlier = _begin(log, key, since)
     for known in earlier:
         if not proofs.begins_with(log, known):
-            report.add(f"the first {known.size} entries are not those that were there before")
+            expired = known.size < log.first and isinstance(_read(log, known.size // trees.TILE)[1], str)
+            report.add((EXPIRED if expired else REWRITTEN).format(known.size))
     return report
 
 
@@ -143,8 +147,13 @@ def _grow(log: logs.Log, report: Report, earlier: Mapping[int, bytes]) -> _Growt
     numbers = range(-(-log.checkpoint.size // trees.TILE))
     for number, (entries, hashes) in enumerate(log.each(lambda number: _read(log, number), numbers)):
         width = log.width(0, number)
+        trimmed = isinstance(entries, str) and log.is_trimmed(number)
+        if trimmed:
+            report.trimmed = max(report.trimmed, number * trees.TILE + width)
+            if isinstance(hashes, str) and _pass_expired(log, report, growth, earlier):
+                continue
         for part, level in ((entries, "entries"), (hashes, 0)):
-            if isinstance(part, str) and not (level == "entries" and number * trees.TILE < log.first):
+            if isinstance(part, str) and not (level == "entries" and trimmed):
                 report.add(f"{tiles.path(level, number, width)}: {part}")
         if isinstance(entries, str) and isinstance(hashes, str):
             report.add(f"entry {number * trees.TILE} and all behind it can't be checked")
@@ -153,11 +162,28 @@ def _grow(log: logs.Log, report: Report, earlier: Mapping[int, bytes]) -> _Growt
             entry = None if isinstance(entries, str) else entries[place]
             growth.append(entry, None if isinstance(hashes, str) else hashes[place])
             if entry is not None and (digest := records.beside(entry)):
-                _check_large(log, report, digest)
+                _check_large(log, report, digest, number)
             size = growth.entries.tree.size
             if size in earlier and growth.with_root(earlier[size]) is None:
-                report.add(f"the first {size} entries are not those that were there before")
+                report.add(REWRITTEN.format(size))
     return growth
+
+
+def _pass_expired(log: logs.Log, report: Report, growth: _Growth, earlier: Mapping[int, bytes]) -> bool:
+    """Add the next tile by the one hash that the retention has left of it, and return whether that exists."""
+    start = growth.entries.tree.size
+    try:
+        kept = proofs.nodes(log)(8, start // trees.TILE)
+    except (FileNotFoundError, ValueError, IndexError):
+        return False
+    for side in filter(None, (growth.entries, growth.stored)):
+        side.append(kept, level=1)
+    for size, root in earlier.items():
+        if start < size < start + trees.TILE:
+            report.add(EXPIRED.format(size))
+        elif size == start + trees.TILE and growth.with_root(root) is None:
+            report.add(REWRITTEN.format(size))
+    return True
 
 
 def _read(log: logs.Log, number: int) -> tuple[list[bytes] | str, list[bytes] | str]:
@@ -176,12 +202,13 @@ def _read(log: logs.Log, number: int) -> tuple[list[bytes] | str, list[bytes] | 
     return part(lambda: log.entries(number)), part(lambda: log.tile(0, number))
 
 
-def _check_large(log: logs.Log, report: Report, digest: str) -> None:
+def _check_large(log: logs.Log, report: Report, digest: str, number: int) -> None:
     path = tiles.large_path(digest)
     try:
         record = log.files.read(path)
     except FileNotFoundError:
-        report.add(f"{path}: the record is missing")
+        if not log.is_trimmed(number):
+            report.add(f"{path}: the record is missing")
         return
     if hashlib.sha256(record).hexdigest() != digest:
         report.add(f"{path}: the record was changed")

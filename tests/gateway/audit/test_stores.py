@@ -1,9 +1,10 @@
 import asyncio
 import contextlib
+import math
 
 import pytest
 
-from muster_gateway.audit import buckets, checkpoints, integrations, journals, logs, stores, tiles
+from muster_gateway.audit import archives, buckets, checkpoints, integrations, journals, logs, stores, tiles
 from muster_gateway.audit.reviews import searches, verifications
 from muster_gateway.config import Config
 from muster_gateway.workers import audit_logs
@@ -99,6 +100,20 @@ def test_entries_that_are_in_the_copy_can_leave_the_folder(bucket, integrator, t
     assert [(report.faults, report.trimmed) for report in reports] == [([], 512), ([], 0)]
     assert searches.find([here], "d5") == []
     assert [entry.index for entry in searches.find([here, there], "d5")] == [5]
+
+
+def test_a_bucket_that_is_set_later_gets_the_remaining_entries_uncompressed(bucket, integrator, tmp_path):
+    write(integrator, range(800))
+    archives.compress(integrator.folder)
+    archives.expire(integrator.folder, math.inf, 256)
+    copy = stores.Copy(integrator.folder, bucket)
+    copy.step()
+    (there,) = logs.open_logs(bucket)
+    report = verifications.verify(there, checkpoints.public_key(tmp_path / "key.pem"))
+    assert (report.faults, report.trimmed) == ([], 256)
+    assert len(tiles.decode_entries(there.files.read("tile/entries/001"))) == 256
+    assert copy.trim(0) == 512
+    assert not list(integrator.folder.rglob("*.gz"))
 
 
 def test_replicas_share_a_prefix(bucket, tmp_path):

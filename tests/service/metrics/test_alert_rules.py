@@ -77,6 +77,19 @@ SAMPLES: dict[str, dict[str, tuple[float | None, float]]] = {
     "MusterDriverNotRegistered": {"muster_dra_registered": (1, 0)},
     "MusterNodeHasTwoOwners": {"muster_dra_standing_by": (0, 1), "muster_dra_prepared_claims": (1, 1)},
     "MusterOutsideHint": {f"muster_gateway_outside_hint_total{POOL}": (None, 1)},
+    "MusterGatewayUnavailable": {
+        'muster_gateway_decisions_total{outcome="unavailable"}': (1000, 1002),
+        'muster_gateway_decisions_total{outcome="allowed",rule="all"}': (1000, 1098),
+    },
+    "MusterAuditDiskFilling": {
+        'muster_gateway_audit_disk_free_bytes{pod="filling"}': (90, 89),
+        'muster_gateway_audit_disk_bytes{pod="filling"}': (100, 100),
+    },
+    "MusterAuditDiskAlmostFull": {
+        "muster_gateway_audit_disk_free_bytes": (4, 4),
+        "muster_gateway_audit_disk_bytes": (50, 100),
+    },
+    "MusterKeysStale": {'muster_gateway_trust_source_failing{source="example.org"}': (0, 1)},
     "MusterRequestsUnreported": {'muster_gateway_unreported_seconds{pool="ml/chat"}': (5, 121)},
     "MusterRequestsIncomplete": {'muster_gateway_incomplete_requests_total{pool="ml/chat",missing="hint"}': (0, 9)},
     "MusterRequestsLost": {'muster_gateway_lost_requests_total{pool="ml/chat"}': (None, 1)},
