@@ -2,35 +2,24 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import re
 import ssl
-import sys
 from collections.abc import AsyncIterator, Iterator
-from pathlib import Path
 
 import aiohttp
 import pytest
-import yaml
 
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
 from tests.live import serving, sites, teams, work
-from tests.testbed import build, clusters, fixtures
+from tests.live.decisions import scalers
+from tests.testbed import clusters, fixtures
 from tests.testbed.controllers import keda, manifests
-from tests.testbed.fleet import create, presets
-from tests.testbed.machine import ports
-from tests.testbed.parts import kubeconfig, kwok
+from tests.testbed.fleet import presets
 
-FLEET = presets.Fleet("scaled", presets.blocks(1, 1, "hgx-h100", 5))
 LOADING_MS = 5_000
 """For how long a replica loads its model: several times the period of the autoscaler, as in real clusters."""
-
-STEADY_S = 3600
-"""For how long there has to be more room before it counts: longer than the test."""
-
-SCALER = "muster-scaler"
 
 
 @pytest.fixture(scope="module")
@@ -39,27 +28,10 @@ def scaled_site() -> Iterator[sites.Site]:
     fixtures.require(real_nodes=False)
     with clusters.Cluster(clusters.Options(own_network=True)).start() as home:
         keda.start(home)
-        _start_machines(home)
+        scalers.start_machines(home, LOADING_MS)
         site = sites.of(home, presets.Fleet("none", ()))
         site.start(())
         yield site
-
-
-def _start_machines(home: clusters.Cluster) -> None:
-    """Start the fleet, on which pods are ready only some time after they have started."""
-    config, address = home.folder / "kwok.yaml", f"127.0.0.1:{ports.one()}"
-    stages = list(yaml.safe_load_all(kwok.configuration(build.module_folder("kwok"), ("pod-complete",))))
-    [ready] = [stage for stage in stages if stage.get("metadata", {}).get("name") == "pod-ready"]
-    ready["spec"]["delay"] = {"durationMilliseconds": LOADING_MS}
-    config.write_text(yaml.safe_dump_all(stages))
-    argv = [build.binary("kwok"), *kwok.arguments(home.kubeconfig, config, address)]
-    home.parts.start("kwok", argv, ready=lambda: kwok.answers(address))
-    asyncio.run(_create_machines(home))
-
-
-async def _create_machines(home: clusters.Cluster) -> None:
-    async with await client.Client.connect(home.kubeconfig) as api:
-        await create.create(api, FLEET, home.kubernetes.minor)
 
 
 @pytest.fixture
@@ -71,26 +43,7 @@ async def team(scaled_site: sites.Site) -> AsyncIterator[teams.Team]:
         yield opened
         await api.delete(opened.path("keda.sh/v1alpha1", "scaledobjects", "llama"))
         await api.delete(opened.path("apps/v1", "deployments"), propagation="Background")
-        scaled_site.home.parts.stop(SCALER)
-
-
-async def scaler(site: sites.Site, api: client.Client) -> tuple[str, str]:
-    """Run the program with TLS and the rights of its manifest; return its addresses for KEDA and for Prometheus."""
-    home, (port, metrics) = site.home, ports.free(2)
-    objects = list(yaml.safe_load_all((sites.ROOT / "deploy" / "scaler" / "scaler.yaml").read_text()))
-    await manifests.apply(api, manifests.outside_pods(objects))
-    pair = home.authority.issue(SCALER)
-    argv = [sys.executable, "-m", "muster_gateway.cli", "scaler", "--host=127.0.0.1", f"--port={port}"]
-    argv += [f"--metrics-port={metrics}", f"--steady-s={STEADY_S}", f"--kubeconfig={_kubeconfig(home)}"]
-    argv += [f"--tls-certificate={pair.cert}", f"--tls-key={pair.key}", f"--client-ca={home.authority.ca}"]
-    argv += [f"--scheduler=https://127.0.0.1:{site.webhook_port}", f"--scheduler-ca={home.authority.ca}"]
-    home.parts.start(SCALER, argv, cwd=sites.ROOT)
-    return f"127.0.0.1:{port}", f"https://127.0.0.1:{metrics}"
-
-
-def _kubeconfig(home: clusters.Cluster) -> Path:
-    token = home.kubectl("-n", sites.SPACE, "create", "token", SCALER, "--duration=24h").strip()
-    return kubeconfig.write(home.folder / f"{SCALER}.kubeconfig", home.server, home.authority.ca, token)
+        scaled_site.home.parts.stop(scalers.SCALER)
 
 
 def _trust(home: clusters.Cluster) -> list[JsonDict]:
@@ -153,7 +106,7 @@ async def test_replicas_are_asked_for_as_far_as_they_can_start_whole(team: teams
     """Another service uses half of two machines, so 32 GPUs are free, but only three replicas of eight can start."""
     await team.apply(work.deployment("halves", 2, "four"))
     await team.bound(2)
-    address, metrics = await scaler(team.site, team.api)
+    address, metrics = await scalers.start(team.site, team.api)
     await load(team, 90)
     await team.apply(work.deployment("llama", 0), *_trust(team.site.home), _scaled_object(address))
     await ready(team, 3)
@@ -183,7 +136,7 @@ async def test_a_service_grows_from_zero_to_four_and_back_in_a_busy_cluster(team
     spec = {"parallelism": 8, "completions": 100, "template": serving.template(team, "sweep", 8, restartPolicy="Never")}
     await team.apply(work.job("sweep", 8) | {"spec": spec})
     running = await serving.ready(team, "sweep", 5, waiting=3)
-    address, _ = await scaler(team.site, team.api)
+    address, _ = await scalers.start(team.site, team.api)
     await load(team, 0)
     service = work.deployment("llama", 0)
     service["spec"]["template"] = serving.template(team, "llama", 8, priorityClassName="high")

@@ -24,11 +24,17 @@ AGGREGATED = ("APIService", "Service")
 READY_S = patient(30)
 
 
-def start(home: clusters.Cluster) -> None:
-    """Install KEDA and start its programs; return when the API server serves what the adapter says."""
-    _prepare(home)
-    programs = keda_programs.MODULE.folder()
+def start(home: clusters.Cluster, adapter: bool = True) -> None:
+    """Install KEDA and start its programs; return when the API server serves what the adapter says.
+
+    Without the `adapter`, KEDA scales only between zero and one replica.
+    """
+    programs = keda_programs.MODULE.folder(only=() if adapter else ("operator",))
     objects = manifests.rendered(build.kubectl(), programs / "config" / "minimal")
+    if adapter:
+        _prepare(home)
+    else:
+        objects = [obj for obj in objects if obj["kind"] != "APIService"]
     secure = ports.one()
     config = asyncio.run(_install(home, objects, secure))
     folder = _certificates(home)
@@ -42,6 +48,8 @@ def start(home: clusters.Cluster) -> None:
     argv = [programs / "operator", f"--cert-dir={folder}", f"--metrics-service-bind-address=127.0.0.1:{service}"]
     argv += [f"--health-probe-bind-address=127.0.0.1:{health}", "--metrics-bind-address=0", "--zap-encoder=console"]
     home.parts.start("keda-operator", argv, environment)
+    if not adapter:
+        return
     argv = [programs / "adapter", f"--metrics-service-address=127.0.0.1:{service}", f"--port={metrics}"]
     argv += [f"--secure-port={secure}", f"--cert-dir={folder}", f"--client-ca-file={home.authority.ca}"]
     argv += [f"--tls-cert-file={folder / 'tls.crt'}", f"--tls-private-key-file={folder / 'tls.key'}"]
