@@ -132,7 +132,7 @@ def test_the_released_policy_passes(release) -> None:
 
 def test_the_guide_shows_the_shipped_policy_and_what_its_commands_print(monkeypatch, capsys) -> None:
     monkeypatch.chdir(Path(__file__).parents[3])
-    first = Path("docs/guides/gateway.md").read_text().split("\n## ")[2]
+    first = Path("docs/guides/gateway.md").read_text().split("\n## ")[3]
     policy, commands, output = re.findall(r"^```\w+\n(.*?)^```$", first, re.M | re.S)
     name, _, shown = policy.partition("\n")
     assert Path(name.removeprefix("# ")).read_text().endswith(shown)

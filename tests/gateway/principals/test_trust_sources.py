@@ -1,6 +1,5 @@
 """Keys from outside: each kind of source, its rotation, and what counts while it is away."""
 
-import asyncio
 import contextlib
 import json
 import ssl
@@ -18,6 +17,7 @@ from muster_gateway.principals import authentications, outside_texts, trust_sour
 from muster_gateway.principals.trust_documents import Trust
 from muster_gateway.principals.trust_stores import TrustStore
 from scheduler.common.apiserver import access, client
+from tests import patience
 from tests.gateway.principals import authorities, workload_processes
 from tests.gateway.principals.setups import CLUSTER, HOME, OTHER, PLANNER, Pods, bearer
 from tests.gateway.principals.trust_states import USERS, following
@@ -84,10 +84,15 @@ async def test_a_file_is_read_again_when_it_changes_and_its_last_keys_count_whil
     async with following(users(file=str(file))) as states:
         await states.keys("first")
         file.write_text("{")
-        await asyncio.sleep(0.2)
+        await patience.until(lambda: failing() == {USERS: 1})
         await states.keys("first")
         file.write_text(keys("first", "second"))
         await states.keys("first", "second")
+        assert failing() == {USERS: 0}
+
+
+def failing() -> dict[str, float]:
+    return {each.labels["source"]: each.value for family in trust_sources.FAILING.collect() for each in family.samples}
 
 
 @pytest.mark.parametrize("text", ["[" * 100_000, K1, "\ud800", '{"keys": [{"kty": "EC", "crv": []}]}'], ids=range(4))
