@@ -92,6 +92,7 @@ class Keeper:
         )
         audit_logs.watch_disk(self.registry, self.audit.folder)
         self.registry.register(trust_sources.FAILING)
+        operations.ready_gauge(self.registry).set_function(lambda: self.supervisor.is_ready)
         app = operations.app(self.supervisor, self.registry)
         web = listeners.new(app, self.config.host, self.config.operations_port)
         try:

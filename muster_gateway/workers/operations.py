@@ -14,6 +14,13 @@ from muster_gateway.workers import supervisors
 TEXT = "text/plain"
 
 
+def ready_gauge(registry: prometheus_client.CollectorRegistry) -> prometheus_client.Gauge:
+    """Return the gauge of readiness. Envoy avoids a replica that is not ready, so its decisions show nothing."""
+    return prometheus_client.Gauge(
+        "muster_gateway_ready", "1 if all workers of this replica can decide, as /readyz reports.", registry=registry
+    )
+
+
 def app(supervisor: supervisors.Supervisor, registry: prometheus_client.CollectorRegistry) -> Starlette:
     """Return the routes; `registry` holds the keeper's own metrics."""
 

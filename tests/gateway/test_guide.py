@@ -68,6 +68,7 @@ async def test_five_steps_lead_to_an_authorised_request(path: str, tmp_path: Pat
         assert set(DECISION.sub(decision, shown).splitlines()) <= set(answer.splitlines())
         assert (anonymous.split()[1], other.split()[1], tenants) == ("401", "403", ["research"])
         assert re.search(r"(?m)^muster_gateway_audit_disk_free_bytes [1-9]", metrics)
+        assert "muster_gateway_ready 1.0" in metrics
         audit = str(tmp_path / "audit")
         await patience.until(lambda: len(searches.find(logs.open_logs(audit), decision)) == 2)
     finally:

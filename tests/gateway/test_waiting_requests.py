@@ -1,7 +1,6 @@
 """A pool at zero replicas, behind the real Envoy and a mock picker that queues requests as llm-d's flow control does."""
 
 import asyncio
-from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -12,30 +11,11 @@ import yaml
 from muster_gateway.endpoints import envoy_configs
 from muster_gateway.workers import state_files
 from tests import patience
-from tests.gateway import chains
-from tests.gateway.endpoints import objects, test_envoy_configs
+from tests.gateway import chains, pickers
+from tests.gateway.endpoints import objects
 from tests.testbed.machine import ports
 
 pytestmark = [pytest.mark.external, pytest.mark.slow]
-
-
-class QueueingPicker(test_envoy_configs.Picker):
-    """Holds each request until it is given an endpoint to choose."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.hinted: list[bool] = []
-
-    async def process(self, parts: AsyncIterator[Any], context: Any) -> AsyncIterator[Any]:
-        async def held() -> AsyncIterator[Any]:
-            async for part in parts:
-                if part.HasField("request_headers"):
-                    self.hinted.append(envoy_configs.HINT in part.metadata_context.filter_metadata)
-                    await patience.until(lambda: self.own_choice)
-                yield part
-
-        async for answer in super().process(held(), context):
-            yield answer
 
 
 async def scale(chain: chains.Chain, *tenants: str) -> None:
@@ -54,7 +34,7 @@ async def scale(chain: chains.Chain, *tenants: str) -> None:
 
 @pytest.mark.parametrize("form", [{"over_http": True}, {"hint": "ext_proc"}], ids=["http", "grpc"])
 async def test_requests_wait_for_the_first_pod_and_only_its_tenant_reaches_it(tmp_path: Path, form: Any) -> None:
-    picker, server, port = QueueingPicker(), grpc.aio.server(), ports.one()
+    picker, server, port = pickers.QueueingPicker(), grpc.aio.server(), ports.one()
     server.add_generic_rpc_handlers((picker.handler(),))
     server.add_insecure_port(f"127.0.0.1:{port}")
     await server.start()

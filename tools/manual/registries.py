@@ -107,9 +107,10 @@ def gateway(folder: Path) -> list[metrics_core.Metric]:
     for now in range(0, 100, 10):
         costs.close(now, policy)
     access_logs.OUTSIDE_HINT.labels("documented", "ml/chat")
-    audit_logs.watch_disk(registry, Path())
+    audit_logs.watch_disk(registry, folder)
     trust_sources.FAILING.labels("documented")
     registry.register(trust_sources.FAILING)
+    operations.ready_gauge(registry)
     exports.counter(registry)
     admission_objects.drift_gauge(registry)
     policy_files.fault_gauge(registry)

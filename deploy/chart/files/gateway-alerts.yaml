@@ -31,7 +31,18 @@ groups:
           description: >-
             These requests fail, unless Envoy repeats the check at another replica. The response names the cause, such
             as a full audit disk, or a lost API server or identity provider (docs/reference/gateway.md).
+      - alert: MusterGatewayNotReady
+        expr: muster_gateway_ready == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "muster-gateway at {{ $labels.instance }} is not ready"
+          description: >-
+            The other replicas take its checks. If none is ready, requests fail. Its log has the cause
+            (docs/reference/gateway.md#readiness).
       - alert: MusterAuditDiskFilling
+        # The second term ends the alert for a pod that is gone.
         expr: predict_linear(muster_gateway_audit_disk_free_bytes[6h], 4 * 86400) < 0 and muster_gateway_audit_disk_bytes
         for: 1h
         labels:

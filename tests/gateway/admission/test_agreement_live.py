@@ -14,6 +14,7 @@ from scheduler.common.apiserver import client, errors, paths
 from scheduler.model import names
 from tests.gateway.admission import setups
 from tests.gateway.admission.live_webhooks import answering, applied
+from tests.gateway.endpoints.objects import pool_definition
 from tests.patience import patient
 from tests.testbed import clusters, fixtures
 from tests.testbed.controllers import manifests
@@ -38,22 +39,6 @@ def surroundings(space: str) -> list[Any]:
             for name in ("runner", "agent")
         ),
     ]
-
-
-def definition() -> Any:
-    """Return an InferencePool's definition, any fields allowed."""
-    schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
-    version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
-    kind = {"plural": "inferencepools", "singular": "inferencepool", "kind": "InferencePool"}
-    return {
-        "apiVersion": "apiextensions.k8s.io/v1",
-        "kind": "CustomResourceDefinition",
-        "metadata": {
-            "name": "inferencepools.inference.networking.k8s.io",
-            "annotations": {"api-approved.kubernetes.io": "unapproved, a stand-in for tests"},
-        },
-        "spec": {"group": INFERENCE.partition("/")[0], "scope": "Namespaced", "names": kind, "versions": [version]},
-    }
 
 
 def denial(error: errors.ApiError) -> str:
@@ -129,7 +114,7 @@ async def place(cluster: clusters.Cluster, space: fixtures.Space, api: client.Cl
     """A namespace with pools, and all that pods refer to."""
     if cluster.kubernetes.minor < 36:
         pytest.skip("MutatingAdmissionPolicy v1 came with 1.36")
-    async with applied(api, [definition(), *surroundings(space.name)]):
+    async with applied(api, [pool_definition(), *surroundings(space.name)]):
         pools = [
             {"apiVersion": INFERENCE, "kind": "InferencePool", "metadata": {"name": name.partition("/")[2]}}
             | {"spec": {"selector": {"matchLabels": labels}}}

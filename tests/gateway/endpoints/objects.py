@@ -67,3 +67,19 @@ def resource_slice(node, *devices, generation=1):
 
 def node(name, **labels):
     return {"metadata": {"name": name, "labels": {key.replace("__", "/"): value for key, value in labels.items()}}}
+
+
+def pool_definition():
+    """Return an InferencePool's definition, any fields allowed."""
+    schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
+    version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
+    kind = {"plural": "inferencepools", "singular": "inferencepool", "kind": "InferencePool"}
+    return {
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": {
+            "name": "inferencepools.inference.networking.k8s.io",
+            "annotations": {"api-approved.kubernetes.io": "unapproved, a stand-in for tests"},
+        },
+        "spec": {"group": "inference.networking.k8s.io", "scope": "Namespaced", "names": kind, "versions": [version]},
+    }

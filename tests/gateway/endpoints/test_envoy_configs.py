@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +20,8 @@ from muster_gateway.costs import access_logs
 from muster_gateway.endpoints import envoy_configs, envoy_faults, hints
 from muster_gateway.protocols.access_log import access_log_pb2_grpc
 from muster_gateway.protocols.authz import authz_pb2, authz_pb2_grpc
-from muster_gateway.protocols.ext_proc import ext_proc_pb2, ext_proc_pb2_grpc
+from muster_gateway.protocols.ext_proc import ext_proc_pb2_grpc
+from tests.gateway import pickers
 from tests.gateway.principals import authorities
 from tests.patience import patient
 from tests.testbed import build
@@ -47,56 +47,6 @@ class Authorization(authz_pb2_grpc.AuthorizationServicer):
         return answer
 
 
-def field_of(number: int, content: bytes) -> bytes:
-    """Return a field of a message, for the few messages that Muster has no use for."""
-    length, size = len(content), b""
-    while length > 127:
-        size, length = size + bytes([length & 127 | 128]), length >> 7
-    return bytes([number << 3 | 2]) + size + bytes([length]) + content
-
-
-@dataclass
-class Picker:
-    """An endpoint picker that takes the first endpoint of its hint, or one of its own choice."""
-
-    own_choice: str = ""
-    lengths: list[int] = field(default_factory=list)
-
-    async def process(self, parts: AsyncIterator[Any], context: Any) -> AsyncIterator[Any]:
-        async for part in parts:
-            kind = part.WhichOneof("request")
-            if kind == "request_headers":
-                yield self.picked(part.metadata_context.filter_metadata)
-            elif kind.endswith("_body"):
-                body = getattr(part, kind)
-                streamed = field_of(1, body.body) + (b"\x10\x01" if body.end_of_stream else b"")
-                number = {"request_body": 3, "response_body": 4}[kind]
-                yield field_of(number, field_of(1, field_of(3, field_of(3, streamed))))
-            else:
-                answer = ext_proc_pb2.ProcessingResponse()
-                getattr(answer, kind).SetInParent()
-                yield answer
-
-    def picked(self, metadata: Any) -> Any:
-        allowed = metadata[envoy_configs.HINT].fields[envoy_configs.SUBSET].list_value.values
-        self.lengths.append(len(allowed))
-        choice = self.own_choice or next(
-            value.string_value for value in allowed if value.string_value.startswith("127.")
-        )
-        answer = ext_proc_pb2.ProcessingResponse()
-        answer.request_headers.SetInParent()
-        answer.dynamic_metadata.update({envoy_configs.LOAD_BALANCER: {envoy_configs.PICKED: choice}})
-        return answer
-
-    def handler(self) -> Any:
-        method = grpc.stream_stream_rpc_method_handler(
-            self.process,
-            request_deserializer=ext_proc_pb2.ProcessingRequest.FromString,
-            response_serializer=lambda answer: answer if isinstance(answer, bytes) else answer.SerializeToString(),
-        )
-        return grpc.method_handlers_generic_handler("envoy.service.ext_proc.v3.ExternalProcessor", {"Process": method})
-
-
 def known(port: int) -> hints.Hints:
     endpoints = [{"address": f"{host}:{port}", "tenant": tenant} for tenant, host in HOSTS.items()]
     endpoints += [{"address": f"10.0.{i // 250}.{i % 250}:{port}", "tenant": "research"} for i in range(OTHERS)]
@@ -112,7 +62,7 @@ def parts(tmp_path: Path):
 
 async def test_requests_go_where_the_hint_allows_and_others_are_incidents(tmp_path: Path, parts: process.Group) -> None:
     clients, hooks, picking, models = ports.free(4)
-    picker, served, news = Picker(), {}, asyncio.Event()
+    picker, served, news = pickers.Picker(), {}, asyncio.Event()
 
     def record(requests: Sequence[access_logs.ServedRequest]) -> None:
         served.update({request.decision: request for request in requests})

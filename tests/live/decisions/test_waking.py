@@ -27,8 +27,7 @@ from aiohttp import test_utils, web
 from muster_gateway.endpoints import envoy_configs
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
-from tests.gateway import chains, inference_servers, test_waiting_requests
-from tests.gateway.admission import test_agreement_live
+from tests.gateway import chains, inference_servers, pickers
 from tests.gateway.endpoints import objects
 from tests.live import sites, teams, work
 from tests.live.decisions import scalers
@@ -108,7 +107,7 @@ def names(waking_site: sites.Site, monkeypatch: pytest.MonkeyPatch) -> Iterator[
 
 
 @contextlib.asynccontextmanager
-async def routing(picker: test_waiting_requests.QueueingPicker) -> AsyncIterator[tuple[int, str]]:
+async def routing(picker: pickers.QueueingPicker) -> AsyncIterator[tuple[int, str]]:
     """Serve a picker and the length of its queue; yield its port and the address of its metrics."""
 
     async def metrics(_: web.BaseRequest) -> web.Response:
@@ -129,7 +128,7 @@ async def routing(picker: test_waiting_requests.QueueingPicker) -> AsyncIterator
 async def deploy(team: teams.Team, metrics: str, folder: Path) -> None:
     """Create the service at zero replicas, and wait until KEDA has found it idle."""
     await team.found()
-    await manifests.apply(team.api, [test_agreement_live.definition()])
+    await manifests.apply(team.api, [objects.pool_definition()])
     scaled = documented("ScaledObject")
     load, capacity = (trigger["metadata"] for trigger in scaled["spec"]["triggers"])
     capacity["scalerAddress"], _ = await scalers.start(team.site, team.api, tls=False)
@@ -162,7 +161,7 @@ async def load_model(team: teams.Team, names: Names) -> None:
 async def test_the_request_that_wakes_a_service_is_served(
     waking_site: sites.Site, names: Names, tmp_path: Path
 ) -> None:
-    picker, kubeconfig = test_waiting_requests.QueueingPicker(), waking_site.home.kubeconfig
+    picker, kubeconfig = pickers.QueueingPicker(), waking_site.home.kubeconfig
     async with (
         await client.Client.connect(kubeconfig) as api,
         routing(picker) as (port, metrics),

@@ -81,6 +81,7 @@ SAMPLES: dict[str, dict[str, tuple[float | None, float]]] = {
         'muster_gateway_decisions_total{outcome="unavailable"}': (1000, 1002),
         'muster_gateway_decisions_total{outcome="allowed",rule="all"}': (1000, 1098),
     },
+    "MusterGatewayNotReady": {"muster_gateway_ready": (1, 0)},
     "MusterAuditDiskFilling": {
         'muster_gateway_audit_disk_free_bytes{pod="filling"}': (90, 89),
         'muster_gateway_audit_disk_bytes{pod="filling"}': (100, 100),
