@@ -13,7 +13,7 @@ from pathlib import Path
 import orjson
 
 from muster_gateway.audit import logs, records, tiles, trees
-from scheduler.common import files
+from scheduler.common import bad_input, files
 
 BATCH = 32
 """Tiles that one call compresses or expires, so that a backlog does not take the processor from requests."""
@@ -56,9 +56,13 @@ def trim(folder: Path, cut: int) -> None:
     while start and stored(folder, start - 1):
         start -= 1  # the last call was cut short
     for number in range(start, cut):
-        with contextlib.suppress(FileNotFoundError, ValueError):  # a damaged tile must not keep all later ones
+        try:
             for entry in log.entries(number):
                 _release(folder, log, entry)
+        except bad_input.BadInput:
+            raise
+        except (FileNotFoundError, ValueError):
+            pass  # a damaged tile must not keep all later ones
         for path in stored(folder, number):
             path.unlink()
 

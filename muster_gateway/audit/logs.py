@@ -108,8 +108,11 @@ class Log:
         try:
             texts = orjson.loads(self.files.read(POLICIES))
             return {hashlib.sha256(text.encode()).hexdigest(): text for text in texts}
-        except (FileNotFoundError, ValueError, TypeError, AttributeError):
+        except FileNotFoundError:
             return {}
+        except (ValueError, TypeError, AttributeError):
+            file = f"{self.files.name}/{POLICIES}"
+            raise bad_input.BadInput("not a JSON list of texts", file=file, remedy="restore or remove it") from None
 
     def _remaining(self, number: int) -> list[bytes]:
         try:

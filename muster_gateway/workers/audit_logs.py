@@ -14,6 +14,7 @@ import structlog
 from muster_gateway.audit import archives, checkpoints, cluster_logs, integrations, journals
 from muster_gateway.config import Config
 from muster_gateway.workers import cluster_watches
+from scheduler.common import bad_input
 from scheduler.common.apiserver import client
 
 INTEGRATE_S = 1.0
@@ -98,7 +99,7 @@ class AuditLog:
                         await asyncio.to_thread(archives.expire, self.folder, time.time() - self._retention_s, size)
                     start = await asyncio.to_thread(archives.compress, self.folder, start)
                 problem = ""
-            except (OSError, checkpoints.CheckpointError) as error:
+            except (OSError, bad_input.BadInput) as error:
                 if str(error) != problem:
                     problem = str(error)
                     log.warning("old audit entries can't be compressed or deleted", problem=problem)
@@ -120,7 +121,7 @@ class AuditLog:
                     lock = await asyncio.to_thread(copy.lock)
                     log.info("the audit log is copied", store=self._store, lock=str(lock) if lock else "none")
                 problem, is_told = "", True
-            except (OSError, ValueError, integrations.LogError) as error:  # ValueError: a damaged tile
+            except (OSError, ValueError, bad_input.BadInput) as error:  # ValueError: a damaged tile
                 if str(error) != problem:
                     problem = str(error)
                     log.warning("the audit log is not copied", store=self._store, problem=problem)

@@ -27,7 +27,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "muster-gateway at {{ $labels.instance }} answers {{ $value | humanizePercentage }} of its checks with 503"
+          summary: "The gateway replica {{ $labels.instance }} answers {{ $value | humanizePercentage }} of its checks with 503"
           description: >-
             These requests fail, unless Envoy repeats the check at another replica. The response names the cause, such
             as a full audit disk, or a lost API server or identity provider (docs/reference/gateway.md).
@@ -37,7 +37,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "muster-gateway at {{ $labels.instance }} is not ready"
+          summary: "The gateway replica {{ $labels.instance }} is not ready"
           description: >-
             The other replicas take its checks. If none is ready, requests fail. Its log has the cause
             (docs/reference/gateway.md#readiness).
@@ -48,7 +48,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The audit disk of muster-gateway at {{ $labels.instance }} will be full within four days"
+          summary: "The audit disk of the gateway replica {{ $labels.instance }} will be full within four days"
           description: >-
             A replica with a full disk allows no request. Enlarge its volume, or set `--audit-retention-days`
             (docs/reference/audit-log.md#disk-space).
@@ -58,7 +58,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The audit disk of muster-gateway at {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
+          summary: "The audit disk of the gateway replica {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
           description: >-
             A replica with a full disk allows no request. Enlarge its volume now (docs/reference/audit-log.md#disk-space).
       - alert: MusterKeysStale
@@ -67,10 +67,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "muster-gateway cannot refresh the keys or signatures of {{ $labels.source }}"
+          summary: "The gateway cannot refresh the keys or signatures of {{ $labels.source }}"
           description: >-
             New keys are not accepted, and revoked ones still are. The last keys expire after the policy's
-            `degradation.identityProviderS`, and their clients then get 503. The log of muster-gateway has the cause.
+            `degradation.identityProviderS`, and their clients then get 503. The gateway logs the cause.
       - alert: MusterRequestsUnreported
         expr: max by (cluster, pool) (muster_gateway_unreported_seconds) > 120
         labels:

@@ -15,6 +15,7 @@ from muster_gateway.audit import archives, checkpoints, integrations, journals, 
 from muster_gateway.audit.reviews import proofs, replays, searches, verifications
 from muster_gateway.config import Config
 from muster_gateway.workers import audit_logs
+from scheduler.common import bad_input
 from tests.patience import until
 
 from . import crashes
@@ -113,6 +114,15 @@ def test_the_remaining_entries_are_verified_proved_and_replayed(folder, written)
     for name in ("entries/002.gz", "0/002"):
         (folder / "tile" / name).unlink()
     assert "tile/entries/002: the file is missing" in verifications.verify(log, key(folder)).faults
+
+
+def test_a_damaged_list_of_policies_is_named_and_no_policy_is_lost(folder):
+    (folder / logs.POLICIES).write_text("[")
+    with pytest.raises(bad_input.BadInput, match=logs.POLICIES):
+        archives.expire(folder, math.inf, SIZE)
+    (folder / logs.POLICIES).unlink()
+    archives.expire(folder, math.inf, SIZE)
+    assert opened(folder).kept_policies() == {DIGEST: POLICY}
 
 
 def test_a_tree_grows_by_whole_tiles_as_by_their_entries():

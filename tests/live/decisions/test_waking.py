@@ -170,7 +170,10 @@ async def test_the_request_that_wakes_a_service_is_served(
     ):
         team = teams.Team(waking_site, api, "ml")
         await deploy(team, metrics, tmp_path / "prometheus")
-        with chains.running(tmp_path, port, settings=(f"--kubeconfig={kubeconfig}",), over_http=True) as chain:
+        policy = chains.POLICY.replace("research", "ml")  # the pod belongs to the tenant of its namespace
+        with chains.running(
+            tmp_path, port, policy=policy, settings=(f"--kubeconfig={kubeconfig}",), over_http=True
+        ) as chain:
 
             async def ask(token: str) -> tuple[int, str]:
                 url = f"http://127.0.0.1:{chain.port}/v1/chat/completions"
@@ -182,6 +185,6 @@ async def test_the_request_that_wakes_a_service_is_served(
             async with asyncio.TaskGroup() as group:
                 loading = group.create_task(load_model(team, names))
                 loading.add_done_callback(lambda _: setattr(picker, "own_choice", f"{networks.NODE}:{PORT}"))
-                status, text = await ask(f"Bearer {chain.token()}")
+                status, text = await ask(f"Bearer {chain.token('ns/ml/sa/agent')}")
                 assert status == 200, text
         assert networks.NODE in text and len(picker.hinted) == 1
