@@ -37,6 +37,7 @@ def test_everything_is_read() -> None:
         names.SEPARATE_GPUS: "true",
         names.COMMUNICATES: "false",
         names.MIXED_MODELS: "true",
+        names.WORKLOAD_TYPE: "job",
         names.SCORING_POLICY: "fast-links",
         names.TIME_LIMIT: "1h30m",
         names.SOFT_TIME_LIMIT: "45m",

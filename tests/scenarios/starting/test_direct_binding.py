@@ -173,6 +173,7 @@ async def test_no_gpu_is_taken_while_the_launcher_has_no_node(cluster, pod_reque
     add(cluster, "g-0", 2)
     await asyncio.sleep(60)
     assert sorted(pod_requests) == [
+        "PATCH g-0/status",
         "PATCH g-launcher/status",
         "POST g-0/binding (dry run)",
         "POST g-launcher/binding (dry run)",
