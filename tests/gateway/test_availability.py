@@ -22,7 +22,7 @@ from muster_gateway.audit import logs
 from tests import patience
 from tests.gateway import chains
 from tests.gateway.endpoints import api_servers
-from tests.gateway.test_degradation import PODS, Outside
+from tests.gateway.outside_servers import Outside
 from tests.testbed.machine import ports
 
 pytestmark = [
@@ -86,7 +86,7 @@ async def pair(tmp_path_factory: pytest.TempPathFactory, request: pytest.Fixture
     with chains.running(folder, policy=policy, over_http=request.param == "http", others=[(own, web)]) as chain:
         pool, *items = chains.cluster(chain.models)["items"]
         cluster = api_servers.Server(
-            {api_servers.POOLS: [pool], PODS: [item for item in items if item["kind"] == "Pod"]}
+            {api_servers.POOLS: [pool], "/api/v1/pods": [item for item in items if item["kind"] == "Pod"]}
         )
         api = Outside(cluster.answer)
         kubeconfig = {

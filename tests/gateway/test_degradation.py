@@ -7,7 +7,7 @@ import json
 import resource
 import ssl
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 import aiohttp
@@ -25,6 +25,7 @@ from muster_gateway.workers import keepers
 from scheduler.common.apiserver import access, client
 from tests import patience
 from tests.gateway.endpoints import api_servers, objects
+from tests.gateway.outside_servers import Outside
 from tests.gateway.principals import authorities, workload_processes
 from tests.testbed.machine import ports
 from tests.testbed.parts import pki
@@ -38,26 +39,6 @@ PODS, CLAIMS, SLICES = "/api/v1/pods", *(f"/apis/resource.k8s.io/v1/resource{kin
 CLUSTER, PEOPLE = authorities.Issuer("https://kubernetes.default.svc"), authorities.Issuer("https://login.example.org")
 HOME = authorities.Domain("example.org", now=time.time())
 LOST = {"key": "gpu.muster.dev/gpu-lost", "effect": "NoExecute"}
-
-
-@dataclass
-class Outside:
-    """An HTTP server that can go away and come back to its port."""
-
-    handler: Any
-    tls: ssl.SSLContext | None = None
-    port: int = field(default_factory=ports.one)
-    runner: web.ServerRunner | None = None
-
-    async def start(self) -> None:
-        self.runner = web.ServerRunner(web.Server(self.handler), shutdown_timeout=0.1)
-        await self.runner.setup()
-        await web.TCPSite(self.runner, "127.0.0.1", self.port, ssl_context=self.tls).start()
-
-    async def stop(self) -> None:
-        if self.runner is not None:
-            await self.runner.cleanup()
-            self.runner = None
 
 
 @dataclass

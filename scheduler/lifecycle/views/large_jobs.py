@@ -8,9 +8,8 @@ from scheduler.cluster import caches
 from scheduler.cluster.indexes import surplus_pods
 from scheduler.model import annotations, gangs
 from scheduler.objects import pods
-from scheduler.workloads import observed_gangs, roles
+from scheduler.workloads import observed_gangs, operators, roles
 from scheduler.workloads.groups import group_labels
-from scheduler.workloads.operators import jobs
 
 MANY = 256
 """A Job with fewer pods is always read whole."""
@@ -21,7 +20,7 @@ def update_surplus(
 ) -> list[pods.Pod]:
     """Move pods into or out of a gang's surplus. Return the equal pods ahead of it in rank order, or [] if it has none."""
     index, key, made = cache.gangs, identity.key, cache.store["claims"]
-    members, surplus = index.members(key) if identity.kind == jobs.KIND else [], index.surplus(key)
+    members, surplus = index.members(key) if operators.of(identity).uniform else [], index.surplus(key)
     if len(members) + len(surplus) < MANY or (key in index.derived and not _is_simple(index.derived[key].stages[0])):
         return []
     waiting = [(pod, alike) for pod in members if (alike := surplus_pods.likeness(pod, made))]

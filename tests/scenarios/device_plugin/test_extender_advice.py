@@ -13,8 +13,7 @@ from scheduler.model import names
 from scheduler.service import app
 from scheduler.web.extender_api import answers
 from tests.scenarios.differential import node_pools, sites
-from tests.scenarios.starting import test_takeovers
-from tests.support import mock_clusters, rights_cases
+from tests.support import mock_clusters, rights_cases, standbys
 from tests.support.operator_manifests import template
 
 pytestmark = pytest.mark.regression
@@ -171,7 +170,7 @@ def test_a_standby_lets_a_planned_pod_preempt_one_pod_of_an_older_job(monkeypatc
         await home.stop()
         await home.start(leader_elect=True, preempt="execute")
         await site.wait(4)
-        async with test_takeovers.second(home, monkeypatch) as standby:
+        async with standbys.second(home, monkeypatch) as standby:
             await site.wait(2)
             assert not standby.scheduler.leading
             assert extender(site).preempt(pod, victims) == victims, "a new leader"
