@@ -121,6 +121,8 @@ class Machine(machine_state.MachineState):
         times = [time for each in self.reservations for time in (each.needed_at, each.review_at)]
         for entry in heads:
             times += entry.deadline, self.queue.deadline_of(entry)
+            if self.disruptions.competitors:
+                times.append(entry.since + competing_pods.PATIENCE_S)
             if entry.deadline <= self.now:
                 times.append(idle_budget.postponed_until(self, entry))
         return min((time for time in times if time > after), default=math.inf)

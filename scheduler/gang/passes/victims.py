@@ -60,6 +60,7 @@ class Preemptor:
     holders: eviction_contexts.EvictionContext = field(init=False)
     only_ending: bool = field(init=False, default=False)
     _inherited: list[str] = field(init=False, default_factory=list)
+    _insists: bool = field(init=False, default=False)
 
     def __post_init__(self) -> None:
         whole = placing.asked_whole(self.state, self.entry)
@@ -74,7 +75,7 @@ class Preemptor:
         """Return a key that is equal for attempts of one pass that must end alike, though the gangs' run times may differ."""
         state, gang = self.state, self.gang
         by_workload = gang.name if state.held.past_soft_or_idle_limit or self.holders.paused else ""
-        for_share = gang.name in self.holders.claimed_share, self.holders.has_waited
+        for_share = gang.name in self.holders.claimed_share, self.holders.has_waited, self._has_waited_for_competitors()
         rights = gang.tenant, gang.priority, gang.kube_priority, for_share, by_workload, self.holders.backfillers
         against = exclusions.against(state, self.entry.gang, self.entry.key)
         reserved = tuple((each.purpose, each.owner.name) for each in against.reservations)
@@ -96,6 +97,7 @@ class Preemptor:
             gang, self.holders, shrink=state.config.shrink, only_first=not state.config.preempt
         )
         for reason, able in sets:
+            self._insists = reason is effects.Eviction.RECLAIMED and self._has_waited_for_competitors()
             weaker = [each for each in able if state.held[each.gang.name].ending] if self.only_ending else able
             plan = self._choose(weaker) if weaker and self._may_suffice(reason, weaker) else None
             if plan is None:
@@ -306,6 +308,7 @@ class Preemptor:
         to non-gang pods, the search is repeated without those nodes.
         """
         state, holders, excluded = self.state, self.holders, set[str]()
+        insisted: Plan | None = None
         for _ in range(CONTESTED_SEARCHES):
             first = self._with_members(gang, weaker) if self.for_members else None
             search = placing.search_for(state, gang) if self.followed else self._search_soon(gang)
@@ -329,7 +332,10 @@ class Preemptor:
             if self._needs_staying_members(gang, plan):
                 continue
             freed = () if self.only_ending else victim_search.grants_of(plan.victims)
-            if lost := competing_pods.lost_nodes(state, self.gang, freed, plan.placement.grants):
+            lost = competing_pods.lost_nodes(state, self.gang, freed, plan.placement.grants)
+            if lost and self._insists and not insisted and self._outlasts_competitors(plan, weaker):
+                insisted = plan if not self._is_contested(plan) or self._fits_after(plan) else None
+            if lost:
                 # Other victims may free too little for those pods. After a second failure, avoid all their nodes.
                 excluded |= lost | (competing_pods.wanted_nodes(state, self.gang) if excluded else set())
                 gang = gangs.closed_to(gang, excluded)
@@ -342,7 +348,24 @@ class Preemptor:
                 break
             excluded |= contested
             gang = gangs.closed_to(gang, contested)
-        return None
+        return insisted
+
+    def _has_waited_for_competitors(self) -> bool:
+        return bool(self.state.disruptions.competitors) and self.entry.since + competing_pods.PATIENCE_S <= self.now
+
+    def _outlasts_competitors(self, plan: Plan, weaker: Candidates) -> bool:
+        """Return whether the gang could evict again for each node that competitors take, and so starts in the end."""
+        victims = {each.gang.name: each for each in plan.victims}
+        on_node: dict[int, dict[str, victim_search.Running]] = {}
+        for each in weaker:
+            for grant in each.grants:
+                on_node.setdefault(grant.node, {})[each.gang.name] = each
+        rows = sorted(on_node.keys() - set(plan.placement.nodes))
+        for row in rows[: competing_pods.SPARE_NODES]:
+            if candidates.is_fair(self.gang, [*(victims | on_node[row]).values()], self.holders):
+                victims |= on_node[row]
+        freed = victim_search.grants_of([*victims.values()])
+        return not competing_pods.lost_nodes(self.state, self.gang, freed, plan.placement.grants)
 
     def _beside_larger_victims(self, plan: Plan) -> Plan:
         """Keep a gang that only lacks quota off the nodes of larger victims, so that they can return there."""

@@ -18,6 +18,12 @@ from scheduler.snapshot import bulk, snapshots
 
 Grants = Sequence[snapshots.Grant]
 
+PATIENCE_S = 300.0
+"""How long a gang waits before it reclaims despite competitors. Otherwise one pending pod would void every guarantee."""
+
+SPARE_NODES = 32
+"""On how many further nodes such a gang looks for borrowers, in case that competitors take the first ones."""
+
 
 def of(state: state_views.StateView, gang: gangs.Gang) -> Iterator[tuple[Competitor, set[str]]]:
     """Yield the competitors of a gang, each with the nodes on which both could run."""
@@ -54,6 +60,8 @@ def lost_nodes(state: state_views.StateView, gang: gangs.Gang, freed: Grants, ne
     gpus, usable = np.bitwise_count(after.free_mask), state.usable(gang).nodes & after.up
     most = max([1, *(int(gpus[row]) for row in contested)])
     spare = [row for row in {grant.node for grant in freed} - rows if usable[row] and gpus[row] >= most]
+    # A pod that is too large for the gang's nodes can still take a spare one.
+    pods += sum(each.count for each in ahead if each not in coming and _slots(state, after, each)[spare].any())
     return set() if len(spare) >= pods else {after.topology.nodes[row].name for row in contested}
 
 

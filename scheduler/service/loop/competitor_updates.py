@@ -7,12 +7,12 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from scheduler.claims import plugin_requests
-from scheduler.cluster import fleet, foreign_usage, mirror, ownership
+from scheduler.cluster import caches, fleet, foreign_usage, mirror, ownership
 from scheduler.gang import events
 from scheduler.gang.parts.disruption_limits import Competitor
 from scheduler.messages import workload_names
-from scheduler.model import plugin_resources, requests
-from scheduler.node_rules import volume_binding
+from scheduler.model import levels, plugin_resources, requests
+from scheduler.node_rules import inter_pod_affinity, volume_binding
 from scheduler.objects import pods
 from scheduler.service.loop import decisions
 from scheduler.workloads import identities
@@ -65,7 +65,7 @@ class CompetitorUpdates:
 
     def _regroup(self, uid: str) -> None:
         pod, before = self.core.cache.live.plugins.competitors.get(uid), self._shapes.pop(uid, None)
-        shape = self._shape(pod) if pod is not None and _lacks_only_capacity(pod) else None
+        shape = self._shape(pod) if pod is not None and _lacks_only_capacity(pod, self.core.cache) else None
         if before is not None and before != shape:
             del self._pods[before][uid]
             if not self._pods[before]:
@@ -96,9 +96,25 @@ class CompetitorUpdates:
                 )
 
 
-def _lacks_only_capacity(pod: pods.Pod) -> bool:
+def _lacks_only_capacity(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pending pod will be bound as soon as it fits. A nominated pod is already counted on its node."""
     waits_for_others = pod.group or pod.scheduler in ownership.OTHER_SCHEDULERS
-    if not pod.unbound or pod.nominated or pod.ungated or waits_for_others:
+    if not pod.unbound or pod.nominated or pod.ungated or waits_for_others or _may_fail_later_filters(pod, cache):
         return False
     return not any(text in pod.unbound.lower() for text in foreign_usage.OTHER_OBSTACLES)
+
+
+def _may_fail_later_filters(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether a pod has rules that kube-scheduler checks only where it fits. A full cluster's message omits them.
+
+    Rules that only put equal pods on different nodes do not count, because they seldom close a freed node.
+    """
+    if pod.claims or pod.spreads_of_others or any(term.topology != levels.HOSTNAME for term in pod.spread):
+        return True
+    claims = (cache.store["volumeclaims"].get((pod.namespace, volume.claim)) for volume in pod.volumes)
+    terms = *pod.affinity, *cache.repelling.about(pod, cache.namespace_labels(pod))
+    apart = {term for term in pod.affinity if term.apart and term.topology == levels.HOSTNAME}
+    return not (
+        all(claim and claim.volume for claim in claims)
+        and all(term in apart and inter_pod_affinity.selected(term, pod, cache) for term in terms)
+    )

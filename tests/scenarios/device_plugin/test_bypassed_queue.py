@@ -2,7 +2,8 @@
 
 import pytest
 
-from scheduler.model import names
+from scheduler.model import levels, names
+from scheduler.writer import devices_free
 from tests.scenarios.differential import sites
 from tests.support import live, scenarios
 from tests.support.cluster_nodes import ZONE
@@ -90,6 +91,56 @@ def test_a_preemption_that_helps_takes_place(victims, needs, stray):
         assert urgent.running() and sum(bool(each.jobs[0].failures) for each in lower) == 1
 
     sites.run(play, "ab"[: sum(pods * gpus for pods, gpus in victims) // 8], preempt="execute")
+
+
+async def lend_all(site, nodes):
+    tenant(site, "default", nominal=0)
+    tenant(site, "other", nominal=8 * nodes)
+    return [await site.train(f"lent{number}", 1, 8, ignores_disruptions=True) for number in range(nodes)]
+
+
+def between_pods(kind, gang, key):
+    terms = [{"topologyKey": key, "labelSelector": {"matchLabels": {"gang": gang}}}]
+    return {"affinity": {kind: {"requiredDuringSchedulingIgnoredDuringExecution": terms}}}
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(
+    ("spec", "protects"),
+    [
+        (between_pods("podAffinity", "nobody", levels.HOSTNAME), False),
+        (between_pods("podAntiAffinity", "stray", ZONE), False),
+        (between_pods("podAntiAffinity", "stray", levels.HOSTNAME), True),
+    ],
+)
+def test_an_obstacle_counts_although_a_full_cluster_hides_it(spec, protects):
+    async def play(site):
+        [lent] = await lend_all(site, 1)
+        await pending(site, 1, "0/1 nodes are available: 1 Insufficient nvidia.com/gpu.", **spec)
+        await site.train("own", 1, 8, labels={names.TENANT: "other"})
+        assert bool(lent.running()) is protects
+
+    sites.run(play, "a", preempt="execute")
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("serves", [False, True], ids=["job", "service and new leader"])
+def test_one_pending_pod_delays_a_reclaim_only_by_minutes(serves, monkeypatch):
+    monkeypatch.setattr(devices_free, "COMPETITOR_S", sites.STEP_S + 1)  # The mock binds only once in each step.
+
+    async def play(site):
+        lent = await lend_all(site, 3)
+        await pending(site, 1)
+        own = await (site.serve if serves else site.train)("own", 1, 8, labels={names.TENANT: "other"})
+        if serves:
+            await site.cluster.restart()
+        await site.wait(240)
+        assert all(each.running() for each in lent)
+        await site.wait(160)
+        assert own.ready() if serves else own.running()
+        assert sum(len(each.running()) for each in lent) == 1
+
+    sites.run(play, "aaa", preempt="execute")
 
 
 def test_a_pod_that_waits_for_its_volume_protects_nobody():
