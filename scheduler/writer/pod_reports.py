@@ -1,8 +1,9 @@
 """Reports on single pods: their PodScheduled condition, and Events that no gang's status covers."""
 
+import asyncio
 import functools
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import structlog
 
@@ -24,6 +25,9 @@ from scheduler.writer import (
     plan_writer,
 )
 
+FLIGHT = 4
+"""How many conditions of gated pods are written at once. All writes share one queue, which a sweep would fill."""
+
 log = structlog.get_logger()
 
 
@@ -35,6 +39,7 @@ class PodReports:
     writer: plan_writer.PlanWriter
     recorder: event_recorder.EventRecorder
     tasks: background_writes.BackgroundWrites
+    _slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(FLIGHT), init=False)
 
     def report_without_level(self, group: group_objects.PodGroup, pod: pods.Pod) -> None:
         """Record an Event, on an untracked PodGroup and one of its pods, that its topology requirement is ignored."""
@@ -105,9 +110,10 @@ class PodReports:
         """Write why gated pods wait into their condition, retrying while they wait and nothing else was written there."""
 
         async def write(pod: pods.Pod) -> None:
-            now = self.cache.pod_of(pod.uid)
-            if now is not None and (now.gates, now.unbound, now.gate_message) == (pod.gates, "", pod.gate_message):
-                await self.writer.pods.set_waiting(now, why)
+            async with self._slots:
+                now = self.cache.pod_of(pod.uid)
+                if now is not None and (now.gates, now.unbound, now.gate_message) == (pod.gates, "", pod.gate_message):
+                    await self.writer.pods.set_waiting(now, why)
 
         for pod in waiting:
             self.tasks.until_written(f"explain {pod.key}", functools.partial(write, pod), lambda: True)
@@ -136,7 +142,13 @@ class PodReports:
                     return
             await self.writer.pods.set_scheduled(pod, reason, text)
 
-        self.tasks.until_written(f"show {pod.key}", write, holds)
+        async def write_in_turn() -> None:
+            async with self._slots:
+                now = self.cache.pod((pod.namespace, pod.name))
+                if now is not None and now.gates == pod.gates:
+                    await write()
+
+        self.tasks.until_written(f"show {pod.key}", write_in_turn, holds)
 
     async def _hint(self, pod: pods.Pod, hints: node_selection.Terms) -> None:
         """Write a pod's hints. If an admission policy denies that, the pod requests a node without them."""

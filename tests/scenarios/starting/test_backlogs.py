@@ -7,6 +7,7 @@ import re
 import pytest
 
 from benchmarks.busy import backlog_trials
+from scheduler.common.apiserver import client
 from scheduler.lifecycle import wait_conditions
 from scheduler.lifecycle.views import large_jobs
 from scheduler.model import names
@@ -192,4 +193,25 @@ def test_a_tenant_wakes_gangs_only_if_it_changes_whose_they_are(reconciled):
         await asyncio.sleep(2)
         assert site.home.scheduler.loop.tracked["default/job-job-9"].workload.gang.tenant == "team"
 
+    played(play, 1)
+
+
+@pytest.mark.regression
+def test_no_plan_waits_behind_the_conditions_of_a_sweep(monkeypatch):
+    patch, slow = client.Client.patch, []
+
+    async def slowly(self, path, *arguments, **more):
+        if "/pods/sweep-" in path and path.endswith("/status"):
+            slow.append(path)
+            await asyncio.sleep(100)
+        return await patch(self, path, *arguments, **more)
+
+    async def play(site):
+        site.add_job("sweep", 50)
+        await asyncio.sleep(45)
+        site.set_phase("sweep-0", "Succeeded")
+        await asyncio.sleep(10)
+        assert slow and "sweep-8" in site.bound()
+
+    monkeypatch.setattr(client.Client, "patch", slowly)
     played(play, 1)
