@@ -3,12 +3,8 @@
 import asyncio
 import contextlib
 
-import pytest
-
-from scheduler.cluster import mirror
 from scheduler.common.apiserver import client, watch
 from scheduler.service import app, config
-from tests.support import live
 
 
 class Replica:
@@ -34,17 +30,6 @@ class Replica:
 
     def lists(self):
         return {path.rpartition("/")[2] for verb, path in self.requests if verb == "LIST"}
-
-
-@pytest.fixture
-async def home(tmp_path, monkeypatch):
-    monkeypatch.setattr(app, "LEASE", {"lease_s": 600, "renew_s": 500.0, "retry_s": 0.5})
-    monkeypatch.setattr(mirror, "FEW", 0)  # every kind that has objects counts as too large for a list
-    async with live.cluster(tmp_path) as home:
-        await home.api.create("/api/v1/namespaces", {"metadata": {"name": "muster-system"}})
-        await home.start(leader_elect=True)
-        await until(home, lambda: home.scheduler.leading)
-        yield home
 
 
 @contextlib.asynccontextmanager

@@ -20,6 +20,17 @@ __all__ = ["both_ways"]  # fixtures
 PODS = paths.of("v1", "pods", "default")
 
 
+@pytest.fixture
+async def home(tmp_path, monkeypatch):
+    monkeypatch.setattr(app, "LEASE", {"lease_s": 600, "renew_s": 500.0, "retry_s": 0.5})
+    monkeypatch.setattr(mirror, "FEW", 0)  # every kind that has objects counts as too large for a list
+    async with live.cluster(tmp_path) as home:
+        await home.api.create("/api/v1/namespaces", {"metadata": {"name": "muster-system"}})
+        await home.start(leader_elect=True)
+        await until(home, lambda: home.scheduler.leading)
+        yield home
+
+
 async def gang(home, name, size, claim="eight", priority=0):
     members = [live.pod(f"{name}-{rank}", name, size, claim) for rank in range(size)]
     if priority:
