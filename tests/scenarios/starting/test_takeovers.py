@@ -6,9 +6,11 @@ from collections import Counter
 import pytest
 import structlog
 
+from scheduler.cluster import mirror
 from scheduler.common.apiserver import paths
 from scheduler.model import names
 from scheduler.record import journals, replays
+from scheduler.service import app
 from scheduler.service.loop import control_loop, intakes
 from scheduler.writer import claim_writer, fenced_client, plan_writer
 from tests.support import live
