@@ -78,8 +78,13 @@ RETRY_HEADER = "x-envoy-ratelimited"
 REQUEST_HEADER = "x-muster-request"
 """Envoy's own ID of a request, by which Muster recognises a retry. Clients can choose ``x-request-id``."""
 
+HEDGE_HEADER = "x-envoy-hedge-on-per-try-timeout"
+"""Makes Envoy keep a slow attempt open beside the next. Otherwise busy replicas would start over, and never finish."""
+
 READY_PATH = "/readyz"
 ATTEMPTS = 4
+CHECK_TIMEOUT = "30s"
+"""For all attempts together. An approval is spent even if Envoy has given up, so a late answer is better than none."""
 
 BUFFER_BYTES = 1 << 20
 """As much of a body Envoy keeps unless the listener says otherwise; it refuses more with 413."""
@@ -336,7 +341,7 @@ def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
             **(
                 _asked_over_http(gateway, gateway.pool)
                 if gateway.over_http
-                else {"grpc_service": _service("muster", _patience(gateway)) | _retries(gateway)}
+                else {"grpc_service": _asked_over_grpc(gateway)}
             ),
             **({"include_peer_certificate": True} if gateway.verifies_clients else {}),  # only it shows a second URI
             "failure_mode_allow": False,
@@ -362,7 +367,7 @@ def _confirmation(gateway: Gateway) -> Value:
         "@type": f"{TYPES}.filters.http.ext_authz.v3.ExtAuthz",
         "transport_api_version": "V3",
         "stat_prefix": "confirmation",
-        "grpc_service": _service("muster", _patience(gateway)) | _retries(gateway),
+        "grpc_service": _asked_over_grpc(gateway),
         "filter_enabled_metadata": {
             "filter": UNCONFIRMED,
             "path": [{"key": "picked"}],
@@ -381,7 +386,7 @@ def _retries(gateway: Gateway) -> Value:
         "retry_on": "connect-failure,refused-stream,reset,retriable-4xx,envoy-ratelimited",
         "num_retries": ATTEMPTS - 1,
         # Envoy also uses max_interval as the timeout of each attempt.
-        "retry_back_off": {"base_interval": "0.01s", "max_interval": _patience(gateway, 1)},
+        "retry_back_off": {"base_interval": "0.01s", "max_interval": _patience(gateway)},
         "retry_host_predicate": [{"name": "other-worker", "typed_config": other}],
         "host_selection_retry_max_attempts": 16,
     }
@@ -405,9 +410,14 @@ def _health(is_grpc: bool) -> Value:
     }
 
 
-def _patience(gateway: Gateway, attempts: int = ATTEMPTS) -> str:
-    """Return how long Envoy waits for a decision. A busy machine needs some time for a large body."""
-    return f"{attempts * (2 + gateway.body_bytes // (16 << 20))}s"
+def _patience(gateway: Gateway) -> str:
+    """Return how long Envoy waits before it also asks another replica. A large body takes some time."""
+    return f"{2 + gateway.body_bytes // (16 << 20)}s"
+
+
+def _asked_over_grpc(gateway: Gateway) -> Value:
+    hedged = {"initial_metadata": [{"key": HEDGE_HEADER, "value": "true"}]}
+    return _service("muster", CHECK_TIMEOUT) | _retries(gateway) | hedged
 
 
 def _asked_over_http(gateway: Gateway, pool: str) -> Value:
@@ -417,9 +427,10 @@ def _asked_over_http(gateway: Gateway, pool: str) -> Value:
         "allowed_headers": {"patterns": [{"safe_regex": {"regex": ".+"}}]},  # a ticket covers them all
         "disallowed_headers": {"patterns": [{"exact": "connection"}]},
         "http_service": {
-            "server_uri": {"uri": "http://muster", "cluster": "muster-http", "timeout": _patience(gateway)},
+            "server_uri": {"uri": "http://muster", "cluster": "muster-http", "timeout": CHECK_TIMEOUT},
             **_retries(gateway),
             "path_prefix": f"{MTLS_PREFIX if gateway.verifies_clients else HTTP_PREFIX}{EXTENDED_SUFFIX}/{pool or '-/-'}",
+            "authorization_request": {"headers_to_add": [{"key": HEDGE_HEADER, "value": "true"}]},
             "authorization_response": {
                 "allowed_upstream_headers": ours,
                 "allowed_client_headers_on_success": {"patterns": [{"exact": DECISION_HEADER}]},

@@ -48,7 +48,10 @@ Values: request IDs, separated by spaces
 LATEST = 100
 
 ANSWER_S = 10.0
-"""Gateways give up sooner. The use is then taken, since nobody knows what became of the request."""
+"""After this, the use may or may not be taken. Only a retry of the same request can still have it."""
+
+REPORT_S = 6.0
+"""How long a round waits for another replica to store its pause. Only gateways that send a request ID wait so long."""
 
 _Work = Callable[[client.Client], Awaitable[Use]]
 
@@ -81,13 +84,13 @@ class ApprovalCounts:
 
     def resume(self, ticket: str, answer: Answer, taken: Callable[[Use], None], request_id: str = "") -> None:
         """Take one pause, as soon as there is one."""
-        until = time.monotonic() + approval_uses.WAIT_S
+        began, wait = time.monotonic(), REPORT_S if request_id else approval_uses.WAIT_S
 
         async def poll(api: client.Client) -> Use:
             while await count(api, self.namespace, ticket, answer, request_id, (PAUSED, -1)) != "taken":
-                if time.monotonic() >= until:
+                if (waited := time.monotonic() - began) >= wait:
                     return "not paused"
-                await asyncio.sleep(approval_uses.POLL_S)
+                await asyncio.sleep(max(approval_uses.POLL_S, waited / 4))
             return "taken"
 
         self._start(ticket, poll, taken)

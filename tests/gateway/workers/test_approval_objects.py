@@ -188,5 +188,11 @@ async def test_a_pause_that_one_replica_notes_lets_one_round_pass_at_another(des
     one.pause(NAME, given)
     assert [await uses.get(), await uses.get()] == ["taken"] * 2
     monkeypatch.setattr(approval_counts.approval_uses, "WAIT_S", 0.0)
+    other.resume(NAME, given, uses.put_nowait, "reported late")
+    other.resume(NAME, given, uses.put_nowait)  # from a gateway with a short timeout
+    assert await uses.get() == "not paused"
+    one.pause(NAME, given)
+    assert await uses.get() == "taken"
+    monkeypatch.setattr(approval_counts, "REPORT_S", 0.0)
     other.resume(NAME, given, uses.put_nowait, "repeated by the client")
     assert await uses.get() == "not paused"
