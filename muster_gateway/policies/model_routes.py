@@ -23,4 +23,5 @@ UNNAMED = "the request names no model, so the server would choose one; name it i
 
 def runs_model(path: str, has_pool: bool) -> bool:
     """Return whether a body sent to a path goes to a model. Servers have routes of their own, so in a pool any may."""
-    return not NO_MODEL.search(path) and (has_pool or bool(MODEL.search(path)))
+    readings = {path, path.partition(";")[0]}  # Some servers cut a path at its first parameter.
+    return any(not NO_MODEL.search(each) and (has_pool or MODEL.search(each)) for each in readings)

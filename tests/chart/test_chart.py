@@ -248,6 +248,8 @@ def test_the_recommended_installation_adds_the_policy_to_the_webhook_where_it_is
     assert made == objects(helm, **values | {"gate": "webhook"})
 
 
+@pytest.mark.proof
+@pytest.mark.testbed
 def test_only_the_recommended_installation_preempts_and_it_has_no_driver(helm):
     def settings(made):
         [container] = made["Deployment", "muster-scheduler"]["spec"]["template"]["spec"]["containers"]

@@ -434,8 +434,13 @@ class Queue:
 
     def _reshape(self) -> None:
         self.shapes, self.of_tenant, self.lines, self.equals = {}, Counter(), {}, {}
+        found: dict[tuple[object, ...], Shape] = {}  # The former group stands for the requests, which are slow to hash.
         for _, _, entry in self._order:
-            entry.shape = self._shape(entry.gang, entry.shape.lasts_s)
+            gang, former = entry.gang, entry.shape
+            alike = former, _borrowing_terms(gang), _run_time(gang)
+            if alike not in found:
+                found[alike] = self._shape(gang, former.lasts_s)
+            entry.shape = found[alike]
             self._join(entry)
 
     def heads(self, free_gpus: int) -> list[Head]:
@@ -534,7 +539,7 @@ class Queue:
             gang.companions,
             gang.admitted_by,
             gang.replica and gang.replica.enough and gang.replica.service,
-            self.by_tenant and _borrowing_terms(gang),
+            self.by_tenant and (quotas.least_milli(gang), *_borrowing_terms(gang)),
             (lasts_s, *_run_time(gang)) if self.by_run_time else lasts_s,
         )
 
@@ -581,7 +586,6 @@ def _borrowing_terms(gang: gangs.Gang) -> tuple[object, ...]:
     """Return the fields, other than roles and tenant, that determine what a gang may borrow and reclaim."""
     as_victim = gang.preemptible, gang.notice_s > 0, gang.time_limit_s, gang.serves
     return (
-        quotas.least_milli(gang),
         gang.guaranteed,
         gang.preempts,
         gang.parents,

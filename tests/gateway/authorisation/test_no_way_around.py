@@ -106,6 +106,7 @@ def plus(*more: tuple[str, str], **changed) -> Sent:
         plus(body=b'{"messages":[]}'),
         plus(body=b'{"model":"","messages":[]}'),
         *(plus(target=path, body=b'{"prompt":"a"}') for path in ("/chat/completions", "/a/completion", "/infill")),
+        plus(target="/v1/chat/completions;/mcp", body=b'{"prompt":"a"}'),
         plus(method="PUT", target="/generate", body=b'{"text":"a"}'),
         plus(target="/openai/v1/embeddings/", body=b'{"input":"a"}'),
     ],
