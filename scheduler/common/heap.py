@@ -6,6 +6,7 @@ A full collection scans all objects and blocks the process, for half a second wi
 import ctypes
 import functools
 import gc
+import math
 import time
 from collections.abc import Callable
 
@@ -20,8 +21,11 @@ THRESHOLDS = (10_000, 10, 2)
 RELEASE_S = 30.0
 """The interval at which free memory is returned to the system."""
 
-SHORT_S = 0.05
-"""A full collection of this length runs every `RELEASE_S`. One that takes n times as long waits n² times as long."""
+SHORT_S = 0.1
+"""The survivors of a full collection that takes longer are frozen, so that the next one is short again."""
+
+SETTLE_S = 3600.0
+"""The interval at which frozen objects are counted. Cycles among them are collected once their number has doubled."""
 
 M_ARENA_MAX = -8
 """The parameter of glibc's `mallopt` for the number of heaps."""
@@ -71,19 +75,38 @@ def _malloc_trim() -> Callable[[ctypes.c_size_t], int] | None:
     return getattr(ctypes.CDLL(None), "malloc_trim", None)
 
 
+class _PauseLimit:
+    """A callback of the garbage collector. Without it, a backlog of 15,000 pods makes pauses outlast a webhook call."""
+
+    def __init__(self) -> None:
+        self._began = 0.0
+
+    def __call__(self, phase: str, info: dict[str, int]) -> None:
+        if info["generation"] < 2:
+            return
+        if phase == "start":
+            self._began = time.thread_time()
+        elif time.thread_time() - self._began > SHORT_S:
+            freeze()
+
+
 async def release_regularly() -> None:
     """Periodically collect garbage and trim the heap, until cancelled.
 
     Python collects only when the object count grows. In a steady state, cycles such as cancelled tasks would pile up
     for many minutes, and the allocator rarely returns memory.
     """
-    due = 0.0
-    while True:
-        await asyncio.sleep(RELEASE_S)
-        if time.monotonic() < due:
-            gc.collect(generation=1)  # short in any cluster: `THRESHOLDS` limit the young objects
-        else:
-            began = time.thread_time()
-            gc.collect()
-            due = time.monotonic() + RELEASE_S * ((time.thread_time() - began) / SHORT_S) ** 2
-        trim()
+    limit, fewest = _PauseLimit(), math.inf
+    gc.callbacks.append(limit)
+    try:
+        while True:
+            for _ in range(round(SETTLE_S / RELEASE_S)):
+                await asyncio.sleep(RELEASE_S)
+                gc.collect()
+                trim()
+            if gc.get_freeze_count() > 2 * fewest:
+                settle()
+                fewest = math.inf
+            fewest = min(fewest, gc.get_freeze_count())
+    finally:
+        gc.callbacks.remove(limit)

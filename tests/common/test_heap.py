@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import itertools
 import platform
 import time
 import weakref
@@ -77,11 +78,29 @@ def test_old_garbage_is_freed_though_objects_have_not_become_more(monkeypatch):
     assert seen() is None
 
 
-@pytest.mark.parametrize(("pause_s", "collections"), [(0.01, 120), (0.1, 30), (1.0, 1)])
-def test_long_collections_are_rare(pause_s, collections, monkeypatch):
-    pauses = []
+@pytest.mark.regression
+@pytest.mark.parametrize(("pause_s", "is_scanned"), [(0.01, True), (1.0, False)])
+def test_the_survivors_of_a_long_collection_are_not_scanned_again(pause_s, is_scanned, monkeypatch):
+    gc.freeze()
+    kept = Ring()
+    monkeypatch.setattr(time, "thread_time", itertools.count(step=pause_s).__next__)
+    clocks.run(released_for(heap.RELEASE_S + 1), monkeypatch)
+    assert any(obj is kept for obj in gc.get_objects()) == is_scanned
+
+
+@pytest.mark.parametrize(
+    ("hourly", "hours"), [((10, 15, 19, 12), []), ((10, 21, 30, 43), [2, 4]), ((10, 3, 7, 7), [3])]
+)
+def test_frozen_objects_are_collected_when_their_number_has_doubled(hourly, hours, monkeypatch):
+    trims, settled = [], []
+
+    def hour():
+        return round(len(trims) * heap.RELEASE_S / heap.SETTLE_S)
+
     with monkeypatch.context() as patched:
-        patched.setattr(gc, "collect", lambda generation=2: generation == 2 and pauses.append(pause_s))
-        patched.setattr(time, "thread_time", lambda: sum(pauses))
-        clocks.run(released_for(3601), patched)
-    assert len(pauses) == pytest.approx(collections, rel=0.1)
+        patched.setattr(gc, "collect", lambda: 0)
+        patched.setattr(gc, "get_freeze_count", lambda: hourly[hour() - 1])
+        patched.setattr(heap, "trim", lambda: trims.append(1))
+        patched.setattr(heap, "settle", lambda: settled.append(hour()))
+        clocks.run(released_for(4 * heap.SETTLE_S + 1), patched)
+    assert settled == hours
