@@ -1,6 +1,8 @@
 """Runs API writes as background tasks, which end with the leader's term."""
 
 import asyncio
+import collections
+import functools
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from typing import Any
@@ -14,6 +16,8 @@ from scheduler.writer import (
 
 AGAIN_S = 5.0
 """The delay before a write is retried after a transient error."""
+
+Job = Callable[[], Coroutine[Any, Any, None]]
 
 log = structlog.get_logger()
 
@@ -30,7 +34,7 @@ class BackgroundWrites:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    def until_written(self, name: str, job: Callable[[], Coroutine[Any, Any, None]], holds: Callable[[], bool]) -> None:
+    def until_written(self, name: str, job: Job, holds: Callable[[], bool]) -> None:
         """Run a write in the background, retrying transient errors while `holds` returns True."""
         self.later(name, insist(name, job, holds))
 
@@ -62,7 +66,39 @@ class BackgroundWrites:
             raise error
 
 
-async def insist(name: str, job: Callable[[], Coroutine[Any, Any, None]], holds: Callable[[], bool]) -> None:
+class LatestWrites:
+    """A queue of writes, of which at most `width` run at once. A write replaces a waiting one of the same name."""
+
+    def __init__(self, tasks: BackgroundWrites, width: int) -> None:
+        self._tasks = tasks
+        self._slots = asyncio.Semaphore(width)  # retries need one too
+        self._idle_workers = width
+        self._waiting: collections.OrderedDict[str, tuple[Job, Callable[[], bool]]] = collections.OrderedDict()
+
+    def until_written(self, name: str, job: Job, holds: Callable[[], bool]) -> None:
+        """Queue a write, as for `BackgroundWrites.until_written`."""
+        self._waiting[name] = job, holds
+        if self._idle_workers:
+            self._idle_workers -= 1
+            self._tasks.later("queued writes", self._work())
+
+    async def _work(self) -> None:
+        while self._waiting:
+            name, (job, holds) = self._waiting.popitem(last=False)
+            tried = asyncio.Event()
+            self._tasks.until_written(name, functools.partial(self._attempt, job, tried), holds)
+            await tried.wait()
+        self._idle_workers += 1
+
+    async def _attempt(self, job: Job, tried: asyncio.Event) -> None:
+        try:
+            async with self._slots:
+                await job()
+        finally:
+            tried.set()
+
+
+async def insist(name: str, job: Job, holds: Callable[[], bool]) -> None:
     """Run `job`, retrying transient API errors and write conflicts every `AGAIN_S` while `holds` returns True."""
     while True:
         try:

@@ -1,6 +1,5 @@
 """Reports on single pods: their PodScheduled condition, and Events that no gang's status covers."""
 
-import asyncio
 import functools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -39,7 +38,10 @@ class PodReports:
     writer: plan_writer.PlanWriter
     recorder: event_recorder.EventRecorder
     tasks: background_writes.BackgroundWrites
-    _slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(FLIGHT), init=False)
+    _conditions: background_writes.LatestWrites = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._conditions = background_writes.LatestWrites(self.tasks, FLIGHT)
 
     def report_without_level(self, group: group_objects.PodGroup, pod: pods.Pod) -> None:
         """Record an Event, on an untracked PodGroup and one of its pods, that its topology requirement is ignored."""
@@ -110,13 +112,12 @@ class PodReports:
         """Write why gated pods wait into their condition, retrying while they wait and nothing else was written there."""
 
         async def write(pod: pods.Pod) -> None:
-            async with self._slots:
-                now = self.cache.pod_of(pod.uid)
-                if now is not None and (now.gates, now.unbound, now.gate_message) == (pod.gates, "", pod.gate_message):
-                    await self.writer.pods.set_waiting(now, why)
+            now = self.cache.pod_of(pod.uid)
+            if now is not None and (now.gates, now.unbound, now.gate_message) == (pod.gates, "", pod.gate_message):
+                await self.writer.pods.set_waiting(now, why)
 
         for pod in waiting:
-            self.tasks.until_written(f"explain {pod.key}", functools.partial(write, pod), lambda: True)
+            self._conditions.until_written(f"explain {pod.key}", functools.partial(write, pod), lambda: True)
 
     def keep_gated(self, pod: pods.Pod, why: str) -> None:
         """Report in a condition and an Event why a pod stays gated, for pods that no gang status covers."""
@@ -136,19 +137,16 @@ class PodReports:
             return now is not None and (now.uid, now.gates, now.unbound) == (pod.uid, pod.gates, pod.unbound)
 
         async def write() -> None:
+            now = self.cache.pod((pod.namespace, pod.name))
+            if now is None or now.gates != pod.gates:
+                return
             if hints is not None and hints != pod.hints:
                 await self._hint(pod, hints)
                 if not holds():
                     return
             await self.writer.pods.set_scheduled(pod, reason, text)
 
-        async def write_in_turn() -> None:
-            async with self._slots:
-                now = self.cache.pod((pod.namespace, pod.name))
-                if now is not None and now.gates == pod.gates:
-                    await write()
-
-        self.tasks.until_written(f"show {pod.key}", write_in_turn, holds)
+        self._conditions.until_written(f"show {pod.key}", write, holds)
 
     async def _hint(self, pod: pods.Pod, hints: node_selection.Terms) -> None:
         """Write a pod's hints. If an admission policy denies that, the pod requests a node without them."""
