@@ -501,6 +501,7 @@ def _logs(gateway: Gateway) -> Iterable[Value]:
                 "transport_api_version": "V3",
                 "grpc_service": {"envoy_grpc": {"cluster_name": "muster"}},
                 "buffer_flush_interval": "0.2s",  # the next round of an approved call waits for it
+                "buffer_size_bytes": 256 << 10,  # the default would wake a worker for every few requests
             },
         },
     }
