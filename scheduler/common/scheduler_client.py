@@ -26,7 +26,7 @@ TRIES = 5
 DRAWS = 20
 """Attempts to reach the leader. The proxy picks a random replica; with two, all miss once in a million times."""
 
-OF_THE_LEADER = ("/explain/capacity", "/explain/policy", "/explain/mix")
+OF_THE_LEADER = ("/explain/capacity", "/explain/policy", "/explain/mix", "/explain/queue")
 """Routes that only the leader can serve, because standbys have no queue, quota usage or pod mix."""
 
 PAUSE_S = 1.0

@@ -163,13 +163,33 @@ class KeptNode(Value, frozen=True):
     used_by: list[str]
 
 
+RunTimeSource = Literal["Declared", "History", "TimeLimit", "Guess", "NoEnd"]
+
+
+class RunTime(Value, frozen=True):
+    """The total run time that the scheduler assumes. `seconds` is null without an end, and `text` explains `source`."""
+
+    seconds: int | None
+    source: RunTimeSource
+    text: str
+
+
+class QueuePosition(Value, frozen=True):
+    """A gang's position among the `total` queued gangs of all namespaces, counted from 1, and the reasons for it."""
+
+    position: int
+    total: int
+    why: list[str]
+
+
 class Gang(Value, frozen=True):
     """The full description of one gang.
 
     `compared` lists the chosen domain and then the runners-up. `passed_over` lists the domains where the gang does not
     fit, the closest fit first. `refusal` is null unless the gang waits for capacity or cannot run. `kept` lists the
     nodes that are reserved for a gang past its starvation deadline. `history` has the decisions of this process, oldest
-    first. A gang that has ended has the state "Ended" and its history, as long as this process remembers it.
+    first. A gang that has ended has the state "Ended" and its history, as long as this process remembers it. A job
+    without pods can be "Suspended" or "WaitsForKueue". `queue` is null unless the gang is in the queue.
     """
 
     by: Replica
@@ -183,6 +203,8 @@ class Gang(Value, frozen=True):
     refusal: Refusal | None
     history: list[Told]
     kept: list[KeptNode] = []
+    queue: QueuePosition | None = None
+    run_time: RunTime | None = None
 
 
 class NodesByReason(Value, frozen=True):

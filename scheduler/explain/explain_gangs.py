@@ -17,6 +17,7 @@ from scheduler.common.apiserver import readable_namespaces
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.common.http import extender_messages, problems
 from scheduler.explain import answer_types, history, loop_views
+from scheduler.explain.queue import grounds, podless_gangs
 from scheduler.gang.constraints import replacements
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.queries import gang_times
@@ -37,6 +38,8 @@ STANDBY = (
 
 INCOMPLETE = "Incomplete"
 """The state of a gang whose pods do not all exist yet."""
+
+ENDED = "Ended"
 
 STATES = (*(state.value for state in tracked_gangs.State), INCOMPLETE)
 
@@ -103,6 +106,10 @@ class Explain:
         Raises `NotFound` or `Ambiguous` unless exactly one gang matches.
         """
         gang = self.find(namespace, kind, name)
+        podless = podless_gangs.named(self._cache, namespace, kind, name)
+        if podless and (gang is None or _is_suspension_of(podless, gang)):
+            stopped = self._without_pods(podless.workload, podless.state, podless.why, podless.since)
+            return lambda: stopped
         if gang is None:
             ended = self._ended(namespace, kind, name)
             return lambda: ended
@@ -123,7 +130,9 @@ class Explain:
             refusal=refused(refusal) if refusal else None,
             history=[_entry(each) for each in self.past.of(gang.key)],
             kept=reserved_nodes(gang.key, self.loop, self.clock().timestamp() - self.loop.clock()),
+            run_time=self.run_time(gang),
         )
+        position = grounds.position(self.loop.machine, gang.key, self.loop.clock())
 
         def job() -> answer_types.Gang:
             explanation = explanations.explain(available, asked, score) if waits and asked else None
@@ -131,7 +140,7 @@ class Explain:
             passed.sort(key=lambda each: each.level == available.topology.tree.levels[-1])  # single nodes come last
             why = explanation.decision if explanation and isinstance(explanation.decision, reasons.Rejection) else None
             blocks = bare.refusal or (refused(why) if why else None)
-            return msgspec.structs.replace(bare, passed_over=passed, refusal=blocks)
+            return msgspec.structs.replace(bare, passed_over=passed, refusal=blocks, queue=position())
 
         return job
 
@@ -172,8 +181,7 @@ class Explain:
     def seen(self) -> Iterator[tracked_gangs.TrackedGang]:
         """Yield all current gangs regardless of the caller's permissions, deriving untracked ones from the cached pods."""
         if self.loop.leads:
-            yield from self.loop.tracked.values()
-            yield from self.loop.declined()
+            yield from [*self.loop.tracked.values(), *self.loop.declined()]  # The caller may pause between gangs.
         for identity in self.loop.untracked() if self.loop.leads else self._cache.gangs.heeded():
             yield from self._recognised(identity)
 
@@ -202,7 +210,7 @@ class Explain:
         return {*topology.row, *(name for name in topology.tree.names if "/" in name)}
 
     def _recognised(self, identity: observed_gangs.Identity) -> Iterator[tracked_gangs.TrackedGang]:
-        for workload in self.loop.view.see(identity, self.loop.compiled):
+        for workload in list(self.loop.view.see(identity, self.loop.compiled)):
             yield recognised(workload, self.loop)
 
     def find(self, namespace: str, kind: str, name: str) -> tracked_gangs.TrackedGang | None:
@@ -221,11 +229,15 @@ class Explain:
             here = (gang.workload.identity for gang in self.seen())
             others = ", ".join(sorted(other.name for other in here if other.namespace == namespace)[:8]) or "none"
             raise problems.NotFound(f"{kind} {namespace}/{name}: no such gang; gangs of the namespace: {others}")
-        workload = self.past.ended_gang(identity.key)
+        return self._without_pods(self.past.ended_gang(identity.key), ENDED, "none of its pods is left")
+
+    def _without_pods(
+        self, workload: observed_gangs.ObservedGang, state: str, why: str, since: str = ""
+    ) -> answer_types.Gang:
         line = self.line(tracked_gangs.TrackedGang(workload))
         return answer_types.Gang(
             by=self.by(),
-            gang=msgspec.structs.replace(line, state="Ended", why="none of its pods is left"),
+            gang=msgspec.structs.replace(line, state=state, why=why, since=since),
             roles=roles(workload.gang),
             decision=0,
             decision_id=workload.gang.decision_id if workload.gang else "",
@@ -233,7 +245,7 @@ class Explain:
             compared=[],
             passed_over=[],
             refusal=None,
-            history=[_entry(entry) for entry in self.past.of(identity.key)],
+            history=[_entry(entry) for entry in self.past.of(workload.identity.key)],
         )
 
     def _gang_of(self, pod: pods.Pod) -> tracked_gangs.TrackedGang | None:
@@ -285,6 +297,18 @@ class Explain:
             pool=gang.replica.pool if gang and gang.replica else "",
             policy=self._policy(tracked),
         )
+
+    def state(self, tracked: tracked_gangs.TrackedGang) -> str:
+        """Return the state in a gang's `line`."""
+        return self._state(self._answered(tracked))
+
+    def run_time(self, tracked: tracked_gangs.TrackedGang) -> answer_types.RunTime | None:
+        """Return a gang's assumed run time, or None if its request is unknown. Only the leader has the history."""
+        machine, gang = self.loop.machine, tracked.workload.gang
+        if tracked.key in machine.held:
+            holding = machine.held[tracked.key]
+            return grounds.run_time(machine, holding.gang, holding.ran_s(self.loop.clock()))
+        return grounds.run_time(machine, gang) if gang and self.loop.leads else None
 
     def _policy(self, tracked: tracked_gangs.TrackedGang) -> str:
         chosen, gang = tracked.plan or tracked.placement, tracked.workload.gang
@@ -390,6 +414,13 @@ class Explain:
         out = {name for name in verdict.feasible if ("", name) in there and _rules_out(pod, name, there["", name])}
         feasible = [name for name in verdict.feasible if name not in out]
         return NodeVerdicts(feasible, {**verdict.refused, **dict.fromkeys(sorted(out), RULED_OUT)})
+
+
+def _is_suspension_of(podless: podless_gangs.Podless, gang: tracked_gangs.TrackedGang) -> bool:
+    """Return whether a gang consists of the last pods of a job that a user has suspended."""
+    identity = podless.workload.identity
+    is_own = identity.key == gang.key or _is_part_of(gang.workload, identity.namespace, identity.kind, identity.owner)
+    return is_own and podless.state == podless_gangs.SUSPENDED
 
 
 def _rules_out(pod: pods.Pod, name: str, node: nodes.Node) -> bool:

@@ -79,6 +79,9 @@ class History(observers.Listener):
         """Return the finished and evicted gangs, the one with the newest entry first."""
         return [self._ended[key].identity for key in reversed(self._entries) if key in self._ended]
 
+    def has_ended(self, key: str) -> bool:
+        return key in self._ended
+
     def ended_gang(self, key: str) -> observed_gangs.ObservedGang:
         """Return the stored description of one of `ended_identities`."""
         _, workload, rest = self._unpack(key)

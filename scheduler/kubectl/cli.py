@@ -18,7 +18,7 @@ from urllib import parse
 
 import click
 
-from scheduler.common import bad_input, lazy_imports, scheduler_client
+from scheduler.common import bad_input, duration_flags, lazy_imports, scheduler_client
 from scheduler.common.apiserver import priorities
 from scheduler.kubectl.assess import options
 
@@ -31,7 +31,7 @@ with lazy_imports.deferred():
 
     from scheduler.common import exit_errors
     from scheduler.common.apiserver import client, errors
-    from scheduler.kubectl import agent_tools, approvals, policy_views, records, tables, usage_views, views
+    from scheduler.kubectl import agent_tools, approvals, policy_views, queue_views, records, tables, usage_views, views
     from scheduler.policies import proposals
 
 FAILED, UNREACHABLE, MISSING, NO_CAPACITY = 1, 3, 4, 5
@@ -60,7 +60,7 @@ def common(command: Command, formats: Sequence[str] = tuple(FORMATS)) -> Command
             "-o",
             "--output",
             type=click.Choice(formats),
-            help="Print the scheduler's complete response in this format instead of tables.",
+            help="Output format. json and yaml print the scheduler's complete response.",
         ),
         click.option(
             "--kubeconfig", type=file, help="Path to the kubeconfig file. Defaults to KUBECONFIG or ~/.kube/config."
@@ -188,7 +188,7 @@ def group() -> None:
 
     \b
     kubectl muster assess
-    kubectl muster gangs -A
+    kubectl muster queue -A
     kubectl muster explain gang train -n ml
     kubectl muster whatif -f jobset.yaml && kubectl apply -f jobset.yaml
     """
@@ -216,6 +216,57 @@ def gangs(all_namespaces: bool, state: str, limit: int, **values: Any) -> None:
     params = {"namespace": space, "state": state, "limit": str(limit)}
     answer = call.ask("/explain/gangs", params, fallback=lambda api: records.gangs(api, space, state, limit))
     call.write(answer, lambda paper: views.gangs(paper, answer, all_namespaces))
+
+
+@group.command()
+@namespaced
+@click.option("-A", "--all-namespaces", is_flag=True, help="List the gangs of all namespaces that you may read.")
+@click.option("--running", is_flag=True, help="Also list running gangs, with the time that they have left.")
+@click.option("--finished", is_flag=True, help="Also list the gangs that ended in the last 24 hours.")
+@click.option(
+    "--since", type=duration_flags.Duration(10**9), help="Like --finished, but look back this far, such as 30m or 7d."
+)
+@click.option("--expand", is_flag=True, help="Give each gang of a sweep or service its own row.")
+@click.option("-w", "--watch", is_flag=True, help="Print the list again whenever it changes. Press Ctrl-C to stop.")
+@click.option(
+    "--limit", type=click.IntRange(1, 5000), default=500, show_default=True, help="Maximum number of rows in a table."
+)
+@functools.partial(common, formats=("wide", *FORMATS, "name"))
+def queue(all_namespaces: bool, running: bool, watch: bool, limit: int, **values: Any) -> None:
+    """List waiting gangs in the order in which they are tried.
+
+    POS is the position in the queue of the whole cluster, or - for a gang outside it, such as a suspended Job. A gang
+    that fits may start before those ahead of it. RUNTIME is the assumed run time, with ? for a guess, and START the
+    expected time until the start. [x20] marks a row of 20 equal gangs. -o wide adds whole names and messages.
+
+    For the reasons behind a position, run: kubectl muster explain gang NAME
+    """
+    call = Call(values)
+    space = "" if all_namespaces else call.namespace
+    finished_s = values["since"] or (86_400 if values["finished"] else 0)
+    grouping = {"grouped": not values["expand"], "sweeps": call.output != "name"}
+    numbers = {"limit": limit, "running": running, "finished": finished_s, **grouping}
+    params = {"namespace": space} | {name: str(int(value)) for name, value in numbers.items()}
+    ask = functools.partial(call.ask, "/explain/queue", params)
+    if not watch:
+        _show_queue(call, ask(fallback=lambda api: records.queue(api, space, running, limit)), space)
+        return
+    for answer in queue_views.changes(ask):
+        _show_queue(call, answer, space)
+        click.echo("---" if call.output == "yaml" else "")
+
+
+def _show_queue(call: Call, answer: scheduler_client.Answer, namespace: str) -> None:
+    if call.output and call.output in FORMATS:
+        sys.stdout.write(FORMATS[call.output](answer))
+        return
+    if call.output == "name":
+        sys.stdout.writelines(f"{name}\n" for name in queue_views.names(answer))
+    else:
+        queue_views.show(tables.Paper.standard(), answer, namespace, call.output == "wide")
+    sys.stdout.flush()
+    if note := queue_views.note(answer):
+        click.echo(note, err=True)
 
 
 @group.group()

@@ -14,6 +14,8 @@ NOTE = (
 EVENTS = 50
 """The maximum number of Events shown for a gang, counted from the newest."""
 
+STARTED = ("Running", "Allocating")
+
 BY = {"identity": "", "leads": False, "at": "", "note": NOTE}
 
 
@@ -24,6 +26,33 @@ async def gangs(api: client.Client, namespace: str, state: str, most: int) -> sc
     chosen = [gang for gang in lines if state.lower() in ("", str(gang["state"]).lower())]
     chosen.sort(key=lambda gang: (gang["namespace"], gang["name"]))
     return {"by": BY, "total": len(chosen), "gangs": chosen[:most]}
+
+
+async def queue(api: client.Client, namespace: str, running: bool, most: int) -> scheduler_client.Answer:
+    """List GangPlacements by name in the format of the queue. They store no positions, and end with their gangs."""
+    items, _ = await api.list(paths.of(names.API_VERSION, names.PLURAL, namespace))
+    rows = sorted(map(_queue_row, items), key=lambda row: (row["namespace"], row["name"]))
+    waiting = [row for row in rows if row["state"] not in STARTED]
+    started = [row for row in rows if running and row["state"] in STARTED]
+    lists = {"waiting": waiting[:most], "running": started[:most], "finished": []}
+    return {"by": BY, "queued": 0, "omitted": len(waiting[most:]) + len(started[most:]), **lists}
+
+
+def _queue_row(item: JsonObject) -> scheduler_client.Answer:
+    gang, metadata = line(item), item["metadata"]
+    owners = (each for each in metadata.get("ownerReferences") or () if each["kind"] != "Pod")
+    owner = next(owners, {"kind": "GangPlacement", "name": gang["name"]})
+    return {
+        **{key: gang[key] for key in ("namespace", "tenant", "priority", "gpus", "state", "why", "nodes")},
+        **dict.fromkeys(("position", "lastPosition", "runTime", "starts")),
+        "kind": owner["kind"],
+        "name": owner["name"],
+        "gang": gang["name"],
+        "reason": (item.get("status") or {}).get("reason") or gang["state"],
+        "since": gang["since"],
+        "count": 1,
+        "ends": "",
+    }
 
 
 async def gang(api: client.Client, namespace: str, name: str) -> scheduler_client.Answer:

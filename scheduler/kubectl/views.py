@@ -35,7 +35,7 @@ def gangs(paper: tables.Paper, answer: Answer, everywhere: bool) -> None:
 
 def gang(paper: tables.Paper, answer: Answer) -> None:
     """Print a gang's explanation: its state, pods, scores, rejected domains and history."""
-    gang = answer["gang"]
+    gang, queue = answer["gang"], answer.get("queue")
     paper.line(f"{gang['kind']} {gang['namespace']}/{gang['owner'] or gang['name']}", "bold")
     _facts(
         paper,
@@ -44,6 +44,8 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
             "state": gang["state"] + (f" for {age(gang['since'], answer['by']['at'])}" if gang["since"] else ""),
             "why": gang["why"],
             "expected": _starts(gang),
+            "position": f"{queue['position']} of {queue['total']} in the cluster's queue" if queue else "",
+            "run time": (answer.get("runTime") or {}).get("text", ""),
             "details": refusal["text"] if (refusal := answer["refusal"]) and refusal["detail"] else "",
             "tenant": f"{gang['tenant']}, priority {gang['priority']}",
             "replica of": gang.get("pool", ""),
@@ -57,6 +59,11 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
     )
     _refusal(paper, answer["refusal"])
     _further_causes(paper, gang)
+    if queue:
+        paper.line()
+        paper.line(f"Why it has position {queue['position']}:", "bold")
+        for line in queue["why"]:
+            paper.line(f"  {line}")
     _kept(paper, answer.get("kept", ()))
     _members(paper, answer["members"])
     _compared(paper, answer["compared"])
@@ -253,7 +260,11 @@ def age(stamp: str, now: str = "") -> str:
         now_s = timestamps.seconds(now) if now else time.time()
     except ValueError:
         return ""
-    seconds = max(0, int(now_s - then_s))
+    return duration(max(0, int(now_s - then_s)))
+
+
+def duration(seconds: int) -> str:
+    """Format a duration like kubectl, with at most two units."""
     days, rest = divmod(seconds, 86_400)
     hours, rest = divmod(rest, 3600)
     minutes, seconds = divmod(rest, 60)

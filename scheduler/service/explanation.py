@@ -27,6 +27,8 @@ from scheduler.explain import (
     manifest,
     recorded_gangs,
 )
+from scheduler.explain.queue import listings, podless_gangs
+from scheduler.gang.queries import queue_positions
 from scheduler.objects import pods
 from scheduler.record import gang_records, journals
 from scheduler.service.loop import control_loop
@@ -42,6 +44,18 @@ REPLICAS = 1000
 
 MANY = 5000
 """The maximum number of gangs or nodes in one response."""
+
+LONG_ANSWER = 200_000
+"""From this number of characters on, names are redacted in a thread, so that the control loop goes on."""
+
+OF_QUEUE = (
+    explain_routes.Parameter("namespace", "Namespace; all where empty.", str, ""),
+    explain_routes.Parameter("limit", "Most rows of each list.", int, 500, MANY),
+    explain_routes.Parameter("running", "1 adds the running gangs.", int, 0, 1),
+    explain_routes.Parameter("finished", "Adds the gangs that ended within so many seconds.", int, 0, 10**9),
+    explain_routes.Parameter("grouped", "0 gives each gang its own row.", int, 1, 1),
+    explain_routes.Parameter("sweeps", "0 gives each workload its own row.", int, 1, 1),
+)
 
 OF_MANIFEST = (
     explain_routes.Parameter("namespace", "Of objects that name none.", str, "default"),
@@ -84,6 +98,7 @@ class Explainer:
     _slow: explain_routes.OneAtATime = field(default_factory=explain_routes.OneAtATime)
     # Apart from `_slow`, because a read of the decision log never ends while its volume stalls.
     _log_reads: explain_routes.OneAtATime = field(default_factory=explain_routes.OneAtATime, init=False)
+    _predictions: podless_gangs.Predictions = field(default_factory=podless_gangs.Predictions, init=False)
 
     def routes(self) -> tuple[Route, ...]:
         """Return the HTTP routes of the explain API, its OpenAPI document and the console's pages."""
@@ -110,6 +125,14 @@ class Explainer:
                     explain_routes.Parameter("state", "State; any where empty.", str, ""),
                     at_most,
                 ),
+            ),
+            explain_routes.Question(
+                "/explain/queue",
+                "showQueue",
+                "Waiting gangs in the order in which they are tried, with run times, expected starts and reasons.",
+                listings.Queue,
+                self._queue,
+                OF_QUEUE,
             ),
             explain_routes.Question(
                 "/explain/gangs/{namespace}/{kind}/{name}",
@@ -231,8 +254,12 @@ class Explainer:
                 kind = problems.NotFound if isinstance(error, problems.NotFound) else extender_messages.BadRequest
                 await readable.learn_named(str(error), with_pods)
                 raise kind(readable.shown(str(error), places)) from error
-            await readable.learn_named(msgspec.json.encode(answer).decode(), with_pods)
-            return msgspec.convert(readable.shown(msgspec.to_builtins(answer), places), question.answer)
+            await readable.learn_named(text := msgspec.json.encode(answer).decode(), with_pods)
+
+            def redacted() -> msgspec.Struct:
+                return msgspec.convert(readable.shown(msgspec.to_builtins(answer), places), question.answer)
+
+            return redacted() if len(text) < LONG_ANSWER else await asyncio.to_thread(redacted)
 
         return ask
 
@@ -261,6 +288,21 @@ class Explainer:
             remedy = f"there are {', '.join(explain_gangs.STATES)}"
             raise bad_input.BadInput("is no state of a gang", field="state", value=words["state"], remedy=remedy)
         return self._explainer(asked).gangs(words["namespace"], words["state"], asked.numbers["limit"])
+
+    async def _queue(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        explainer, numbers = self._explainer(asked), asked.numbers
+        listing = listings.Listing(
+            explainer,
+            self._predictions,
+            asked.words["namespace"],
+            most=numbers["limit"],
+            running=bool(numbers["running"]),
+            finished_s=numbers["finished"],
+            grouped=bool(numbers["grouped"]),
+            sweeps=bool(numbers["sweeps"]),
+        )
+        positions = queue_positions.of(explainer.loop.machine, explainer.loop.clock())
+        return await listing.answer(await self._slow.run(lambda: {each.name: each.number for each in positions}))
 
     async def _gang(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         explainer, words = self._explainer(asked), asked.words

@@ -180,6 +180,8 @@ async def test_the_permissions_of_the_guide_for_researchers_suffice(team: teams.
     await team.phase("gang-train", "Running")
     said = await Kubectl(team, tmp_path).muster("explain", "gang", "train", config=user)
     assert (said.code, said.err) == (0, "") and "Running" in said.out
+    said = await Kubectl(team, tmp_path).muster("queue", "-A", "--running", "-o", "json", config=user)
+    assert (said.code, said.err) == (0, "") and [row["gang"] for row in said.json["running"]] == ["gang-train"]
 
 
 @contextlib.asynccontextmanager

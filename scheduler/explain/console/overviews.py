@@ -14,15 +14,16 @@ from scheduler.workloads import observed_gangs
 
 
 def overview(
-    explainer: explain_gangs.Explain, most: int, recorded: Sequence[tuple[float, str]] = ()
+    explainer: explain_gangs.Explain, most: int, recorded: Sequence[tuple[float, str]] = (), front: Sequence[str] = ()
 ) -> console_types.Overview:
     """Build the console's overview: GPU and tenant usage, and at most `most` entries per list of gangs or decisions.
 
-    `recorded` holds (end time, gang key) pairs from the decision log, newest first.
+    `recorded` holds (end time, gang key) pairs from the decision log, newest first. `front` names the first gangs of
+    the queue by position.
     """
     loop, top = explainer.loop, explain_fleet.top(explainer, 0)
     waiting = [tracked for tracked in explainer.listed() if tracked.plan is None]
-    first = {name: place for place, name in enumerate(entry.gang.name for entry in loop.machine.queue.in_order())}
+    first = {name: place for place, name in enumerate(dict.fromkeys((*front, *loop.machine.queue.names())))}
     waiting.sort(key=lambda tracked: (first.get(tracked.key, len(first)), tracked.key))
     groups = _equal_replicas(waiting)[:most]
     lines = [explainer.line(group[0]) for group in groups]

@@ -115,6 +115,11 @@ class RunTimes:
         """Return the run times of the most similar category of gangs, shortest first, or None without any data."""
         return sorted(self._sample(gang)) or None
 
+    def source(self, gang: gangs.Gang) -> Kind | None:
+        """Return the category whose runs predict a gang, or None if its declaration does, or nothing."""
+        sample = self._sample(gang)
+        return next((kind for kind in kinds(gang) if self._runs.get(kind) is sample), None)
+
     def _sample(self, gang: gangs.Gang) -> Collection[float]:
         """Return the run times on which every estimate for a gang rests. Its declaration counts as one run."""
         runs = next(filter(None, map(self._runs.get, kinds(gang))), ())

@@ -4,18 +4,30 @@ import heapq
 import itertools
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Protocol
 
 from scheduler.gang import state_views
 from scheduler.gang.parts import queues
 from scheduler.gang.parts.reserved_capacity import Reservation
 from scheduler.gang.queries import lending
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 
 AFTER_OWNERS_S = 1e12
 """Added to the deadline of a gang that must borrow quota, so that it sorts last within its priority."""
 
 
-def standing(state: state_views.StateView, gang: gangs.Gang, key: queues.Key) -> queues.Key:
+class QuotaView(Protocol):
+    """The part of the state on which the order of given queue entries depends."""
+
+    @property
+    def ledger(self) -> quotas.Ledger: ...
+
+    @property
+    def now(self) -> float: ...
+
+
+def standing(state: QuotaView, gang: gangs.Gang, key: queues.Key) -> queues.Key:
     """Return a gang's effective queue key: `key`, moved to the end of its priority if the gang must borrow quota."""
     if not state.ledger.quotas or state.ledger.entitled(gang):
         return key
@@ -23,7 +35,7 @@ def standing(state: state_views.StateView, gang: gangs.Gang, key: queues.Key) ->
     return priority, deadline + AFTER_OWNERS_S, number
 
 
-def in_turn(state: state_views.StateView, entries: Iterable[queues.Waiting]) -> Iterator[queues.Waiting]:
+def in_turn(state: QuotaView, entries: Iterable[queues.Waiting]) -> Iterator[queues.Waiting]:
     """Reorder queue entries so that, within each priority, gangs that must borrow quota come last, by fair share."""
     borrowers: list[queues.Waiting] = []
     for entry in entries:
@@ -114,7 +126,7 @@ def heads_in_turn(state: state_views.StateView) -> Iterator[queues.Waiting]:
             yield from state.ledger.shares.in_turn(state.ledger.use, lines, state.now)
 
 
-def _by_share(state: state_views.StateView, borrowers: Sequence[queues.Waiting]) -> Iterator[queues.Waiting]:
+def _by_share(state: QuotaView, borrowers: Sequence[queues.Waiting]) -> Iterator[queues.Waiting]:
     """Order borrowing gangs of one priority by their tenants' fair shares."""
     by_tenant: dict[str, list[queues.Waiting]] = {}
     for entry in borrowers:
@@ -123,7 +135,7 @@ def _by_share(state: state_views.StateView, borrowers: Sequence[queues.Waiting])
     return state.ledger.shares.in_turn(state.ledger.use, lines, state.now)
 
 
-def _sharer(state: state_views.StateView, entry: queues.Waiting) -> str:
+def _sharer(state: QuotaView, entry: queues.Waiting) -> str:
     """Return the tenant by whose share a borrower is ordered. Without Tenant objects, all have one and keep their order."""
     return entry.gang.tenant if state.ledger.tree.fair else ""
 

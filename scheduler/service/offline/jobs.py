@@ -5,7 +5,7 @@ import functools
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.cluster import caches, fleet, mirrored_objects, shared_claims
+from scheduler.cluster import caches, fleet, mirrored_objects, shared_claims, suspended_owners
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.kueue import workload_gang
 from scheduler.lifecycle.views import gang_views, workload_priorities
@@ -16,7 +16,6 @@ from scheduler.web.pod_rules import former_places
 from scheduler.workloads import identities, observed_gangs, operators, outlines, recognition, roles, well_known
 from scheduler.workloads.groups import batch_pod_groups
 
-QUEUE_NAME = f"{kueue.GROUP}/queue-name"
 DEFAULT_SCHEDULER = "default-scheduler"
 
 KUEUE_GATES = (well_known.KUEUE_ADMISSION_GATE, well_known.KUEUE_TOPOLOGY_GATE)
@@ -168,17 +167,17 @@ class JobReader:
         """Yield the jobs that Kueue keeps suspended: from their owners' templates, or else from their Workloads."""
         store, read = self._cache.store, set[str]()
         workloads: list[kueue.Workload] = [each for _, each in sorted(store[kueue.WORKLOADS].items())]
-        queued = {each.owner.uid for each in workloads if _is_queued(each)}
+        queued = {each.owner.uid for each in workloads if suspended_owners.is_queued(each)}
         stopped = {each.owner.uid for each in workloads} - queued
         for identity, item in self._suspended():
             uid = item["metadata"]["uid"]
-            if uid in queued or (QUEUE_NAME in outlines.labels(item) and uid not in stopped):
+            if uid in queued or (suspended_owners.QUEUE_NAME in outlines.labels(item) and uid not in stopped):
                 read.add(identity.key)
                 if seen := self._of_templates(identity, item):
                     yield Job(
                         self._with_any_flavor(self._priorities.apply(seen)), in_kueue=True, created=_created(item)
                     )
-        for workload in filter(_is_queued, workloads):
+        for workload in filter(suspended_owners.is_queued, workloads):
             if workload.of_plain_pods or workload_gang.key(workload, self._view) in read:
                 continue
             with contextlib.suppress(ValueError):  # it requests no devices, or its pods are placed one by one
@@ -196,13 +195,8 @@ class JobReader:
 
     def _suspended(self) -> Iterator[tuple[observed_gangs.Identity, JsonObject]]:
         """Yield the gangs of suspended owners that are no part of another job."""
-        known, objects = operators.registry().workloads, self._view.objects
-        for operator in known.values():
-            for (namespace, name), item in sorted(self._cache.store[operator.watches[0].store].items()):
-                if pods.controller(item["metadata"]).kind in known or "deletionTimestamp" in item["metadata"]:
-                    continue
-                if operator.is_suspended(operator.identity(namespace, name), objects):
-                    yield from ((identity, item) for identity in operator.gangs(namespace, name, item))
+        for owner in suspended_owners.candidates(self._cache):
+            yield from suspended_owners.gangs(self._cache, owner)
 
     def _of_templates(self, identity: observed_gangs.Identity, item: JsonObject) -> observed_gangs.ObservedGang | None:
         """Predict from the pod templates of an owner without pods its first gang that requests devices, or None."""
@@ -261,10 +255,6 @@ def _joined(first: Job, later: Job) -> Job:
     pending = first.pending + later.pending
     created = min((pod.created for pod in pending), default=first.created)
     return replace(first, seen=seen, bound=first.bound + later.bound, pending=pending, created=created)
-
-
-def _is_queued(workload: kueue.Workload) -> bool:
-    return workload.active and not workload.deleting and workload.true.isdisjoint(("Admitted", "Finished"))
 
 
 def _created(item: JsonObject) -> str:

@@ -1,6 +1,7 @@
 """The API endpoints that the web console needs in addition to those of `kubectl muster`."""
 
 import asyncio
+import itertools
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -11,6 +12,7 @@ import structlog
 
 from scheduler.explain import explain_gangs, loop_views
 from scheduler.explain.console import console_types, fleet_maps, gang_capacity, node_devices, overviews
+from scheduler.gang.queries import queue_positions
 from scheduler.record import gang_records, journals
 from scheduler.service.replica import memory_uses
 from scheduler.web import explain_routes
@@ -107,7 +109,9 @@ class Console:
         self._overviews = {key: kept for key, kept in self._overviews.items() if now <= kept[0] + fresh_s}
         key = id(explainer.loop), most, asked.readable.limits
         if key not in self._overviews:
-            self._overviews[key] = now, overviews.overview(explainer, most, self._recorded)
+            positions = itertools.islice(queue_positions.of(explainer.loop.machine, explainer.loop.clock()), MANY)
+            front = await asyncio.to_thread(lambda: [each.name for each in positions])
+            self._overviews[key] = now, overviews.overview(explainer, most, self._recorded, front)
         return self._overviews[key][1]
 
     def _read_log(self, loop: loop_views.LoopView) -> None:

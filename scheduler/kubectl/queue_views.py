@@ -1,0 +1,160 @@
+"""Prints the queue as tables that fit in 120 columns, and prints it again when it changes."""
+
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+
+import click
+
+from scheduler.common import scheduler_client
+from scheduler.kubectl import tables, views
+from scheduler.kubectl.views import Answer
+from scheduler.model import reasons
+
+WIDTH = 120
+GAP = "  "
+NONE = "-"
+
+SHORTENED = {"WORKLOAD": 1, "NAMESPACE": 3, "TENANT": 3}
+"""The columns that give way in a table that is too wide. The one with the largest width times this factor does."""
+
+SECTIONS = ("waiting", "running", "finished")
+
+POLL_S = 2.0
+POLL_PAUSE = 10
+"""A watch pauses at least this many times as long as an answer took, which bounds its load on the scheduler."""
+
+WATCHED = ("namespace", "gang", "state", "reason", "priority", "gpus", "count", "position", "lastPosition")
+"""The fields whose change a watch reports. The times change with every answer."""
+
+
+def show(paper: tables.Paper, answer: Answer, namespace: str, wide: bool) -> None:
+    """Print a table for each list that has rows. Without a `namespace`, they have a column for it."""
+    now = answer["by"]["at"]
+    if not answer["waiting"]:
+        paper.line(f"No gangs are waiting{f' in namespace {namespace}' if namespace else ''}.")
+    for section, details in zip(SECTIONS, (_waiting, _running, _finished), strict=True):
+        rows = [
+            ({"POS": _position(row, wide)} if section == "waiting" else {})
+            | ({} if namespace else {"NAMESPACE": row["namespace"]})
+            | _common(row)
+            | details(row, now)
+            | ({"GANG": row["gang"], "MESSAGE": row["why"]} if wide else {})
+            for row in answer[section]
+        ]
+        if rows and section != "waiting":
+            paper.line()
+            paper.line(f"{section.capitalize()}:", "bold")
+        if rows:
+            head, *lines = _lines(rows, tables.PLAIN if wide else WIDTH)
+            paper.line(head, "bold")
+            paper.out.writelines(f"{line}\n" for line in lines)
+
+
+def names(answer: Answer) -> list[str]:
+    """Return each workload once, in the form that kubectl takes."""
+    return list(dict.fromkeys(tables.clean(_name(row)) for section in SECTIONS for row in answer[section]))
+
+
+def note(answer: Answer) -> str:
+    """Return a sentence about what the tables leave out, or ""."""
+    if answer["omitted"]:
+        return f"{reasons.counted(answer['omitted'], 'more row is', 'more rows are')} not shown; raise --limit."
+    others = answer["queued"] - sum(row["count"] for row in answer["waiting"] if row["position"])
+    return f"The cluster's queue has {reasons.counted(others, 'other gang')}." if others > 0 else ""
+
+
+def changes(ask: Callable[[], scheduler_client.Answer]) -> Iterator[scheduler_client.Answer]:
+    """Yield the first answer, and every later one that differs. Once it has begun, it outlasts a change of leader."""
+    shown: object = None
+    while True:
+        began = time.monotonic()
+        try:
+            answer = ask()
+        except scheduler_client.Unreachable as problem:
+            if shown is None:
+                raise
+            if shown != str(problem):
+                click.echo(f"kubectl-muster: {tables.clean(str(problem))}; trying again", err=True)
+            shown, took_s = str(problem), 0.0
+        else:
+            took_s = time.monotonic() - began
+            rows = [(*map(row.get, WATCHED), bool(row["starts"])) for section in SECTIONS for row in answer[section]]
+            if rows != shown:
+                shown = rows
+                yield answer
+        time.sleep(min(scheduler_client.TIMEOUT_S, max(POLL_S, POLL_PAUSE * took_s)))
+
+
+def _name(row: Answer) -> str:
+    return f"{row['kind'].lower()}/{row['name']}"
+
+
+def _position(row: Answer, wide: bool) -> str:
+    first, last = row["position"], row["lastPosition"]
+    return f"{first}-{last}" if wide and first != last else str(first or NONE)
+
+
+def _common(row: Answer) -> dict[str, str]:
+    return {
+        "WORKLOAD": _name(row) + (f"[x{row['count']}]" if row["count"] > 1 else ""),
+        "TENANT": row["tenant"],
+        "PRIORITY": str(row["priority"]),
+        "GPUS": NONE if row["gpus"] is None else f"{round(row['gpus'], 2):g}",
+    }
+
+
+def _waiting(row: Answer, now: str) -> dict[str, str]:
+    seconds, starts = (row["runTime"] or {}).get("seconds"), row["starts"]
+    is_rejected = row["state"] == "Rejected"
+    return {
+        "WAIT": views.age(row["since"], now),
+        "RUNTIME": "" if seconds is None else views.duration(seconds) + _doubt(row),
+        "START": "never" if is_rejected else _start(starts, now) if starts else "",
+        "REASON": row["reason"],
+    }
+
+
+def _start(starts: Answer, now: str) -> str:
+    if not starts["median"] or "" < starts["latest"] <= now:
+        return ""
+    return "soon" if starts["median"] <= now else f"~{views.age(now, starts['median'])}"
+
+
+def _running(row: Answer, now: str) -> dict[str, str]:
+    return {
+        "NODES": str(row["nodes"]),
+        "ELAPSED": views.age(row["since"], now),
+        "LEFT": row["ends"] and views.age(now, row["ends"]) + _doubt(row),
+        "STATUS": row["reason"],
+    }
+
+
+def _finished(row: Answer, now: str) -> dict[str, str]:
+    return {"RAN": views.age(row["since"], row["ends"]), "AGO": views.age(row["ends"], now), "STATUS": row["reason"]}
+
+
+def _doubt(row: Answer) -> str:
+    return "?" if row["runTime"]["source"] == "Guess" else ""
+
+
+def _lines(rows: Sequence[Mapping[str, str]], most: int) -> list[str]:
+    """Lay out a heading and rows in at most `most` columns."""
+    cells = [
+        {head: head for head in rows[0]},
+        *({head: tables.clean(text) or NONE for head, text in row.items()} for row in rows),
+    ]
+    widths = {head: max(len(row[head]) for row in cells) for head in rows[0]}
+    for _ in range(sum(widths.values()) + len(GAP) * (len(widths) - 1) - most):
+        able = (head for head in widths if widths[head] > len(head))
+        widths[max(able, key=lambda head: (widths[head] * SHORTENED.get(head, 0), widths[head]))] -= 1
+    return [GAP.join(_fitted(row[head], width) for head, width in widths.items()).rstrip() for row in cells]
+
+
+def _fitted(text: str, width: int) -> str:
+    """Pad a text, or cut out its middle: the names of related jobs differ at the end.
+
+    >>> _fitted("job/llama-finetune-17", 14)
+    'job/ll..une-17'
+    """
+    kept = width - 2
+    return text.ljust(width) if len(text) <= width else f"{text[: kept // 2]}..{text[kept // 2 - kept :]}"
