@@ -576,11 +576,19 @@ def _picked_host() -> Value:
     """Return the policy that goes where the picker says, and only to servers of the cluster."""
     policies = f"{TYPES}.load_balancing_policies"
     in_turn = {"name": "in-turn", "typed_config": {"@type": f"{policies}.round_robin.v3.RoundRobin"}}
+    unless_hinted = {
+        "@type": f"{policies}.subset.v3.Subset",
+        "fallback_policy": "ANY_ENDPOINT",
+        "allow_redundant_keys": True,
+        "subset_selectors": [{"keys": ["muster-hinted"], "fallback_policy": "NO_FALLBACK"}],  # see new_endpoints.lua
+        "subset_lb_policy": {"policies": [{"typed_extension_config": in_turn}]},
+    }
+    last_resort = {"name": "unless-hinted", "typed_config": unless_hinted}
     picked = {
         "@type": f"{policies}.override_host.v3.OverrideHost",
         "override_host_sources": [{"metadata": {"key": LOAD_BALANCER, "path": [{"key": PICKED}]}}],
         "selected_host_key": {"key": LOAD_BALANCER, "path": [{"key": SERVED}]},
-        "fallback_policy": {"policies": [{"typed_extension_config": in_turn}]},
+        "fallback_policy": {"policies": [{"typed_extension_config": last_resort}]},
     }
     return {"policies": [{"typed_extension_config": {"name": "picked", "typed_config": picked}}]}
 
