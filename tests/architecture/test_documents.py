@@ -165,8 +165,8 @@ def test_each_dependency_has_its_reason() -> None:
     assert {name for cell in cells for name in cell.split(", ")} - {"Library", "---"} == wanted
 
 
-@pytest.mark.parametrize(("index", "folder"), [("", "docs/"), ("", "docs/guides/"), ("docs/reference/", "")])
-def test_every_page_is_within_two_clicks_of_the_readme(index: str, folder: str) -> None:
+@pytest.mark.parametrize(("index", "folder"), [("docs/", ""), ("docs/", "guides/"), ("docs/reference/", "")])
+def test_every_page_is_in_an_index(index: str, folder: str) -> None:
     linked = {index + target for target in ("README.md", *re.findall(r"\]\(([^)#]+)", PAGES[f"{index}README.md"]))}
     assert {name for name in PAGES if re.fullmatch(f"{index}{folder}[^/]+", name)} <= linked
 

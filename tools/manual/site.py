@@ -25,6 +25,7 @@ MAIN_PATH = (
     "README.md",
     *(f"docs/{name}.md" for name in ("concepts", "quickstart", "adoption", "training", "troubleshooting")),
 )
+INDEX = "docs/README.md"
 FIRST = (
     *(f"docs/guides/{name}.md" for name in ("researchers", "install", "small-cluster", "operate", "upgrade")),
     *(f"docs/guides/{name}.md" for name in ("devices", "topology", "teams", "kueue")),
@@ -42,7 +43,8 @@ def navigation(names: Iterable[str]) -> Navigation:
     >>> navigation(["SECURITY.md", "docs/guides/a.md", "docs/guides/install.md", "README.md"])
     [{'Home': 'README.md'}, {'Guides': ['docs/guides/install.md', 'docs/guides/a.md']}, {'Project': ['SECURITY.md']}]
     """
-    order = (*MAIN_PATH, *FIRST)
+    top = (MAIN_PATH[0], INDEX, *MAIN_PATH[1:])
+    order = (*top, *FIRST)
     ranked = sorted(
         names, key=lambda name: (order.index(name) if name in order else len(order), name.removesuffix(".md"))
     )
@@ -54,9 +56,9 @@ def navigation(names: Iterable[str]) -> Navigation:
     }
     sections: dict[str, list[str]] = {title: [] for title in folders.values()}
     for name in ranked:
-        if name not in MAIN_PATH:
+        if name not in top:
             sections[folders.get(name.rpartition("/")[0], "Project")].append(name)
-    main = [{"Home": name} if name == "README.md" else name for name in ranked if name in MAIN_PATH]
+    main = [{"Home": name} if name == "README.md" else name for name in ranked if name in top]
     return [*main, *({title: own} for title, own in sections.items() if own)]
 
 
