@@ -1,5 +1,6 @@
-"""The Helm chart's default behavior, for the installation preview. A test compares this with the chart."""
+"""What the Helm chart does with the recommended values, for the installation preview. A test compares the two."""
 
+import re
 from collections.abc import Mapping
 
 from scheduler.documents import registry
@@ -41,24 +42,28 @@ def runs_driver(labels: Mapping[str, str]) -> bool:
     return any(key in labels and value in (None, labels[key]) for key, value in GPU_LABELS.items())
 
 
-def cluster_objects(taint_rules: bool, kueue: bool) -> dict[str, list[str]]:
+def cluster_objects(version: str, driver: bool, taint_rules: bool, kueue: bool) -> dict[str, list[str]]:
     """Return the names of the cluster-scoped objects by kind, for a server with or without DeviceTaintRules and Kueue."""
     roles = [
         "muster-certificates",
-        "muster-dra-driver",
         "muster-reader",
         "muster-scheduler",
         "muster-scheduler-extended-resources",
     ]
     roles += ["muster-scheduler-kueue"] if kueue else []
-    owned = [names.OWNED_POLICY] if taint_rules else []
+    of_driver = ["muster-dra-driver"] if driver else []
+    roles += of_driver
+    owned = [names.OWNED_POLICY] if driver and taint_rules else []
+    gate = ["muster-placement"] if tuple(map(int, re.findall(r"\d+", version))) >= (1, 36) else []
     objects = {
         "CustomResourceDefinition": DEFINITIONS,
-        "DeviceClass": list(DEVICE_CLASSES),
+        "DeviceClass": list(DEVICE_CLASSES) if driver else [],
         "DeviceTaintRule": owned,
+        "MutatingAdmissionPolicy": gate,
+        "MutatingAdmissionPolicyBinding": gate,
         "MutatingWebhookConfiguration": ["muster-scheduler"],
-        "ValidatingAdmissionPolicy": ["muster-dra-driver", *owned],
-        "ValidatingAdmissionPolicyBinding": ["muster-dra-driver", *owned],
+        "ValidatingAdmissionPolicy": [*of_driver, *owned],
+        "ValidatingAdmissionPolicyBinding": [*of_driver, *owned],
         "ClusterRole": sorted([*roles, "muster-placements-view"]),
         "ClusterRoleBinding": sorted([*roles, "muster-scheduler-readers"]),
         "AdmissionCheck": ["muster-placement"] if kueue else [],

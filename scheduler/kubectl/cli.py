@@ -568,18 +568,19 @@ def console(port: int, no_browser: bool, **values: Any) -> None:
         "secrets."
     ),
 )
+@click.option("--driver", is_flag=True, help="In a cluster without Muster, also preview Muster's DRA driver.")
 @common
-def doctor(bundle: Path | None, **values: Any) -> None:
+def doctor(bundle: Path | None, driver: bool, **values: Any) -> None:
     """Check the installation, and print a remedy for each problem.
 
-    In a cluster without Muster, shows what the chart would change with its default values. Changes nothing.
+    In a cluster without Muster, shows what the recommended installation would change. Changes nothing.
 
     Exits with 1 if something is broken, or if Muster can't be installed on the cluster.
     """
     from scheduler.kubectl import examinations  # the other commands start sooner without it
 
     call = Call(values)
-    answer = asyncio.run(examinations.examined(call.where, bundle))
+    answer = asyncio.run(examinations.examined(call.where, bundle, driver))
     call.write(answer, lambda paper: examinations.table(paper, answer))
     if any(finding["verdict"] == "fail" for finding in answer["findings"]):
         raise click.exceptions.Exit(FAILED)

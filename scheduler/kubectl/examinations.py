@@ -23,7 +23,9 @@ JOBS = 5
 """The maximum number of jobs that get a finding of their own."""
 
 
-async def examined(where: scheduler_client.Location, bundle: Path | None) -> scheduler_client.Answer:
+async def examined(
+    where: scheduler_client.Location, bundle: Path | None, driver: bool = False
+) -> scheduler_client.Answer:
     """Run the doctor checks, or an installation preview if Muster is absent, and optionally write a support bundle."""
 
     async def ask(path: str) -> scheduler_client.Answer:
@@ -39,7 +41,7 @@ async def examined(where: scheduler_client.Location, bundle: Path | None) -> sch
         if observers := await observer_findings.observers(api, whole.namespace):
             absent, findings = False, [finding async for finding in observer_findings.examine(api, observers)]
         elif absent:
-            findings, changes = await installation_preview.preview(api, whole.namespace)
+            findings, changes = await installation_preview.preview(api, whole.namespace, driver)
         else:
             findings = [finding async for finding in health_checks.examine(whole, datetime.datetime.now(datetime.UTC))]
         if changes or not absent:
@@ -47,7 +49,9 @@ async def examined(where: scheduler_client.Location, bundle: Path | None) -> sch
             findings += await kueue_findings.examine(api, whole.namespace)
         if all(finding.verdict != "fail" for finding in findings):  # in an outage, a quick answer matters more
             findings += await _of_autoscaler(api)
-            findings += await asyncio.to_thread(_of_jobs, where, await preemption_checks.is_on(api, whole.namespace))
+            # Where no scheduler is installed yet, the recommended values are assumed.
+            preempts = absent or bool(observers) or await preemption_checks.is_on(api, whole.namespace)
+            findings += await asyncio.to_thread(_of_jobs, where, preempts)
         missing = await support_bundles.write(bundle, whole, findings) if bundle else []
     answer: scheduler_client.Answer = {"findings": [asdict(finding) for finding in findings], "installed": not absent}
     answer |= {"changes": changes} if changes else {}
@@ -66,12 +70,12 @@ async def _of_autoscaler(api: client.Client) -> list[Finding]:
 def _of_jobs(where: scheduler_client.Location, preempts: bool | None) -> list[Finding]:
     """Return warnings about the jobs and priorities that would fare worse once their namespace is labelled."""
     try:
-        assessment = runs.assess(where)
+        assessment = runs.assess(where, preempts=bool(preempts))
     except (bad_input.BadInput, *errors.FAILED) as error:
         return [Finding("gangs", "warn", f"they were not checked: {error}")]
-    worse = (job for job in assessment.differences if not (preempts and job.code == "DoesNotPreempt"))
     found = [
-        Finding("gangs", "warn", f"{job.kind} {job.namespace}/{job.name} {job.message}", job.remedy) for job in worse
+        Finding("gangs", "warn", f"{job.kind} {job.namespace}/{job.name} {job.message}", job.remedy)
+        for job in assessment.differences
     ]
     if len(found) > JOBS:
         found[JOBS:] = [Finding("gangs", "warn", f"and {len(found) - JOBS} more", "kubectl muster assess lists them")]
@@ -82,7 +86,8 @@ def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
     """Print the doctor's findings with their remedies, any previewed changes, and a summary."""
     installed = answer.get("installed", True)
     if not installed:
-        paper.line("Muster is not installed. This is what the chart would change with its default values.")
+        driver = " with Muster's driver" if answer.get("changes", {}).get("driver") else ""
+        paper.line(f"Muster is not installed. This is what the recommended installation would change{driver}.")
         paper.line()
     for finding in answer["findings"]:
         style = {"ok": "green", "warn": "yellow", "fail": "bold red"}[finding["verdict"]]

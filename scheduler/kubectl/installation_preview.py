@@ -1,4 +1,4 @@
-"""``kubectl muster doctor`` before an installation: what the chart's defaults would change on this cluster. Only reads."""
+"""``kubectl muster doctor`` before an installation: what the recommended one would change on this cluster. Only reads."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -39,7 +39,8 @@ class Cluster:
     """The facts that the installation preview needs about a cluster without Muster.
 
     `namespace` is the target namespace, and `namespaces` has the labels of all existing ones. `taken_classes` are
-    existing DeviceClasses that collide with the chart's and that Helm would not adopt.
+    existing DeviceClasses that collide with the chart's and that Helm would not adopt. `driver` is whether the
+    installation includes Muster's driver.
     """
 
     version: str
@@ -49,11 +50,12 @@ class Cluster:
     protection: device_protection.Protection
     taken_classes: Sequence[str]
     kueue: bool
+    driver: bool
 
     @property
     def tainting(self) -> bool:
         """Whether the Helm chart would taint Muster's devices against other allocators, which needs DeviceTaintRules in v1."""
-        return self.protection.rules.version == paths.RESOURCE
+        return self.driver and self.protection.rules.version == paths.RESOURCE
 
     @property
     def gated(self) -> list[str]:
@@ -79,7 +81,7 @@ async def is_absent(api: client.Client, namespace: str) -> bool:
     return False
 
 
-async def preview(api: client.Client, namespace: str) -> tuple[list[Finding], JsonDict | None]:
+async def preview(api: client.Client, namespace: str, driver: bool = False) -> tuple[list[Finding], JsonDict | None]:
     """Preview an installation: return the findings and the machine-readable changes.
 
     The changes are None if the cluster is unsupported or cannot be read.
@@ -89,7 +91,7 @@ async def preview(api: client.Client, namespace: str) -> tuple[list[Finding], Js
         return [old], None
     if obstacles := await _obstacles(api):
         return obstacles, None
-    cluster = await _read(api, version, namespace)
+    cluster = await _read(api, version, namespace, driver)
     return list(_findings(cluster)), _changes(cluster)
 
 
@@ -113,7 +115,7 @@ async def _obstacles(api: client.Client) -> list[Finding]:
     return [Finding("permissions", "fail", f"you may not list {', '.join(refused)} in the whole cluster", remedy)]
 
 
-async def _read(api: client.Client, version: str, namespace: str) -> Cluster:
+async def _read(api: client.Client, version: str, namespace: str, driver: bool) -> Cluster:
     def taken(item: JsonObject) -> str | None:
         name: str = item["metadata"]["name"]
         release = (item["metadata"].get("annotations") or {}).get("meta.helm.sh/release-namespace")
@@ -128,7 +130,7 @@ async def _read(api: client.Client, version: str, namespace: str) -> Cluster:
     )
     classes, _ = await api.projected(paths.of(paths.RESOURCE, "deviceclasses"), taken)
     kueue = "v1beta2" in (await device_protection.api_groups(api)).get("kueue.x-k8s.io", ())
-    return Cluster(version, namespace, dict(spaces), nodes, protection, classes, kueue)
+    return Cluster(version, namespace, dict(spaces), nodes, protection, classes if driver else (), kueue, driver)
 
 
 def _action(node: node_owners.Node) -> str:
@@ -139,7 +141,9 @@ def _action(node: node_owners.Node) -> str:
 
 
 def _findings(cluster: Cluster) -> Iterator[Finding]:
-    if cluster.tainting:
+    if not cluster.driver:
+        yield Finding("kubernetes", "ok", cluster.version)
+    elif cluster.tainting:
         protection = (
             f"a DeviceTaintRule and an admission policy would keep other allocators off the devices of {claims.DRIVER}"
         )
@@ -156,12 +160,9 @@ def _findings(cluster: Cluster) -> Iterator[Finding]:
             f"label every namespace that will use them as managed: {node_findings.MANUAL}",
         )
     if plugins := sum(node.has_planned_plugin for node in cluster.nodes.values()):
-        observation = (
-            f"gangs would be planned on the device plugins of {reasons.counted(plugins, 'node')}; "
-            "with --set driver.enabled=false no pod runs there, and what follows about Muster's driver does not apply"
-        )
+        observation = f"gangs would be planned on the device plugins of {reasons.counted(plugins, 'node')}"
         yield Finding("device plugins", "ok", observation)
-    yield from _driver(cluster)
+    yield from _driver(cluster) if cluster.driver else _unserved(cluster)
     others = ownership_findings.by_driver(cluster.nodes.values(), cluster.protection.rules)
     others.pop(claims.DRIVER, None)
     yield from ownership_findings.other_devices(others, cluster.gated, cluster.protection.rules)
@@ -173,11 +174,19 @@ def _findings(cluster: Cluster) -> Iterator[Finding]:
         yield Finding(
             "namespaces", "ok", f"no pod would be gated, since no namespace has the label {names.MANAGED}=true"
         )
-    yield ownership_findings.other_schedulers(cluster.protection.schedulers, cluster.tainting)
+    if cluster.driver:
+        yield ownership_findings.other_schedulers(cluster.protection.schedulers, cluster.tainting)
     if cluster.taken_classes:
         observation = f"Helm would stop at DeviceClasses that exist already: {findings.some(cluster.taken_classes)}"
         yield Finding("classes", "fail", observation, "delete them, or uninstall the release that they belong to")
-    yield _pod_security(cluster)
+    if cluster.driver:
+        yield _pod_security(cluster)
+
+
+def _unserved(cluster: Cluster) -> Iterator[Finding]:
+    if nodes := [node.name for node in cluster.nodes.values() if _action(node) == "TakeOver"]:
+        remedy = "install a device plugin, or Muster's driver, which kubectl muster doctor --driver previews"
+        yield Finding("driver", "warn", f"nothing serves the GPUs of {findings.some(nodes)}", remedy)
 
 
 def _driver(cluster: Cluster) -> Iterator[Finding]:
@@ -218,13 +227,15 @@ def _pod_security(cluster: Cluster) -> Finding:
 
 def _changes(cluster: Cluster) -> JsonDict:
     drivers = ownership_findings.by_driver(cluster.nodes.values(), cluster.protection.rules)
+    own = {claims.DRIVER} if cluster.driver else set()
     return {
+        "driver": cluster.driver,
         "kubernetes": cluster.version,
         "namespace": cluster.namespace,
         "nodes": [
             {
                 "name": node.name,
-                "driver": _action(node),
+                "driver": _action(node) if cluster.driver else "NoPod",
                 "why": node.served_by,
                 "servedBy": [{"kind": each.kind, "name": each.name, "holder": each.holder} for each in node.others],
             }
@@ -232,13 +243,15 @@ def _changes(cluster: Cluster) -> JsonDict:
             if node.others or _action(node) != "NoPod"
         ],
         "taintedDrivers": [claims.DRIVER] if cluster.tainting else [],
-        "untaintedDrivers": sorted({*drivers, claims.DRIVER} - ({claims.DRIVER} if cluster.tainting else set())),
+        "untaintedDrivers": sorted({*drivers, *own} - (own if cluster.tainting else set())),
         "gatedNamespaces": cluster.gated,
         "otherSchedulers": [
             {"name": name, "podsWithClaims": pods} for name, pods in cluster.protection.schedulers.items()
         ],
         "webhooks": [{"name": name, "does": does} for name, does in chart_defaults.WEBHOOKS.items()],
-        "clusterObjects": chart_defaults.cluster_objects(cluster.tainting, cluster.kueue),
+        "clusterObjects": chart_defaults.cluster_objects(
+            cluster.version, cluster.driver, cluster.tainting, cluster.kueue
+        ),
     }
 
 
@@ -247,7 +260,7 @@ def table(paper: tables.Paper, changes: Mapping[str, Any]) -> None:
     groups: dict[tuple[str, str], list[str]] = {}
     for node in changes["nodes"]:
         groups.setdefault((node["driver"], node["why"]), []).append(node["name"])
-    if groups:
+    if groups and changes["driver"]:
         rows = [
             [ACTIONS[action], len(nodes), findings.some(nodes), why or "nothing else serves the GPUs"]
             for (action, why), nodes in sorted(groups.items(), reverse=True)
@@ -259,6 +272,8 @@ def table(paper: tables.Paper, changes: Mapping[str, Any]) -> None:
         ["WEBHOOK", "WHAT IT DOES (WHILE MUSTER IS DOWN, REQUESTS PASS)"],
         [[hook["name"], hook["does"]] for hook in changes["webhooks"]],
     )
+    if "MutatingAdmissionPolicy" in changes["clusterObjects"]:
+        paper.line("While Muster is down, an admission policy still gates the new jobs of managed namespaces.")
     paper.line()
     paper.table(
         ["CLUSTER-WIDE KIND", "NAMES"],

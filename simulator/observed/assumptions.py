@@ -23,7 +23,7 @@ BEHIND_KUEUE = (
 
 ALWAYS = (
     "The replay knows only the run times that jobs declare and those of jobs that have ended.",
-    "The replay has Muster's default settings and preempts nothing. It does not know quotas, pod affinity, volumes, the "
+    "The replay has the recommended settings, so priorities preempt. It does not know quotas, pod affinity, volumes, the "
     "domains that Kueue assigns, or pods without GPUs. A quota that held a job while the GPUs were full too is not detected.",
 )
 
@@ -41,6 +41,12 @@ def of(
     if arrived:
         yield _run_times(policy)
         yield from ALWAYS
+        if compared.preemptions:
+            yield (
+                f"The replay has {units.counted(compared.preemptions, 'preemption')}. Each costs its victim "
+                f"{units.duration(replays.RESUMING.resume_s)} and a new wait; a job without checkpoints would lose more. "
+                "The record shows neither preemptionPolicy nor protection from preemption."
+            )
         yield from _waits(arrived)
         yield from _ends([each.job for each in arrived])
         if not compared.rack_level:

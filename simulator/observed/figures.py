@@ -55,6 +55,7 @@ class Comparison:
     rack_level: str = ""
     gpu_hours_in_service: float = 0.0
     delays_s: tuple[float, ...] = ()
+    preemptions: int = 0
 
 
 def compare(
@@ -106,7 +107,9 @@ def compare(
         )
 
     sides = side(replays.Result(recorded, {}), _partly_started_s(arrived)), side(result, 0.0)
-    return Comparison(*sides, int(large.sum()), len(in_both), level, in_service_s / HOUR_S, delays_s)
+    return Comparison(
+        *sides, int(large.sum()), len(in_both), level, in_service_s / HOUR_S, delays_s, result.preemptions
+    )
 
 
 def rack_level(fleet: fabrics.Fabric) -> str:

@@ -1,11 +1,11 @@
-"""Replays a record's arrivals under the scheduler's default settings, on the nodes that were in service at each time.
+"""Replays a record's arrivals under the recommended installation, on the nodes that were in service at each time.
 
 It runs the decision machine itself, not the compiled replay: nothing is compiled first, and nodes can come and go.
 It must never use more GPUs than the cluster had, though it puts jobs on other nodes than the cluster did.
 """
 
 import statistics
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -37,6 +37,9 @@ RESUMING = replace(
 )
 """All work until an eviction is kept here, so a resumable job pays for saving when it restarts."""
 
+QUEUE = replace(defaults.INSTALLED, preempt=True, shrink=False)
+"""The recommended queue. Gangs are preempted whole, because a record does not show how fast they run with fewer pods."""
+
 Progress = Callable[[int, int], None]
 """Takes the jobs that are done, and all jobs."""
 
@@ -58,12 +61,13 @@ class Start:
 class Result:
     """By name, the compared jobs that start before the record ends, and for how long they delay each of the others.
 
-    `lost_gpu_s` is what resumable jobs spend on saving and restarting.
+    `lost_gpu_s` is what resumable and preempted jobs spend on saving and restarting.
     """
 
     starts: Mapping[str, Start]
     delayed_s: Mapping[str, float]
     lost_gpu_s: float = 0.0
+    preemptions: int = 0
 
 
 def scoring_of(fleet: fabrics.Fabric, policy: scoring_policies.ScoringPolicy | None = None) -> scorings.Scoring:
@@ -97,16 +101,24 @@ def run(
     submitted = zip(trace.names.tolist(), trace.submit_s.tolist(), strict=True)
     waits_since = {name: submit_s for name, submit_s in submitted if name not in by_name}
     waited_s, starts = defaultdict[str, float](float), dict[str, Start]()
+    row_of = {name: row for row, name in enumerate(trace.names.tolist())}
+    ends_s, preempted = dict[str, float](), Counter[int]()
 
     def note(effect: effects.Effect, now: float) -> None:
         name = effect.gang.name
         if isinstance(effect, effects.Evict):
+            if effect.reason is effects.Eviction.PREEMPTED and name in ends_s:
+                # The record has a real victim until its pods were gone, and its retry as another job.
+                if ends_s[name] + waited_s[name] - now <= arrivals.STARTUP_S:
+                    return
+                preempted[row_of[name]] += 1
             waits_since[name] = now
         elif isinstance(effect, effects.Start):
             waited_s[name] += now - waits_since.pop(name, now)
             if arrival := by_name.get(name):
                 nodes = tuple(fleet.nodes[row].name for row in effect.placement.nodes)
                 stretch = _stretch(fleet, costs, arrival, nodes) / _stretch(fleet, costs, arrival)
+                ends_s.setdefault(name, now + trace.duration_s[row_of[name]] * _stretch(fleet, costs, arrival, nodes))
                 starts.setdefault(name, Start(origin_s + now + arrival.latency_s, nodes, stretch=stretch))
 
     given_up = (arrival.job for arrival in arrived if not arrival.job.start_s)
@@ -114,7 +126,7 @@ def run(
     outcome = replay.Replay(
         trace,
         scoring,
-        defaults.INSTALLED,
+        QUEUE,
         broken=RESUMING,
         until_s=history.ended_s - origin_s,
         decided=note,
@@ -125,6 +137,8 @@ def run(
         unmanaged=frozenset(waits_since),
     ).run(lambda done, total, _: progress(done, total))
     lost_s = outcome.jobs.lost_s * resumable_jobs.of(trace)
+    for row, count in preempted.items():
+        lost_s[row] = max(lost_s[row], count * RESUMING.resume_s)
     for row in lost_s.nonzero()[0]:
         waited_s[trace.names[row]] += float(lost_s[row])
     for name, since_s in waits_since.items():
@@ -138,6 +152,7 @@ def run(
         {name: replace(start, interrupted_s=waited_s[name]) for name, start in starts.items()},
         delayed_s,
         float(lost_s @ trace.gpus()),
+        preempted.total(),
     )
 
 
@@ -211,7 +226,11 @@ def _other_pods(
                 request = movable or requests.PodRequest(gpus=pod.gpus, nodes=node_constraints.EVERYWHERE)
                 # `serves`: the machine learns no run times from them.
                 gang = gangs.Gang(
-                    name, (gangs.Role("pod", 1, request),), priority=muster_columns.MAX_PRIORITY, serves=True
+                    name,
+                    (gangs.Role("pod", 1, request),),
+                    priority=muster_columns.MAX_PRIORITY,
+                    serves=True,
+                    preempts=False,
                 )
                 yield gang if movable else replace(gang, within=pod.node), start_s - origin_s, pod.end_s - start_s
 

@@ -36,7 +36,7 @@ async def test_doctor_before_and_after_an_installation(home):
         await clusters_in_use.volcano_pod(api, "train")
 
     async def as_reader():
-        return await plugin.call("doctor", "-o", "json", "--kubeconfig", home.kubeconfig, "--as", "reader")
+        return await plugin.call("doctor", "--driver", "-o", "json", "--kubeconfig", home.kubeconfig, "--as", "reader")
 
     refused = await as_reader()
     [finding] = refused.json["findings"]
@@ -54,7 +54,8 @@ async def test_doctor_before_and_after_an_installation(home):
     assert {node["name"]: node["driver"] for node in changes["nodes"]} == {"dra": "StandBy", "plugin": "StandBy"}
     assert changes["otherSchedulers"] == [{"name": "volcano", "podsWithClaims": 1}]
 
-    helm(home, "install", "muster", str(manifests.CHART), "--create-namespace")
+    values = f"--values={manifests.CHART / 'values-recommended.yaml'}", "--set=driver.enabled=true"
+    helm(home, "install", "muster", str(manifests.CHART), "--create-namespace", *values)
     made = [item for item in yaml.safe_load_all(helm(home, "get", "manifest", "muster")) if item]
     assert {(item["kind"], item["metadata"]["name"]) for item in made if "namespace" not in item["metadata"]} == {
         (kind, name) for kind, listed in changes["clusterObjects"].items() for name in listed

@@ -29,8 +29,8 @@ async def in_use(api):
     await clusters_in_use.pod(api, "train", "draining", {"nvidia.com/gpu": "1"})
 
 
-async def verdicts(api):
-    found, _ = await installation_preview.preview(api, SPACE)
+async def verdicts(api, driver=True):
+    found, _ = await installation_preview.preview(api, SPACE, driver)
     return {finding.subject: finding.verdict for finding in found}
 
 
@@ -41,7 +41,7 @@ async def test_the_preview_only_reads_and_reports_what_would_happen_to_each_node
     methods = set()
     api.observe = lambda method, *_: methods.add(method)
     assert await installation_preview.is_absent(api, SPACE)
-    found, changes = await installation_preview.preview(api, SPACE)
+    found, changes = await installation_preview.preview(api, SPACE, driver=True)
     assert methods == {"GET"}
     assert {node["name"]: node["driver"] for node in changes["nodes"]} == {
         "plugin": "StandBy",
@@ -56,11 +56,19 @@ async def test_the_preview_only_reads_and_reports_what_would_happen_to_each_node
 
 async def test_the_command_prints_tables_and_ends_with_0(api, tmp_path):
     await in_use(api)
-    said = await plugin.call("doctor", "--kubeconfig", tmp_path / "kubeconfig")
+    said = await plugin.call("doctor", "--driver", "--kubeconfig", tmp_path / "kubeconfig")
     assert (said.code, said.err) == (0, "")
     rows = [" ".join(line.split()) for line in said.out.splitlines()]
     assert "would stand by 1 plugin a device plugin offers nvidia.com/gpu" in rows
     assert "DeviceTaintRule muster-owned" in rows and rows[-1].startswith("Muster can be installed on this cluster.")
+
+
+async def test_the_recommended_installation_has_no_driver_and_keeps_priorities(api, tmp_path):
+    await in_use(api)
+    await api.create(paths.of("scheduling.k8s.io/v1", "priorityclasses"), {"metadata": {"name": "urgent"}, "value": 9})
+    said = await plugin.call("doctor", "--kubeconfig", tmp_path / "kubeconfig")
+    assert said.code == 0 and "nothing serves the GPUs of free" in said.out
+    assert not [word for word in ("privileged", "DeviceClass", "muster-dra-driver", "urgent") if word in said.out]
 
 
 async def test_a_running_job_that_muster_would_never_start_gets_a_warning(api, tmp_path):
@@ -90,6 +98,7 @@ async def test_conflicts_that_would_stop_the_installation_are_faults(api):
         "classes",
         "pod security",
     }
+    assert "fail" not in (await verdicts(api, driver=False)).values()
 
 
 @pytest.mark.parametrize(("version", "verdict"), [("1.34.1", "fail"), ("1.34.2", "warn"), ("1.37.0", "ok")])
@@ -108,7 +117,9 @@ async def test_muster_in_another_namespace_is_an_installation(api):
 
 @pytest.mark.testbed
 @pytest.mark.parametrize("extras", [False, True])
-def test_the_defaults_are_those_of_the_chart(extras):
+@pytest.mark.parametrize("driver", [False, True])
+def test_the_defaults_are_those_of_the_chart(extras, driver):
+    version = "v1.37.0" if extras else "v1.35.0"
     argv = [
         str(build.binary("helm")),
         "template",
@@ -117,7 +128,9 @@ def test_the_defaults_are_those_of_the_chart(extras):
         "-n",
         SPACE,
         "--kube-version",
-        "v1.37.0",
+        version,
+        f"--values={manifests.CHART / 'values-recommended.yaml'}",
+        f"--set=driver.enabled={str(driver).lower()}",
     ]
     if extras:
         argv += ["--api-versions", "resource.k8s.io/v1/DeviceTaintRule,kueue.x-k8s.io/v1beta2/AdmissionCheck"]
@@ -128,7 +141,9 @@ def test_the_defaults_are_those_of_the_chart(extras):
         hook = (item["metadata"].get("annotations") or {}).get("helm.sh/hook", "")
         if "namespace" not in item["metadata"] and hook not in ("test", "pre-delete"):
             lasting.setdefault(kind, []).append(name)
-    assert lasting == chart_defaults.cluster_objects(taint_rules=extras, kueue=extras)
+    assert lasting == chart_defaults.cluster_objects(version, driver, taint_rules=extras, kueue=extras)
+    if not driver:
+        return
 
     pod = items["DaemonSet", "muster-dra-driver"]["spec"]["template"]["spec"]
     assert not pod["nodeSelector"] and pod["tolerations"] == [{"operator": "Exists"}]

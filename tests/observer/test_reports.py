@@ -44,6 +44,15 @@ def test_a_gain(tmp_path):
     assert answer["summary"].endswith("only 3 jobs: too few for a conclusion.")
 
 
+@pytest.mark.parametrize(("freed_s", "waits_s"), [(1030, (30, 30)), (2000, (1000, 500 + 420))])
+def test_an_urgent_job_preempts_and_its_victim_pays_unless_it_was_preempted_in_the_record(cluster, freed_s, waits_s):
+    cluster.start().at(100).job("a", 4).bind(**{f"a_{index}": f"n{index}" for index in range(4)})
+    cluster.at(1000).job("b", 1, priority=9).at(freed_s).finish(*(f"a-{index}" for index in range(4))).bind(b_0="n0")
+    answer = cluster.at(freed_s + 500).finish("b-0").at(3600).report()
+    assert both(answer, "meanWaitS") == pytest.approx([each / 2 for each in waits_s])
+    assert assumes(answer, "has 1 preemption") == (freed_s == 2000)
+
+
 def latency(cluster):
     """A slow start, with pods 40 s apart."""
     cluster.at(100).job("a", 2).at(110).bind(a_0="n0").at(150).bind(a_1="n1")

@@ -25,15 +25,15 @@ from scheduler.service.offline import clusters, jobs
 from scheduler.workloads import operators
 
 
-def of(cluster: clusters.Cluster, read: inputs.Input) -> report_types.Assessment:
+def of(cluster: clusters.Cluster, read: inputs.Input, preempts: bool = True) -> report_types.Assessment:
     """Classify every GPU of a cluster by how it is used or wasted, and simulate which pending jobs Muster would start."""
     partly = {job.key: _held(cluster, job) for job in cluster.jobs if starts.is_partly_started(job)}
     spread = [(each, _held(cluster, each.job)) for each in racks.find(cluster)]
-    asked = starts.submissions(cluster.jobs, restart=True)
+    asked = starts.submissions(cluster, restart=True)
     under_muster = starts.serve(cluster, asked, explain=True)
     as_it_is = under_muster
     if partly:
-        as_it_is = starts.serve(cluster, starts.submissions(cluster.jobs, restart=False), explain=False)
+        as_it_is = starts.serve(cluster, starts.submissions(cluster, restart=False), explain=False)
 
     free = stranded_gpus.free_milli(cluster.usage.machine.snapshot)
     staying_free = np.minimum(free, stranded_gpus.free_milli(as_it_is.machine.snapshot))
@@ -73,14 +73,11 @@ def of(cluster: clusters.Cluster, read: inputs.Input) -> report_types.Assessment
         notes=[*read.notes, *gaps.notes(cluster, read)],
         definitions=dict(texts.DEFINITIONS),
         differences=[
-            report_types.Difference(*_name(job), *how) for job, how in worse_jobs.find(cluster, under_muster.answers)
+            report_types.Difference(*_name(job), *how)
+            for job, how in worse_jobs.find(cluster, under_muster.answers, preempts)
         ],
         lost_priorities=lost_priorities.find(cluster),
     )
-    if lost := assessment.lost_priorities:
-        assessment.notes.append(
-            f"Unless Muster's preemption is on, {lost_priorities.text(lost)}. To turn it on, {lost_priorities.REMEDY}."
-        )
     assessment.summary.extend(texts.summary(assessment))
     return assessment
 

@@ -23,9 +23,14 @@ PAGE_ROWS = 200
 
 
 def assess(
-    source: Sequence[Path] | scheduler_client.Location, level_labels: tuple[str, ...] = (), dump: Path | None = None
+    source: Sequence[Path] | scheduler_client.Location,
+    level_labels: tuple[str, ...] = (),
+    dump: Path | None = None,
+    preempts: bool = True,
 ) -> report_types.Assessment:
     """Measure the wasted GPU capacity of a live cluster, or of one saved in ``kubectl get`` output files.
+
+    `preempts` is whether Muster's preemption is on, as it is in the recommended installation.
 
     Raises
     ------
@@ -42,7 +47,7 @@ def assess(
         read.progress("reading jobs")
         cluster = clusters.read(listing)
         read.progress("placing jobs")
-        return assessments.of(cluster, read)
+        return assessments.of(cluster, read, preempts)
 
 
 def write(assessment: report_types.Assessment, output: str | None, page: Path | None, limit: int) -> None:

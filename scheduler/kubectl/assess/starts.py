@@ -1,9 +1,10 @@
 """Submits the pending jobs of a cluster to a copy of its decision machine."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from scheduler.gang import decision_machine, effects, events
+from scheduler.common.apiserver import timestamps
+from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.model import gangs, reasons
 from scheduler.placement import placements
@@ -43,14 +44,30 @@ def is_partly_started(job: jobs.Job) -> bool:
     return 0 < len(job.bound) < job.needed and expects_more and not job.lacks_owner
 
 
-def submissions(every: Iterable[jobs.Job], restart: bool) -> list[Submission]:
+def submissions(cluster: clusters.Cluster, restart: bool) -> list[Submission]:
     """List the waiting jobs for a scheduling simulation, in Muster's queue order.
 
     With `restart`, a partly started job is scheduled again with all its pods, not only the pending ones.
     """
-    waiting = (job for job in every if job.pending or not job.bound or is_partly_started(job))
+    waiting = (job for job in cluster.jobs if job.pending or not job.bound or is_partly_started(job))
     asked = (_submission(job, not job.bound or (restart and is_partly_started(job))) for job in waiting)
-    return sorted(asked, key=lambda each: (each.job.in_kueue, -priority(each.job), each.job.created, each.job.key))
+    queue = decision_machine.Machine(cluster.compiled.scoring, queue_config.QueueConfig("quick"))
+
+    def position(each: Submission) -> tuple[bool, int, bool, float, str]:
+        job, gang = each.job, each.gang
+        time_s, is_large = _created_s(job), False
+        if gang is not None and not job.in_kueue:
+            time_s, is_large = queue.deadline(gang, time_s)[0], queue.is_large(gang)
+        return job.in_kueue, -priority(job), not is_large, time_s, job.key
+
+    return sorted(asked, key=position)
+
+
+def _created_s(job: jobs.Job) -> float:
+    try:
+        return timestamps.seconds(str(job.created))
+    except ValueError:  # A dump may lack the time.
+        return 0.0
 
 
 def priority(job: jobs.Job) -> int:

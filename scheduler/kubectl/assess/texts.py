@@ -9,8 +9,8 @@ DEFINITIONS = {
     "job": "A job is the pods that Muster would start together, in any namespace and for any scheduler. A plain Job with "
     "parallelism N and N completions is one gang of N pods, even if they could work alone. Only pods "
     "that ask for devices count. The figures are of one moment, and count GPUs as allocated, not as busy.",
-    "differences": "A job needs attention if Muster would reject it or never start it although each of its pods fits, if "
-    "it stays partly started, or if it may rely on kube-scheduler's preemption. Muster's default settings are assumed.",
+    "differences": "A job needs attention if Muster would reject it or never start it although each of its pods fits, or "
+    "if it stays partly started. The recommended installation is assumed, in which priorities keep preempting.",
     "partlyStarted": "A job is partly started if some of its pods have nodes, but fewer than its minimum. The GPUs of "
     "these pods count. A job that was created seconds ago may still be starting. A Job with more completions than "
     "parallelism is no gang unless it declares one: Muster runs its pods in turn.",
@@ -23,9 +23,11 @@ DEFINITIONS = {
         "counted."
     ),
     "pending": (
-        "Muster takes the jobs by priority, then by age, and starts each one that fits whole. Partly started jobs "
-        "give their GPUs back first, because Muster would not have started a part. Nothing is preempted, and no "
-        "quota applies. Jobs that Kueue has not admitted come last, and may use the nodes of any flavor."
+        "Muster takes the jobs by priority, then by starvation deadline, which is early for old, short or small jobs. "
+        "Those that need half of the cluster are tried first. Each job that fits whole starts. Partly started jobs "
+        "give their GPUs back first, because Muster would not have started a part. Only starts that need no "
+        "preemption count, and no quota applies. Jobs that Kueue has not admitted come last, and may use the nodes of "
+        "any flavor."
     ),
 }
 

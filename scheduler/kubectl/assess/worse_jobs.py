@@ -13,7 +13,7 @@ from scheduler.service.offline import clusters, jobs
 
 
 def find(
-    cluster: clusters.Cluster, answers: Mapping[str, placements.Placement | reasons.Rejection]
+    cluster: clusters.Cluster, answers: Mapping[str, placements.Placement | reasons.Rejection], preempts: bool
 ) -> Iterator[tuple[jobs.Job, differences.Difference]]:
     """Yield each such job with its gravest difference. `answers` has the outcome for pending jobs.
 
@@ -25,7 +25,7 @@ def find(
         own = (*job.bound, *job.pending)
         if any(pod.scheduler in ownership.OTHER_SCHEDULERS or pod.ungated or names.GATE in pod.gates for pod in own):
             continue
-        if difference := _difference(cluster, job, answers.get(job.key), lowest):
+        if difference := _difference(cluster, job, answers.get(job.key), math.inf if preempts else lowest):
             yield job, difference
 
 

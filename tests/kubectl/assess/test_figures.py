@@ -107,6 +107,15 @@ def test_where_nothing_is_lost_it_reports_it(source, tmp_path):
     assert found.summary[0].startswith("Nothing is lost now")
 
 
+@pytest.mark.parametrize(("declared", "first"), [({}, "old"), ({"muster.dev/expected-seconds": "600"}, "new")])
+def test_the_earlier_deadline_goes_first(tmp_path, declared, first):
+    dump = dumps.Dump().racks(a=3)
+    dump.job("running", 2, 8, ["a1", "a2"])
+    dump.job("old", 1, 8)
+    dump.job("new", 1, 8)["metadata"]["annotations"] = declared
+    assert [name for name, verdict in verdicts(dump.assess(tmp_path)).items() if verdict == "Starts"] == [first]
+
+
 def test_higher_priority_goes_first_and_preempts_nothing(tmp_path):
     dump = dumps.Dump().racks(a=3)
     dump.pod("low", 8, "a1", priority=-1)

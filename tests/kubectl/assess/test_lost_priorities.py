@@ -2,6 +2,7 @@
 
 import pytest
 
+from scheduler.kubectl.assess import lost_priorities
 from tests.kubectl.assess import dumps
 
 URGENT = {"urgent": {"value": 1000}}
@@ -22,11 +23,11 @@ CASES = {
 
 
 @pytest.mark.parametrize(("classes", "pods", "named"), CASES.values(), ids=CASES)
-def test_a_note_names_the_priorities(tmp_path, classes, pods, named):
+def test_the_priorities_are_named(tmp_path, classes, pods, named):
     dump = dumps.Dump().racks(a=1)
     for name, body in classes.items():
         del dump.add("scheduling.k8s.io/v1", "PriorityClass", name, **body)["metadata"]["namespace"]
     for number, spec in enumerate(pods):
         dump.pod(f"pod-{number}", 1, "a1", **spec)
-    notes = [note for note in dump.assess(tmp_path).notes if "preempt=execute" in note]
-    assert [note.partition(": ")[2].partition(". ")[0] for note in notes] == ([named] if named else [])
+    lost = dump.assess(tmp_path).lost_priorities
+    assert (lost_priorities.text(lost).partition(": ")[2] if lost else "") == named

@@ -2,6 +2,7 @@
 
 import pytest
 
+from scheduler.kubectl.assess import runs
 from scheduler.model import names
 from tests.kubectl.assess import dumps
 
@@ -41,7 +42,8 @@ def test_half_started_and_urgent_jobs_are_named_but_not_those_that_nobody_could_
     dump.job("low", 2, 8, ["a2", "a3"])
     dump.job("urgent", 3, 8, priority=100)
     dump.job("oversized", 1, 16)
-    assert worse(dump.assess(tmp_path)) == {"half": "StaysPartlyStarted", "urgent": "DoesNotPreempt"}
+    assert worse(dump.assess(tmp_path)) == {"half": "StaysPartlyStarted"}
+    assert worse(runs.assess([dump.save(tmp_path)], preempts=False))["urgent"] == "DoesNotPreempt"
 
 
 def test_a_note_names_the_jobs_whose_topology_cluster_autoscaler_would_ignore(tmp_path):
