@@ -25,7 +25,7 @@ COMMANDS = {
     "trace": ("trace", "Summarise, convert or generate traces."),
     "example": ("example", "Print a document of any kind to start from."),
     "policy": ("policy", "List, show or validate scoring policies."),
-    "demo": ("demo", "Replay a built-in fleet and workload under three policies and write the report."),
+    "demo": ("demo", "Compare Muster with a model of Kueue in four small simulations."),
 }
 
 

@@ -1,38 +1,30 @@
-"""The demonstration: a built-in fleet and workload under our policy and two baselines, as values.
-
-Needs no file and no network: the fleet has five machine types and one NVL72 rack, the workload gangs, shares, MIG
-partitions, and two inference pools.
-"""
+"""The case that the demonstration reports in detail: three GPU generations under Muster and two baselines."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from scheduler.common import lazy_imports
 
 with lazy_imports.deferred():
-    import numpy as np
-
-    from scheduler import policies
     from scheduler.model import fabrics, graph_exports
     from scheduler.placement import scoring_policies
-    from scheduler.placement.pricing import targets
-    from simulator import defaults, scenario
-    from simulator.collectives import runtimes
-    from simulator.fleet import fleets
+    from simulator import defaults, demo_cases, scenario
     from simulator.report import provenance
-    from simulator.trace import samples, synthetic
 
-FLEET = "demo"
-POLICIES = ("muster", "kueue", "dra-first-fit")
 if TYPE_CHECKING:
     from simulator.trace.jobs import Trace
 
-JOBS = 150
-SEEDS = (0, 1, 2, 3)
+FLEET = "demo"
+"""The preset with every kind of device, for ``muster-sim compare demo``."""
+
+POLICIES = ("muster", "kueue", "dra-first-fit")
+JOBS = 200
+SEEDS = (0, 1)
+"""Jobs and seeds are as many as the engine replays in about half a minute. Never choose them by the result."""
+
 RUNTIME = "collectives"
-NOTE = "Each scheduler has its default queue. The jobs declare one to three times their run time."
 TITLE = "Muster demonstration"
 
 
@@ -46,19 +38,12 @@ class Demo:
 
     def trace(self, seed: int) -> Trace:
         """Draw the workload."""
-        return synthetic.generate(samples.demo(self.jobs), np.random.default_rng(seed))
+        return demo_cases.generations(self.fleet, self.jobs, seed)
 
     def scenario(self, chosen: scoring_policies.ScoringPolicy, seed: int) -> scenario.Scenario:
         """Return one policy's scenario: the same jobs for every policy of a seed."""
-        return scenario.Scenario(
-            self.trace(seed),
-            self.fleet,
-            chosen,
-            targets.TargetWorkload(()),
-            defaults.queue(chosen),
-            runtime=runtimes.by_name(RUNTIME),
-            seed=seed,
-            learns=True,
+        return replace(
+            demo_cases.GENERATIONS.scenario(self.jobs, chosen, seed), fleet=self.fleet, trace=self.trace(seed)
         )
 
     def record(self, seeds: tuple[int, ...]) -> provenance.Provenance:
@@ -66,7 +51,7 @@ class Demo:
         trace = self.trace(seeds[0])
         inputs = [
             provenance.Input("trace", f"{trace.name}, seed {seeds[0]}", trace.sha256),
-            provenance.text_input("fleet", FLEET, graph_exports.fabric_json(self.fleet)),
+            provenance.text_input("fleet", trace.name, graph_exports.fabric_json(self.fleet)),
             *(
                 provenance.text_input("policy", p.metadata.name, p.model_dump_json(by_alias=True))
                 for p in self.policies
@@ -78,4 +63,5 @@ class Demo:
 
 def build(jobs: int = JOBS) -> Demo:
     """Return the demonstration."""
-    return Demo(fleets.preset(FLEET), tuple(policies.load(name) for name in POLICIES), jobs)
+    case = demo_cases.GENERATIONS
+    return Demo(demo_cases.fleet_of(case.racks), tuple(map(case.policy, POLICIES)), jobs)

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
+import functools
+import itertools
 import tempfile
 from pathlib import Path
 
@@ -13,10 +16,13 @@ from simulator import demo
 from simulator.commands import console
 
 with lazy_imports.deferred():
-    from simulator import scenario, workers
+    from simulator import compare as comparisons
+    from simulator import demo_cases, scenario, workers
     from simulator.commands import compare, replay
-    from simulator.report import figures, results, story
-    from simulator.report.sheets import comparison_sheets, fleet_sheets
+    from simulator.report import demo_answers, page, results, story, units
+    from simulator.report.sheets import fleet_sheets
+
+CAUTION = "Small samples are noisy, and gains depend on the jobs. docs/benchmarks.md replays months of public traces."
 
 
 @click.command()
@@ -35,49 +41,75 @@ with lazy_imports.deferred():
     help="Number of random seeds to run.",
 )
 @click.option(
-    "--jobs", type=click.IntRange(10, 100_000), default=demo.JOBS, show_default=True, help="Number of jobs to generate."
+    "--jobs",
+    type=click.IntRange(10, 100_000),
+    default=demo.JOBS,
+    show_default=True,
+    help="Number of jobs in each replay.",
 )
 @console.workers_option
 @console.json_option
 def command(out: Path, seeds: int, jobs: int, workers: workers.Processes, as_json: bool) -> None:
-    """Compare Muster with two baselines on a built-in cluster and workload, and write a report.
+    """Compare Muster with a model of Kueue in four small simulations, and write a report.
 
-    The fleet has HGX H100, PCIe pairs, L40S and DGX A100 machines and a GB200 NVL72 rack; the workload has gangs up to
-    64 GPUs, shares, MIG partitions and two inference pools.
+    They have NVL72 racks, three GPU generations, and equal nodes with and without declared run times. The report's
+    details and the other files are those of the GPU generations, with first fit as a further baseline.
 
-    For other settings, run muster-sim compare demo --fleet demo.
+    For shares, MIG partitions and inference pools, run muster-sim replay demo --fleet demo.
 
     \b
     muster-sim demo --out build/demo
     """
     results.check(out)
     made = demo.build(jobs)
+    basis = f"Muster against a model of Kueue, each with its own queue: {jobs} generated jobs, {units.counted(seeds, 'seed')}."
     if not as_json:
-        nodes = list(made.fleet.nodes())
-        gpus = sum(len(node.gpus) for node in nodes)
-        click.echo(
-            f"Replaying {jobs} jobs and two inference pools on {len(nodes)} nodes with {gpus} GPUs.\n{demo.NOTE}"
-        )
+        click.echo(f"\n{basis}\n")
     with contextlib.ExitStack() as stack:
         logs = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="muster-sim-")))
         stopped = stack.enter_context(scenario.interruptible())
         comparison = compare.replays(made.scenario, made.policies, tuple(range(seeds)), logs, stopped, workers)
+        answers = [] if comparison.partial else _answers(comparison, jobs, workers, stopped)
+        if len(answers) < len(demo_cases.CASES) and not comparison.partial:
+            comparison.partial = f"interrupted after {len(answers)} of {len(demo_cases.CASES)} cases"
         partings = [
             compare.PolicyDifference.of(comparison, other, logs)
             for other in comparison.policies[1:]
             if other in comparison.runs
         ]
         record = made.record(tuple(range(seeds)))
+        result = results.of_comparison(comparison, record, [each.as_json() for each in partings])
+        result["cases"] = [dataclasses.asdict(each) for each in answers]
+        sentences = [f"On {each.condition}, {each.result}" for each in answers]
+        opening = page.Opening(f"{basis} {CAUTION}", sentences, demo_answers.drawing(answers)) if answers else None
         folder = stack.enter_context(results.exchanging(out))
         parted, fleet = [each.sheets() for each in partings], fleet_sheets.sheets(made.fleet)
-        text = story.of_comparison(comparison, record, parted, demo.TITLE, console.call(), fleet)
+        text = story.of_comparison(comparison, record, parted, demo.TITLE, console.call(), fleet, opening)
         compare.write_with_page(folder, comparison, record, partings, logs, text)
+        results.write_mark(folder, result)
     if as_json:
-        console.put_json(results.of_comparison(comparison, record, [each.as_json() for each in partings]))
+        console.put_json(result)
     else:
-        for sentence in comparison_sheets.verdict(comparison):
-            click.echo(f"\n{sentence}")
-        headlines = [*comparison_sheets.HEADLINES, "wait, mean (s)", figures.SPLIT, figures.UTILISATION]
-        console.show([comparison_sheets.measures(comparison, headlines)] if comparison.seeds else [])
-        click.echo(f"report: {out / 'report.html'}")
+        for each in answers:
+            click.echo(f"On {each.condition},\n   {each.result}")
+        click.echo(f"\n{CAUTION}\nreport: {out / 'report.html'}")
     replay.finish(comparison.partial, out if as_json or comparison.partial else None)
+
+
+def _answers(
+    detailed: comparisons.Comparison, jobs: int, processes: workers.Processes, stopped: workers.Stopped
+) -> list[demo_answers.Answer]:
+    """Replay the cases beside the detailed one, and return the answers of all that were not interrupted."""
+    sides, done = demo.POLICIES[:2], demo_cases.GENERATIONS
+    values = {(done, policy): detailed.values(policy, done.measure) for policy in sides}
+    items = list(itertools.product((case for case in demo_cases.CASES if case is not done), sides, detailed.seeds))
+    measured = workers.answers(functools.partial(demo_cases.measured, jobs), items, processes, stopped)
+    with replay.progress("further cases", "replays") as step:
+        for number, ((case, policy, _), value) in enumerate(zip(items, measured, strict=True), 1):
+            values.setdefault((case, policy), []).extend([] if value is None else [value])
+            step(number, len(items))
+    return [
+        demo_answers.Answer(case.name, case.condition, case.measure, *(values[case, policy] for policy in sides))
+        for case in demo_cases.CASES
+        if all(len(values[case, policy]) == len(detailed.seeds) for policy in sides)
+    ]

@@ -54,8 +54,22 @@ class Section:
     blocks: tuple[Block, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class Opening:
+    """Results beside their picture, above a page that details one of them."""
+
+    basis: str
+    answers: Sequence[str]
+    drawing: Drawing
+
+
 def write(
-    title: str, subtitle: str, tiles: Sequence[Tile], sections: Iterable[Section], answers: Sequence[str] = ()
+    title: str,
+    subtitle: str,
+    tiles: Sequence[Tile],
+    sections: Iterable[Section],
+    answers: Sequence[str] = (),
+    opening: Opening | None = None,
 ) -> str:
     """Return the whole page; `answers` are the sentences for which it is read, and come first."""
     style = resources.files(__package__).joinpath("page.css").read_text(encoding="utf-8")
@@ -64,7 +78,14 @@ def write(
         f"<div><dt>{html.escape(t.label)}</dt><dd>{html.escape(t.value)}</dd><p>{html.escape(t.detail)}</p></div>"
         for t in tiles
     )
-    said = "".join(f'<p class="answer">{html.escape(answer)}</p>' for answer in answers)
+    said = _answers(answers)
+    if opening:
+        unbroken = [each.replace(" %", "\N{NO-BREAK SPACE}%") for each in opening.answers]
+        said = (
+            f'<div class="blocks opening"><div>{_answers(unbroken)}</div>{_block(opening.drawing)}</div>'
+            f"<section><h2>{html.escape(subtitle)}</h2></section>{said}"
+        )
+        subtitle = opening.basis
     return (
         '<!doctype html>\n<html lang="en"><head><meta charset="utf-8">'
         '<meta name="viewport" content="width=device-width, initial-scale=1">'
@@ -73,6 +94,10 @@ def write(
         f"{said}"
         f'<dl class="tiles">{cards}</dl>\n{body}</main></body></html>\n'
     )
+
+
+def _answers(answers: Sequence[str]) -> str:
+    return "".join(f'<p class="answer">{html.escape(answer)}</p>' for answer in answers)
 
 
 def _section(section: Section) -> str:

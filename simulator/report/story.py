@@ -40,6 +40,7 @@ class Lead:
     partial: str = ""
     tiles: Sequence[page.Tile] = ()
     details: Sequence[page.Block] = ()
+    opening: page.Opening | None = None
 
 
 def of_run(run: scenario.Run, record: provenance.Provenance, call: calls.Call = calls.Call()) -> str:
@@ -47,20 +48,22 @@ def of_run(run: scenario.Run, record: provenance.Provenance, call: calls.Call = 
     return _page([run], record, Lead([run_sheets.answer(run)], (), call, partial=run.outcome.partial))
 
 
-def of_comparison(
+def of_comparison(  # noqa: PLR0913 (the parts of a page)
     made: compare.Comparison,
     record: provenance.Provenance,
     parted: Sequence[Parted],
     title: str = "",
     call: calls.Call = calls.Call(),
     fleet: Sequence[sheet.Sheet] = (),
+    opening: page.Opening | None = None,
 ) -> str:
     """Return the page of a comparison, with any tables about its fleet; detail is shown of the first seed."""
     runs = list(made.runs.values())
     measured = comparison_sheets.sheets(made) if made.seeds else []
     details: list[page.Block] = [drawings(runs)["waits"], *(each for pair in parted for each in pair)]
     tiles = _mean_tiles(made) if len(made.seeds) > 1 else []
-    lead = Lead(comparison_sheets.verdict(made), measured, call, title, made.partial, tiles, details)
+    verdict = [] if opening else comparison_sheets.verdict(made)
+    lead = Lead(verdict, measured, call, title, made.partial, tiles, details, opening)
     return _page(runs, record, lead, fleet)
 
 
@@ -83,6 +86,8 @@ def _page(
     fleet = f"{units.count(len(first.topology.nodes))} nodes, {units.count(first.topology.total_gpus)} GPUs"
     names = ", ".join(run.outcome.policy for run in runs)
     subtitle = f"{units.count(len(first.trace))} jobs on {fleet}; policy {names}"
+    if lead.opening:
+        subtitle = f"One case in detail: {first.trace.name}, on {fleet}"
     warning = (page.Paragraph(f"Partial result: {lead.partial}. Figures cover only what had happened by then.", True),)
     one = f", on seed {runs[0].seed} only" if lead.tiles else ""
     sections = [
@@ -100,7 +105,7 @@ def _page(
     named = [
         replace(section, blocks=tuple(_called(block, lead.call) for block in section.blocks)) for section in sections
     ]
-    return page.write(heading, subtitle, lead.tiles or _tiles(runs[0], several), named, lead.answers)
+    return page.write(heading, subtitle, lead.tiles or _tiles(runs[0], several), named, lead.answers, lead.opening)
 
 
 def _called(block: page.Block, call: calls.Call) -> page.Block:

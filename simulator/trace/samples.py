@@ -1,4 +1,4 @@
-"""Built-in workloads: the one of the demonstration, and the one of the benchmarks."""
+"""Built-in workloads: one with every kind of job, and the one of the benchmarks."""
 
 from scheduler.model.machine_models import gpu_models
 from simulator.trace import pools, workloads

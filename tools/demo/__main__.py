@@ -26,12 +26,12 @@ async def main() -> int:
     """Play all acts; exit code 0 when everything came out as told."""
     with tempfile.TemporaryDirectory(prefix="muster-demo-") as folder:
         async with stage.stage(Path(folder)) as scene:
-            said = "two of them with the DRA driver on stand-in hardware" if scene.drivers else "all simulated"
+            said = "two of them with the DRA driver on mock GPUs" if scene.drivers else "all simulated"
             say(
                 f"A cluster of 8 HGX H100 nodes in two racks, {said}; kube-scheduler's part is played by the API server."
             )
             if scene.why_no_driver:
-                say(f"(The driver's stand-in hardware can't be used here: {scene.why_no_driver})")
+                say(f"(The driver's mock GPUs can't be used here: {scene.why_no_driver})")
             await gang(scene)
             await devices(scene)
             await refusal(scene)
@@ -41,7 +41,7 @@ async def main() -> int:
 
 async def gang(scene: stage.Stage) -> None:
     """Place four pods with eight GPUs each in one rack."""
-    act(1, "A JobSet of 4 pods x 8 GPUs that asks for one rack")
+    act(1, "A JobSet of 4 pods x 8 GPUs that requires one rack")
     names = await jobset.create(scene.home, "train", 4, "eight", required_level=RACK)
     placed = await scene.home.bound(*names)
     claims = await scene.home.claims()

@@ -1,0 +1,151 @@
+"""Small versions of four benchmarks, on generated jobs. A test compares their settings with the benchmarks'."""
+
+import functools
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+
+from scheduler import policies
+from scheduler.model import fabrics
+from scheduler.model.machine_models import catalog
+from scheduler.placement import scoring_policies
+from scheduler.placement.pricing import targets
+from simulator import defaults, scenario, workers
+from simulator.collectives import runtimes
+from simulator.fleet import build
+from simulator.report import figures
+from simulator.trace import jobs, pods, samples, synthetic, workloads
+
+WAIT = "wait, mean (s)"
+LARGEST_GPUS = 64
+WRONG = 10.0
+"""A declared run time is up to this many times too long or too short."""
+
+Racks = tuple[tuple[str, int], ...]
+"""The machine model and the number of nodes of each rack."""
+
+
+@functools.cache
+def fleet_of(racks: Racks) -> fabrics.Fabric:
+    """Return a cluster of racks."""
+    nodes, paths = {}, {}
+    for rack, (machine, count) in enumerate(racks):
+        for name in (f"r{rack}-n{number:02}" for number in range(count)):
+            node, paths[name] = catalog.build(machine, name), (f"r{rack}",)
+            nodes[name] = build.in_nvlink_domain(node, f"r{rack}") if machine == "gb200-nvl72" else node
+    return fabrics.from_paths(nodes, paths, ("rack",))
+
+
+def training(load: float, fleet: fabrics.Fabric, count: int, seed: int) -> jobs.Trace:
+    """Draw the benchmarks' generated jobs, without tenants, priorities or levels."""
+    nodes = list(fleet.nodes())
+    source = samples.benchmark(count, sum(len(node.gpus) for node in nodes), load)
+    classes = [each for each in source.spec.classes if each.gpus <= LARGEST_GPUS]
+    source = source.model_copy(update={"spec": source.spec.model_copy(update={"classes": classes})})
+    drawn = synthetic.generate(source, np.random.default_rng(seed))
+    shapes = [pods.training(each.gpus, pods.of_fleet(nodes)) for each in classes]
+    return jobs.build(
+        "training", shapes, names=drawn.names, submit_s=drawn.submit_s, duration_s=drawn.duration_s, shape=drawn.shape
+    )
+
+
+def generations(fleet: fabrics.Fabric, count: int, seed: int) -> jobs.Trace:
+    """Draw jobs of which few select a GPU model."""
+    classes = [
+        workloads.JobClass(name="single", weight=45),
+        workloads.JobClass(name="pair", weight=15, gpus=2),
+        workloads.JobClass(name="quad", weight=15, gpus=4),
+        workloads.JobClass(name="node", weight=12, gpus=8),
+        workloads.JobClass(name="hopper", weight=4, gpus=8, gpu_models=["H100-SXM5-80GB"]),
+        workloads.JobClass(name="gang-16", weight=6, gpus=16, preferred="rack"),
+        workloads.JobClass(name="gang-32", weight=3, gpus=32, preferred="rack"),
+    ]
+    gpus = sum(len(node.gpus) for node in fleet.nodes())
+    spec = workloads.Spec(jobs=count, fleet_gpus=gpus, offered_load=0.7, burstiness=1.5, classes=classes)
+    source = workloads.Workload(metadata=workloads.Metadata(name="generations"), spec=spec)
+    return synthetic.generate(source, np.random.default_rng(seed))
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Case:
+    """A cluster with its jobs, and the measure that is reported of it.
+
+    Attributes
+    ----------
+    stated : RunTime
+        What Muster's policy says about run times.
+    real : RunTime
+        How much longer a split gang runs, under every policy.
+    """
+
+    name: str
+    condition: str
+    measure: str
+    racks: Racks
+    draw: Callable[[fabrics.Fabric, int, int], jobs.Trace]
+    declared: bool = False
+    runtime: str = "none"
+    stated: scoring_policies.RunTime = field(default_factory=scoring_policies.RunTime)
+    real: scoring_policies.RunTime = field(default_factory=scoring_policies.RunTime)
+
+    def policy(self, name: str) -> scoring_policies.ScoringPolicy:
+        """Return a built-in policy as this case sets it up."""
+        policy = policies.load(name)
+        return policy if defaults.is_peer(policy) else scoring_policies.stating(policy, self.stated)
+
+    def scenario(self, count: int, policy: scoring_policies.ScoringPolicy, seed: int) -> scenario.Scenario:
+        """Return the replay of `count` jobs under a policy with its own queue. A seed gives every policy the same jobs."""
+        fleet = fleet_of(self.racks)
+        trace = self.draw(fleet, count, seed)
+        if self.declared:
+            factors = WRONG ** np.random.default_rng(seed + 1).uniform(-1, 1, len(trace))
+            trace = replace(trace, expected_s=trace.duration_s * factors)
+        return scenario.Scenario(
+            trace,
+            fleet,
+            policy,
+            targets.TargetWorkload(()),
+            defaults.queue(policy),
+            runtime=runtimes.by_name(self.runtime),
+            seed=seed,
+            learns=not defaults.is_peer(policy),
+            crossing_costs=self.real.crossings,
+        )
+
+
+RACKS = Case(
+    "NVL72 racks",
+    "4 NVL72 racks, if a split job runs 50 % longer and no job requires a rack",
+    figures.COMPLETION,
+    (("gb200-nvl72", catalog.TRAYS_PER_RACK),) * 4,
+    functools.partial(training, 0.7),
+    real=scoring_policies.RunTime(crossingPercent={"rack": 50}),
+)
+GENERATIONS = Case(
+    "GPU generations",
+    "20 nodes of three GPU generations, if only their links differ in speed and the policy says so",
+    WAIT,
+    (*[("hgx-h100", 4)] * 2, *[("dgx-a100", 4)] * 2, ("l40s-8", 4)),
+    generations,
+    runtime="collectives",
+    stated=scoring_policies.RunTime(gpuSpeeds=dict.fromkeys(("H100", "A100", "L40S"), 1)),
+)
+PLAIN = Case(
+    "nothing declared",
+    "16 equal nodes, if jobs declare nothing",
+    WAIT,
+    (("hgx-h100", 16),),
+    functools.partial(training, 0.85),
+)
+DECLARED = replace(
+    PLAIN, name="declared run times", condition="16 equal nodes, if jobs declare a rough run time", declared=True
+)
+CASES = (RACKS, DECLARED, GENERATIONS, PLAIN)
+
+
+def measured(count: int, item: tuple[Case, str, int], stopped: workers.Stopped) -> float | None:
+    """Replay a case under a policy with a seed, and return its measure, or None if the replay was interrupted."""
+    case, policy, seed = item
+    outcome = scenario.run(case.scenario(count, case.policy(policy), seed), stopped=stopped, accounted=False).outcome
+    return None if outcome.partial else figures.measures(outcome)[case.measure]
