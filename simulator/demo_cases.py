@@ -120,7 +120,7 @@ RACKS = Case(
     figures.COMPLETION,
     (("gb200-nvl72", catalog.TRAYS_PER_RACK),) * 4,
     functools.partial(training, 0.7),
-    real=scoring_policies.RunTime(crossingPercent={"rack": 50}),
+    real=scoring_policies.RunTime(crossing_percent={"rack": 50}),
 )
 GENERATIONS = Case(
     "GPU generations",
@@ -129,7 +129,7 @@ GENERATIONS = Case(
     (*[("hgx-h100", 4)] * 2, *[("dgx-a100", 4)] * 2, ("l40s-8", 4)),
     generations,
     runtime="collectives",
-    stated=scoring_policies.RunTime(gpuSpeeds=dict.fromkeys(("H100", "A100", "L40S"), 1)),
+    stated=scoring_policies.RunTime(gpu_speeds=dict.fromkeys(("H100", "A100", "L40S"), 1)),
 )
 PLAIN = Case(
     "nothing declared",

@@ -302,7 +302,7 @@ def test_partitions_of_a_device_plugin_are_not_counted_as_gpus(tmp_path):
     dump.job("small", 2, 3)
     found = dump.assess(tmp_path)
     assert account(found) == {} and [job.name for job in found.partly_started] == ["large"]
-    assert [job.verdict for job in found.pending] == ["NeverFits", "Starts"]
+    assert {job.name: job.verdict for job in found.pending} == {"large": "NeverFits", "small": "Starts"}
     assert "only MIG partitions" in found.notes[0]
 
 
