@@ -247,7 +247,7 @@ def test_a_job_that_ran_across_racks_although_it_requires_one_is_named(cluster):
 
 
 def test_the_replay_keeps_the_order_of_kueue(cluster):
-    cluster.start().job("a", 4).bind(a_0="n0", a_1="n1", a_2="n2", a_3="n3")
+    cluster.start().job("a", 4, priority=70).bind(a_0="n0", a_1="n1", a_2="n2", a_3="n3")
     for at, name, pods in ((10, "b", 4), (20, "c", 1)):
         cluster.at(at).job(name, pods, suspended=True).workload(name).admit(name)
     cluster.at(1000).finish("a-0", "a-1", "a-2", "a-3").bind(b_0="n0", b_1="n1", b_2="n2", b_3="n3")
