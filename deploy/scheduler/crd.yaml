@@ -63,6 +63,10 @@ spec:
                   type: string
                   format: date-time
                   description: When the gang entered the queue. This preserves its place if the scheduler restarts.
+                heldAt:
+                  type: string
+                  format: date-time
+                  description: Since when the gang is on hold. Only the first day of a hold counts as waiting.
                 expectedSeconds:
                   type: number
                   minimum: 0

@@ -2,6 +2,268 @@
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  name: queuestops.muster.dev
+  labels:
+    app.kubernetes.io/name: muster-records
+    app.kubernetes.io/part-of: muster
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: muster.dev
+  scope: Cluster
+  names:
+    plural: queuestops
+    singular: queuestop
+    kind: QueueStop
+    listKind: QueueStopList
+    categories:
+    - muster
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Accepted
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].status
+    - name: Tenant
+      type: string
+      jsonPath: .status.accepted.tenant
+    - name: Reason
+      type: string
+      jsonPath: .status.accepted.reason
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        type: object
+        description: Stops new starts for a tenant or the cluster until it is deleted. It evicts nothing, and waiting
+          gangs keep their positions.
+        properties:
+          spec:
+            description: Whose gangs do not start, and why.
+            type: object
+            properties:
+              tenant:
+                type: string
+                minLength: 1
+                maxLength: 253
+                description: Stops this tenant and its descendants. Set either tenant or cluster.
+              cluster:
+                description: If true, stops all tenants.
+                type: boolean
+              reason:
+                description: Shown in the status of the gangs that wait.
+                type: string
+                maxLength: 200
+            x-kubernetes-preserve-unknown-fields: true
+          status:
+            type: object
+            description: Written by Muster's scheduler.
+            properties:
+              observedGeneration:
+                type: integer
+                format: int64
+                description: The generation that the conditions refer to.
+              acceptedGeneration:
+                type: integer
+                format: int64
+                description: The generation that is in effect.
+              accepted:
+                type: object
+                description: The spec that is in effect. It stays in effect if a later spec is refused.
+                x-kubernetes-preserve-unknown-fields: true
+              conditions:
+                type: array
+                description: Accepted says whether the current spec is in effect, and if not, why.
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys:
+                - type
+                items:
+                  type: object
+                  required:
+                  - type
+                  - status
+                  properties:
+                    type:
+                      type: string
+                      description: The name of the condition.
+                    status:
+                      type: string
+                      description: 'Whether the condition holds: True or False.'
+                    reason:
+                      type: string
+                      description: A code that says why. See docs/reference/reasons.md.
+                    message:
+                      type: string
+                      description: The reason in words.
+                    observedGeneration:
+                      type: integer
+                      format: int64
+                      description: The generation that the condition refers to.
+                    lastTransitionTime:
+                      type: string
+                      format: date-time
+                      description: When the status last changed.
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: priorityoverrides.muster.dev
+  labels:
+    app.kubernetes.io/name: muster-records
+    app.kubernetes.io/part-of: muster
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: muster.dev
+  scope: Cluster
+  names:
+    plural: priorityoverrides
+    singular: priorityoverride
+    kind: PriorityOverride
+    listKind: PriorityOverrideList
+    categories:
+    - muster
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Accepted
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].status
+    - name: Namespace
+      type: string
+      jsonPath: .spec.workload.namespace
+    - name: Kind
+      type: string
+      jsonPath: .spec.workload.kind
+    - name: Workload
+      type: string
+      jsonPath: .spec.workload.name
+    - name: Priority
+      type: integer
+      jsonPath: .status.accepted.priority
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        type: object
+        description: Gives a workload another priority in the queue, but no further right to preempt. Of several
+          for one workload, the newest counts. Muster deletes it when the workload is gone.
+        properties:
+          spec:
+            description: Which workload gets which priority.
+            type: object
+            required:
+            - workload
+            - priority
+            properties:
+              workload:
+                description: A pod, or an owner of pods that Muster reads, such as a Job, a JobSet or a Deployment.
+                type: object
+                required:
+                - apiVersion
+                - kind
+                - namespace
+                - name
+                - uid
+                properties:
+                  apiVersion:
+                    description: Its API version, such as batch/v1.
+                    type: string
+                    minLength: 1
+                    maxLength: 253
+                  kind:
+                    description: Its kind.
+                    type: string
+                    minLength: 1
+                    maxLength: 253
+                  namespace:
+                    description: Its namespace.
+                    type: string
+                    minLength: 1
+                    maxLength: 253
+                  name:
+                    description: Its name.
+                    type: string
+                    minLength: 1
+                    maxLength: 253
+                  uid:
+                    description: Its UID. A later workload of the same name has another.
+                    type: string
+                    minLength: 1
+                    maxLength: 253
+                x-kubernetes-preserve-unknown-fields: true
+              priority:
+                description: On the scale of PriorityClasses. Higher goes first.
+                type: integer
+                minimum: -1000000000
+                maximum: 1000000000
+            x-kubernetes-preserve-unknown-fields: true
+          status:
+            type: object
+            description: Written by Muster's scheduler.
+            properties:
+              observedGeneration:
+                type: integer
+                format: int64
+                description: The generation that the conditions refer to.
+              acceptedGeneration:
+                type: integer
+                format: int64
+                description: The generation that is in effect.
+              accepted:
+                type: object
+                description: The spec that is in effect. It stays in effect if a later spec is refused.
+                x-kubernetes-preserve-unknown-fields: true
+              conditions:
+                type: array
+                description: Accepted says whether the current spec is in effect, and if not, why.
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys:
+                - type
+                items:
+                  type: object
+                  required:
+                  - type
+                  - status
+                  properties:
+                    type:
+                      type: string
+                      description: The name of the condition.
+                    status:
+                      type: string
+                      description: 'Whether the condition holds: True or False.'
+                    reason:
+                      type: string
+                      description: A code that says why. See docs/reference/reasons.md.
+                    message:
+                      type: string
+                      description: The reason in words.
+                    observedGeneration:
+                      type: integer
+                      format: int64
+                      description: The generation that the condition refers to.
+                    lastTransitionTime:
+                      type: string
+                      format: date-time
+                      description: When the status last changed.
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
   name: tenants.muster.dev
   labels:
     app.kubernetes.io/name: muster-records

@@ -237,11 +237,15 @@ rules:
     verbs: [patch]
   # Administrators write these. The scheduler says in their status which version is in force.
   - apiGroups: [muster.dev]
-    resources: [tenants, scoringpolicies, reservations]
+    resources: [queuestops, priorityoverrides, tenants, scoringpolicies, reservations]
     verbs: [list, watch]
   - apiGroups: [muster.dev]
-    resources: [tenants/status, scoringpolicies/status, reservations/status]
+    resources: [queuestops/status, priorityoverrides/status, tenants/status, scoringpolicies/status, reservations/status]
     verbs: [update]
+  # The override of a deleted workload has no owner that Kubernetes could collect it with.
+  - apiGroups: [muster.dev]
+    resources: [priorityoverrides]
+    verbs: [delete]
   # Events are written beside what they are about.
   - apiGroups: [events.k8s.io]
     resources: [events]
@@ -258,6 +262,19 @@ rules:
   - apiGroups: [muster.dev]
     resources: [gangplacements]
     verbs: [get, list, watch]
+---
+# For those who steer the queue without being cluster administrators. It is bound to nobody, and part of no other role.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: muster-queue-admin
+rules:
+  - apiGroups: [muster.dev]
+    resources: [queuestops, priorityoverrides]
+    verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [muster.dev]
+    resources: [tenants]
+    verbs: [get, list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -114,7 +114,7 @@ webhooks:
   rules:
   - apiGroups: [muster.dev]
     apiVersions: [v1alpha1]
-    resources: [tenants, scoringpolicies, reservations]
+    resources: [queuestops, priorityoverrides, tenants, scoringpolicies, reservations]
     operations: [CREATE, UPDATE]
     scope: Cluster
   matchConditions:

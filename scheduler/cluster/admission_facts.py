@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from scheduler.cluster import mirror
+from scheduler.model import queue_controls
 
 MOST_ASKED = 10_000
 """Users choose the names in `AdmissionFacts.asked`. Once it has so many, every change of tenants concerns all gangs."""
@@ -38,6 +39,15 @@ class AdmissionFacts:
     autoscaler: str = ""
     webhook_up: bool | None = None
     asked: set[tuple[str, str]] = field(default_factory=set)
+    stops: tuple[queue_controls.QueueStop, ...] = field(default=(), init=False)
+    overrides: dict[str, queue_controls.PriorityOverride] = field(default_factory=dict, init=False)
+
+    def set_stops(self, stops: Iterable[queue_controls.QueueStop]) -> None:
+        self.stops = tuple(stops)
+
+    def set_overrides(self, overrides: Iterable[queue_controls.PriorityOverride]) -> None:
+        """Store the overrides by the UIDs of their workloads. Of several for one workload, the last counts."""
+        self.overrides = {each.workload.uid: each for each in overrides}
 
     def note_asked(self, namespace: str, tenant: str) -> None:
         if len(self.asked) < MOST_ASKED:

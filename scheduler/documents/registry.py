@@ -4,9 +4,11 @@ from typing import Any
 
 from scheduler.cluster import mirror
 from scheduler.documents import interfaces
-from scheduler.documents.kinds import fabric, quotas, reservations, scoring, tenants
+from scheduler.documents.kinds import fabric, priority_overrides, queue_stops, quotas, reservations, scoring, tenants
 
 KINDS: tuple[interfaces.Kind[Any], ...] = (
+    queue_stops.KIND,
+    priority_overrides.KIND,
     fabric.KIND,
     quotas.KIND,
     tenants.KIND,

@@ -49,6 +49,8 @@ class PastForecasts:
         """Calibrate the forecast intervals with each gang that starts, and drop the forecasts of gangs that are gone."""
         if isinstance(event, events.GangCancelled | events.GangFinished):
             self._reported.pop(event.name, None)
+        for name in event.names if isinstance(event, events.GangsWithheld) else ():
+            self._reported.pop(name, None)
         for effect in follows:
             reported = (
                 self._reported.pop(effect.gang.name, None)

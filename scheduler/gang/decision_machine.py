@@ -180,6 +180,8 @@ class Machine(machine_state.MachineState):
                 return gang_events.forget(self, name)
             case events.GangCancelled(name):
                 return gang_events.forget(self, name)
+            case events.GangsWithheld(names):
+                return gang_events.withhold(self, names)
             case events.Bound(name):
                 return gang_events.confirm(self, name)
             case events.BindFailed(name):

@@ -59,6 +59,13 @@ class GangCancelled:
 
 
 @dataclass(frozen=True, slots=True)
+class GangsWithheld:
+    """Waiting gangs were held or stopped. They leave the queue together, and are submitted again when that ends."""
+
+    names: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class GangFinished:
     """All pods of a running gang have finished."""
 
@@ -600,6 +607,7 @@ Event = (
     | HandoverBegan
     | HandoverEnded
     | GangCancelled
+    | GangsWithheld
     | GangFinished
     | Bound
     | BindFailed
@@ -663,6 +671,8 @@ def describe(event: Event) -> str:
             return f"finished {name}"
         case GangCancelled(name):
             return f"cancelled {name}"
+        case GangsWithheld():
+            return "gangs held or stopped"
         case Bound(name):
             return f"bound {name}"
         case BindFailed(name):

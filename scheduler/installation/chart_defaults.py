@@ -64,7 +64,7 @@ def cluster_objects(version: str, driver: bool, taint_rules: bool, kueue: bool) 
         "MutatingWebhookConfiguration": ["muster-scheduler"],
         "ValidatingAdmissionPolicy": [*of_driver, *owned],
         "ValidatingAdmissionPolicyBinding": [*of_driver, *owned],
-        "ClusterRole": sorted([*roles, "muster-placements-view"]),
+        "ClusterRole": sorted([*roles, "muster-placements-view", "muster-queue-admin"]),
         "ClusterRoleBinding": sorted([*roles, "muster-scheduler-readers"]),
         "AdmissionCheck": ["muster-placement"] if kueue else [],
     }

@@ -4,20 +4,28 @@ from collections.abc import AsyncIterator
 
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.documents import definitions, files, registry
+from scheduler.documents.kinds import queue_stops
 from scheduler.installation.findings import Finding
-from scheduler.model import names, reasons
+from scheduler.messages import control_messages
+from scheduler.model import names, queue_controls, reasons
 
 SUBJECT = "documents"
 
 
 async def examine(api: client.Client, namespace: str) -> AsyncIterator[Finding]:
-    """Yield findings for rejected configuration files or custom resources and for missing CRDs, or an accepted count."""
+    """Yield findings for rejected documents, stops of the queue and missing CRDs, or an accepted count."""
     verdicts, missing = [], []
     for resource in registry.RESOURCES.values():
         listed = await errors.ignore_not_found(api.list(resource.path()))
         if listed is None:
             missing.append(resource.name)
         for item in listed[0] if listed else ():
+            if resource is queue_stops.RESOURCE and (spec := (item.get("status") or {}).get("accepted")):
+                stop = queue_controls.QueueStop(
+                    item["metadata"]["name"], spec.get("tenant", ""), spec.get("reason", "")
+                )
+                since = f"{control_messages.stopped(stop)} since {item['metadata']['creationTimestamp']}"
+                yield Finding("queue", "warn", since, control_messages.resume_command(stop))
             conditions = (item.get("status") or {}).get("conditions") or ()
             for each in (each for each in conditions if each["type"] == definitions.ACCEPTED):
                 remedy = f"kubectl edit {resource.name} {item['metadata']['name']}"

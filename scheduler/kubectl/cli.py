@@ -31,7 +31,17 @@ with lazy_imports.deferred():
 
     from scheduler.common import exit_errors
     from scheduler.common.apiserver import client, errors
-    from scheduler.kubectl import agent_tools, approvals, policy_views, queue_views, records, tables, usage_views, views
+    from scheduler.kubectl import (
+        agent_tools,
+        approvals,
+        controls,
+        policy_views,
+        queue_views,
+        records,
+        tables,
+        usage_views,
+        views,
+    )
     from scheduler.policies import proposals
 
 FAILED, UNREACHABLE, MISSING, NO_CAPACITY = 1, 3, 4, 5
@@ -679,6 +689,83 @@ def mcp(**values: Any) -> None:
 
 def _quoted(name: str) -> str:
     return parse.quote(name, safe="")
+
+
+def _control(call: Call, change: Fallback) -> None:
+    answer = call.ask_api_server(change)
+    call.write(answer, lambda paper: paper.line(answer["message"]))
+
+
+@group.command()
+@click.argument("workload", metavar="KIND/NAME")
+@namespaced
+@common
+def hold(workload: str, **values: Any) -> None:
+    """Keep a waiting workload, such as job/train, from starting.
+
+    It keeps its position in the queue, and reserves nothing. Running pods are not affected.
+    """
+    call = Call(values)
+    _control(call, lambda api: controls.hold(api, call.namespace, workload))
+
+
+@group.command()
+@click.argument("workload", metavar="KIND/NAME")
+@namespaced
+@common
+def release(workload: str, **values: Any) -> None:
+    """Let a held workload, such as job/train, start again."""
+    call = Call(values)
+    _control(call, lambda api: controls.release(api, call.namespace, workload))
+
+
+@group.command(context_settings={"ignore_unknown_options": True})  # for negative numbers
+@click.argument("workload", metavar="KIND/NAME")
+@click.argument("value", type=click.IntRange(-(10**9), 10**9), required=False)
+@click.option("--reset", is_flag=True, help="Give the workload its own priority again.")
+@namespaced
+@common
+def priority(workload: str, value: int | None, reset: bool, **values: Any) -> None:
+    """Change a workload's priority in the queue (administrators).
+
+    VALUE is on the scale of PriorityClasses, and higher goes first. It gives no further right to preempt.
+    """
+    if reset == (value is not None):
+        raise click.UsageError("give either a VALUE or --reset, as in: kubectl muster priority job/train 1000")
+    call = Call(values)
+    _control(call, lambda api: controls.set_priority(api, call.namespace, workload, value))
+
+
+def _one_scope(tenant: str, cluster: bool) -> None:
+    if cluster == bool(tenant):
+        raise click.UsageError("give either a TENANT or --cluster")
+
+
+@group.command()
+@click.argument("tenant", default="")
+@click.option("--cluster", is_flag=True, help="Stop all tenants.")
+@click.option("--reason", default="", help="One line that users read in the status of their waiting gangs.")
+@common
+def stop(tenant: str, cluster: bool, reason: str, **values: Any) -> None:
+    """Stop new starts for a tenant or the cluster (administrators).
+
+    The tenant's descendants are stopped too. Nothing is evicted, running gangs get replacements for lost pods, and
+    running services are not affected.
+    """
+    _one_scope(tenant, cluster)
+    if not reason.isprintable():
+        raise click.UsageError("--reason has a control character; write one line of text")
+    _control(Call(values), lambda api: controls.stop(api, tenant, reason))
+
+
+@group.command()
+@click.argument("tenant", default="")
+@click.option("--cluster", is_flag=True, help="End the stop of the cluster. Stops of single tenants remain.")
+@common
+def resume(tenant: str, cluster: bool, **values: Any) -> None:
+    """End a stop of new starts (administrators)."""
+    _one_scope(tenant, cluster)
+    _control(Call(values), lambda api: controls.resume(api, tenant))
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -31,12 +31,15 @@ class GangRegistry:
         Gangs that exist or still hold resources.
     short : set of key
         Gangs that run without all their pods. They retry as soon as capacity is freed.
+    displaced : set of key
+        Gangs that the decision machine has put back into its queue since the last turn.
     """
 
     mark: Mark
     gangs: dict[str, tracked_gangs.TrackedGang] = field(default_factory=dict)
     short: set[str] = field(default_factory=set)
     _: KW_ONLY
+    displaced: set[str] = field(default_factory=set)
     _group_holders: dict[str, GroupOrder] = field(default_factory=dict)
     _due: dict[str, float] = field(default_factory=dict)
     _stages: dict[str, set[str]] = field(default_factory=dict)
@@ -63,6 +66,7 @@ class GangRegistry:
             del self._stages[first]
         self._due.pop(gang.key, None)
         self.short.discard(gang.key)
+        self.displaced.discard(gang.key)
         self._group_holders.pop(gang.key, None)
 
     def stages(self, key: str) -> list[tracked_gangs.TrackedGang]:
@@ -84,6 +88,13 @@ class GangRegistry:
             self.short.add(gang.key)
         else:
             self.short.discard(gang.key)
+
+    def mark_displaced(self, gang: tracked_gangs.TrackedGang) -> None:
+        self.displaced.add(gang.key)
+
+    def take_displaced(self) -> set[str]:
+        keys, self.displaced = self.displaced, set()
+        return keys
 
     def set_group_order(self, gang: tracked_gangs.TrackedGang, order: GroupOrder | None) -> None:
         """Record that a gang holds devices while other gangs of its PodGroup have none, or with None that it does not."""

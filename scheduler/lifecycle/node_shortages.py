@@ -58,7 +58,7 @@ def _expects_nodes(ctx: Context, gang: TrackedGang) -> bool:
 def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Mark the pods that wait for nodes as unschedulable, and give the others the reason for their wait."""
     if gang.invalid:
-        gang.refused(ctx.view.may_come(gang.workload, ctx.compiled), now)
+        gang.refused(not gang.withheld and ctx.view.may_come(gang.workload, ctx.compiled), now)
     gated = [pod for pod in gang.pods if pod.gates == (names.GATE,) and not pod.deleting]
     gated = [pod for pod in gated if pod.has_devices or not pod.binds_directly]  # see `unplanned_pods` for the others
     refusal = gang.status.about.refusal

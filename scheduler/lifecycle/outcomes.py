@@ -42,6 +42,8 @@ def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -
         gang = ctx.registry.gangs.get(effect.gang.name)
         if gang is None:
             continue
+        if isinstance(effect, effects.Evict | effects.Expire):
+            ctx.registry.mark_displaced(gang)
         preempted = isinstance(effect, effects.Evict) and not effect.requested
         if preempted or isinstance(effect, effects.Start | effects.Refill):
             yield from transitions.cancel_unbegun_write(ctx, gang)

@@ -14,6 +14,9 @@ from scheduler.workloads import observed_gangs
 
 MICROS = 1_000_000
 
+HOLD_COUNTS_S = 86_400.0
+"""How much of a hold counts as waiting. Otherwise users could store old positions, and use them when it suits them."""
+
 UNRECORDED_US = MICROS // 4
 LONE_US = MICROS // 2
 """The offset within a second, in microseconds, for the queue times of gangs that arrive after a standalone pod.
@@ -38,6 +41,10 @@ class _Kept:
         The expected run time from which a previous leader computed the gang's deadline.
     inherited : bool
         Whether the entry comes from a GangPlacement of a previous leader.
+    held_at : float
+        The Unix time at which the gang's hold began, or infinity.
+    was_withheld : bool
+        Whether a hold or a stop has taken the gang out of the queue. While that lasts, `until` is infinite.
     """
 
     queued_us: int
@@ -45,6 +52,8 @@ class _Kept:
     owners: frozenset[str] = frozenset()
     lasts_s: float | None = None
     inherited: bool = False
+    held_at: float = math.inf
+    was_withheld: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -70,6 +79,11 @@ class QueuePlaces:
         for key, (at_s, owners, lasts_s) in recorded.items():
             self._kept[key] = _Kept(round(at_s * MICROS), until, owners, lasts_s, inherited=True)
             self._last_us = max(self._last_us, self._kept[key].queued_us)  # that leader's clock may have been ahead
+
+    def restore_holds(self, held_at: Mapping[str, float]) -> None:
+        """Add to the restored positions since when their gangs are held."""
+        for key in held_at.keys() & self._kept.keys():
+            self._kept[key] = replace(self._kept[key], held_at=held_at[key], until=math.inf)
 
     def meet(self, workload: observed_gangs.ObservedGang, now: float) -> None:
         """Discard the workload's saved queue position if it has expired or belongs to another workload of the same name."""
@@ -107,19 +121,51 @@ class QueuePlaces:
         self._last_us = max(self._last_us, second_us + LONE_US)
         return self._last_lone_us
 
+    def withhold(self, workload: observed_gangs.ObservedGang, now: float, lasts_s: float | None, is_hold: bool) -> None:
+        """Save a gang's position, or give it one, until it is released or ends."""
+        key = workload.identity.key
+        self.meet(workload, now)
+        if key in self._taken or key not in self._kept:
+            self._kept[key] = _Kept(self._taken.get(key) or self.take(workload, now), math.inf, lasts_s=lasts_s)
+            del self._taken[key]
+        kept = replace(self._kept[key], until=math.inf, was_withheld=True)
+        self._kept[key] = (
+            replace(kept, held_at=min(kept.held_at, self.wall_clock())) if is_hold else self._after_hold(kept)
+        )
+
+    def release(self, key: str, until: float) -> None:
+        """Let the position of a gang that was withheld, if it was, expire at `until`."""
+        if (kept := self._kept.get(key)) and kept.until == math.inf:
+            self._kept[key] = replace(self._after_hold(kept), until=until)
+
+    def _after_hold(self, kept: _Kept) -> _Kept:
+        lost_s = max(0.0, self.wall_clock() - kept.held_at - HOLD_COUNTS_S)
+        return replace(kept, queued_us=kept.queued_us + round(lost_s * MICROS), held_at=math.inf)
+
+    def held_at(self, key: str) -> float:
+        """Return the Unix time at which a gang's hold began, or infinity."""
+        return self._kept[key].held_at if key in self._kept else math.inf
+
+    def was_withheld(self, key: str) -> bool:
+        """Return whether a gang has not been queued since a hold or a stop."""
+        return key in self._kept and self._kept[key].was_withheld
+
     def keep(self, key: str, now: float, until: float) -> None:
         """Save until `until` the queue position of a gang that is about to be removed from the decision machine."""
         self._kept = {other: kept for other, kept in self._kept.items() if now < kept.until}
+        self.release(key, until)
         if key in self._taken:
             self._kept[key] = _Kept(self._taken[key], until)
 
     def expire(self, now: float, exists: Callable[[str], bool]) -> None:
         """Drop the expired saved queue positions of gangs that no longer exist."""
-        self._kept = {key: kept for key, kept in self._kept.items() if now < kept.until or exists(key)}
+        self._kept = {key: kept for key, kept in self._kept.items() if now < kept.until < math.inf or exists(key)}
 
     def leave(self, key: str) -> None:
         """Forget the queue position of a gang that was removed from the decision machine."""
         self._taken.pop(key, None)
+        if key in self._kept and self._kept[key].until == math.inf:
+            del self._kept[key]
 
     def since_s(self, key: str) -> float:
         """Return the Unix time at which a gang was queued, or infinity if it has no queue position."""

@@ -4,7 +4,16 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from scheduler.gang import events
-from scheduler.lifecycle import adoptions, detectors, gang_phases, holds, node_shortages, patience, transitions
+from scheduler.lifecycle import (
+    adoptions,
+    detectors,
+    gang_phases,
+    holds,
+    node_shortages,
+    patience,
+    transitions,
+    withheld_gangs,
+)
 from scheduler.lifecycle.actions import AnnotateTerms, Decide, Do, Requeue, Step, Task, Ungate, Unplan, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import self_affinity
@@ -198,9 +207,11 @@ def _observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner:
         if not workload.gang.preempts and (delay_s := ctx.refused.delay_s(workload)):
             yield WakeAt(gang, now + delay_s + patience.BEHIND_S)
         yield WakeAt(gang, min(ctx.refused.opens_at(workload), ctx.refused.evicts_at(workload, now)))
+    withheld_gangs.observe(ctx, gang, workload, now)
     workload = yield from holds.apply(ctx, gang, workload, now)
     new_owner = new_owner or _outlives_owner(gang, workload)
     gang.see(workload)
+    yield from withheld_gangs.withdraw(ctx, [gang], now)
     yield from adoptions.adopt_returned(ctx, gang, now)
     yield from adoptions.withdraw_if_bound(ctx, gang, now)
     gang.status.avoided, gang.status.retry_at = ctx.refused.restrictions(workload, now)

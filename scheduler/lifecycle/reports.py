@@ -21,6 +21,7 @@ class Topic(Enum):
     PLAN_DROPPED = auto()
     HELD_BY_KUEUE = auto()
     STOPPED = auto()
+    WITHHELD = auto()
     WAITING = auto()
     STILL_WAITING = auto()
     REJECTED = auto()

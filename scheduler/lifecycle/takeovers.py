@@ -12,7 +12,7 @@ from scheduler.common.apiserver import timestamps
 from scheduler.gang import effects, events
 from scheduler.gang.queries import vacant_devices
 from scheduler.gang.tenants import quotas
-from scheduler.lifecycle import gang_histories, patience, transitions
+from scheduler.lifecycle import gang_histories, patience, transitions, withheld_gangs
 from scheduler.lifecycle.actions import Decide, Step
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.services import replica_positions
@@ -46,7 +46,7 @@ def of_workloads(ctx: Context, recorded: Iterable[gang_histories.Recorded], now:
         if replacements.is_wanted(identity, ctx.objects) and (workload := expected_gangs.of_owner(ctx, identity)):
             ctx.places.meet(workload, now)
             if ctx.places.is_inherited(identity.key) and not ctx.stopped.get(identity.key, workload.owner.uid):
-                yield Absent(workload, had_plan, start=each.start)
+                yield Absent(ctx.priorities.overridden(workload), had_plan, start=each.start)
 
 
 def of_service(ctx: Context, service: services.Service, now: float) -> Iterable[Absent]:
@@ -95,7 +95,12 @@ def queue(ctx: Context, absent: Absent, now: float) -> Step[None]:
     gang = yield from transitions.track(ctx, absent.workload)
     gang.see(absent.workload)
     gang.awaits_pods(now, absent.had_devices, absent.pod)
+    withheld_gangs.observe(ctx, gang, absent.workload, now)
+    if gang.withheld and not (absent.had_devices or absent.workload.evicted == effects.Eviction.MOVED.value):
+        yield from withheld_gangs.wait(ctx, gang, now)
+        return
     yield from transitions.submit(ctx, absent.workload, now, absent=True)
+    yield from withheld_gangs.withdraw(ctx, [gang], now)
     if absent.pod and gang.placement:
         yield Decide(events.Bound(gang.key))  # `vacancies` has the timeout.
     if gang.placement:

@@ -221,6 +221,8 @@ class TrackedGang:
         When a pod that was preempted for the gang was last seen, before the gang had a plan.
     dry_run : DryRun or None
         The trial for the current placement, before its pods without devices start.
+    withheld : Cause or None
+        The hold or QueueStop that keeps it out of the queue or, if it runs, keeps it from growing.
     _verdict : State
         Why the gang has neither a plan nor a placement: `NEW`, `WAITING` or `REJECTED`.
     _ungating : bool
@@ -267,6 +269,7 @@ class TrackedGang:
     spared: bool = field(default=False, init=False)
     victims_seen_at: float = field(default=-math.inf, init=False)
     dry_run: DryRun | None = field(default=None, init=False)
+    withheld: Cause | None = field(default=None, init=False)
     _verdict: State = State.NEW
     _ungating: bool = False
     _timers: dict[str, float] = field(default_factory=dict)

@@ -7,6 +7,7 @@ from scheduler.common.apiserver import backoffs, timestamps
 from scheduler.gang import events
 from scheduler.gang.queries import node_pools, unplanned_victims
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
+from scheduler.lifecycle import withheld_gangs
 from scheduler.lifecycle.actions import Decide, Do, IndexPlan, Postpone, Requeue, Step, Task, UnindexPlan, Write
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
@@ -39,11 +40,12 @@ def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "
     assert workload.gang is not None
     key = workload.identity.key
     resumes = ctx.places.since_s(key) < math.inf
+    was_withheld = ctx.places.was_withheld(key)
     lasts_s = expected_s(ctx, workload, now)
     queued_us = ctx.places.take(workload, now)
     created = pods.newest_created(member.pod for member in workload.members)
     predates_leader = bool(created) and created < ctx.places.began
-    if ctx.machine.config.rules.by_deadline:
+    if ctx.machine.config.rules.by_deadline or was_withheld:
         waited_s = ctx.waited_s(key, now) if resumes or predates_leader else 0.0
     else:
         waited_s = max(0.0, -ctx.seconds_until(created)) if predates_leader else 0.0
@@ -177,6 +179,7 @@ def hold_only(
     ctx: Context, gang: TrackedGang, part: ObservedGang | None, now: float, evicts: bool = False
 ) -> Step[bool]:
     """Resize a gang's allocation to exactly the pods in `part`, and return whether that worked. `evicts` allows preemption."""
+    part = part and withheld_gangs.allowed_part(ctx, gang, part)
     if part is None or part.gang is None:
         return False
     before = ctx.holding(gang)

@@ -51,6 +51,7 @@ READ = (
     names.RESUMABLE,
     names.DECISION,
     names.CHECKPOINT,
+    names.HOLD,
     names.REPLACE_UNHEALTHY,
     names.NOTICE_PERIOD,
     names.ALIKE,

@@ -439,6 +439,8 @@ class Gang:
     resumable : bool or None
         Whether it continues from a checkpoint, so that it may be moved, and may backfill on reserved nodes. None
         leaves that to its tenant.
+    own_priority : int or None
+        The workload's own priority, if an administrator has overridden it with `priority`.
 
     Raises
     ------
@@ -488,6 +490,7 @@ class Gang:
     resumable: bool | None = None
     communicates: bool = True
     mixes_models: bool = False
+    own_priority: int | None = None
 
     def __post_init__(self) -> None:
         for problem in _problems(self):
@@ -539,6 +542,11 @@ class Gang:
     def kube_preempts_below(self) -> int:
         """The priority below which kube-scheduler preempts pods outside Muster's gangs for this gang."""
         return -(2**31) if self.binds_directly else self.kube_priority
+
+    @property
+    def preemptor_priority(self) -> int:
+        """The priority with which it preempts and moves others. An override can only lower it."""
+        return self.priority if self.own_priority is None else min(self.priority, self.own_priority)
 
     @property
     def victim_priority(self) -> int:
@@ -683,6 +691,17 @@ def subset(gang: Gang, ranks: Iterable[int]) -> Gang:
         segment = None if role.segment and len(indices) % role.segment.size else role.segment
         roles.append(replace(role, count=len(indices), segment=segment, places=role.places_of(indices)))
     return replace(gang, roles=tuple(roles), min_member=min(gang.min_member, len(wanted)))
+
+
+def with_override(gang: Gang, priority: int) -> Gang:
+    """Return a gang with another priority in the queue. A lower one gives nobody the right to preempt it."""
+    return replace(
+        gang,
+        priority=priority,
+        own_priority=gang.priority,
+        pod_priority=gang.kube_priority,
+        top_priority=gang.victim_priority,
+    )
 
 
 def shrunk(gang: Gang, keeps: tuple[int, ...]) -> Gang:

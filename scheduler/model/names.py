@@ -307,6 +307,16 @@ Set by: user
 Values: `"true"` or `"false"`; the default is the Tenant's `resumable`, or else `"false"`
 """
 
+HOLD = "muster.dev/hold"
+"""With `"true"`, a waiting workload does not start. It keeps its position in the queue and reserves nothing. Running
+pods are not affected. `kubectl muster hold` sets it.
+
+Kind: annotation
+Object: workload or Pod
+Set by: user
+Values: `"true"` or `"false"`; any other value holds nothing, and gets a warning
+"""
+
 CHECKPOINT = "muster.dev/last-checkpoint"
 """When the running gang last saved its work. Update it after each checkpoint: it ends a notice of eviction, and Muster
 reports lost work from this time. It does not make the gang more likely to be preempted or moved.

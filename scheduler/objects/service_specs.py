@@ -38,6 +38,8 @@ class ServiceSpec:
     settled : bool
         False while the controller of a Deployment or StatefulSet reports outdated or unavailable replicas. Pods show
         neither ``minReadySeconds`` nor a new template from which none has been created yet.
+    hold : str
+        The object's own annotation `names.HOLD`.
     """
 
     api_version: str
@@ -54,6 +56,7 @@ class ServiceSpec:
     created: float = 0.0
     template: JsonObject | None = None
     settled: bool = True
+    hold: str = ""
 
     @property
     def enough(self) -> int:
@@ -78,6 +81,7 @@ def read(item: JsonObject) -> ServiceSpec:
         0 if "deletionTimestamp" in metadata else wanted,
         (metadata.get("annotations") or {}).get(names.POOL, ""),
         templates=templates,
+        hold=(metadata.get("annotations") or {}).get(names.HOLD, ""),
         template=template if templates else None,
         created=timestamps.seconds(stamp) if (stamp := metadata.get("creationTimestamp")) else 0.0,
     )

@@ -68,6 +68,9 @@ class Survey:
             case events.HandoverBegan(names):  # Replicas end when they are replaced, however long they have run.
                 for name in names:
                     self._close(name)
+            case events.GangsWithheld(names):
+                for name in names:
+                    self._close(name)
             case events.Adopted(gang):
                 self._submitted[gang.name] = None
                 self.pods.update(policy_trials.pods_of([gang]))

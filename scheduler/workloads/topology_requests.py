@@ -25,6 +25,7 @@ OWN = frozenset(
         names.GANG_NAME,
         names.GANG_SIZE,
         names.CHECKPOINT,
+        names.HOLD,
         names.REPLACE_UNHEALTHY,
     )
 )

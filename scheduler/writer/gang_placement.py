@@ -269,6 +269,15 @@ def read_queued(items: Iterable[Mapping[str, Any]]) -> dict[str, Queued]:
     return queued
 
 
+def read_holds(items: Iterable[Mapping[str, Any]]) -> dict[str, float]:
+    """Return the Unix times at which gangs were held, by key."""
+    held = {}
+    for item in items:
+        with contextlib.suppress(KeyError, ValueError):
+            held["{namespace}/{name}".format_map(item["metadata"])] = timestamps.seconds(item["spec"]["heldAt"])
+    return held
+
+
 def read_owned(items: Iterable[Mapping[str, Any]]) -> Iterable[gang_histories.Recorded]:
     """Yield the gangs whose GangPlacements belong to their workloads."""
     for item in items:

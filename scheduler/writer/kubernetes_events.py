@@ -54,6 +54,36 @@ class Reason(enum.Enum):
     Object: workload and pods
     """
 
+    WORKLOAD_HELD = ("WorkloadHeld", "Normal", "Planning")
+    """The workload was put on hold.
+
+    Object: workload
+    """
+
+    WORKLOAD_RELEASED = ("WorkloadReleased", "Normal", "Planning")
+    """The workload's hold was removed.
+
+    Object: workload
+    """
+
+    PRIORITY_CHANGED = ("PriorityChanged", "Normal", "Planning")
+    """An administrator has set, changed or removed the workload's PriorityOverride.
+
+    Object: workload
+    """
+
+    QUEUE_STOPPED = ("StartsStopped", "Normal", "Planning")
+    """A stop of new starts has taken effect. The Event is in the namespace `default`.
+
+    Object: QueueStop
+    """
+
+    QUEUE_RESUMED = ("StartsResumed", "Normal", "Planning")
+    """A stop of new starts has ended. The Event is in the namespace `default`.
+
+    Object: QueueStop
+    """
+
     ROOM_OFFERED = ("RoomOffered", "Normal", "Planning")
     """The gang could start if other gangs were preempted or moved. The message names them; nothing has been evicted.
 

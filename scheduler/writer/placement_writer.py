@@ -9,7 +9,7 @@ from typing import NamedTuple
 import orjson
 
 from scheduler.common import faultpoint
-from scheduler.common.apiserver import errors, paths
+from scheduler.common.apiserver import errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.lifecycle import gang_histories
 from scheduler.model import names
@@ -40,6 +40,8 @@ class PlacementWriter:
         Returns when a gang was queued, given its key.
     lasts_s : callable
         Returns the expected run time that determines a gang's deadline.
+    held_at : callable
+        Returns when a gang was held, or infinity.
     counts : callable
         Returns a gang's pod counts, or None to count the pods of its plan.
     shown : dict of gang key to Shown
@@ -63,6 +65,8 @@ class PlacementWriter:
     queued_s: Callable[[str], float] = field(default=lambda _: math.inf, kw_only=True)
     lasts_s: Callable[[str], float | None] = field(default=lambda _: None, kw_only=True)
     counts: Callable[[str], gang_placement.PodCounts | None] = field(default=lambda _: None, kw_only=True)
+    held_at: Callable[[str], float] = field(default=lambda _: math.inf, init=False)
+    _holds: dict[str, float] = field(default_factory=dict, init=False)
     shown: dict[str, Shown] = field(default_factory=dict, init=False)
     inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
     _owned: list[gang_histories.Recorded] = field(default_factory=list, init=False)
@@ -80,6 +84,7 @@ class PlacementWriter:
     def inherit(self, listed: list[JsonDict]) -> None:
         """Load queue positions, stopped jobs, start estimates and pod counts from the listed GangPlacements."""
         self.inherited = gang_placement.read_queued(listed)
+        self._holds = gang_placement.read_holds(listed)
         self._owned = list(gang_placement.read_owned(listed))
         self.stopped.restore(gang_placement.read_stops(listed))
         self.forecast = {_identity(item).key for item in listed if (item.get("status") or {}).get("starts")}
@@ -89,6 +94,11 @@ class PlacementWriter:
         """Return `gang_placement.read_owned` as of when this leader began, once."""
         owned, self._owned = self._owned, []
         return owned
+
+    def follow_holds(self, held_at: Callable[[str], float]) -> dict[str, float]:
+        """Store `held_at` of each gang from now on, and return what was stored when this leader began."""
+        holds, self._holds, self.held_at = self._holds, {}, held_at
+        return holds
 
     def mark_behind(self, key: str) -> None:
         """Remember that a gang's pods were ungated, but that its status could not be set to Running."""
@@ -319,6 +329,8 @@ class PlacementWriter:
         body = gang_placement.body(
             gang, planned, self.api.term, self.trace(gang), self.queued_s(key), self.lasts_s(key)
         )
+        if (held_at := self.held_at(key)) < math.inf:
+            body["spec"]["heldAt"] = timestamps.timestamp(held_at)
         if stop := self.stopped.get(key, gang.owner.uid):
             body["spec"][gang_placement.STOPPED] = stop.reason
             if stop.limit_s < math.inf:

@@ -46,3 +46,4 @@ FOLLOWED = Channel(Reason.GANG_WAITING, status_reasons.RESERVED, Limit.NEWS)
 IDLE = Channel(None, status_reasons.IDLE)
 HUNG = Channel(None, status_reasons.HUNG)
 ENDING = Channel(None, status_reasons.ENDING)
+WITHHELD = {word: Channel(Reason.GANG_WAITING, word) for word in (status_reasons.HELD, status_reasons.QUEUE_STOPPED)}

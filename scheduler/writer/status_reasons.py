@@ -23,6 +23,20 @@ Remedy: The message names the cause, and the scheduler's log has the error. A ch
     again.
 """
 
+HELD = "Held"
+"""The workload, or one of its pods, has the annotation `muster.dev/hold: "true"`. It keeps its position in the queue, and
+reserves nothing. A running gang has this reason while its further pods wait.
+
+Remedy: Run the command `kubectl muster release` that the message gives.
+"""
+
+QUEUE_STOPPED = "QueueStopped"
+"""An administrator has stopped new starts for the gang's tenant, for one of its ancestors, or for the cluster. The gang
+keeps its position in the queue, and reserves nothing.
+
+Remedy: Wait, or ask an administrator to run `kubectl muster resume`. `kubectl get queuestops` lists the stops.
+"""
+
 WAITS_FOR_DEVICES = "WaitsForDevices"
 """No node publishes devices of the DeviceClass that the gang requests. This is normal in a cluster that scales up from
 zero GPU nodes.

@@ -67,7 +67,7 @@ def write_records(home: clusters.Cluster) -> dict[str, Any]:
     for item in (item for item in maps if item["metadata"]["name"] in present):
         change = json.dumps(data_of(item))
         home.kubectl("-n", SPACE, "patch", "configmap", item["metadata"]["name"], "--type=merge", "-p", change)
-    home.kubectl("wait", "--for=condition=Established", "crd", *chart_defaults.DEFINITIONS)
+    home.kubectl("wait", "--for=condition=Established", "crd", *(f"{each}.muster.dev" for each in DOCUMENTS))
     items = [configured[plural][0] for plural in DOCUMENTS]
     items = [item | {"metadata": {"name": item["metadata"]["name"]}} for item in items]
     home.kubectl("create", "-f", "-", stdin="\n".join(map(json.dumps, items)))

@@ -263,6 +263,17 @@ class Fleet(RuleBasedStateMachine):
         if names:
             self.offer(self.book.known[names[pick % len(names)]])
 
+    @rule(first=strategies.integers(0, 2), count=strategies.integers(1, 3))
+    def withhold(self, first: int, count: int) -> None:
+        """Nothing starts, is evicted or stays reserved for held gangs. `submit_again` releases them."""
+        names = tuple(self.book.waiting()[first : first + count])
+        for name in names:
+            self.book.leave(name, "cancelled")
+        for effect in self.tell(events.GangsWithheld(names)):
+            assert effect.gang.name not in names
+            assert not (isinstance(effect, effects.Evict) and effect.by and effect.by.gang in names)
+        assert not [each for each in self.core.reservations if each.owner.name in names]
+
     def offer(self, gang: gangs.Gang, lasts_s: float = LONGEST_S) -> None:
         if self.book.state.get(gang.name) in ALIVE:
             assert not self.tell_nothing(events.GangSubmitted(gang))

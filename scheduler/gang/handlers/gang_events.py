@@ -90,6 +90,20 @@ def forget(state: machine_state.MachineState, name: str) -> bool:
     return state.queue.remove(name) is not None
 
 
+def withhold(state: machine_state.MachineState, names: tuple[str, ...]) -> bool:
+    """Remove gangs that have no devices, and return whether any was queued.
+
+    Their reservations end and the debts stay, so that holding and releasing cannot drain nodes beyond the idle budget.
+    """
+    entries = [entry for name in names if (entry := state.queue.waiting.get(name))]
+    for entry in entries:
+        state.drains.end(entry.number, entry.gang.tenant)
+    for name in names:
+        if name not in state.held:
+            forget(state, name)
+    return bool(entries)
+
+
 def evict_on_request(state: machine_state.MachineState, event: events.EvictionRequested, now: float) -> bool:
     """Evict a gang or some of its pods. A whole gang backs off, or it would get the same placement again at once."""
     name, reason, detail = event.name, event.reason, event.detail

@@ -533,7 +533,7 @@ class Queue:
             gang.apart,
             gang.balances,
             gang.alike,
-            (gang.separate_gpus, gang.communicates, gang.mixes_models, gang.serves, gang.policy),
+            (gang.separate_gpus, gang.communicates, gang.mixes_models, gang.serves, gang.policy, gang.own_priority),
             gang.label_rules,
             gang.roles_apart,
             gang.companions,

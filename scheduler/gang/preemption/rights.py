@@ -57,6 +57,10 @@ class Rights:
     context: EvictionContext
     shrink: bool = False
 
+    def __post_init__(self) -> None:
+        if self.gang.own_priority is not None:
+            self.gang = replace(self.gang, priority=self.gang.preemptor_priority)
+
     def over(self, victim: holdings.Holding) -> Right | None:
         """Return the gang's right to preempt a running gang, or None."""
         other, ledger = victim.gang, self.context.ledger
@@ -400,4 +404,4 @@ def may_take_unused(gang: gangs.Gang, holder: gangs.Gang) -> bool:
 
     As after an idle time limit, no quota covers such devices. A holder of higher priority would return at once.
     """
-    return gang.priority >= holder.victim_priority and gang.name != holder.name
+    return gang.preemptor_priority >= holder.victim_priority and gang.name != holder.name

@@ -68,7 +68,8 @@ HOLDS: tuple[Hold, ...] = (
 
 def apply(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Step[ObservedGang]:
     """Run all checks that may delay or restrict a gang, schedule their rechecks, and return the adjusted gang."""
-    for hold in HOLDS:
+    # The later holds would request nodes, or start pods without devices, for a gang that is not to start.
+    for hold in HOLDS[:1] if gang.withheld and gang.plan is None else HOLDS:
         if verdict := hold(ctx, gang, workload, now):
             workload = verdict.workload
             yield WakeAt(gang, verdict.recheck_at)

@@ -189,7 +189,7 @@ def _is_certain(ctx: Context, pod: pods.Pod) -> bool:
 
 def _may_start(ctx: Context, pod: pods.Pod) -> bool:
     gang = _gang_of(ctx, pod)
-    return gang is None or gang.state is not tracked_gangs.State.REJECTED
+    return gang is None or _has_capacity(ctx, pod) or not (gang.withheld or gang.state is tracked_gangs.State.REJECTED)
 
 
 def _gang_of(ctx: Context, pod: pods.Pod) -> TrackedGang | None:

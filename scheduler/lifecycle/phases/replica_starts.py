@@ -120,4 +120,4 @@ def _may_replace(ctx: Context, gang: TrackedGang) -> bool:
     if ctx.machine.knows(gang.key):
         return gang.key in ctx.machine.queue.waiting and gang.workload.complete
     is_checked = isinstance(gang.phase, gang_phases.New) and gang.complete_at is not None
-    return is_checked and gang.state is not tracked_gangs.State.REJECTED
+    return is_checked and not gang.withheld and gang.state is not tracked_gangs.State.REJECTED

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from scheduler.cluster import gaps
 from scheduler.gang import events
-from scheduler.lifecycle import cooldowns, patience, tracked_gangs, transitions
+from scheduler.lifecycle import cooldowns, patience, tracked_gangs, transitions, withheld_gangs
 from scheduler.lifecycle.actions import Decide, Do, Requeue, Step, Task, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import stale_gangs
@@ -50,6 +50,8 @@ def exchange(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: float) -> 
         return
     if _may_stay_short(ctx, gang) or stale_gangs.yields_soon(ctx, gang, gang.workload):
         asked = replace(asked, preempts=False)
+    if gang.withheld and (yield from _keep_size(ctx, gang, replace(gang.workload, gang=asked), now)):
+        return
     uids, regained = gang.uids, gang.regained()
     if held.gang != asked or not set(uids) <= set(gang.ranked) or gang.unwritten:
         ctx.registry.set_short(gang, True)
@@ -60,6 +62,25 @@ def exchange(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: float) -> 
     if not (yield from _regain_minimum(ctx, gang, asked, now)):
         yield from _ask_for_all(ctx, gang, asked, held.decision, now)
         yield from resume_write(ctx, gang, now)
+
+
+def _keep_size(ctx: Context, gang: TrackedGang, wanted: ObservedGang, now: float) -> Step[bool]:
+    """Give a withheld gang devices only for its replacements. Return False if it has no other new pods."""
+    part = withheld_gangs.allowed_part(ctx, gang, wanted)
+    if part is wanted:
+        return False
+    ctx.registry.set_short(gang, part is not None)
+    if part is None:
+        ctx.places.keep(gang.key, now, now + patience.OWNER_S)
+        yield from missing_pods.give_back(ctx, gang)
+    elif (yield from transitions.hold_only(ctx, gang, part, now)):
+        gang.refused(False, now)
+        yield from resume_write(ctx, gang, now)
+        if gang.settled:
+            yield Report(gang, Topic.WITHHELD, cause=gang.withheld)
+    elif gang.plan is not None:
+        yield from missing_pods.expire_unusable(ctx, gang, now)
+    return True
 
 
 def _ask_for_all(ctx: Context, gang: TrackedGang, asked: gangs.Gang, decision: int, now: float) -> Step[None]:

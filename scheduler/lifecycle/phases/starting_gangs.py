@@ -1,7 +1,7 @@
 """The steps of a complete gang before it has a plan: New, Queued and Reserved."""
 
 from scheduler.gang import events
-from scheduler.lifecycle import adoptions, tracked_gangs, transitions
+from scheduler.lifecycle import adoptions, tracked_gangs, transitions, withheld_gangs
 from scheduler.lifecycle.actions import Decide, Step
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import gated_members, unplaced_members
@@ -16,7 +16,10 @@ def step_new(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     workload = gang.workload
     if workload.evicted or (yield from adoptions.adopt(ctx, gang, now)) or ctx.view.left_alone(workload):
         return
-    if gang.state is not tracked_gangs.State.REJECTED:
+    withheld_gangs.observe(ctx, gang, workload, now)  # It may have just given up its reserved devices.
+    if gang.withheld:
+        yield from withheld_gangs.wait(ctx, gang, now)
+    elif gang.state is not tracked_gangs.State.REJECTED:
         if gang.complete_at is None:
             gang.complete_at = ctx.wall_clock()
             yield Report(gang, Topic.UNREAD_ANNOTATIONS)

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, replace
 
-from scheduler.cluster import caches
+from scheduler.cluster import caches, control_targets
 from scheduler.model import gangs
 from scheduler.objects import kueue, pods
 from scheduler.workloads import identities, observed_gangs, operators, well_known
@@ -22,10 +22,15 @@ class WorkloadPriorities:
     cache: caches.ClusterCache
 
     def apply(self, workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
-        """Return a gang with the priority and the admission of its Workload, if it has one."""
-        if workload.gang is None or (found := self._present(workload)) is None:
+        """Return a gang with the priority and the admission of its Workload, and then with its PriorityOverride."""
+        if workload.gang is not None and (found := self._present(workload)) is not None:
+            workload = replace(workload, gang=given(workload.gang, found, self.cache.queued_workloads.admission(found)))
+        return self.overridden(workload)
+
+    def overridden(self, workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
+        if workload.gang is None or (priority := control_targets.priority(self.cache, workload.identity)) is None:
             return workload
-        return replace(workload, gang=given(workload.gang, found, self.cache.queued_workloads.admission(found)))
+        return replace(workload, gang=gangs.with_override(workload.gang, priority))
 
     def follow_admission(self, workload: observed_gangs.ObservedGang) -> gangs.QueueAdmission | None:
         """Return the admission of a gang that has pods, or None outside Kueue, and reconcile the gang when it changes."""

@@ -43,6 +43,7 @@ from scheduler.record import journals
 from scheduler.service.loop import (
     capacity_offers,
     competitor_updates,
+    control_updates,
     decisions,
     executors,
     gang_updates,
@@ -184,6 +185,7 @@ class ControlLoop:
     _podless: podless_groups.PodlessGroups = field(init=False)
     _services: service_updates.ServiceUpdates = field(init=False)
     _competitors: competitor_updates.CompetitorUpdates = field(init=False)
+    _controls: control_updates.ControlUpdates = field(init=False)
     _reservations: reservation_requests.ReservationRequests = field(init=False)
     _asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
     _sent: list[events.Event] = field(default_factory=list, init=False)
@@ -254,6 +256,9 @@ class ControlLoop:
         self._assemble()
         if isinstance(self.journal, journals.Journal):
             self.journal.begin()
+        # A standby's cache may have controls that were deleted since. `documents` applies those that exist.
+        self.cache.admission.set_stops(())
+        self.cache.admission.set_overrides(())
         self._name_tenants()
         now = self._aged_at = self.clock()
         if runs:
@@ -266,6 +271,7 @@ class ControlLoop:
             self.core.decide(restored, now)
         self._usage.begin(now)
         self.documents.update(self, now)
+        self._controls.update(now)
         if self.leads:
             self.health.begin(self.past_faults, now)
             self._gangs.adopt_running(now)
@@ -331,6 +337,7 @@ class ControlLoop:
         self._usage.update_bound_pods(now)
         self._gangs.apply_write_results(self.executor.take_done(), now)
         self.documents.update(self, now)
+        self._controls.update(now)
         self._update_nodes(now)
         self._services.count(now)
         self._usage.update_foreign_usage(now)
@@ -412,6 +419,12 @@ class ControlLoop:
         """Raise `IllegalState` if a tracked gang violates its invariants or disagrees with the decision machine."""
         for gang in self.tracked.values():
             gang.check()
+            if (
+                gang.withheld
+                and gang.plan is None
+                and gang.key in self.machine.queue.waiting.keys() - self.core.registry.displaced
+            ):
+                raise IllegalState(f"gang {gang.key} is withheld, and in the queue")
             if (gang.placement is not None) != (gang.key in self.machine.held):
                 has = "a placement" if gang.placement is not None else "no placement"
                 raise IllegalState(f"gang {gang.key} has {has}, and the machine says otherwise")
@@ -441,6 +454,7 @@ class ControlLoop:
     def reconfigure(self, event: events.Event, now: float) -> None:
         """Apply a configuration event and re-evaluate the waiting gangs. Call this only within a loop iteration."""
         machine, before = self.machine, self.machine.ledger.tree
+        self._controls.update(now)  # A stop may have come together with this change.
         self.core.decide(event, now)
         self._name_tenants()
         self.core.registry.fleet_changed()  # gangs that were rejected for good are evaluated again
@@ -510,6 +524,8 @@ class ControlLoop:
             count_foreign_usage=self._count_foreign_usage,
         )
         self.core.places.restore(records.inherited, self.clock() + patience.OWNER_S)
+        self.core.places.restore_holds(records.follow_holds(core.places.held_at))
+        self._controls = control_updates.ControlUpdates(core)
         self._usage = usage_updates.UsageUpdates(
             self.cache, self.core, self.foreign, self.verifier, settings.policy, settings.target
         )
@@ -524,7 +540,7 @@ class ControlLoop:
         self._competitors = competitor_updates.CompetitorUpdates(core)
         self._podless = podless_groups.PodlessGroups(self.cache, self.executor.recorder.record, PATIENCE_S)
         if self.leads:
-            self.cache.listen(self._reservations.changed, self._podless.take, self._note_holders)
+            self.cache.listen(self._reservations.changed, self._podless.take, self._note_holders, self._controls.take)
 
     def _count_foreign_usage(self, now: float) -> None:
         self._usage.update_foreign_usage(now)

@@ -77,8 +77,8 @@ class Decisions(context.Context):
     def turn_s(self, key: str, now: float, equal: gangs.Gang | None = None) -> float:
         """Return the sort key among gangs of equal priority: the gang's queue time, or infinity for a new gang.
 
-        For a gang that waited under a previous leader and is not queued again yet, the key is the time until its
-        starvation deadline. It is negative past the deadline, so that such gangs regain their node reservations first.
+        For a gang that waited under a previous leader, or was withheld, and is not queued again yet, the key is the
+        time until its starvation deadline. It is negative past the deadline, so that such gangs reserve nodes first.
         As in the queue, a gang whose reservation has begun goes before all, and then those that need half of the cluster.
         `equal` is an equivalent gang that substitutes for one that is recorded but not tracked yet.
         """
@@ -90,7 +90,8 @@ class Decisions(context.Context):
             asked, created = equal, pods.newest_created(self.members(key))
         else:
             return queued_s
-        if asked is None or not (self.places.is_inherited(key) or "" < created < self.places.began):
+        has_waited = self.places.is_inherited(key) or self.places.was_withheld(key)
+        if asked is None or not (has_waited or "" < created < self.places.began):
             return queued_s
         if queued_s == math.inf:
             queued_s = queue_places.by_age_s(created)

@@ -4,6 +4,7 @@ import math
 from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass, field
 
+from scheduler.cluster import control_targets
 from scheduler.gang import events
 from scheduler.lifecycle import (
     adoptions,
@@ -149,6 +150,9 @@ class GangSync:
         # next is reconciled.
         times = {key: core.turn_s(key, now, equals.get(key)) for key in changed}
         turn = {key: (key not in held, *_turn(core.members(key), times[key], core.objects)) for key in changed}
+        for key, identity in changed.items():
+            if (given := control_targets.priority(core.cache, identity)) is not None:
+                turn[key] = *turn[key][:2], -given, turn[key][3]
         # A gang that only grows beyond its minimum goes first within its priority, but after higher-priority gangs,
         # which would preempt the new pods.
         for key in [key for key in changed if key in held and self._only_grows(key)]:
@@ -159,19 +163,20 @@ class GangSync:
             if asked := self._absent[key].workload.gang:
                 turn_s = math.inf if takeovers.has_yielded(self._absent[key].workload) else core.turn_s(key, now, asked)
                 turn[key] = True, not self._absent[key].had_devices, -asked.priority, turn_s
-        first = {} if self.intake.done.is_set() else self._precedence(sorted(changed, key=turn.__getitem__))
+        is_backlog = not self.intake.done.is_set() or any(map(core.places.was_withheld, changed))
+        first = self._precedence(sorted(changed, key=turn.__getitem__)) if is_backlog else {}
         placed = {
             key: (changed[key], intakes.Position(*at[:2], first.get(key, 0), *at[2:])) for key, at in turn.items()
         }
         self.intake.next_gangs(placed, core.machine.queue.waiting)
 
     def _precedence(self, keys: Iterable[str]) -> dict[str, int]:
-        """Return `intakes.precedence` for the gangs that a new leader has yet to queue."""
+        """Return `intakes.precedence` for the gangs that a new leader has yet to queue, or that were withheld."""
         machine, tracked, waiting = self.core.machine, self.core.registry.gangs, {}
         for key in keys if machine.ledger.quotas else ():
             gang = tracked[key].workload.gang if key in tracked else self._waiters.underived.get(key)
             gang = self._absent[key].workload.gang if key in self._absent else gang
-            if gang is not None and not machine.knows(key):
+            if gang is not None and not machine.knows(key) and self.core.places.held_at(key) == math.inf:
                 waiting[key] = gang
         return intakes.precedence(machine.ledger, waiting)
 

@@ -34,6 +34,7 @@ ROWS: dict[Topic, Row] = {
     Topic.PLAN_DROPPED: Row(report_channels.INCOMPLETE, report_messages.plan_dropped),
     Topic.HELD_BY_KUEUE: Row(report_channels.HELD, report_messages.held_by_kueue),
     Topic.STOPPED: Row(lambda to, report, text: to.report_stopped(report.gang, text)),
+    Topic.WITHHELD: Row(lambda to, report, _: to.report_withheld(report.gang)),
     Topic.WAITING: Row(lambda to, report, _: to.report_waiting(report.gang, _rejection(report))),
     Topic.STILL_WAITING: Row(lambda to, report, _: to.report_why(report.gang)),
     Topic.REJECTED: Row(lambda to, report, _: to.report_rejected(report.gang, _rejection(report))),

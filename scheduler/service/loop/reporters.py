@@ -12,6 +12,7 @@ from scheduler.lifecycle.holds import stale_gangs
 from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.messages import (
     cause_finders,
+    control_messages,
     gang_messages,
     overdue_messages,
     reservation_answer,
@@ -65,6 +66,14 @@ class Reporter:
     def report_stopped(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         if stop := self.ctx.stopped.get(gang.key, gang.workload.owner.uid):
             self.executor.evictions.report_stopped(gang, stop.reason, text)
+
+    def report_withheld(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Report a hold or a stop. Kueue is told to retry, so that it can give the quota to others."""
+        assert gang.withheld is not None
+        text = control_messages.waits(gang.withheld, runs=gang.plan is not None)
+        self.reports.publish(gang, report_channels.WITHHELD[gang.withheld.reason], text)
+        if gang.plan is None:
+            self.answer(gang, reservation_answer.Wait(text))
 
     def report_invalid(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """Report that the gang's spec is invalid, and reject its admission check."""

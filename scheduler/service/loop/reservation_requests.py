@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from scheduler.cluster import mirror
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.kueue import unannotated_pods
-from scheduler.lifecycle import kueue_reservations, patience, tracked_gangs, transitions
+from scheduler.lifecycle import kueue_reservations, patience, tracked_gangs, transitions, withheld_gangs
 from scheduler.messages import kueue_messages, refusal_messages, reservation_answer
 from scheduler.model import names, reasons
 from scheduler.objects import kueue
@@ -234,6 +234,7 @@ class ReservationRequests:
     def _reserve(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
         """Handle one request from Kueue: reserve devices for a gang without pods, or check whether a running gang can grow."""
         self.updates.catch_up(workload, now)
+        workload = self.core.priorities.overridden(workload)
         gang, moves = self.core.run(kueue_reservations.prepare(self.core, workload, reserver, now), now)
         waited = self.core.declines.remove(gang.key)  # its status still shows the refusal
         self._unreported[gang.key] = now if waited or moves else now + patience.REPORT_S
@@ -257,8 +258,12 @@ class ReservationRequests:
             self.core.reporter.refuse(gang.key, reservation_answer.Wait(text, soon=refusal.ends_soon))
         elif not self.core.machine.knows(gang.key) and workload.gang is not None:
             gang.see(workload)
-            prebuilt = self._prebuilt(workload, reserver)
-            self.core.run(transitions.submit(self.core, workload, now, prebuilt.key if prebuilt else ""), now)
+            withheld_gangs.observe(self.core, gang, workload, now)
+            if gang.withheld:
+                self.core.run(withheld_gangs.wait(self.core, gang, now), now)
+            else:
+                prebuilt = self._prebuilt(workload, reserver)
+                self.core.run(transitions.submit(self.core, workload, now, prebuilt.key if prebuilt else ""), now)
         self._refuse_at_once(gang)
 
     def _answer_growth(self, gang: tracked_gangs.TrackedGang, reserver: str, refusal: reasons.Rejection) -> None:

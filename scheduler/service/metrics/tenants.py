@@ -11,7 +11,7 @@ from scheduler.gang.parts import holdings, queues
 from scheduler.gang.queries import summaries
 from scheduler.gang.tenants import quotas
 from scheduler.lifecycle import tracked_gangs
-from scheduler.model import reasons
+from scheduler.model import queue_controls, reasons
 from scheduler.service.metrics.gauges import gauge
 from scheduler.writer import gang_statuses
 
@@ -38,12 +38,20 @@ def families(
 ) -> Iterator[metrics_core.Metric]:
     """Yield the Prometheus gauges of gangs and tenants. `now` is on the control loop's clock, not Unix time."""
     called = tenants(core)
+    tracked = list(tracked)
     states = Counter(map(gang_statuses.state, tracked))
     rows = ((state.value, states[state]) for state in tracked_gangs.State)
     yield gauge(
         "muster_gangs", "Gangs by state: New, Waiting, Reserved, Allocating, Running or Rejected.", ["state"], rows
     )
     yield from _waiting(core.queue.waiting.values(), called, now)
+    withheld = Counter(each.withheld.reason for each in tracked if each.withheld and each.plan is None)
+    yield gauge(
+        "muster_withheld_gangs",
+        "Gangs that wait outside the queue, by reason: Held or QueueStopped.",
+        ["reason"],
+        ((reason, withheld[reason]) for reason in (queue_controls.HELD, queue_controls.STOPPED)),
+    )
     yield from _running(core.held)
     yield _inactive(core.held, called)
     yield from _shares(core, called)

@@ -16,7 +16,7 @@ import structlog
 from scheduler import policies
 from scheduler.cluster import caches, fleet, mirror, node_domains, quarantines
 from scheduler.common.apiserver import client, errors
-from scheduler.documents import files, in_force, statuses
+from scheduler.documents import files, in_force, orphaned_overrides, statuses
 from scheduler.documents.kinds import fabric, quotas, scoring
 from scheduler.gang import decision_machine
 from scheduler.kueue import check_controller, inadmissible_workloads, reservations
@@ -264,6 +264,7 @@ class Term:
             jobs |= {
                 "kueue": check.run,
                 "document statuses": lambda: statuses.keep(hasty, loop, self.documents),
+                "orphaned overrides": lambda: orphaned_overrides.collect(hasty, cache, self.documents),
                 "lost records": lambda: _after_intake(loop, lost_records.keep),
                 "faults": lambda: fault_records.keep(hasty, space, loop),
                 "prices of the pod mix": lambda: pod_mixes.price(loop),

@@ -29,12 +29,27 @@ async def restart_without(cluster, monkeypatch, storage, code=500):
     return broken.clear
 
 
-def test_only_quotas_and_reservations_hold_back_every_gang():
+def test_only_quotas_reservations_and_controls_hold_back_every_gang():
     optional = {kind.name for kind in (*caches.KINDS, *registry.WATCHED) if not kind.required}
     assert optional - {*gaps.NO_GANG_NEEDS, *gaps.NEEDED_BY, *operators.registry().stores} == {
         "tenants.muster.dev",
         "reservations.muster.dev",
+        "queuestops.muster.dev",
+        "priorityoverrides.muster.dev",
     }
+
+
+@pytest.mark.slow
+def test_a_new_leader_starts_nothing_before_it_has_read_the_stops(tmp_path, monkeypatch):
+    async def play(cluster):
+        cluster.create("queuestops.muster.dev", {"metadata": {"name": "all"}, "spec": {"cluster": True}})
+        mend = await restart_without(cluster, monkeypatch, "queuestops.muster.dev")
+        await sites.submit(cluster, "new")
+        mend()
+        await asyncio.sleep(45)
+        assert not scenarios.running(cluster) and "stopped for the cluster" in scenarios.message(cluster, "job-new")
+
+    scenarios.run(tmp_path, monkeypatch, play, sites.FLEET)
 
 
 @pytest.mark.slow

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
+from scheduler.kubectl import controls
 from scheduler.lifecycle import adoptions, takeovers
 from scheduler.model import names
 from tests.scenarios.differential import cases, node_pools, sites
@@ -69,6 +70,7 @@ def history_of(seed: int) -> list[Change]:
 class Run:
     def __init__(self, site: sites.Site) -> None:
         self.site, self.jobs, self.drained, self.started = site, {}, "", set()
+        self.controls = set()
 
     def running(self, name: str = "") -> list[mock_clusters.Item]:
         every = self.site.cluster.pods(name) if name else self.site.cluster.pods()
@@ -99,6 +101,26 @@ class Run:
                 self.drained = min(self.running(name), key=name_of)["spec"]["nodeName"]
                 site.drain(self.drained)
 
+    async def steer(self, change: Change) -> None:
+        """Use a control, or undo it if it is in force."""
+        api, tenant, job = self.site.cluster.home.api, change.of.labels.get(names.TENANT), f"job/{change.of.name}"
+        self.controls ^= {used := (change.kind, tenant if change.kind == "stop" else change.of.name)}
+        is_on = used in self.controls
+        match change.kind:
+            case "stop":
+                await (controls.stop(api, tenant, "") if is_on else controls.resume(api, tenant))
+            case "hold":
+                await (controls.hold if is_on else controls.release)(api, "default", job)
+            case "priority":
+                await controls.set_priority(api, "default", job, 20 if is_on else None)
+
+    def withheld(self) -> set[str]:
+        """Return the jobs that the controls name, and that do not run."""
+        named = (
+            (name, {("hold", name), ("stop", each.workload.labels[names.TENANT])}) for name, each in self.jobs.items()
+        )
+        return {name for name, own in named if own & self.controls and not self.running(name)}
+
     async def outcome(self, restart_s: tuple[int, ...]) -> dict[str, tuple[int, int]]:
         """Let a change take effect. Return how many pods of each workload have ever started, and how many run now."""
         for passed_s in range(0, PAUSE_S, sites.STEP_S):
@@ -121,8 +143,12 @@ async def play(history: list[Change], restarts: bool, site: sites.Site) -> list[
     run, outcomes = Run(site), []
     for change in history:
         run.apply(change)
+        await run.steer(change)
+        withheld = run.withheld() - set(outcomes[-1] if outcomes else ())
         outcomes.append(await run.outcome(change.restart_s if restarts else ()))
+        assert withheld.isdisjoint(outcomes[-1])
         site.cluster.home.scheduler.loop.machine.check_invariants()
+        site.cluster.home.scheduler.loop.check()
     return outcomes
 
 
@@ -133,6 +159,30 @@ def outcomes_of(history: list[Change], restarts: bool) -> list[dict[str, tuple[i
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=[pytest.mark.proof] * (seed in IN_CI)) for seed in SEEDS])
 def test_a_restart_changes_nothing_in_a_random_history(seed):
     history = history_of(seed)
+    assert outcomes_of(history, True) == outcomes_of(history, False)
+
+
+def steered_history(seed: int) -> list[Change]:
+    """Put holds, priorities and stops into a random history, and undo some of them later."""
+    dice, changes, jobs, used = random.Random(-seed), [], [], []
+    for change in history_of(seed):
+        changes.append(change)
+        if change.kind == "create" and isinstance(change.of, Workload):
+            jobs.append(change.of)
+        jobs = [each for each in jobs if (change.kind, change.of) != ("end", each)]
+        used = [each for each in used if each.kind == "stop" or each.of in jobs]
+        if used and dice.random() < 0.3:
+            changes.append(used.pop(0))
+        elif jobs and dice.random() < 0.6:
+            restart_s = dice.choice([0, 2]), dice.randrange(4, PAUSE_S, 2)
+            used.append(Change(dice.choice(["hold", "priority", "stop"]), dice.choice(jobs[-2:]), restart_s))
+            changes.append(used[-1])
+    return changes + used
+
+
+@pytest.mark.parametrize("seed", SEEDS[:20])
+def test_a_restart_changes_nothing_under_holds_priorities_and_stops(seed):
+    history = steered_history(seed)
     assert outcomes_of(history, True) == outcomes_of(history, False)
 
 

@@ -1,0 +1,67 @@
+"""``QueueStop``: no new starts for a tenant or the cluster.
+
+It is no field of the Tenant, because many tenants have no object, and a GitOps tool would revert the field.
+"""
+
+from dataclasses import replace
+from typing import Annotated, Literal
+
+import pydantic
+
+from scheduler.common import document
+from scheduler.common.apiserver import timestamps
+from scheduler.documents import interfaces
+from scheduler.model.queue_controls import QueueStop
+from scheduler.policies import envelopes
+
+Name = Annotated[str, pydantic.Field(min_length=1, max_length=253)]
+
+
+class Spec(pydantic.BaseModel):
+    """Whose gangs do not start, and why."""
+
+    model_config = document.STRICT
+
+    tenant: Name | None = pydantic.Field(
+        None, description="Stops this tenant and its descendants. Set either tenant or cluster."
+    )
+    cluster: bool = pydantic.Field(False, description="If true, stops all tenants.")
+    reason: str = pydantic.Field("", max_length=200, description="Shown in the status of the gangs that wait.")
+
+
+class _Document(envelopes.Envelope[Literal["QueueStop"], Name]):
+    spec: Spec
+
+
+RESOURCE = interfaces.Resource(
+    "queuestops",
+    Spec,
+    "Stops new starts for a tenant or the cluster until it is deleted. It evicts nothing, and waiting gangs keep "
+    "their positions.",
+    columns=(
+        interfaces.Column("Tenant", "string", ".status.accepted.tenant"),
+        interfaces.Column("Reason", "string", ".status.accepted.reason"),
+    ),
+)
+
+
+def read(source: document.Document) -> QueueStop:
+    whole = source.check(_Document)
+    spec = whole.spec
+    if spec.cluster == bool(spec.tenant):
+        remedy = "write either tenant or cluster: true"
+        raise source.fault(("spec", "tenant"), "it is for a tenant or for the cluster", remedy=remedy)
+    if not spec.reason.isprintable():
+        raise source.fault(("spec", "reason"), "has a control character", remedy="write one line of text")
+    return QueueStop(whole.metadata.name, spec.tenant or "", spec.reason)
+
+
+def apply(loop: interfaces.Loop, in_force: interfaces.InForce, _now: float) -> None:
+    stops = []
+    for name, stop in in_force.objects(KIND).items():
+        metadata = loop.cache.store[RESOURCE.name]["", name]["metadata"]
+        stops.append(replace(stop, uid=metadata["uid"], created=timestamps.seconds(metadata["creationTimestamp"])))
+    loop.cache.admission.set_stops(stops)
+
+
+KIND: interfaces.Kind[QueueStop] = interfaces.Kind("QueueStop", read, apply, RESOURCE)

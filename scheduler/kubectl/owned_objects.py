@@ -1,0 +1,122 @@
+"""Resolves ``KIND/NAME`` as kubectl does, and finds the objects between a workload and its pods."""
+
+import contextlib
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+from typing import NamedTuple
+from urllib import parse
+
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.common.scheduler_client import Refused
+from scheduler.model import names
+from scheduler.model.queue_controls import Target
+from scheduler.objects import pods
+from scheduler.workloads import operators, services
+
+USUAL = ("v1", "batch/v1", "apps/v1")
+DEEPEST = 8
+"""The most owners above a pod that are followed. Owner references can form a cycle."""
+
+
+class Object(NamedTuple):
+    api_version: str
+    kind: str
+    plural: str
+    item: JsonDict
+
+    @property
+    def target(self) -> Target:
+        metadata = self.item["metadata"]
+        return Target(self.api_version, self.kind, metadata["namespace"], metadata["name"], metadata["uid"])
+
+    @property
+    def path(self) -> str:
+        return paths.of(self.api_version, self.plural, self.target.namespace, self.target.name)
+
+    @property
+    def hold(self) -> str:
+        return str((self.item["metadata"].get("annotations") or {}).get(names.HOLD, ""))
+
+    @property
+    def is_read(self) -> bool:
+        """Whether the scheduler watches objects of this kind."""
+        own = self.api_version.rpartition("/")[0], self.plural
+        known = ((each.group, each.plural) for each in operators.registry().kinds.values())
+        return self.plural in ("pods", *services.STORES) or own in known
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.target.namespace}/{self.target.name}"
+
+
+@dataclass(slots=True, eq=False)
+class Finder:
+    """Reads the objects of one namespace, each once."""
+
+    api: client.Client
+    namespace: str
+    _resources: dict[str, list[JsonDict]] = field(default_factory=dict)
+    _owners: dict[str, Object | None] = field(default_factory=dict)
+
+    async def named(self, text: str) -> Object:
+        """Return the object ``KIND[.GROUP]/NAME``, or raise `Refused`."""
+        called, _, name = text.partition("/")
+        word, _, group = called.lower().partition(".")
+        if not (word and name.strip(".")):
+            raise Refused(f"{text!r}: write the workload as KIND/NAME, such as job/train")
+        problem = f"the cluster has no kind {called}; kubectl api-resources --namespaced lists them"
+        async for version in self._versions():
+            for each in await self._served(version) if version.startswith(group) else ():
+                if word in (each["name"], each["kind"].lower(), *(each.get("shortNames") or ())):
+                    if found := await self._get(version, each, name):
+                        return found
+                    problem = f"there is no {each['kind']} {self.namespace}/{name}; check the name and -n"
+        raise Refused(problem, missing=True)
+
+    async def lines(self, top: Object) -> list[list[Object]]:
+        """Return, for each unfinished pod of a workload, the objects from the workload down to that pod."""
+        if top.plural == "pods":
+            return [[top]]
+        found = []
+        for pod in (await self.api.list(paths.of("v1", "pods", self.namespace)))[0]:
+            if (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed"):
+                continue
+            line = [Object("v1", "Pod", "pods", pod)]
+            while len(line) <= DEEPEST and (above := await self._owner(line[0])):
+                line.insert(0, above)
+                if above.target.uid == top.target.uid:
+                    found.append(line)
+                    break
+        return found
+
+    async def _owner(self, child: Object) -> Object | None:
+        owner = pods.controller(child.item["metadata"])
+        if owner.uid and owner.uid not in self._owners:
+            self._owners[owner.uid] = None
+            for each in await self._served(owner.api_version):
+                with contextlib.suppress(errors.ApiError):  # The user may not read other people's kinds.
+                    found = await self._get(owner.api_version, each, owner.name) if each["kind"] == owner.kind else None
+                    if found and found.target.uid == owner.uid:
+                        self._owners[owner.uid] = found
+        return self._owners.get(owner.uid)
+
+    async def _get(self, version: str, resource: JsonDict, name: str) -> Object | None:
+        path = f"{paths.of(version, resource['name'], self.namespace)}/{parse.quote(name, safe='')}"
+        item = await errors.ignore_not_found(self.api.get(path))
+        return Object(version, resource["kind"], resource["name"], item) if item else None
+
+    async def _versions(self) -> AsyncIterator[str]:
+        for version in USUAL:
+            yield version
+        for group in (await self.api.get("/apis"))["groups"]:
+            for each in group["versions"]:
+                yield each["groupVersion"]
+
+    async def _served(self, version: str) -> list[JsonDict]:
+        if version not in self._resources:
+            self._resources[version] = []
+            with contextlib.suppress(errors.ApiError):  # An aggregated API may be down.
+                listed = await self.api.get("/api/v1" if version == "v1" else f"/apis/{parse.quote(version)}")
+                every = listed.get("resources") or ()
+                self._resources[version] = [each for each in every if each["namespaced"] and "/" not in each["name"]]
+        return self._resources[version]

@@ -1,0 +1,37 @@
+"""What administrators have ordered about the queue. `uid` and `created` are those of the order's own object."""
+
+from dataclasses import dataclass
+
+HELD, STOPPED = "Held", "QueueStopped"
+"""The reasons of the causes for which a gang is withheld from the queue."""
+
+
+@dataclass(frozen=True, slots=True)
+class QueueStop:
+    """No new starts for a tenant and its descendants, or with "" for the cluster."""
+
+    name: str
+    tenant: str = ""
+    reason: str = ""
+    uid: str = ""
+    created: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """An object of which gangs are made, such as a Job or a pod."""
+
+    api_version: str
+    kind: str
+    namespace: str
+    name: str
+    uid: str
+
+
+@dataclass(frozen=True, slots=True)
+class PriorityOverride:
+    """Another priority in the queue for the gangs of one workload."""
+
+    name: str
+    workload: Target
+    priority: int

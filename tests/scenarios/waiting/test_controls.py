@@ -1,0 +1,314 @@
+"""Holds, priorities and stops, used through the functions behind `kubectl muster`."""
+
+import pytest
+
+from scheduler.common import scheduler_client
+from scheduler.documents import orphaned_overrides
+from scheduler.installation import document_findings
+from scheduler.kubectl import controls
+from scheduler.lifecycle import queue_places
+from scheduler.model import names
+from scheduler.workloads.operators import jobsets
+from tests.scenarios.differential import cases, node_pools, service_controllers, sites
+from tests.support import custom_resources, fake_kueue, live, operator_manifests
+
+pytestmark = pytest.mark.slow
+OVERRIDES, STOPS = "priorityoverrides.muster.dev", "queuestops.muster.dev"
+LEADERS = pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.proof)])
+
+
+async def use(site, control, *arguments, restarts=False):
+    space = () if control in (controls.stop, controls.resume) else ("default",)
+    answer = await control(site.cluster.home.api, *space, *arguments)
+    await site.wait(4)
+    if restarts:
+        await site.cluster.restart()
+    await site.wait(8)
+    site.cluster.home.scheduler.loop.check()
+    return answer["message"]
+
+
+def running(site):
+    bound = (pod["metadata"] for pod in site.cluster.pods() if pod["status"]["phase"] == "Running")
+    return sorted(each["labels"]["gang"] for each in bound if "deletionTimestamp" not in each)
+
+
+def status(site, name):
+    return site.cluster.store.get("gangplacements.muster.dev", "default", f"job-{name}")["status"]
+
+
+async def end(site, job):
+    job.delete()
+    await site.wait(30)
+
+
+def tenant(site, name, **spec):
+    site.cluster.create("tenants.muster.dev", {"metadata": {"name": name}, "spec": {"namespaces": ["default"]} | spec})
+    return {names.TENANT: name}
+
+
+@LEADERS
+def test_a_held_job_is_passed_over_and_returns_to_its_position(restarts):
+    async def play(site):
+        first, _, second, _ = [await site.train(name, 1, 8) for name in ("first", "held", "second", "third")]
+        await use(site, controls.hold, "job/held", restarts=restarts)
+        await end(site, first)
+        await site.wait(700)
+        assert running(site) == ["second"]
+        assert status(site, "held")["reason"] == "Held"
+        assert "kubectl muster release job/held -n default" in status(site, "held")["message"]
+        await use(site, controls.release, "job/held", restarts=restarts)
+        assert status(site, "held")["reason"] == "InsufficientGPUs"
+        await end(site, second)
+        assert running(site) == ["held"]
+        assert len(site.events("WorkloadHeld")) == len(site.events("WorkloadReleased")) == 1
+
+    sites.run(play, "a")
+
+
+@LEADERS
+def test_a_long_hold_stores_no_old_position(restarts, monkeypatch):
+    async def play(site):
+        first, _ = await site.train("first", 1, 8), await site.train("held", 1, 8)
+        await use(site, controls.hold, "job/held")
+        await site.train("later", 1, 8)
+        await site.wait(120)
+        await use(site, controls.hold, "job/held", restarts=restarts)
+        await use(site, controls.release, "job/held")
+        await end(site, first)
+        assert running(site) == ["later"]
+
+    monkeypatch.setattr(queue_places, "HOLD_COUNTS_S", 60.0)
+    sites.run(play, "a")
+
+
+@pytest.mark.parametrize("pods", [2, 3], ids=["starving", "a node is missing"])
+def test_a_held_gang_reserves_and_requests_nothing(pods):
+    def reasons(site):
+        return {each["reason"] for pod in site.cluster.pods("large") for each in pod["status"]["conditions"]}
+
+    async def play(site):
+        await site.train("first", 1, 8)
+        await site.train("large", pods, 8)
+        await site.wait(130)
+        await site.train("small", 1, 8)
+        assert ("small" in running(site), reasons(site)) == (pods == 3, {"Unschedulable"})
+        await use(site, controls.hold, "job/large")
+        assert (running(site), reasons(site)) == (["first", "small"], {"SchedulingGated"})
+        assert not any(each.backfill_until for each in site.cluster.home.scheduler.loop.machine.drains)
+        for name in ("a7", "a8", "a9"):
+            node_pools.join(site.cluster, node_pools.new_node(name, "a"))
+        await site.wait(20)
+        assert "large" not in running(site)
+        await use(site, controls.release, "job/large")
+        assert running(site).count("large") == pods
+
+    sites.run(play, "aa", patience_s=30)
+
+
+@pytest.mark.proof
+def test_a_stop_gives_no_gang_what_another_had_reserved():
+    async def play(site):
+        await site.train("first", 1, 8)
+        await site.train("large", 2, 8)
+        await site.wait(130)
+        await site.train("small", 1, 8)
+        await use(site, controls.stop, "", "")
+        assert running(site) == ["first"]
+
+    sites.run(play, "aa", patience_s=30)
+
+
+@pytest.mark.parametrize("control", [(controls.hold, "job/urgent"), (controls.stop, "", "")], ids=["hold", "stop"])
+def test_nobody_is_evicted_for_a_withheld_gang_even_after_notice(control):
+    async def play(site):
+        await site.train("low", 1, 8, annotations={names.NOTICE_PERIOD: "60s"})
+        await site.train("urgent", 1, 8, priority=10)
+        assert site.cluster.home.scheduler.loop.machine.notices.given
+        await use(site, *control)
+        await site.wait(100)
+        assert running(site) == ["low"]
+        assert not site.events("GangEvicted")
+
+    sites.run(play, "a", preempt="execute")
+
+
+def test_any_workload_can_be_held():
+    def pod(site, name, **metadata):
+        spec = operator_manifests.template(1, restartPolicy="Never")["spec"] | site.gates()
+        site.cluster.create("pods", {"metadata": {"name": name, "labels": {"gang": name}, **metadata}, "spec": spec})
+
+    async def play(site):
+        await custom_resources.install(site.cluster.home, jobsets.API, jobsets.KIND)
+        await site.cluster.restart()
+        first = await site.train("first", 1, 8)
+        site.add_job(cases.Workload("staged", (1, 1), 1, run_s=9999))
+        pod(site, "bare")
+        uid = site.cluster.create("configmaps", {"metadata": {"name": "own"}})["metadata"]["uid"]
+        owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "own", "uid": uid, "controller": True}
+        pod(site, "owned", ownerReferences=[owner])
+        await site.train("sweep", 2, 1, completions=9)
+        await site.serve("chat", 1)
+        workloads = "jobset/staged", "pod/bare", "configmap/own", "Job.batch/sweep", "deployments/chat"
+        for each in workloads:
+            await use(site, controls.hold, each)
+        await end(site, first)
+        assert not running(site)
+        for each in workloads:
+            await use(site, controls.release, each)
+        assert running(site) == ["bare", "chat", "owned", "staged", "staged", "sweep", "sweep"]
+        for wrong in ("sweep", "job/", "job/..", "job/none", "nothing/sweep", "job/a/b"):
+            with pytest.raises(scheduler_client.Refused):
+                await use(site, controls.hold, wrong)
+
+    sites.run(play, "a")
+
+
+def test_garbage_withholds_nothing():
+    async def play(site):
+        for name, spec in {
+            "empty": {},
+            "misspelt": {"tennant": "x"},
+            "escape": {"cluster": True, "reason": "\x1b"},
+        }.items():
+            site.cluster.create(STOPS, {"metadata": {"name": name}, "spec": spec})
+        site.cluster.create(OVERRIDES, {"metadata": {"name": "x"}, "spec": {"priority": "high"}})
+        assert "check the spelling" in await use(site, controls.stop, "defualt", "")
+        await site.train("job", 1, 8, annotations={names.HOLD: "maybe\x1b"})
+        assert running(site) == ["job"]
+        assert any("'maybe\\x1b' holds nothing" in each for each in site.events("AnnotationNotRead"))
+
+    sites.run(play, "a")
+
+
+@LEADERS
+def test_a_priority_overtakes_but_neither_preempts_nor_is_preempted(restarts):
+    async def play(site):
+        first = await site.train("first", 1, 8, priority=10)
+        await site.train("high", 1, 8, priority=10)
+        raised = await site.train("raised", 1, 8)
+        await use(site, controls.set_priority, "job/raised", 100, restarts=restarts)
+        await use(site, controls.set_priority, "job/first", -5, restarts=restarts)
+        assert running(site) == ["first"]
+        await end(site, first)
+        await use(site, controls.set_priority, "job/raised", 100, restarts=restarts)
+        assert running(site) == ["raised"]
+        assert not site.events("GangEvicted")
+        assert len(site.events("PriorityChanged", "raised")) == 1
+        await end(site, raised)
+        await site.train("raised", 1, 8)
+        assert site.cluster.home.scheduler.loop.machine.queue.head().gang.priority == 0
+        await use(site, controls.set_priority, "job/high", 11)
+        await site.wait(int(2 * orphaned_overrides.EVERY_S))
+        assert [each["spec"]["priority"] for each in site.cluster.of(OVERRIDES)] == [11]
+        await use(site, controls.set_priority, "job/high", None)
+        assert not site.cluster.of(OVERRIDES)
+        assert len(site.events("PriorityChanged", "high")) == 2
+
+    sites.run(play, "a", preempt="execute")
+
+
+@LEADERS
+def test_a_stop_covers_descendants_and_ends_in_queue_order(restarts):
+    async def play(site):
+        tenant(site, "lab")
+        ada, other = tenant(site, "ada", parent="lab"), tenant(site, "other")
+        await use(site, controls.stop, "lab", "audit")
+        await site.train("long", 1, 8, labels=ada, annotations={names.EXPECTED_S: "9000"})
+        await site.train("short", 1, 8, labels=ada, annotations={names.EXPECTED_S: "600"})
+        await site.train("free", 1, 8, labels=other)
+        await use(site, controls.stop, "lab", "audit", restarts=restarts)
+        assert running(site) == ["free"]
+        assert "stopped for tenant lab (audit)" in status(site, "long")["message"]
+        findings = [each async for each in document_findings.examine(site.cluster.home.api, "default")]
+        assert [each.remedy for each in findings if each.verdict != "ok"] == ["kubectl muster resume lab"]
+        with pytest.raises(scheduler_client.Refused, match="Still stopped: lab"):
+            await use(site, controls.resume, "ada")
+        await use(site, controls.resume, "lab")
+        assert running(site) == ["free", "short"]
+        assert len(site.events("StartsStopped")) == len(site.events("StartsResumed")) == 1
+
+    sites.run(play, "aa")
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("strategy", service_controllers.STRATEGIES)
+def test_a_stop_leaves_what_runs_as_available_as_before(strategy, restarts):
+    async def play(site, stops):
+        chat, seen = await site.serve("chat", 1, 8, strategy=strategy), []
+        job = await site.train("job", 2, 8, ignores_disruptions=True)
+        if stops:
+            await controls.stop(site.cluster.home.api, "", "")
+            await controls.hold(site.cluster.home.api, "default", "job/job")
+            site.add_service(service_controllers.Service("new", 1, 1))
+        await site.wait(4)
+        for change in (
+            chat.restart,
+            lambda: site.drain(*chat.nodes()),
+            lambda: site.drain(job.running()[0]["spec"]["nodeName"]),
+        ):
+            change()
+            for step in range(15):
+                await site.wait(4)
+                seen.append(running(site))
+                if restarts and step == 2:
+                    await site.cluster.restart()
+        assert seen[-1] == ["chat", "job", "job"]
+        return seen
+
+    assert sites.run(lambda site: play(site, True), "aaaaaa") == sites.run(lambda site: play(site, False), "aaaaaa")
+
+
+@pytest.mark.parametrize("notes", [{}, {names.MIN_MEMBER: "1"}], ids=["independent pods", "elastic gang"])
+def test_a_sweep_runs_out_under_a_stop(notes):
+    async def play(site):
+        first = await site.train("first", 1, 8)
+        sweep = await site.train("sweep", 3, 8, completions=5, run_s=100, annotations=notes)
+        await use(site, controls.stop, "default", "")
+        await end(site, first)
+        assert running(site) == ["sweep"] * 2
+        assert not notes or status(site, "sweep")["message"].startswith("its further pods wait")
+        site.cluster.patch("pods", node_pools.name_of(sweep.running()[0]), {"status": {"phase": "Succeeded"}}, "status")
+        await site.wait(20)
+        assert running(site) == ["sweep"]
+        await site.wait(60)
+        assert not running(site)
+        assert site.cluster.home.scheduler.loop.machine.snapshot.free_gpus == 24
+        await use(site, controls.resume, "default")
+        assert running(site) == ["sweep"] * 3
+
+    sites.run(play, "aaa")
+
+
+@LEADERS
+def test_a_preempted_gang_does_not_return_during_a_hold(restarts):
+    async def play(site):
+        await site.train("low", 4, 2, ignores_disruptions=True)
+        await use(site, controls.hold, "job/low")
+        urgent = await site.train("urgent", 1, 8, priority=10)
+        await site.wait(20)
+        await end(site, urgent)
+        await use(site, controls.hold, "job/low", restarts=restarts)
+        await site.wait(100)
+        assert (running(site), status(site, "low")["reason"]) == ([], "Held")
+        await use(site, controls.release, "job/low")
+        assert running(site) == ["low"] * 4
+
+    sites.run(play, "a", preempt="execute")
+
+
+@pytest.mark.parametrize("without_capacity", [None, fake_kueue.kueue.RETRY])
+async def test_kueue_gets_its_quota_back_from_a_held_workload(tmp_path, without_capacity):
+    async with live.cluster(tmp_path) as home:
+        await fake_kueue.install(home)
+        await fake_kueue.set_without_capacity(home.api, without_capacity)
+        await fake_kueue.job(home, "train", 2)
+        await controls.hold(home.api, "default", "job/train")
+        await home.start()
+        await fake_kueue.admit(home, "train", 2)
+        assert await fake_kueue.says(home, "train", "is on hold") == "Retry"
+        assert not home.scheduler.loop.machine.knows("default/job-train")
+        await controls.release(home.api, "default", "job/train")
+        await fake_kueue.evict(home, "train")
+        await fake_kueue.admit(home, "train", 2)
+        await fake_kueue.state(home, "train", "Ready")
