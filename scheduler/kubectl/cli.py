@@ -247,7 +247,8 @@ def queue(all_namespaces: bool, running: bool, watch: bool, limit: int, **values
 
     POS is the position in the queue of the whole cluster, or - for a gang outside it, such as a suspended Job. A gang
     that fits may start before those ahead of it. RUNTIME is the assumed run time, with ? for a guess, and START the
-    expected time until the start. [x20] marks a row of 20 equal gangs. -o wide adds whole names and messages.
+    expected time until the start. [x20] marks a row of 20 equal gangs, and * an overridden priority.
+    -o wide adds whole names and messages.
 
     For the reasons behind a position, run: kubectl muster explain gang NAME
     """
@@ -318,8 +319,11 @@ def explain_gang(name: str, kind: str, **values: Any) -> None:
     """Show why a gang was placed on its nodes, or why it is pending.
 
     NAME is the name of its GangPlacement or of its owner, such as a JobSet. For a Deployment, it shows a waiting replica.
+    It can begin with the kind, as in job/train.
     """
     call = Call(values)
+    if all(parts := name.partition("/")):
+        kind, name = kind if parts[0].lower() == "podgroup" else parts[0], parts[2]  # Several kinds have that name.
     space = call.namespace
     path = f"/explain/gangs/{_quoted(space)}/{_quoted(kind)}/{_quoted(name)}"
     answer = call.ask(path, fallback=lambda api: records.gang(api, space, name))

@@ -98,7 +98,7 @@ def _common(row: Answer) -> dict[str, str]:
     return {
         "WORKLOAD": _name(row) + (f"[x{row['count']}]" if row["count"] > 1 else ""),
         "TENANT": row["tenant"],
-        "PRIORITY": str(row["priority"]),
+        "PRIORITY": str(row["priority"]) + ("" if row.get("ownPriority") is None else "*"),
         "GPUS": NONE if row["gpus"] is None else f"{round(row['gpus'], 2):g}",
     }
 

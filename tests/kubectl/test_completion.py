@@ -47,6 +47,7 @@ async def offered(*words: str) -> tuple[list[str], str]:
                 "mcp",
                 "mix",
                 "priority",
+                "queue",
                 "release",
                 "report",
                 "resume",

@@ -16,7 +16,7 @@ from scheduler.common import scheduler_client
 from scheduler.common.apiserver import paths
 from scheduler.explain import explain_gangs
 from scheduler.explain.queue import listings
-from scheduler.kubectl import cli, queue_views, records, tables
+from scheduler.kubectl import cli, controls, queue_views, records, tables
 from scheduler.model import names
 from tests.explain import questions
 from tests.explain.access_rights import Rights
@@ -119,6 +119,23 @@ async def test_suspended_jobs_are_shown_as_suspended(home, user):
     await user.sees(section="finished")
     for kind, name in (("Job", "train"), ("JobSet", first)):
         assert "Suspended for" in await user.run("explain", "gang", name, "--kind", kind)
+
+
+async def test_holds_overrides_and_stops(home, user):
+    await home.start(port=user.asker.port)
+    await fill(home)
+    for number, name in enumerate("ab", 1):
+        owner = await job(home, name)
+        await home.create(*(owner_objects.indexed(f"{name}-{index}", owner, index) for index in range(2)))
+        await user.sees(*[(1, "a"), (2, "b")][:number], fields=("position", "name"))
+    await controls.set_priority(home.api, "default", "job/b", 9)
+    await user.sees((1, "b", 0), (2, "a", None), fields=("position", "name", "ownPriority"))
+    assert " 9* " in await user.run("queue")
+    assert "changed its priority from 0 to 9" in await user.run("explain", "gang", "job/b")
+    await controls.hold(home.api, "default", "job/b")
+    await user.sees((1, "a", "InsufficientGPUs"), (None, "b", "Held"))
+    await controls.stop(home.api, "", "")
+    await user.sees((None, "a", "QueueStopped"), (None, "b", "Held"))
 
 
 async def test_jobs_that_wait_for_kueue(home, user):

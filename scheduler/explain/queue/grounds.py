@@ -86,6 +86,8 @@ def _quota(borrows: bool, is_covered: bool) -> str:
 
 
 def _own_rules(state: state_views.StateView, entry: queues.Waiting, now: float) -> Iterator[str]:
+    if (own := entry.gang.own_priority) is not None:
+        yield f"an administrator has changed its priority from {own} to {entry.gang.priority}"
     if entry.at_front:
         yield "a reservation has begun for it, which puts it before gangs with earlier deadlines"
     elif entry.is_large:

@@ -20,6 +20,7 @@ from scheduler.gang import effects
 from scheduler.gang.tenants import quotas
 from scheduler.lifecycle.tracked_gangs import State, TrackedGang
 from scheduler.messages import workload_names
+from scheduler.model import queue_controls
 from scheduler.objects import kueue
 from scheduler.workloads import identities, observed_gangs, templates, well_known
 
@@ -40,7 +41,7 @@ class Row(answer_types.Value, frozen=True):
     `kind` and `name` are those of the object that the user created, and `gang` is the name of the gang. `position` and
     `lastPosition` count the gangs of all namespaces from 1, and are null outside the queue. `gpus` is per gang, and
     null if unknown. `since` is when the wait or the run began. `ends` is the real or expected end, or "". `reason` is a
-    code, and `why` the message.
+    code, and `why` the message. `ownPriority` is null unless an administrator has overridden it with `priority`.
     """
 
     namespace: str
@@ -61,6 +62,7 @@ class Row(answer_types.Value, frozen=True):
     starts: answer_types.ExpectedStart | None = None
     ends: str = ""
     nodes: int = 0
+    own_priority: int | None = None
 
 
 class Queue(answer_types.Value, frozen=True):
@@ -145,7 +147,7 @@ class Listing:
         state = self.explainer.state(gang)
         if state == explain_gangs.INCOMPLETE and any(well_known.KUEUE_ADMISSION_GATE in pod.gates for pod in gang.pods):
             return podless_gangs.IN_KUEUE
-        return state
+        return gang.withheld.reason if gang.withheld and state == State.WAITING.value else state
 
     async def _podless(self) -> dict[str, podless_gangs.Podless]:
         cache, found = self.explainer.loop.cache, list[podless_gangs.Podless]()
@@ -193,6 +195,7 @@ class Listing:
             gang=identity.name,
             tenant=gang.tenant if gang else self.explainer.loop.cache.tenant(identity.namespace),
             priority=gang.priority if gang else 0,
+            own_priority=gang.own_priority if gang else None,
             gpus=quotas.gpu_milli(gang) / quotas.WHOLE if gang else None,
             state=state,
             reason=state,
@@ -234,7 +237,7 @@ class Listing:
 
 def _reason(gang: TrackedGang, state: str) -> str:
     """Return the reason of the gang's status, or its state while it has none."""
-    if state == podless_gangs.IN_KUEUE or not gang.status.message:
+    if state in (podless_gangs.IN_KUEUE, queue_controls.HELD, queue_controls.STOPPED) or not gang.status.message:
         return state
     refused = gang.status.about.reason
     return gang.status.reason or (refused.value if refused else state)
@@ -258,7 +261,7 @@ def _item(
     workload: observed_gangs.ObservedGang, state: str, order: float, row: Callable[[], Row], position: int | None = None
 ) -> _Item:
     gang, owner = workload.gang, _owner(workload)
-    request = gang and (gang.tenant, gang.priority, quotas.gpu_milli(gang), gang.expected_s)
+    request = gang and (gang.tenant, gang.priority, gang.own_priority, quotas.gpu_milli(gang), gang.expected_s)
     alike = workload.identity.namespace, templates.of_name(*owner), state, position is None, request
     return _Item((order, workload.identity.key), owner, alike, position, row)
 
