@@ -122,7 +122,7 @@ def say_failed(executor: Any, gang: Any, problem: str) -> None:
 
 
 def evicted(gang: Any, reason: Eviction, lost_gpu_s: int = 0, spared: str = "") -> str:
-    return eviction_messages.of_gang(EvictionFacts(gang, reason, (), "", lost_gpu_s, spared))
+    return eviction_messages.of_gang(EvictionFacts(gang, reason, (), "", lost_gpu_s))
 
 
 def evict(
@@ -134,7 +134,7 @@ def evict(
         return stays
 
     victims = retry_limits.deleted(gang, reason, plan_members.evicted_with(executor.cache, gang.workload))
-    executor.evictions.evict_gang(EvictionFacts(gang, reason, victims, "", lost_gpu_s, spared), is_spared)
+    executor.evictions.evict_gang(EvictionFacts(gang, reason, victims, "", lost_gpu_s), is_spared)
 
 
 def give_up(executor: Any, gang: Any, members: Any, problem: str, alone: bool = False) -> None:

@@ -190,6 +190,7 @@ class Gang(Value, frozen=True):
     nodes that are reserved for a gang past its starvation deadline. `history` has the decisions of this process, oldest
     first. A gang that has ended has the state "Ended" and its history, as long as this process remembers it. A job
     without pods can be "Suspended" or "WaitsForKueue". `queue` is null unless the gang is in the queue.
+    `blockers` are running gangs whose end gives a waiting one its quota and capacity.
     """
 
     by: Replica
@@ -205,6 +206,7 @@ class Gang(Value, frozen=True):
     kept: list[KeptNode] = []
     queue: QueuePosition | None = None
     run_time: RunTime | None = None
+    blockers: list[str] = []
 
 
 class NodesByReason(Value, frozen=True):

@@ -19,6 +19,7 @@ from scheduler.common.http import extender_messages, problems
 from scheduler.explain import answer_types, history, loop_views
 from scheduler.explain.queue import grounds, podless_gangs
 from scheduler.gang.constraints import replacements
+from scheduler.gang.diagnosis import blockers, verdicts
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.queries import gang_times
 from scheduler.lifecycle import tracked_gangs
@@ -118,6 +119,8 @@ class Explain:
         placed = gang.plan is not None or gang.placement is not None or self._is_hidden(gang)
         waits = asked is not None and not placed and gang.workload.complete
         available, score = self.free_snapshot(), self.scoring()
+        queued = self.loop.machine.queue.waiting.get(gang.key)
+        state = self.loop.machine.copy(self.loop.clock()) if queued else None
         bare = answer_types.Gang(
             by=self.by(),
             gang=self.line(gang),
@@ -140,7 +143,10 @@ class Explain:
             passed.sort(key=lambda each: each.level == available.topology.tree.levels[-1])  # single nodes come last
             why = explanation.decision if explanation and isinstance(explanation.decision, reasons.Rejection) else None
             blocks = bare.refusal or (refused(why) if why else None)
-            return msgspec.structs.replace(bare, passed_over=passed, refusal=blocks, queue=position())
+            found = blockers.find(state, queued.gang) if state and queued else None
+            return msgspec.structs.replace(
+                bare, passed_over=passed, refusal=blocks, queue=position(), blockers=list(found.names) if found else []
+            )
 
         return job
 
@@ -361,7 +367,11 @@ class Explain:
 
     def _refusal(self, gang: tracked_gangs.TrackedGang) -> reasons.Rejection | None:
         """Return the reason why a queued gang cannot start, or None if it is already placed or no reason is stored."""
-        return self.loop.why(gang.key) if gang.plan is None else None
+        refusal = self.loop.why(gang.key) if gang.plan is None else None
+        if refusal is None:
+            return gang.status.about.refusal if gang.state is tracked_gangs.State.REJECTED else None
+        machine = self.loop.machine
+        return verdicts.check(machine, machine.queue.waiting[gang.key].gang, refusal).refusal
 
     def _since(self, tracked: tracked_gangs.TrackedGang) -> str:
         """Return the timestamp at which a gang was queued or placed, or "" if it is neither.

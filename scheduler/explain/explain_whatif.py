@@ -15,12 +15,11 @@ from scheduler.cluster import fleet, taken_accelerators
 from scheduler.common.http import problems
 from scheduler.explain import answer_types, explain_gangs, explain_policies, manifest
 from scheduler.gang import decision_machine, effects, events
-from scheduler.gang.constraints import followed_gangs
-from scheduler.gang.diagnosis import preemptible_gangs
+from scheduler.gang.diagnosis import blockers, preemptible_gangs, verdicts
 from scheduler.gang.handlers import gang_starts
 from scheduler.gang.parts import reserved_capacity
 from scheduler.gang.passes import better_placements
-from scheduler.gang.preemption import eviction_contexts, eviction_search, partial_victims
+from scheduler.gang.preemption import eviction_contexts
 from scheduler.gang.queries import placing, unplanned_victims
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.messages import gang_messages, refusal_messages, wording
@@ -116,21 +115,22 @@ class Trial:
         machine, end = self.machine, time.monotonic() + SEARCH_S
         assert machine is not None
         again = any(machine.knows(gang_of(asked).name) for asked in self.wanted)
-        self.refusals = []
+        self.refusals, running = [], {*(each.gang.name for each in self.running), *machine.records.hidden}
         for asked in self.wanted:
             gang, without_leader = self._beside_leader(asked)
             if again:
                 name, *parents = (each.replace("/", AGAIN, 1) for each in (gang.name, *gang.parents))
                 gang = replace(gang, name=name, parents=tuple(parents))
-            refused = machine.ledger.refusal(gang) or without_leader
+            by_quota = machine.ledger.refusal(gang)
+            refused = verdicts.check(machine, gang, by_quota).refusal if by_quota else without_leader
             self.refusals.append(refused)
             tried = _tried(machine, gang, starts=refused is None)
             story = tried.story
             waits = _is_temporary(refused or story.decision) and not without_leader
             if waits and time.monotonic() < end and (evicted := _evicted(machine, gang)):
                 self.searches.append(Search(story, evicted, evicts=True))
-            elif _is_temporary(story.decision) and time.monotonic() < end:
-                self.searches.append(Search(story, self._in_the_way(machine, gang, story.decision)))
+            elif _is_temporary(by_quota or story.decision) and time.monotonic() < end:
+                self.searches.append(Search(story, in_the_way(machine, gang, running)))
             else:
                 self.searches.append(tried)
 
@@ -155,43 +155,6 @@ class Trial:
                         )
                         return bound.gang or gang_of(asked), None
         return gang_of(asked), None
-
-    def _in_the_way(
-        self, machine: decision_machine.Machine, gang: gangs.Gang, decision: placements.Placement | reasons.Rejection
-    ) -> preemption.Preemption | None:
-        """Find the gangs that would have to end, preferably so that a gang which wants one GPU model gets one."""
-        gang, find = machine.ledger.startable(gang), partial(self._opened, machine)
-        plan, declines = find(gang), isinstance(decision, reasons.Rejection) and decision.reason is reasons.Reason.SLOW
-        if not (declines or (plan and placing.unwanted_models(machine, plan.placement))):
-            return plan
-        return min(better_placements.plans_on_one_model(machine, gang, find), key=lambda each: each.cost, default=plan)
-
-    def _opened(self, machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:
-        """Find the cheapest preemption that lets a gang fit: among lower-priority gangs first, then among all gangs."""
-        highest = max((gang.gang.priority for gang in self.running), default=gang.priority)
-        search = placing.search_for(machine, gang)
-        for priority in dict.fromkeys((gang.priority, max(gang.priority, highest + 1))):
-            asked = partial(_asked, machine, replace(gang, priority=priority))
-            weaker = [each for each in self.running if each.gang.priority < priority]
-            whole = asked(())
-            clearing = eviction_search.preempt(search, whole, self.running, self.holders)
-            if eviction_search.is_uneven(search, whole, clearing, self.holders):
-                able = [each for each in weaker if each.gang.preemptible]
-                clearing = eviction_search.preempt_evenly(search, whole, able, self.holders)
-            if machine.config.shrink:
-                clearing = partial_victims.lessened(search, whole, clearing, weaker, self.holders)
-            if isinstance(clearing, preemption.Preemption) and clearing.victims:
-                return self._with_lost_work(clearing)
-            if opening := eviction_search.open_nodes(search, asked, weaker, self.holders):
-                return self._with_lost_work(opening)
-        return None
-
-    def _with_lost_work(self, plan: preemption.Preemption) -> preemption.Preemption:
-        """Return a preemption whose cost is only its victims' work, without what the search adds to compare them."""
-        holders = self.holders
-        return replace(
-            plan, cost=sum(holders.share_of(each, holders.work_gpu_s(each.gang.name)) for each in plan.victims)
-        )
 
     def answer(self) -> answer_types.WhatIf:
         """Build the what-if response from the search results, resolving device names. Raises `FleetChanged`."""
@@ -249,14 +212,16 @@ def _outcome_text(
     return refusal_messages.text(rejection) if rejection else ""
 
 
-def _asked(machine: decision_machine.Machine, gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
-    """Return the gang to search capacity for, with the constraints that would apply after evicting the gangs in `gone`.
-
-    The result includes the pods that its operator creates only after their leader pod is scheduled.
-    """
-    return followed_gangs.with_followers(
-        placing.restricted_request(machine, gang, gone=gone), machine.snapshot.topology
-    )
+def in_the_way(
+    machine: decision_machine.MachineView, gang: gangs.Gang, among: Collection[str] | None = None
+) -> preemption.Preemption | None:
+    """Return a gang's blockers, with the work that they would lose if they were stopped."""
+    if (found := blockers.find(machine, gang, among)) is None:
+        return None
+    holders = machine.eviction_context(machine.now)
+    lost_gpu_s = sum(holders.work_gpu_s(name) for name in found.names if name in machine.held)
+    victims = tuple(victim_search.Running(each.gang, each.grants) for each in found.holders)
+    return preemption.Preemption(victims, found.placement, lost_gpu_s)
 
 
 def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:
@@ -292,7 +257,7 @@ def _victim(
 
 
 def _lost_gpus(victim: victim_search.Running) -> int:
-    had = gangs.first(victim.gang, len(victim.grants) + len(victim.keeps))
+    had = gangs.first(victim.gang, len(victim.grants) + len(victim.keeps)) if victim.grants else victim.gang
     return had.gpus - (gangs.subset(had, victim.keeps).gpus if victim.keeps else 0)
 
 

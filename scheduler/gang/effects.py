@@ -25,18 +25,25 @@ class Eviction(Enum):
 
     PREEMPTED = (
         "PreemptedByPriority",
-        EvictionRule("preempted by a higher-priority gang", chosen=True, preempts=True, for_capacity=True),
+        EvictionRule(
+            "preempted by a higher-priority gang",
+            because="it has a lower priority",
+            chosen=True,
+            preempts=True,
+            for_capacity=True,
+        ),
     )
     """The gang was preempted by a higher-priority gang, and is queued again.
 
-    Remedy: To protect a gang, raise its priority, set `muster.dev/preemptible: "false"`, or give its tenant a
-        `minRuntime`.
+    Remedy: To protect a gang, submit it with a higher `priorityClassName`, set `muster.dev/preemptible: "false"`, or
+        give its tenant a `minRuntime`.
     """
 
     RECLAIMED = (
         "QuotaReclaimed",
         EvictionRule(
             "another tenant reclaimed the quota that it had borrowed",
+            because="it ran on borrowed GPUs, which their owner has reclaimed",
             caps_grace=True,
             chosen=True,
             preempts=True,
@@ -91,8 +98,8 @@ class Eviction(Enum):
             "one of its devices failed",
             pod_condition="the driver on this pod's node is gone, so the pod can't start; its replacement gets other devices",
             pods_message=(
-                "{some_deleted}, to be recreated: no driver publishes the devices of node {nodes}, "
-                "so no pod with claims can start there"
+                "{workload} cannot start pods with claims, because no driver publishes the devices of node {nodes}. "
+                "{some_deleted}, to be recreated."
             ),
             in_metric=False,
             uses_budget=False,
@@ -122,7 +129,7 @@ class Eviction(Enum):
         EvictionRule(
             "one of its nodes or devices is no longer in the cluster",
             pod_condition="the node of this pod left the cluster; Muster keeps the rest of its gang running",
-            pods_message="{some_deleted}: {nodes} {left_or_closed}; {new_place}",
+            pods_message="{workload} loses {pods}, because {nodes} {left_or_closed}. {new_place}.",
             uses_budget=False,
         ),
     )
@@ -136,7 +143,7 @@ class Eviction(Enum):
         "MovedToMakeRoom",
         EvictionRule(
             "it is moved so that another gang fits, and its new devices are already reserved",
-            gang_message="{all_deleted}: {why}; {restart}",
+            gang_message="{workload} is moved to free its nodes{for_whom}. {restart}.",
             chosen=True,
             for_capacity=True,
             waits_for_budget=True,
@@ -179,9 +186,9 @@ class Eviction(Enum):
             "some of its pods were not bound",
             pod_condition="this pod was not bound to its planned node; Muster keeps the rest of its gang running",
             gang_event="GangNotBound",
-            gang_message="{detail}; {given_up}",
+            gang_message="{workload} could not start: {detail}. {given_up}.",
             pods_event="GangNotBound",
-            pods_message="{detail}; {given_up}",
+            pods_message="{workload} could not start: {detail}. {given_up}.",
             status="NotBound",
             uses_budget=False,
             with_companions=False,
@@ -197,7 +204,7 @@ class Eviction(Enum):
         EvictionRule(
             "one of its claims was replaced",
             pod_condition="a claim of this bound pod has no devices, so the pod can't start; its replacement gets devices",
-            pods_message="{claim_replaced}; {given_up}",
+            pods_message="in {workload}, {claim_replaced}. {given_up}.",
             in_metric=False,
             uses_budget=False,
         ),
@@ -212,7 +219,7 @@ class Eviction(Enum):
         EvictionRule(
             "the driver refuses one of its claims",
             pod_condition="the node's driver refuses a claim of this pod, so it can't start; its replacement avoids the node",
-            pods_message="the driver keeps refusing a claim of a bound pod; {given_up}",
+            pods_message="{workload} could not start, because the driver keeps refusing a claim of a bound pod. {given_up}.",
             in_metric=False,
             uses_budget=False,
         ),
@@ -244,8 +251,8 @@ class Eviction(Enum):
             pod_condition="the subgroup of this pod is below its minimum; its gang continues without that subgroup",
             pods_event="GangShrunk",
             pods_message=(
-                "subgroup {detail} is below its minimum while other gangs wait, so its pods are deleted ({names}); "
-                "it rejoins the gang when its pods exist and fit"
+                "{workload} loses {pods}{for_whom}, because subgroup {detail} is below its minimum while other gangs wait. "
+                "The subgroup rejoins when its pods exist and fit."
             ),
             in_metric=False,
         ),
@@ -281,7 +288,7 @@ class Eviction(Enum):
         "TimeLimitExceeded",
         EvictionRule(
             "it has reached its time limit",
-            gang_message="the pods are deleted: {why} of {detail}; {requeued}",
+            gang_message="{workload} is evicted, because {why} of {detail}. {outlook}.",
             status="TimeLimitExceeded",
             requeues=False,
             caps_grace=True,
@@ -316,7 +323,7 @@ class Eviction(Enum):
         "NodesReserved",
         EvictionRule(
             "its nodes are reserved",
-            gang_message="the pods are deleted: Reservation {detail} has started on its nodes; {requeued}",
+            gang_message="{workload} is evicted{for_whom}, because Reservation {detail} has started on its nodes. {outlook}.",
             caps_grace=True,
             for_capacity=True,
         ),

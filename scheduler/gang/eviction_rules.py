@@ -14,6 +14,8 @@ class EvictionRule:
     ----------
     why : str
         A clause about the gang, such as "one of its nodes failed", for Events and for the gang's history.
+    because : str
+        Replaces `why` in Events, where it follows the word "because".
     gang_event, gang_message : str
         The reason and the message of the Event when the whole gang is evicted. `eviction_messages.PLACEHOLDERS` lists
         what a message may contain in braces.
@@ -49,10 +51,11 @@ class EvictionRule:
 
     why: str
     _: KW_ONLY
+    because: str = ""
     gang_event: EventReason = "GangEvicted"
-    gang_message: str = "{all_deleted}: {why}; {outlook}"
+    gang_message: str = "{workload} is evicted{for_whom}, because {why}. {outlook}."
     pods_event: EventReason = "PodsReplaced"
-    pods_message: str = "{some_deleted} ({names}): {why}"
+    pods_message: str = "{workload} loses {pods}{for_whom}, because {why}."
     pod_condition: str = "Muster evicts this pod, and keeps the rest of its gang running"
     status: str = ""
     in_metric: bool = True

@@ -47,6 +47,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
             "position": f"{queue['position']} of {queue['total']} in the cluster's queue" if queue else "",
             "run time": (answer.get("runTime") or {}).get("text", ""),
             "details": refusal["text"] if (refusal := answer["refusal"]) and refusal["detail"] else "",
+            "blocked by": reasons.some(list(dict.fromkeys(answer.get("blockers", ()))), 6),
             "tenant": f"{gang['tenant']}, priority {gang['priority']}",
             "replica of": gang.get("pool", ""),
             "asks": "; ".join(_role(each) for each in answer["roles"]),

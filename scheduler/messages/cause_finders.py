@@ -71,8 +71,6 @@ WAITING: tuple[waits.Finder, ...] = (
     reservation_advice.not_reserved,
     unavailable_nodes.reserved,
     unavailable_nodes.booked,
-    quota_advice.further_limits,
-    quota_advice.too_few_free,
     quota_advice.over_share,
     activity_messages.paused,
     plugin_messages.bypassed,

@@ -20,7 +20,9 @@ OF_USE = OF_CAPACITY | {Reason.QUOTA}
 OWN = ""
 """The wording of the cause includes its remedy, or the time at which it ends."""
 
-AFTER_IT = "wait for that one, or give this one a higher priority"
+MOVE_AHEAD = "have an administrator reorder the queue with kubectl muster priority"
+AFTER_IT = f"wait for that one, or {MOVE_AHEAD}"
+AFTER_OWNER = "wait for that one, or have an administrator raise this tenant's nominal quota"
 
 
 class Rule(NamedTuple):
@@ -75,7 +77,7 @@ RULES = {
     "PodsKeptApart": Rule({Reason.RESOURCE}),
     "NodesRefused": Rule(remedy="see the Events of its pods"),
     "AdvanceReservation": Rule(alone=True),
-    "OwnerWaits": Rule(remedy="wait for that one, or raise this tenant's nominal quota", alone=True),
+    "OwnerWaits": Rule(remedy=AFTER_OWNER, alone=True),
     "ReservedForGang": Rule(remedy=AFTER_IT, alone=True),
     "ReservedForPreemptor": Rule(remedy=AFTER_IT, alone=True),
     "ReservedForMissingPods": Rule(remedy=AFTER_IT, alone=True),
@@ -131,10 +133,11 @@ RULES = {
     "FewSuitableGPUs": Rule(remedy="wait, or relax its selector"),
     "TerminatingCounted": Rule(),
     "NextPodHasQuota": Rule({Reason.QUOTA}, "wait, or add nodes"),
+    "QuotaLent": Rule(OF_USE, remedy=None),
+    "MustBorrow": Rule({Reason.GPUS, Reason.QUOTA}, remedy=None),
     "NodesReserved": Rule(OF_CAPACITY),
-    "QuotaReserved": Rule({Reason.QUOTA}),
+    "QuotaReserved": Rule({Reason.QUOTA}, remedy=None),
     "ReservationDebt": Rule(OF_USE),
-    "TooFewFree": Rule({Reason.QUOTA}, "wait for running workloads to end, or request less", alone=True),
     "OverFairShare": Rule({Reason.QUEUED}, alone=True),
 }
 
@@ -169,7 +172,7 @@ REMEDIES = {
     Reason.SEGMENT: f"{WAIT}, or use smaller segments or groups",
     Reason.SPREAD: "relax that rule, or free or add nodes in other domains",
     Reason.QUOTA: f"{WAIT}, or raise the quota",
-    Reason.QUEUED: "wait, or give it a higher priority",
+    Reason.QUEUED: f"wait, or {MOVE_AHEAD}",
     Reason.SEARCH_LIMIT: "Muster searches again when capacity changes",
     Reason.SLOW: "no action is needed",
 }
@@ -216,6 +219,8 @@ def remedy(refusal: Rejection, workload: observed_gangs.ObservedGang | None = No
         return f"add nodes, or {IN_PART}"
     if refusal.permanent:
         return PERMANENT_REMEDIES.get(refusal.reason, REMEDIES[Reason.TOO_LARGE])
+    if workload and workload.gang and refusal.fact("BehindQuota", "tenant") not in (None, workload.gang.tenant):
+        return AFTER_OWNER  # No priority takes another tenant's quota.
     if refusal.reason is Reason.CLOSED:
         return _of_exclusion(refusal)
     return REMEDIES.get(refusal.reason, f"{WAIT}, or request less")

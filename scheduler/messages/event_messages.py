@@ -3,10 +3,7 @@
 from collections.abc import Sequence
 
 from scheduler.cluster import double_allocation, ownership
-from scheduler.gang import effects
-from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.messages import gang_messages
-from scheduler.model import divisions, names, reasons
+from scheduler.model import names, reasons
 from scheduler.objects.pods import Pod
 from scheduler.workloads.groups import group_objects
 
@@ -45,19 +42,6 @@ def without_level(group: group_objects.PodGroup, pod: Pod) -> str:
         f"the required level of {group.where} applies only to pods whose devices Muster allocates, not to pods such "
         f"as {pod.name}; keep these together with a required pod affinity"
     )
-
-
-def shrunk(gang: TrackedGang, spare: Sequence[Pod], reason: effects.Eviction, lacks_retries: bool = False) -> str:
-    """Format the message that some pods of a gang are preempted, and what becomes of the others."""
-    some = reasons.first([pod.name for pod in spare], NAMED)
-    division = gang.placement.gang.division if gang.placement else divisions.DEFAULT
-    if lacks_retries:
-        outlook = "but its job has too few retries for these deletions, and is expected to fail"
-    elif division.is_guess and len(gang.ranked) < gang.workload.needed:
-        outlook = "to save its job's retries, but probably cannot work until the replacements start"
-    else:
-        outlook = "and grows again when it can"
-    return f"some pods are deleted ({some}): {gang_messages.shrunk(reason, len(gang.ranked))}, {outlook}"
 
 
 def unowned(own: Sequence[str]) -> str:

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 from scheduler.gang import effects
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.messages import event_messages, gang_messages, report_messages
-from scheduler.model import reasons
+from scheduler.messages import event_messages, gang_messages, report_messages, workload_names
+from scheduler.model import divisions, names, reasons, time_limits
 from scheduler.objects.pods import Pod
 
 
@@ -19,8 +19,6 @@ class EvictionFacts:
     ----------
     lost_gpu_s : int
         The GPU-seconds of work lost since the gang's last checkpoint or its start.
-    spared : str
-        Why cheaper victims were not chosen, as a key of `gang_messages.SPARED`.
     stopped : bool
         Whether the gang will not start again.
     nodes_gone : bool
@@ -34,21 +32,42 @@ class EvictionFacts:
     pods: Sequence[Pod] = ()
     detail: str = ""
     lost_gpu_s: int = 0
-    spared: str = ""
     stopped: bool = False
     nodes_gone: bool = False
     by: effects.Claimant | None = None
     new_nodes: Collection[str] = ()
+    lookup: workload_names.Lookup = lambda _: None
 
 
 def of_gang(facts: EvictionFacts) -> str:
     """Format the message for the eviction of a whole gang."""
-    return _fill(facts.reason.rule.gang_message, facts) + gang_messages.for_whom(facts.by)
+    return _fill(facts.reason.rule.gang_message, facts)
 
 
 def of_pods(facts: EvictionFacts) -> str:
     """Format the message for the eviction of some pods of a gang."""
-    return _fill(facts.reason.rule.pods_message, facts) + gang_messages.for_whom(facts.by)
+    return _fill(facts.reason.rule.pods_message, facts)
+
+
+def of_shrinking(facts: EvictionFacts, lacks_retries: bool) -> str:
+    """Format the message that some pods of a gang are preempted, and what becomes of the others."""
+    gang = facts.gang
+    division = gang.placement.gang.division if gang.placement else divisions.DEFAULT
+    if lacks_retries:
+        outlook = "but its job has too few retries for these deletions, and is expected to fail"
+    elif division.is_guess and len(gang.ranked) < gang.workload.needed:
+        outlook = "to save its job's retries, but probably cannot work until the replacements start"
+    else:
+        outlook = "and grows again when it can"
+    loss = _fill("{workload} loses {pods}{for_whom}, because {why}.", facts)
+    return f"{loss} It is left with {reasons.counted(len(gang.ranked), 'pod')}, {outlook}."
+
+
+def of_notice(facts: EvictionFacts, left_s: float) -> str:
+    """Format the message that a gang has notice of an eviction."""
+    when = _fill(f"{{workload}} will be evicted in {time_limits.duration(left_s)}{{for_whom}}", facts)
+    report = f", and report it in the annotation {names.CHECKPOINT}" if facts.by else ""
+    return f"{when} ({facts.reason.value}). Save a checkpoint{report}."
 
 
 def of_untracked(reason: effects.Eviction, pods: Sequence[Pod]) -> str:
@@ -58,52 +77,65 @@ def of_untracked(reason: effects.Eviction, pods: Sequence[Pod]) -> str:
 
 def _fill(template: str, facts: EvictionFacts) -> str:
     used = (name for _, name, _, _ in string.Formatter().parse(template) if name)
-    return template.format_map({name: PLACEHOLDERS[name](facts) for name in used})
+    values = {name: PLACEHOLDERS[name](facts) for name in used}
+    sentences = (part.format_map(values) for part in template.split(". "))
+    return ". ".join(each[:1].upper() + each[1:] for each in sentences)
 
 
 def _names(pods: Sequence[Pod]) -> str:
     return reasons.first([pod.name for pod in pods], event_messages.NAMED)
 
 
+def _for_whom(facts: EvictionFacts) -> str:
+    claimant = workload_names.of_claimant(facts.by, facts.lookup, facts.gang.workload)
+    return claimant and f" for {claimant}"
+
+
+def _after_loss(facts: EvictionFacts, outlook: str) -> str:
+    asked = facts.gang.workload.gang
+    if not facts.lost_gpu_s or (asked and asked.serves):
+        return outlook
+    return f"it loses up to {gang_messages.work(facts.lost_gpu_s)} of work, and {outlook}"
+
+
 def _outlook(facts: EvictionFacts) -> str:
     if facts.stopped:
-        return _requeued(facts)
+        return "it does not start again"
     if gang_messages.is_one_pod(facts.gang):
-        return gang_messages.ONE_NOT_REMADE if facts.gang.bare else "its controller has to recreate it"
-    return gang_messages.NOT_REMADE if facts.gang.bare else "the gang waits for its pods to be recreated"
+        outlook = gang_messages.ONE_NOT_REMADE if facts.gang.bare else "its controller has to recreate it"
+    elif facts.gang.bare:
+        outlook = "no controller will recreate its pods: apply them again, or run them in a Job"
+    else:
+        outlook = "its recreated pods are queued again"
+    return _after_loss(facts, outlook)
 
 
 def _restart(facts: EvictionFacts) -> str:
     if not facts.new_nodes:
         return _outlook(facts)
-    return f"it restarts on {reasons.first(sorted(set(facts.new_nodes)), event_messages.NAMED)}"
-
-
-def _requeued(facts: EvictionFacts) -> str:
-    if facts.stopped:
-        return f"{facts.gang.workload.identity.where} does not start again"
-    return gang_messages.NOT_REMADE if facts.gang.bare else "recreated pods are queued again"
+    return _after_loss(facts, f"it restarts on {reasons.first(sorted(set(facts.new_nodes)), event_messages.NAMED)}")
 
 
 def _new_place(facts: EvictionFacts) -> str:
     if any(pod.owner.uid for pod in facts.pods):
-        return gang_messages.where(facts.gang)
+        return (
+            f"its new placement has {gang_messages.where(facts.gang)}" if facts.gang.placement else "it is placed again"
+        )
     return gang_messages.ONE_NOT_REMADE if len(facts.pods) == 1 else gang_messages.NOT_REMADE
 
 
 PLACEHOLDERS: dict[str, Callable[[EvictionFacts], str]] = {
-    "why": lambda facts: gang_messages.why_evicted(facts.reason, facts.lost_gpu_s, facts.spared),
+    "workload": lambda facts: workload_names.of(facts.gang.workload),
+    "for_whom": _for_whom,
+    "why": lambda facts: facts.reason.rule.because or facts.reason.rule.why,
+    "pods": lambda facts: f"{reasons.counted(len(facts.pods), 'pod')} ({_names(facts.pods)})",
     "detail": lambda facts: facts.detail,
     "names": lambda facts: _names(facts.pods),
     "nodes": lambda facts: ", ".join(sorted({pod.place or "a node that is gone" for pod in facts.pods})),
-    "all_deleted": lambda facts: (
-        "the pod is deleted" if gang_messages.is_one_pod(facts.gang) else "the pods are deleted"
-    ),
     "some_deleted": lambda facts: gang_messages.deleted(facts.gang, facts.pods),
     "given_up": lambda facts: gang_messages.given_up(facts.gang, facts.pods),
     "outlook": _outlook,
     "restart": _restart,
-    "requeued": _requeued,
     "new_place": _new_place,
     "left_or_closed": lambda facts: "left the cluster" if facts.nodes_gone else "cannot start new pods",
     "claim_replaced": lambda facts: report_messages.claim_replaced(list(facts.pods)),

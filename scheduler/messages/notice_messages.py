@@ -7,7 +7,7 @@ WITHDRAWN = "the notice of eviction is withdrawn, and the gang keeps running"
 
 
 def given(notice: effects.Notice) -> str:
-    """Describe a notice for the gang's Event and history."""
+    """Describe a notice for the gang's history."""
     text = f"eviction in {time_limits.duration(notice.left_s)} ({notice.reason.value})"
     if notice.by is None:
         return f"{text}: save a checkpoint"

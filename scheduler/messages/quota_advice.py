@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 
-from scheduler.gang import tenant_specs
 from scheduler.gang.tenants import tenant_trees
 from scheduler.messages import waits, wording
 from scheduler.model import causes, gangs, names, reasons
@@ -10,7 +9,6 @@ from scheduler.model.causes import Cause
 from scheduler.workloads import operators, outlines
 
 wording.define(
-    TooFewFree="it needs {need} GPUs, and the cluster has {free} free",
     UnknownTenant="--quotas names no tenant {tenant}: add it there, or choose another with the label " + names.TENANT,
 )
 
@@ -29,36 +27,6 @@ def unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     ledger = wait.machine.ledger
     if gang.tenant not in ledger.quotas and (not ledger.tree.fair or tenant_trees.FILE in ledger.tree.nodes):
         yield Cause.of("UnknownTenant", tenant=gang.tenant)
-
-
-@waits.when({reasons.Reason.QUOTA})
-def further_limits(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the other limits in the tree of tenants that the gang would exceed. Its rejection names only the lowest."""
-    ledger = wait.machine.ledger
-    if not ledger.tree.fair or gang.name in wait.machine.held:
-        return
-    found, need = ledger.excess(gang), ledger.least(gang)
-    for tenant in (name for name in ledger.tree[gang.tenant].path if ledger.tree[name].is_object):
-        for model in sorted({tenant_specs.ANY, found.model}):
-            used, most = ledger.use.of(tenant, model), ledger.tree[tenant].limit(model).ceiling
-            if (
-                (tenant, model) != (found.node, found.model)
-                and model in ledger.tree[tenant].stated
-                and used + need > most
-            ):
-                yield Cause.of(
-                    "LimitReached", tenant=tenant, model=model, used=used, most=most // tenant_trees.WHOLE, need=need
-                )
-
-
-@waits.when({reasons.Reason.QUOTA})
-def too_few_free(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield a cause if a gang that lending limits block would not fit without them either."""
-    machine, refusal = wait.machine, wait.refusal
-    if refusal.fact("NotLent", "model") is not None and gang.name in machine.queue.waiting:
-        need, free = machine.queue.waiting[gang.name].shape.whole_gpus, machine.snapshot.free_gpus
-        if need > free:
-            yield Cause.of("TooFewFree", need=need, free=free)
 
 
 @waits.when(OUTRANKED)
@@ -85,7 +53,7 @@ def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return
     heads = (entry.gang for shape in machine.queue.shapes.values() if (entry := shape.head()) is not None)
     models = ledger.usable(gang)
-    for other in heads:
+    for other in (each for each in heads if not ledger.entitled(each)):
         ahead = ledger.goes_before(other, gang, machine.now) and not (
             models and models.isdisjoint(ledger.usable(other))
         )

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from scheduler.gang.parts import reserved_capacity, run_times
-from scheduler.messages import calendar_messages, tenant_messages, wording
+from scheduler.messages import calendar_messages, tenant_messages, verdict_messages, wording
 from scheduler.model import devices, gangs, levels, names, node_constraints, requests
 from scheduler.model.causes import Cause
 from scheduler.model.node_constraints import NodeConstraints, Taint
@@ -19,7 +19,7 @@ WHOLE_FLEET = "cluster"
 
 def summary(refusal: Rejection) -> str:
     """Format why a gang cannot be placed, with the reason code and causes, worded in terms of the whole cluster."""
-    return around(refusal, _of_fleet(refusal))
+    return text(refusal) if is_told_by_causes(refusal) else around(refusal, _of_fleet(refusal))
 
 
 def text(refusal: Rejection) -> str:
@@ -32,11 +32,22 @@ def message(refusal: Rejection) -> str:
 
     A cluster-wide shortage is worded in terms of the nodes that the gang may use, since only those were counted.
     """
+    if is_told_by_causes(refusal):
+        return because(refusal, detail(refusal))
     if refusal.nearest != WHOLE_FLEET or refusal.reason is Reason.QUOTA:
         return _of_fleet(refusal) + _bracketed(refusal)
     where = "among" if requests.decoded(refusal.resource).kind in requests.SINGLE else "on"
     lacks = f"{wording.gang(refusal.gang)} lacks {_lack(refusal.missing, refusal.resource)}"
     return f"{lacks} {where} the nodes that it may use" + ", even when empty" * refusal.permanent + _bracketed(refusal)
+
+
+def is_told_by_causes(refusal: Rejection) -> bool:
+    """Return whether a cause of the rejection includes what the gang lacks."""
+    return any(each.reason in verdict_messages.COMPLETE for each in refusal.causes)
+
+
+def because(refusal: Rejection, cause: str) -> str:
+    return f"{wording.gang(refusal.gang)} {'cannot start' if refusal.permanent else 'waits'}: {cause}"
 
 
 def detail(refusal: Rejection) -> str:
@@ -93,7 +104,7 @@ def _taints(taints: Sequence[tuple[Taint, int]]) -> str:
 
 def _excluded(domains: Sequence[str], causes: Sequence[Cause]) -> str:
     rules = ", ".join(dict.fromkeys(wording.describe([cause]) for cause in causes))
-    return "excluded for it: " + "; others by ".join(filter(None, (_listed(domains), rules)))
+    return "excluded for it: " + "; also excluded: ".join(filter(None, (_listed(domains), rules)))
 
 
 def _every(count: int, gpus: bool) -> str:

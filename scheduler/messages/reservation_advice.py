@@ -19,7 +19,8 @@ wording.define(
     ),
     ReservationDebt=lambda until, percent: (
         f"gangs of its priority may overtake it until {calendar_messages.moment(until)}, because earlier reservations "
-        f"left more than {percent:g} % of the GPU time idle: raise its priority or --reservation-idle-percent"
+        f"left more than {percent:g} % of the GPU time idle: "
+        "an administrator can run kubectl muster priority, or raise --reservation-idle-percent"
     ),
 )
 

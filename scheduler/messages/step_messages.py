@@ -40,8 +40,10 @@ def _other_gangs(count: int, group: str) -> str:
     return f"capacity for {counted(count, 'more pod')} of {group}, which belong to other gangs"
 
 
-def _exceeded(limit_s: float, where: str, tenant: str) -> str:
+def _exceeded(limit_s: float, where: str, tenant: str | None) -> str:
     how = f"raise the limit of tenant {tenant}" if tenant else f"raise its annotation {names.TIME_LIMIT}"
+    if tenant is None:  # Without its pods, it is not known whose limit that was.
+        how += " or its tenant's timeLimit, whichever is lower"
     stopped = f"{where} was evicted at its limit of {time_limits.duration(limit_s)} and does not start again"
     return f"{stopped}; {how}, and recreate it if it has failed"
 

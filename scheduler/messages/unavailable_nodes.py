@@ -10,6 +10,7 @@ from scheduler.gang.queries import exclusions, node_pools, placing, wait_reasons
 from scheduler.messages import waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
+from scheduler.placement import engine
 
 NOT_FOR_CAPACITY = frozenset({reasons.Reason.QUOTA, reasons.Reason.QUEUED})
 """Rejection reasons that do not depend on nodes."""
@@ -104,4 +105,7 @@ def _needs_reserved_nodes(wait: waits.Wait, is_booked: bool) -> bool:
     relaxed = gangs.with_nodes(
         probe.asked, lambda own: replace(own, closed=tuple(name for name in own.closed if name not in nodes))
     )
-    return (not probe.may_fit_when_idle(probe.asked) and probe.may_fit_when_idle(relaxed)) or probe.fits(relaxed)
+    if not probe.may_fit_when_idle(probe.asked) and probe.may_fit_when_idle(relaxed):
+        return True
+    machine = wait.machine
+    return engine.fits(machine.capacity.open_to(entry.gang, wait.loans), relaxed, machine.scoring, machine.tiers)

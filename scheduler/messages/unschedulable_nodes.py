@@ -200,9 +200,10 @@ def _fits_with(wait: waits.Wait, gang: gangs.Gang, nodes: Sequence[str]) -> bool
     machine, refusal = wait.machine, wait.refusal
     entry, topology = machine.queue.waiting.get(refusal.gang), machine.scoring.topology
     rows = [topology.row[node] for node in nodes]
-    if entry is not None and refusal.resource == "GPUs" and refusal.missing > topology.gpus[rows].sum():
+    too_few = refusal.resource == "GPUs" and refusal.missing > topology.gpus[rows].sum()
+    if entry is not None and too_few and not wait.loans:
         return False
-    free = machine.capacity.open_to(gang).copy()
+    free = machine.capacity.open_to(gang, wait.loans).copy()
     for row in rows:
         free.set_up(row, True)
     if entry is not None:

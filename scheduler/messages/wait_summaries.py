@@ -3,7 +3,15 @@
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.messages import deciding_causes, refusal_messages, unavailable_nodes, waits, wording, workload_names
+from scheduler.messages import (
+    deciding_causes,
+    refusal_messages,
+    unavailable_nodes,
+    verdict_messages,
+    waits,
+    wording,
+    workload_names,
+)
 from scheduler.messages.deciding_causes import CONTINUES, RULES
 from scheduler.model import causes, reasons
 from scheduler.model.causes import Cause
@@ -38,15 +46,18 @@ def summarize(
     `outlook` words the rejection of a gang that needs no remedy, because nodes are on their way.
     """
     details, separate = _split(wait)
-    others = [workload_names.in_cause(each, lookup) for each in (*separate, *found)]
-    named = tuple(workload_names.in_cause(each, lookup) for each in details)
+    others = [workload_names.in_cause(each, lookup, wait.workload) for each in (*separate, *found, *wait.further)]
+    named = tuple(workload_names.in_cause(each, lookup, wait.workload) for each in details)
     refusal = replace(wait.refusal, gang=workload_names.of(wait.workload), causes=named)
     deciding = deciding_causes.choose(refusal, unavailable_nodes.without_incidental(wait, others))
     present = {each.reason for each in others}
     rest = (each for each in others if each != deciding and CONTINUES.get(each.reason) not in present)
     further = list(dict.fromkeys(_sentence(each, others) for each in rest))
 
-    remedy = "" if outlook else deciding_causes.remedy(wait.refusal, wait.workload)
+    checked = verdict_messages.remedies(
+        [workload_names.in_cause(each, lookup, wait.workload) for each in wait.remedies]
+    )
+    remedy = "" if outlook else checked or deciding_causes.remedy(wait.refusal, wait.workload)
     headline = outlook or _headline
     if deciding is None:
         message = _joined(headline(refusal), remedy)
@@ -56,12 +67,13 @@ def summarize(
         if deciding.source is causes.Source.TOPOLOGY_SPREAD:  # The spread blocks it only together with its selector.
             further += (wording.describe([each]) for each in named if each.reason == "AllExcluded")
         later = wording.describe(each for each in named if each.reason in ("LaterStages", "Followers"))
-        subject = replace(refusal, gang=f"{refusal.gang}, {later},") if later else refusal
-        message = _because(subject, _sentence(deciding, others, remedy))
+        subject = replace(refusal, gang=wording.Named(f"{refusal.gang}, {later},")) if later else refusal
+        message = refusal_messages.because(subject, _sentence(deciding, others, remedy))
     else:
         ending = _sentence(deciding, others, remedy)
         message = _joined(headline(refusal), ending)
         is_long = len(message) > LENGTH and len(refusal_messages.detail(refusal)) > len(_counted(1))
+        is_long &= not (refusal_messages.is_told_by_causes(refusal) or refusal.fact("FreeButNotLent", "gpus"))
         if is_long and refusal.nearest and refusal.reason in deciding_causes.OF_USE:
             message = _joined(headline(replace(refusal, causes=())), ending)
             further.insert(0, refusal_messages.detail(refusal))
@@ -107,12 +119,8 @@ def _headline(refusal: Rejection) -> str:
         return f"{refusal.gang} names the unknown topology level {refusal.level} ({refusal_messages.detail(refusal)})"
     of_rules = refusal.reason in deciding_causes.OF_NODES - {Reason.SEARCH_LIMIT, Reason.DOMAIN, Reason.SEGMENT}
     if of_rules and refusal.causes and not (refusal.nearest or refusal.confined):
-        return _because(refusal, refusal_messages.detail(refusal))
+        return refusal_messages.because(refusal, refusal_messages.detail(refusal))
     return refusal_messages.message(refusal.without(causes.TOO_FEW_NODES))
-
-
-def _because(refusal: Rejection, cause: str) -> str:
-    return f"{refusal.gang} {'cannot start' if refusal.permanent else 'waits'}: {cause}"
 
 
 def _sentence(cause: Cause, others: Sequence[Cause], default: str = "") -> str:

@@ -19,6 +19,8 @@ class Wait:
 
     Attributes
     ----------
+    refusal, remedies, further, loans
+        The parts of the gang's `Verdict`.
     planned : bool
         Whether the gang has a plan.
     for_kueue : bool
@@ -60,6 +62,9 @@ class Wait:
     overdue: Callable[[gangs.Gang | None], str]
     epoch_s: float = 0.0
     retry_limit: Cause | None = None
+    remedies: Sequence[Cause] = ()
+    further: Sequence[Cause] = ()
+    loans: Sequence[snapshots.Grant] = ()
 
     @property
     def gang(self) -> gangs.Gang | None:

@@ -4,6 +4,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import NamedTuple
 
+from scheduler.gang import effects
+from scheduler.messages import wording
 from scheduler.messages.wording import Named
 from scheduler.model.causes import Cause
 from scheduler.objects import pods
@@ -49,20 +51,45 @@ def of_pod(pod: pods.Pod) -> str:
     return observed_gangs.called(owner.kind or "Pod", pod.namespace, owner.name or pod.name)
 
 
-def of_key(key: str, lookup: Lookup, whole: bool = False) -> str:
-    """Return the name of the gang with this key, or the key if no gang has it."""
+def of_key(key: str, lookup: Lookup, whole: bool = False, reader: observed_gangs.ObservedGang | None = None) -> str:
+    """Return the name of the gang with this key, or the key if no gang has it.
+
+    In a message for the users of the gang `reader`, another team's gang has only the name of its tenant.
+    """
     workload = lookup(key)
+    tenant = workload.gang.tenant if workload and workload.gang else ""
+    if reader is not None and is_hidden(key, tenant, reader):
+        return of_tenant(tenant, whole)
     return key if workload is None else of(workload, whole)
 
 
-def in_cause(cause: Cause, lookup: Lookup) -> Cause:
+def is_hidden(key: str, tenant: str, reader: observed_gangs.ObservedGang) -> bool:
+    """Return whether a gang is another team's: it shares neither the namespace nor the tenant of `reader`."""
+    namespace, _, name = key.partition("/")
+    return bool(name) and namespace != reader.identity.namespace and not (reader.gang and reader.gang.tenant == tenant)
+
+
+def of_tenant(tenant: str, several: bool = False) -> Named:
+    return Named(
+        f"{'workloads' if several else 'a workload'} of {f'tenant {tenant}' if tenant else 'another namespace'}"
+    )
+
+
+def of_claimant(by: effects.Claimant | None, lookup: Lookup, victim: observed_gangs.ObservedGang) -> str:
+    """Return for whom a gang is evicted, as far as its users may know, or ""."""
+    if by is None or not by.gang:
+        return f"tenant {by.tenant}" if by else ""
+    return of_tenant(by.tenant) if is_hidden(by.gang, by.tenant, victim) else wording.gang(of_key(by.gang, lookup))
+
+
+def in_cause(cause: Cause, lookup: Lookup, reader: observed_gangs.ObservedGang | None = None) -> Cause:
     """Replace the keys of gangs in the facts of a cause with their names."""
     facts = dict(cause.facts)
     for name, value in cause.facts:
         if name in ("gang", "preemptor"):
-            facts[name] = of_key(value, lookup)
+            facts[name] = of_key(value, lookup, reader=reader)
         elif name == "gangs":
-            facts[name] = tuple(dict.fromkeys(of_key(key, lookup, whole=True) for key in value))
+            facts[name] = tuple(dict.fromkeys(of_key(key, lookup, whole=True, reader=reader) for key in value))
         elif name == "ends":
-            facts[name] = tuple((of_key(key, lookup), at) for key, at in value)
+            facts[name] = tuple((of_key(key, lookup, reader=reader), at) for key, at in value)
     return replace(cause, facts=tuple(facts.items()))

@@ -63,6 +63,17 @@ READ = (
 )
 """The annotations that Muster reads. Any other under its prefix is written by Muster or is a typo."""
 
+HINTS = (
+    names.EXPECTED_S,
+    names.PREFERRED_LEVEL,
+    names.COMMUNICATES,
+    names.MIXED_MODELS,
+    names.SEPARATE_GPUS,
+    names.SCORING_POLICY,
+    names.RESUMABLE,
+)
+"""The annotations without which a gang still runs correctly. One that cannot be read gives a warning, and no error."""
+
 LABELS = (names.GANG_NAME, names.TENANT, names.ONLY_TENANT, names.GANG)
 """The labels that Muster reads."""
 
@@ -100,6 +111,9 @@ PLACING = (
     names.SCORING_POLICY,
 )
 """The annotations that take effect only if Muster places the pod."""
+
+_OPT_OUTS = (names.PREEMPTIBLE, names.RESUMABLE)
+"""An invalid value of these counts as "false", so that a typo exposes no gang to eviction."""
 
 _SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*", re.ASCII)
 _LABEL = re.compile(r"[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?", re.ASCII)
@@ -231,8 +245,12 @@ def _parse(reader: "_Reader") -> GangAnnotations:
 
 
 def unread(annotations: Mapping[str, str]) -> tuple[str, ...]:
-    """Return up to `MAX_SLIPS` warnings about unrecognized ``muster.dev/`` annotations, with spelling suggestions."""
-    return tuple(f"annotation {key[:80]} is not read by Muster{_meant(key)}" for key in _strange(annotations))
+    """Return warnings about unreadable hints, and about up to `MAX_SLIPS` unrecognized ``muster.dev/`` annotations."""
+    reader = _Reader(annotations, "")
+    if any(key in annotations for key in HINTS):
+        _parse(reader)
+    strange = (f"annotation {key[:80]} is not read by Muster{_meant(key)}" for key in _strange(annotations))
+    return *reader.warnings, *strange
 
 
 def misspelt(annotations: Mapping[str, str], labels: Mapping[str, str], where: str) -> tuple[bad_input.BadInput, ...]:
@@ -240,7 +258,8 @@ def misspelt(annotations: Mapping[str, str], labels: Mapping[str, str], where: s
 
     Other keys under Muster's prefix are accepted, because they may be users' notes or belong to a later version.
     """
-    meant = [(f"metadata.annotations[{key}]", _meant(key)) for key in _strange(annotations)]
+    strange = (key for key in _strange(annotations) if _nearest(key, READ) not in HINTS)  # `unread` warns of hints.
+    meant = [(f"metadata.annotations[{key}]", _meant(key)) for key in strange]
     meant += [(f"metadata.labels[{key}]", _meant_by_label(key)) for key in sorted(labels)]
     faults = (
         bad_input.BadInput("is not read by Muster", file=where, field=field, remedy=remedy.removeprefix("; "))
@@ -286,6 +305,7 @@ class _Reader:
     def __init__(self, annotations: Mapping[str, str], where: str) -> None:
         self.annotations, self.where = annotations, where
         self.faults: list[bad_input.BadInput] = []
+        self.warnings: list[str] = []
 
     def count(self, key: str) -> int:
         """Parse an annotation as a positive pod count; return 0 if it is absent or invalid."""
@@ -314,9 +334,12 @@ class _Reader:
         text = self.annotations.get(names.EXPECTED_S)
         if text is None:
             return 0.0
-        value = float(text) if _SECONDS.fullmatch(text) else math.inf
+        try:
+            value = float(text) if _SECONDS.fullmatch(text) else time_limits.duration_s(text)
+        except ValueError:
+            value = math.inf
         if value > MAX_S:
-            self._fault(names.EXPECTED_S, text, f"write seconds as a plain number from 0 to {MAX_S:.0f}")
+            self._fault(names.EXPECTED_S, text, "write a number of seconds or a duration such as 2h, at most 3650d")
             return 0.0
         return value
 
@@ -343,6 +366,7 @@ class _Reader:
         text = self.annotations.get(key)
         if text not in (None, "true", "false"):
             self._fault(key, text, 'write "true" or "false"')
+            return False if key in _OPT_OUTS else None
         return None if text is None else text == "true"
 
     def _whole(self, key: str, least: int, words: str) -> int | None:
@@ -356,7 +380,11 @@ class _Reader:
         return value
 
     def _fault(self, key: str, text: str, remedy: str) -> None:
-        self.faults.append(_fault(self.where, key, "is not valid", remedy, text or "(empty)"))
+        if key in HINTS:
+            effect = 'counts as "false"' if key in _OPT_OUTS else "is ignored"
+            self.warnings.append(f"annotation {key} {text[:40]!r} is not valid and {effect}: {remedy}")
+        else:
+            self.faults.append(_fault(self.where, key, "is not valid", remedy, text or "(empty)"))
 
 
 def _fault(where: str, key: str, problem: str, remedy: str, text: str = "") -> bad_input.BadInput:

@@ -264,7 +264,7 @@ is not a limit. If earlier runs of the same template took longer, Muster uses th
 Kind: annotation
 Object: workload, pod template or Pod
 Set by: user
-Values: a number of seconds
+Values: a number of seconds, or a duration such as `90m` or `2h`
 """
 
 TIME_LIMIT = "muster.dev/time-limit"

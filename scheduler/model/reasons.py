@@ -74,11 +74,13 @@ class Reason(Enum):
     """
 
     GPUS = "InsufficientGPUs"
-    """Too few GPUs are free on the nodes that the gang may use. The message says how many more it needs.
+    """Too few GPUs are free on the nodes that the gang may use. The message says how many more it needs. GPUs that
+    another tenant does not lend do not count as free.
 
     Remedy: Wait for running gangs to finish; `kubectl muster explain` shows the estimated start. To start sooner,
-        request fewer GPUs, set `muster.dev/min-member`, or give the gang a higher priority and enable preemption with
-        `--preempt execute`. If the cluster has quotas, a higher priority preempts only gangs of the same tenant.
+        request fewer GPUs, set `muster.dev/min-member`, or have an administrator run `kubectl muster priority`. To
+        preempt, recreate the workload with a higher `priorityClassName`. That needs `--preempt execute`, and with
+        quotas it preempts only gangs of the same tenant.
     """
 
     SHAPE = "GPUsTooScattered"
@@ -159,18 +161,21 @@ class Reason(Enum):
     """
 
     QUOTA = "TenantQuotaExceeded"
-    """The gang would take its tenant, or a parent of that tenant, beyond its GPU quota and what it can borrow.
+    """The gang would take its tenant, or a parent of that tenant, beyond its GPU quota and what it can borrow. A gang
+    within its tenant's nominal quota never has this reason.
 
-    Remedy: Wait for the tenant's other gangs to finish, or raise its `nominal` quota or `borrowingLimit`. `kubectl get
-        tenants` shows the quotas and their use.
+    Remedy: Wait for the tenant's other gangs to finish, or raise its `nominal` quota or `borrowingLimit`. If the
+        message names a tenant that does not lend, raise that one's `lendingLimit`. `kubectl get tenants` shows the
+        quotas and their use.
     """
 
     QUEUED = "BehindInQueue"
     """Another gang is ahead in the queue and this one may not overtake it, or the free capacity or quota is reserved
     for that gang. GPUs can be idle meanwhile.
 
-    Remedy: Look at why the gang that the message names is waiting. To go first, use a higher priority. With `--queue
-        quick` or `easy`, a short job can start earlier if it declares `muster.dev/expected-seconds`.
+    Remedy: Look at why the gang that the message names is waiting. An administrator can change the order with
+        `kubectl muster priority`. With `--queue quick` or `easy`, a short job can start earlier if it declares
+        `muster.dev/expected-seconds`.
     """
 
     SEARCH_LIMIT = "SearchLimitReached"

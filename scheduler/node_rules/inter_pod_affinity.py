@@ -230,7 +230,7 @@ def _own(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[Requirement]:
     for term in (term for term in pod.affinity if term.apart):
         if there := _taken(term, cache.gang_of(pod), cache):
             rule, unit = _exclusive(term, pod)
-            why = f"the {rule} keeps it from the pods of any other {unit}"
+            why = f"the {rule}, which rules out domains with another {unit}"
             why = why if rule else f"its podAntiAffinity to pods with {_labels(term)}"
             yield _apart(term.topology, there, why, Source.EXCLUSIVE_PLACEMENT if rule else Source.POD_ANTI_AFFINITY)
     if pod.has_required_affinity:

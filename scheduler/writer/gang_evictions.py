@@ -9,9 +9,7 @@ from scheduler.gang import effects
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views.planning import plan_members
 from scheduler.messages import (
-    event_messages,
     eviction_messages,
-    gang_messages,
 )
 from scheduler.messages.eviction_messages import EvictionFacts
 from scheduler.model import names
@@ -52,7 +50,7 @@ class GangEvictions:
 
         alone = self._fails_alone(gang.workload, facts.reason.value)
         jobs = [] if rule.requeues or alone else failed_jobs.of(gang.workload)
-        text = eviction_messages.of_gang(replace(facts, stopped=True) if jobs else facts)
+        text = eviction_messages.of_gang(replace(facts, stopped=facts.stopped or bool(jobs), lookup=self._workload))
 
         async def evict() -> None:
             await self.evictor.evict(
@@ -63,6 +61,17 @@ class GangEvictions:
 
         self._report(gang, rule.gang_event, rule.status, text)
         self.tasks.later(f"evict {gang.key}", evict())
+
+    def report_notice(self, gang: tracked_gangs.TrackedGang, notice: effects.Notice) -> None:
+        """Record the Event that announces an eviction."""
+        facts = EvictionFacts(gang, notice.reason, by=notice.by, lookup=self._workload)
+        self.reports.record(
+            gang, kubernetes_events.Reason.EVICTION_NOTICE, eviction_messages.of_notice(facts, notice.left_s)
+        )
+
+    def _workload(self, key: str) -> observed_gangs.ObservedGang | None:
+        gang = self.reports.tracked.get(key)
+        return gang.workload if gang else None
 
     def report_stopped(self, gang: tracked_gangs.TrackedGang, reason: str, text: str) -> None:
         """Report why a job does not start again, and fail it in case the leader that evicted it has not."""
@@ -89,7 +98,9 @@ class GangEvictions:
     ) -> None:
         """Evict some pods of a gang, while its other pods keep running."""
         nodes_gone = all(self.cache.live.node(pod.place) is None for pod in some)
-        text = eviction_messages.of_pods(EvictionFacts(gang, reason, some, detail, nodes_gone=nodes_gone, by=by))
+        text = eviction_messages.of_pods(
+            EvictionFacts(gang, reason, some, detail, nodes_gone=nodes_gone, by=by, lookup=self._workload)
+        )
         self._report(gang, reason.rule.pods_event, reason.rule.status, text)
         self._evict_alone(gang.key, some, reason)
 
@@ -111,7 +122,9 @@ class GangEvictions:
         lacks_retries: bool = False,
     ) -> None:
         """Preempt the `spare` pods of a gang, while its other pods keep running."""
-        text = event_messages.shrunk(gang, spare, reason, lacks_retries) + gang_messages.for_whom(by)
+        text = eviction_messages.of_shrinking(
+            EvictionFacts(gang, reason, spare, by=by, lookup=self._workload), lacks_retries
+        )
         self.reports.record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
         self.tasks.later(f"shrink {gang.key}", self.evictor.evict(spare, reason.value, evictors.SPARE))
 

@@ -16,7 +16,7 @@ async def gang(home: live.Cluster, name: str, size: int) -> None:
     await home.create(*(live.pod(f"{name}-{i}", name, size) for i in range(size)))
 
 
-async def test_a_gang_that_waits_learns_who_would_have_to_go_or_that_its_quota_is_used_up(
+async def test_a_gang_that_waits_learns_who_would_have_to_go_for_capacity_or_quota(
     home: live.Cluster, tmp_path: Path
 ) -> None:
     asker, quotas = questions.Asker(questions.free_port()), tmp_path / "quotas.yaml"
@@ -38,7 +38,7 @@ async def test_a_gang_that_waits_learns_who_would_have_to_go_or_that_its_quota_i
     await room("it would fit without: default/gang-first")
     await home.stop()
     await home.start(port=asker.port, quotas=str(quotas))
-    await room("tenant default has used up its quota")
+    await room("it would fit without: default/gang-first")
     news = await asker.ask("/explain/overview")
     assert [(tenant["tenant"], tenant["quota"], tenant["gpuMilli"]) for tenant in news["tenants"]] == [
         ("default", 24, 24_000)

@@ -91,7 +91,7 @@ def test_only_pods_of_a_controller_are_reported_to_be_made_anew() -> None:
         gang.keeps(plan)
         gang.evicted(1.0)
         text = eviction_messages.of_gang(eviction_messages.EvictionFacts(gang, effects.Eviction.PREEMPTED))
-        assert ("apply them again" in text, "waits for its pods" in text, gang.left) == (bare, not bare, bare)
+        assert ("apply them again" in text, "queued again" in text, gang.left) == (bare, not bare, bare)
         gang.see(replace(gang.workload, members=(member(0, "again"),)))
         assert not gang.left, "somebody has applied it again"
 
@@ -115,7 +115,7 @@ def test_a_pod_by_itself_is_evicted_as_one() -> None:
     identity = observed_gangs.Identity("ml", "pod-w-0", "Pod")
     gang = tracked_gangs.TrackedGang(observed_gangs.ObservedGang(identity, pods.Owner(), None, (member(0, "a"),)))
     text = eviction_messages.of_gang(eviction_messages.EvictionFacts(gang, effects.Eviction.PREEMPTED))
-    assert text.startswith("the pod is deleted: ") and "pods" not in text and "them" not in text
+    assert " is evicted, because " in text and "pods" not in text and "them" not in text
 
 
 @pytest.mark.parametrize(("soon", "advised"), [(False, True), (True, False)])

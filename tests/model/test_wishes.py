@@ -86,10 +86,6 @@ def test_everything_is_read() -> None:
         (names.RANK, "-1"),
         (names.RANK, "100000"),
         (names.MIN_MEMBER, "1.5"),
-        (names.EXPECTED_S, "-1"),
-        (names.EXPECTED_S, "nan"),
-        (names.EXPECTED_S, "inf"),
-        (names.EXPECTED_S, "1e300"),
         (names.PREEMPTIBLE, "yes"),
         (names.GANG_NAME, "Ring_1"),
         (names.GANG_NAME, "r" * 59),
@@ -178,3 +174,22 @@ def test_any_text_is_read_or_refused(texts: dict[str, str], whole: bool) -> None
     with contextlib.suppress(annotations.Contradiction):
         content = annotations.read(texts, "pod ml/w", whole)
         assert content.min_member <= (content.gang_size or content.min_member)
+
+
+@pytest.mark.parametrize(("text", "seconds"), [("2h", 7200), ("1h30m", 5400), ("3d", 259_200), ("90", 90)])
+def test_a_run_time_is_seconds_or_a_duration(text: str, seconds: int) -> None:
+    assert annotations.read({names.EXPECTED_S: text}, "Job ml/w").expected_s == seconds
+    assert not annotations.unread({names.EXPECTED_S: text})
+
+
+@pytest.mark.parametrize(
+    ("key", "text"),
+    [(key, text) for key in annotations.HINTS for text in ("", "\x1b[2J?" * 99)]
+    + [(names.EXPECTED_S, text) for text in ("-1", "nan", "inf", "1e300", "9999d", "2 hours")]
+    + [("muster.dev/expected-second", "60")],
+)
+def test_a_hint_that_cannot_be_read_warns_and_rejects_nothing(key: str, text: str) -> None:
+    default = annotations.GangAnnotations(resumable=False if key == names.RESUMABLE else None)
+    assert annotations.read({key: text}, "Job ml/w") == default and not annotations.misspelt({key: text}, {}, "")
+    [warning] = annotations.unread({key: text})
+    assert key in warning and warning.isprintable() and len(warning) < 256

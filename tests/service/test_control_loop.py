@@ -270,7 +270,7 @@ async def test_no_new_place_is_named_for_a_lost_pod_that_nobody_makes_anew(home:
         events, _ = await home.api.list(paths.of("v1", "events"))
         return [event["message"] for event in events if event["reason"] == "PodsReplaced"]
 
-    assert all(text.endswith(gang_messages.ONE_NOT_REMADE) for text in await home.until(said))
+    assert all(gang_messages.ONE_NOT_REMADE.lower() in text.lower() for text in await home.until(said))
 
 
 async def test_a_node_whose_object_is_deleted_and_made_anew_keeps_its_pods(home: live.Cluster) -> None:

@@ -123,7 +123,7 @@ def test_segments_end_when_pods_have_finished() -> None:
         ({names.SEGMENT_SIZE: "-4", names.SEGMENT_LEVEL: "rack"}, (names.SEGMENT_SIZE, "-4")),
         ({names.SPREAD_MAX: "100001", names.SPREAD_LEVEL: "rack"}, (names.SPREAD_MAX, "100001")),
         ({names.MIN_MEMBER: "9"}, (names.MIN_MEMBER, "9", "8 pods")),
-        ({names.EXPECTED_S: "soon"}, (names.EXPECTED_S, "soon")),
+        ({names.TIME_LIMIT: "soon"}, (names.TIME_LIMIT, "soon")),
         ({names.PREEMPTIBLE: "no"}, (names.PREEMPTIBLE, "true")),
         ({names.GANG_SIZE: "8"}, (names.GANG_SIZE, names.GANG_NAME)),
         ({SIZE: "2"}, (SLICE, "is missing")),

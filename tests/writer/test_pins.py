@@ -106,7 +106,7 @@ async def test_a_pinned_bare_pod_is_deleted_when_its_node_stays_closed(tmp_path:
         )
         await asyncio.sleep(20)
         assert not await home.pods()
-        assert "the pod is deleted; no controller will recreate it" in await told(home, "p")
+        assert "The pod is deleted; no controller will recreate it" in await told(home, "p")
         assert f"1 pod on node {node}," in await told(home, "p")
 
 
@@ -191,7 +191,7 @@ async def test_a_pinned_bare_pod_that_stays_refused_leaves_once_another_waits(tm
         await asyncio.sleep(10)
         assert "p" in await home.pods()
         await asyncio.sleep(200)
-        assert set(await home.claims()) == {"next"} and "no volume; the pod is deleted" in await told(home, "p")
+        assert set(await home.claims()) == {"next"} and "no volume. The pod is deleted" in await told(home, "p")
 
 
 @clocks.virtual
@@ -313,7 +313,7 @@ async def test_a_pod_that_is_bound_while_its_claim_is_replaced_leaves(tmp_path: 
             await home.start()
         await asyncio.sleep(330)
         assert all("deletionTimestamp" in each["metadata"] for each in (await home.pods()).values())
-        assert "the pod is deleted" in await told(home, "p")
+        assert "The pod is deleted" in await told(home, "p")
 
 
 @clocks.virtual

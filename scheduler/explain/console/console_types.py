@@ -198,7 +198,7 @@ class Node(Value, frozen=True):
 
 
 class Room(Value, frozen=True):
-    """The cheapest set of gangs whose preemption would let a waiting gang start now, or null if there is none.
+    """A set of gangs whose end gives a waiting gang its quota and capacity, or null if there is none.
 
     `text` is the same result as a sentence.
     """

@@ -3,19 +3,18 @@
 from collections.abc import Callable
 
 from scheduler.common.http import problems
-from scheduler.explain import explain_gangs, explain_whatif, manifest
+from scheduler.explain import explain_gangs, explain_whatif
 from scheduler.explain.console import console_types
-from scheduler.messages import refusal_messages
-from scheduler.placement import placements
-from scheduler.placement.evictions import victim_search
+from scheduler.gang.diagnosis import blockers
+from scheduler.lifecycle import tracked_gangs
 
 
 def find_capacity(
     explainer: explain_gangs.Explain, namespace: str, kind: str, name: str
 ) -> Callable[[], console_types.Room]:
-    """Return a callable that searches for the gangs to preempt so that the named waiting gang could start.
+    """Return a callable that searches for the blockers of the named waiting gang.
 
-    It runs a what-if for that gang alone. Raises `NotFound` or `Ambiguous` unless exactly one gang matches.
+    Raises `NotFound` or `Ambiguous` unless exactly one gang matches.
     """
     tracked = explainer.find(namespace, kind, name)
     if tracked is None:
@@ -25,35 +24,21 @@ def find_capacity(
     if tracked.plan is not None or gang is None:
         why = "its devices are allocated" if tracked.plan is not None else "its requests are not known yet"
         return lambda: console_types.Room(by=by, gang=key, text=why, clearing=None)
-    trial = explain_whatif.Trial(
-        explainer,
-        [manifest.ManifestGang(tracked.workload, {})],
-        [],
-        [],
-        explainer.free_snapshot(),
-        explainer.scoring(),
-        [victim_search.Running(holding.gang, holding.placement.grants) for holding in machine.held],
-        [],
-    )
-    by_own_limit = bool(machine.ledger.quotas) and machine.ledger.scope(gang).node == gang.tenant
+    if tracked.state is tracked_gangs.State.REJECTED:
+        why = f"waiting does not help: {tracked.status.message}"
+        return lambda: console_types.Room(by=by, gang=key, text=why, clearing=None)
+    state, entry = machine.copy(explainer.loop.clock()), machine.queue.waiting.get(key)
+    asked = entry.gang if entry else gang
 
     def job() -> console_types.Room:
-        trial.search()
-        [search], [refusal] = trial.searches, trial.refusals
-        clearing = explain_whatif.clearing(search.clearing, gang, explainer, search.evicts) if search.clearing else None
-        if refusal is not None and refusal.permanent:
-            text = f"waiting does not help: {refusal_messages.text(refusal)}"
-        elif refusal is not None and not by_own_limit:
-            text = refusal_messages.text(refusal)
-        elif refusal is not None:
-            text = f"tenant {gang.tenant} has used up its quota; wait for one of its gangs to end, or raise the quota"
-        elif isinstance(search.story.decision, placements.Placement):
-            text = "it would fit now, but other gangs are ahead of it in the queue"
-        elif clearing is not None:
-            names = ", ".join(victim.gang for victim in clearing.gangs)
-            text = f"{'Muster would preempt' if clearing.allowed else 'it would fit without'}: {names}"
+        found = explain_whatif.in_the_way(state, asked)
+        clearing = explain_whatif.clearing(found, asked, explainer, evicts=False) if found else None
+        if clearing is not None:
+            text = f"it would fit without: {', '.join(victim.gang for victim in clearing.gangs)}"
+        elif blockers.Trial(state, asked).without(()):
+            text = "no running gang has to end for it"
         else:
-            text = "no preemption would help; it needs more nodes, or different ones"
+            text = "the end of running gangs would not help; it needs more nodes, or different ones"
         return console_types.Room(by=by, gang=key, text=text, clearing=clearing)
 
     return job

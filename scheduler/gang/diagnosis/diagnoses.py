@@ -12,7 +12,7 @@ from scheduler.gang.capacity import foreign_pods
 from scheduler.gang.diagnosis import growth, probes, relaxations, shortfalls, written_rules
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.passes import scheduling_pass
-from scheduler.model import causes
+from scheduler.model import causes, gangs
 from scheduler.model.causes import Cause, Source
 from scheduler.model.reasons import SHORTAGES, Reason, Rejection
 
@@ -56,7 +56,6 @@ def _with_own_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 OF_CAPACITY: tuple[Step[probes.Probe], ...] = (
     (ANY, _with_own_nodes),
-    ({Reason.QUOTA}, shortfalls.beside_quota),
     (ANY, written_rules.of_selectors),
     ({Reason.SEARCH_LIMIT}, shortfalls.with_later_stages),
     (ANY, shortfalls.in_usable_domain),
@@ -122,6 +121,11 @@ def why(machine: decision_machine.MachineView, name: str) -> Rejection | None:
     return diagnose(machine, refusal)
 
 
+def of_rejection(machine: decision_machine.MachineView, gang: gangs.Gang, refusal: Rejection) -> Rejection:
+    """Refine the reason why a gang can never start."""
+    return _run(probes.Probe(machine, gang), refusal, OF_REJECTION)
+
+
 def of_effect(
     machine: decision_machine.MachineView, effect: effects.Effect, event: events.Event | None = None
 ) -> effects.Effect:
@@ -133,7 +137,7 @@ def of_effect(
         return effect
     gang, refusal = effect.gang, effect.rejection
     if isinstance(effect, effects.Reject):
-        refusal = _run(probes.Probe(machine, gang), refusal, OF_REJECTION)
+        refusal = of_rejection(machine, gang, refusal)
     elif isinstance(event, events.GangChanged) and event.gang == gang and gang.name in machine.held:
         refusal = _run(growth.GrowthProbe(machine, gang, stays=event.stays), refusal, OF_GROWTH)
         refusal = diagnose(machine, refusal) if _lacks_disks(refusal) else refusal

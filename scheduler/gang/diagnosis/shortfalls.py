@@ -104,16 +104,6 @@ def with_other_resources(probe: probes.Probe, refusal: Rejection) -> Rejection:
     return refusal.followed_by(Cause.of("OtherResources", units=others)) if others else refusal
 
 
-def beside_quota(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Extend a quota rejection if the gang also has too few usable nodes. No quota is reserved for such a gang."""
-    if refusal.permanent or alternatives.exist(probe.asked):
-        return refusal
-    answer = probe.refuse(probe.asked, probe.idle)
-    if answer.reason is Reason.SEARCH_LIMIT:
-        return refusal
-    return refusal.without(causes.QUOTA_RESERVED).followed_by(Cause("QuotaAndNodes"), *answer.causes)
-
-
 def _proven(refusal: Rejection, proof: Rejection) -> Rejection:
     """Replace an inconclusive rejection with the proven shortage `proof`, keeping its other causes."""
     return replace(proof, causes=refusal.replacing(causes.UNPROVEN, *proof.causes).causes)

@@ -45,6 +45,5 @@ def cause(ctx: Context, workload: ObservedGang, stop: Stop) -> Cause:
     if stop.limit_s == math.inf:
         return Cause.of("JobStopped", where=where, code=stop.reason)
     own = workload.gang is not None and workload.gang.time_limit_s == stop.limit_s
-    return Cause.of(
-        "TimeLimitExceeded", limit_s=stop.limit_s, where=where, tenant="" if own else ctx.view.tenant(workload)
-    )
+    tenant = "" if own else ctx.view.tenant(workload)
+    return Cause.of("TimeLimitExceeded", limit_s=stop.limit_s, where=where, tenant=tenant if workload.gang else None)

@@ -112,7 +112,7 @@ class Decisions(context.Context):
         if isinstance(event, events.GangCancelled | events.GangFinished):
             self.places.leave(event.name)
         follows = [diagnoses.of_effect(self.machine, effect, event) for effect in follows]
-        self.executor.observer.decided(event, follows, took_s)
+        self.executor.observer.decided(event, self.reporter.as_reported(follows), took_s)
         self.capacity_appeared |= isinstance(event, ADDS_CAPACITY) or self.machine.reservations.has_opened(reserved)
         self.capacity_appeared |= any(isinstance(effect, FREES_CAPACITY) for effect in follows)
         if isinstance(event, TAKES_CAPACITY) or any(

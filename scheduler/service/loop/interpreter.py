@@ -161,7 +161,7 @@ class Interpreter:
 
     def _notify(self, action: actions.Notify) -> None:
         if isinstance(action.effect, effects.Notice):
-            self.executor.reports.record(action.gang, Reason.EVICTION_NOTICE, notice_messages.given(action.effect))
+            self.executor.evictions.report_notice(action.gang, action.effect)
         else:
             self.executor.reports.record(action.gang, Reason.NOTICE_WITHDRAWN, notice_messages.WITHDRAWN)
         self._sync_notice(action.gang)
@@ -194,7 +194,6 @@ class Interpreter:
             victims,
             effect.detail,
             effect.lost_gpu_s,
-            effect.spared,
             stopped,
             by=effect.by,
             new_nodes=nodes,

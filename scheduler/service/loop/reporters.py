@@ -1,11 +1,13 @@
 """Makes the reports that need a diagnosis from the decision machine, or that also go to Kueue or to the observer."""
 
 import functools
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from scheduler.claims import needs
 from scheduler.cluster import shared_claims
-from scheduler.gang.diagnosis import diagnoses
+from scheduler.gang import effects
+from scheduler.gang.diagnosis import diagnoses, verdicts
 from scheduler.gang.preemption import eviction_offers
 from scheduler.lifecycle import context, cooldowns, tracked_gangs
 from scheduler.lifecycle.holds import stale_gangs
@@ -48,6 +50,20 @@ class Reporter:
     epoch_s: float
     answers: dict[str, reservation_answer.Answer] = field(default_factory=dict, init=False)
     idle: dict[str, tuple[snapshots.Grant, ...]] = field(default_factory=dict, init=False)
+    _verdicts: verdicts.Verdicts = field(default_factory=verdicts.Verdicts, init=False)
+
+    def verdict(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> verdicts.Verdict:
+        """Return what users are told about a gang that the decision machine has refused."""
+        entry = self.ctx.machine.queue.waiting.get(refusal.gang)
+        if (asked := entry.gang if entry else gang.workload.gang) is None:
+            return verdicts.Verdict(refusal)
+        return self._verdicts.of(self.ctx.machine, asked, refusal, bool(self.ctx.cache.admission.autoscaler))
+
+    def as_reported(self, decisions: Iterable[effects.Effect]) -> list[effects.Effect]:
+        """Return the decisions of an event with the reasons that users are told, for history, traces and metrics."""
+        machine, autoscaled = self.ctx.machine, bool(self.ctx.cache.admission.autoscaler)
+        self._verdicts.drop_outdated(machine)
+        return [self._verdicts.of_effect(machine, each, autoscaled) for each in decisions]
 
     def report_ungated(self, gang: tracked_gangs.TrackedGang) -> None:
         """Report that all pods of the gang were ungated. No Event is recorded if the gang has only shrunk."""
@@ -118,13 +134,17 @@ class Reporter:
 
     def _circumstances(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> waits.Wait:
         is_short = gang.plan is not None and gang.count_ranked(gang.workload) < gang.workload.needed
+        verdict = self.verdict(gang, refusal)
         return waits.Wait(
             cache=self.ctx.cache,
             machine=self.ctx.machine,
             compiled=self.ctx.compiled,
             objects=self.ctx.view.objects,
             workload=gang.workload,
-            refusal=refusal,
+            refusal=verdict.refusal,
+            remedies=verdict.remedies,
+            further=verdict.further,
+            loans=verdict.loans,
             planned=gang.plan is not None,
             for_kueue=bool(gang.reserver),
             avoids_nodes=bool(gang.status.avoided),

@@ -44,7 +44,8 @@ def families(
     yield gauge(
         "muster_gangs", "Gangs by state: New, Waiting, Reserved, Allocating, Running or Rejected.", ["state"], rows
     )
-    yield from _waiting(core.queue.waiting.values(), called, now)
+    reported = {gang.key: gang.status.about.reason for gang in tracked}
+    yield from _waiting(core.queue.waiting.values(), reported, called, now)
     withheld = Counter(each.withheld.reason for each in tracked if each.withheld and each.plan is None)
     yield gauge(
         "muster_withheld_gangs",
@@ -58,11 +59,19 @@ def families(
     yield from _borrowing(core, called, now)
 
 
-def _waiting(entries: Iterable[queues.Waiting], called: Mapping[str, str], now: float) -> Iterator[metrics_core.Metric]:
+def _waiting(
+    entries: Iterable[queues.Waiting],
+    reported: Mapping[str, reasons.Reason | None],
+    called: Mapping[str, str],
+    now: float,
+) -> Iterator[metrics_core.Metric]:
     counts: Counter[tuple[str, str]] = Counter()
     oldest: dict[str, float] = {}
     for entry in entries:
-        tenant, reason = called[entry.gang.tenant], entry.reported_reason or reasons.Reason.QUEUED
+        tenant, reason = (
+            called[entry.gang.tenant],
+            reported.get(entry.gang.name) or entry.reported_reason or reasons.Reason.QUEUED,
+        )
         counts[reason.value, tenant] += 1
         oldest[tenant] = max(oldest.get(tenant, 0.0), now - entry.since)
     rows = ((*labels, count) for labels, count in sorted(counts.items()))

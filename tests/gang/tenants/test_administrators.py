@@ -7,7 +7,8 @@ from types import SimpleNamespace
 from hypothesis import given, settings, strategies
 
 from scheduler.gang import effects, events
-from scheduler.messages import eviction_advice, quota_advice, unavailable_nodes
+from scheduler.gang.diagnosis import verdicts
+from scheduler.messages import eviction_advice, unavailable_nodes
 from scheduler.model.advance_reservations import AdvanceReservation
 from scheduler.model.time_limits import TimeLimits
 from scheduler.workloads import outlines
@@ -155,6 +156,14 @@ def test_a_wait_names_all_that_blocks_it(users, capped, with_minimum, parent_of_
         cooldown_end=lambda other: math.inf if running[other][2] == "cooldown" else 0,
         epoch_s=0,
     )
-    finders = eviction_advice.not_preempted, quota_advice.further_limits, unavailable_nodes.booked
-    facts = repr([*wait.refusal.causes, *(cause for find in finders for cause in find(wait))])
+    finders = eviction_advice.not_preempted, unavailable_nodes.booked
+    verdict = verdicts.check(days.machine, wait.workload.gang, wait.refusal)
+    limits = (each for each in verdict.further if each.reason == "OverLimit")
+    facts = repr(
+        [
+            *wait.refusal.causes,
+            *(each.fact("tenant") for each in limits),
+            *(cause for find in finders for cause in find(wait)),
+        ]
+    )
     assert {each for each in (*running, "window", *capped) if repr(each) in facts} == blockers

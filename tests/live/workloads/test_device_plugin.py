@@ -81,7 +81,7 @@ async def test_no_half_gang_stays_when_another_pod_is_bound_first(team: teams.Te
     finally:
         team.site.schedule()
     note = await team.event_note("Job/train", "GangNotBound")
-    assert f"first ({team.name}/other)" in note and "all 4 pods are deleted" in note
+    assert f"first ({team.name}/other)" in note and "All 4 pods are deleted" in note
     await states(team, "train", ["gated"] * 4)
     await team.delete("v1", "pods", "other")
     await states(team, "train", ["bound"] * 4)

@@ -92,9 +92,8 @@ def test_a_job_keeps_the_retries_for_a_crash_of_all_its_pods(retries, ignores, t
 @pytest.mark.proof
 def test_the_event_of_a_move_says_why_and_where():
     started, [message] = play(move)
-    assert started and "it is moved so that another gang fits" in message
-    assert "cheapest" not in message, "the job that has not opted in is smaller and younger"
-    assert message.endswith("; it restarts on a1; evicted for gang default/job-large of tenant default")
+    assert started and "is moved to free its nodes for Job default/large" in message
+    assert message.endswith(" restarts on a1.")
 
 
 @pytest.mark.proof

@@ -55,7 +55,7 @@ def test_a_borrower_with_every_protection_is_evicted_and_told_for_whom(tmp_path,
         assert [pod["metadata"].get("deletionGracePeriodSeconds") for pod in cluster.pods("stays")] == [600, 600]
         await asyncio.sleep(30)
         assert scenarios.running(cluster) == {"train"}
-        assert "for gang default/job-train of tenant owner" in scenarios.last_event(cluster, "stays", "GangEvicted")
+        assert "evicted for Job default/train" in scenarios.last_event(cluster, "stays", "GangEvicted")
 
     monkeypatch.setattr(live, "pod", protected)
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt=preempt)
@@ -150,8 +150,8 @@ def test_statuses_and_tools_leave_out_no_cause(tmp_path, monkeypatch):
         cluster.patch("jobs.batch", "labelled", {"metadata": {"labels": {names.TENANT: "guest"}}})
         await asyncio.sleep(20)
         assert "minimum runtime: Job default/background" in scenarios.message(cluster, "job-urgent")
-        for words in ("8 of at most 8 GPUs", "Reservation pdu"):
-            assert words in scenarios.further(cluster, "job-urgent")
+        assert "8 of at most 8 GPUs" in scenarios.message(cluster, "job-urgent")
+        assert "Reservation pdu" in scenarios.further(cluster, "job-urgent")
         assert "no Tenant guest lists the namespace" in scenarios.message(cluster, "job-labelled")
 
         loop = cluster.home.scheduler.loop
@@ -160,7 +160,7 @@ def test_statuses_and_tools_leave_out_no_cause(tmp_path, monkeypatch):
         for counts in (top.devices, top.nodes[1], explain_fleet.topology(explainer, "", 1).domains[0]):
             assert (counts.free, counts.in_maintenance) == (0, 8)
         assert {each.tenant: each.gpu_milli for each in top.tenants} == {"default": 8000, "org": 8000}
-        for job, words in (("huge", "waiting does not help"), ("labelled", "wait for one of its gangs")):
+        for job, words in (("huge", "waiting does not help"), ("labelled", "without: default/job-background")):
             assert words in gang_capacity.find_capacity(explainer, "default", "job", job)().text
         policy = scoring.KIND.read_object("p", {"appliesTo": {"tenants": ["guest", "geust"]}})
         assert scoring.admit(loop, "p", policy) == ["there is no Tenant geust; check spec.appliesTo.tenants"]

@@ -51,4 +51,4 @@ async def test_the_younger_gang_leaves_whichever_has_saved(tmp_path: Path, saved
         await home.create(high)
         await home.bound("high")
         assert set(await home.pods()) == {"a", "high"}
-        await says(home, "GangEvicted", "since its last checkpoint")
+        await says(home, "GangEvicted", "It loses up to")

@@ -180,7 +180,7 @@ def test_a_borrower_and_a_less_important_gang_of_the_owner_leave_together(live: 
         await submit(cluster, Gang("borrower", "job", 1, 8, 0, "b"), Gang("low", "job", 1, 8, 0, "a"))
         await submit(cluster, Gang("high", "job", 2, 8, 9, "a"))
         assert running(cluster) == {"high": 2}
-        assert "higher-priority" in evictions(cluster)["low"] and "borrowed" in evictions(cluster)["borrower"]
+        assert "lower priority" in evictions(cluster)["low"] and "borrowed" in evictions(cluster)["borrower"]
 
     live(play, 2, {"a": (24, 0), "b": (0, 8)})
 
@@ -246,7 +246,7 @@ def test_evicted_pods_that_nobody_makes_anew_are_promised_no_successor_and_no_st
             await asyncio.sleep(120)
             about = (event for event in cluster.of("events") if "low" in event["involvedObject"]["name"])
             said = " ".join(event["message"] for event in about)
-            assert "preempted by a higher-priority gang" in said
+            assert "because it has a lower priority" in said
             assert "starts in" not in said
             assert "successor" not in said
 

@@ -39,7 +39,7 @@ async def contest(cluster, kind="bare"):
 def test_all_pods_get_notice_and_a_checkpoint_ends_it(tmp_path, monkeypatch, failover):
     async def play(cluster):
         due = await contest(cluster, "job")
-        assert "eviction in 5m (PreemptedByPriority) for gang" in scenarios.last_event(cluster, "low", "EvictionNotice")
+        assert "Job default/low will be evicted in 5m for Job" in scenarios.last_event(cluster, "low", "EvictionNotice")
         assert f"the notice ends for Job default/low at {due}" in scenarios.message(cluster, "job-high")
         if failover:
             await cluster.home.stop()

@@ -32,9 +32,7 @@ def test_a_job_is_stopped_at_its_limit_and_stays_so_under_the_next_leader(tmp_pa
         assert scenarios.count_running(cluster, "train") == 2
         await asyncio.sleep(60)
         assert scenarios.count_running(cluster, "train") == 0
-        assert "its time limit of 5m; Job default/train does not start" in scenarios.last_event(
-            cluster, "train", "GangEvicted"
-        )
+        assert "its time limit of 5m. It does not start" in scenarios.last_event(cluster, "train", "GangEvicted")
 
         await cluster.restart()
         await asyncio.sleep(200)

@@ -11,7 +11,7 @@ import pytest
 from scheduler.common.apiserver import paths
 from scheduler.gang import effects, events, queue_config
 from scheduler.gang.capacity import cluster_capacity
-from scheduler.gang.diagnosis import diagnoses
+from scheduler.gang.diagnosis import diagnoses, verdicts
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.lifecycle.views.capacity import node_demand
 from scheduler.messages import gang_messages, refusal_messages
@@ -676,12 +676,15 @@ def test_no_quota_is_promised_to_a_gang_that_no_node_would_take() -> None:
     machine.handle(events.GangSubmitted(runs), 0)
     machine.handle(events.GangSubmitted(gangs.closed_to(replace(runs, name="waits"), NAMES, runs.roles[0].name)), 0)
     machine.handle(events.GangSubmitted(replace(runs, name="late")), 20)
-    refusal = diagnoses.why(machine, "waits")
-    assert refusal and refusal.reason is reasons.Reason.QUOTA and "waits" not in machine.reservations.of(Purpose.QUOTA)
+    refusal, late = (
+        verdicts.check(machine, machine.queue.waiting[name].gang, diagnoses.why(machine, name)).refusal
+        for name in ("waits", "late")
+    )
+    assert refusal.reason is reasons.Reason.QUOTA and "waits" not in machine.reservations.of(Purpose.QUOTA)
     assert "quota alone would not help" in refusal_messages.detail(
         refusal
     ) and "is reserved" not in refusal_messages.detail(refusal)
-    assert "would not help" not in refusal_messages.summary(diagnoses.why(machine, "late"))
+    assert "would not help" not in refusal_messages.summary(late)
 
 
 def test_kept_nodes_are_not_promised_before_more_important_gangs() -> None:

@@ -66,7 +66,7 @@ def test_each_remedy_leads_to_the_next_cause(run):
         cluster.create(TENANTS, {"metadata": {"name": "default"}, "spec": quota})
         await submit(cluster, "first", 1, 4)
         await submit(cluster, "train", 2)
-        await reads(cluster, "the quota of tenant default lacks 4 GPUs", "raise the quota")
+        await reads(cluster, "already uses 4 of at most 16 GPUs", "raise that limit by 4 GPUs")
         cluster.taint(N0, mock_clusters.CORDONED, True)
         cluster.taint(N1, TAINT, True)
         cluster.patch(TENANTS, "default", {"spec": {"quotas": [{"nominal": 24}]}})
@@ -122,7 +122,7 @@ def test_a_higher_priority_passes_the_gang_ahead(run, queue, cause):
         await submit(cluster, "large", 2)
         await asyncio.sleep(65)
         await submit(cluster, "train", 1)
-        await reads(cluster, f"{cause} Job default/large", "a higher priority")
+        await reads(cluster, f"{cause} Job default/large", "kubectl muster priority")
         [free] = explain_fleet.top(explainer(cluster), 0).free_gpus
         assert free.gpus == 8 and "for Job default/large" in free.text and (queue == "fifo" or free.until)
         await submit(cluster, "urgent", 1, priority=10)
@@ -212,6 +212,6 @@ def test_a_lending_limit_decides_only_if_it_withholds_enough(run):
             ("Quota", 4)
         ]
         await submit(cluster, "train", 1)
-        await reads(cluster, "it needs 8 GPUs, and the cluster has 4 free", "wait for running workloads")
+        await reads(cluster, "tenant other does not lend 4 of the free GPUs", "wait for running workloads")
 
     run(play)

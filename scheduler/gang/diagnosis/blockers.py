@@ -1,0 +1,120 @@
+"""Finds the running gangs whose end gives a gang both its quota and its capacity."""
+
+import bisect
+import math
+from collections.abc import Container, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import NamedTuple
+
+from scheduler.gang import state_views
+from scheduler.gang.constraints import followed_gangs, separate_roles
+from scheduler.gang.queries import exclusions, gang_times, placing
+from scheduler.gang.reservations import node_choice
+from scheduler.model import gangs
+from scheduler.placement import engine, placements
+from scheduler.snapshot import snapshots
+
+TRIALS = 200
+"""The most attempts to spare gangs. After them the result still suffices, but may name more gangs than it needs."""
+
+
+class Holder(NamedTuple):
+    """A running gang as it is charged, with what its end frees, and when that was expected at its start."""
+
+    gang: gangs.Gang
+    grants: tuple[snapshots.Grant, ...]
+    ends_at: float = math.inf
+
+
+class Blockers(NamedTuple):
+    """The gangs that have to end, and where the blocked gang then fits."""
+
+    holders: tuple[Holder, ...]
+    placement: placements.Placement
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return tuple(each.gang.name for each in self.holders)
+
+
+def find(state: state_views.StateView, gang: gangs.Gang, among: Container[str] | None = None) -> Blockers | None:
+    """Return gangs whose end lets `gang` fit, of which none can be spared. None if no end is needed, or none helps.
+
+    Gangs of a lower priority are preferred, and then those that are expected to end first.
+    """
+
+    def order(each: Holder) -> tuple[object, ...]:
+        other = each.gang
+        priority = min(other.priority, gang.priority) if other.preemptible else gang.priority
+        return priority, other.serves, each.ends_at, other.gpus, other.name
+
+    running = sorted((_holders(state, among)), key=order)
+    trial = Trial(state, gang, on_one_model=True)
+    if trial.without(running) is None:
+        trial = replace(trial, on_one_model=False)
+        if trial.without(running) is None:
+            return None
+    count = bisect.bisect_left(range(len(running)), True, key=lambda first: bool(trial.without(running[:first])))
+    found = trial.without(running[:count]) if count else None
+    return found and _fewest(trial, found)
+
+
+@dataclass
+class Trial:
+    """Checks a gang against the quotas and the nodes as they would be after the end of other gangs."""
+
+    state: state_views.StateView
+    gang: gangs.Gang
+    on_one_model: bool = False
+
+    @cached_property
+    def _reserved(self) -> frozenset[str]:
+        entry = self.state.queue.waiting.get(self.gang.name)
+        return exclusions.against(self.state, self.gang, entry.key if entry else None).nodes
+
+    def without(self, gone: Sequence[Holder]) -> Blockers | None:
+        """Return `gone` with the gang's placement if their end suffices, else None."""
+        state, ledger, names = self.state, self.state.ledger.trial(), {each.gang.name for each in gone}
+        for each in gone if ledger.quotas else ():
+            ledger.charge(each.gang, -1)
+        if not ledger.allows(self.gang):
+            return None
+        asked = placing.restricted_request(state, ledger.startable(self.gang), gone=names)
+        asked = gangs.closed_to(asked, self._reserved)
+        if self.gang.minimum == self.gang.size:
+            asked = followed_gangs.with_followers(asked, state.scoring.topology)
+        free = state.capacity.open_soon(self.gang, [grant for each in gone for grant in each.grants])
+        if not engine.fits(free, asked, state.scoring, state.tiers):
+            return None
+        search, staying = state.search.on(free), [each for each in state.held if each.gang.name not in names]
+        answer = placing.on_one_model(state, asked, lambda way: separate_roles.place(search, way, staying))
+        if not isinstance(answer, placements.Placement):
+            return None
+        return None if self.on_one_model and placing.unwanted_models(state, answer) else Blockers(tuple(gone), answer)
+
+
+def _holders(state: state_views.StateView, among: Container[str] | None) -> Iterator[Holder]:
+    for each in (each for each in state.held if among is None or each.gang.name in among):
+        yield Holder(each.counted(), each.placement.grants, each.started_at + gang_times.left_s(state, each.gang, 0.0))
+    taken = {gang.name: grants for gang, grants in node_choice.hidden_grants(state)}
+    for name, hidden in state.records.hidden.items():
+        if among is None or name in among:
+            yield Holder(hidden.gang, taken.get(name, ()))
+
+
+def _fewest(trial: Trial, found: Blockers) -> Blockers:
+    """Spare as many gangs as possible, at first all those on other nodes, and then in ever smaller groups."""
+    nodes = set(found.placement.nodes)
+    there = {each.gang.name for each in found.holders if any(grant.node in nodes for grant in each.grants)}
+    groups = [[name for name in found.names if (name in there) is is_there] for is_there in (True, False)]
+    for _ in range(TRIALS):
+        if not groups:
+            break
+        spared = set(group := groups.pop())
+        rest = [each for each in found.holders if each.gang.name not in spared]
+        if group and rest and (fewer := trial.without(rest)):
+            found = fewer
+        elif len(group) > 1:
+            groups += group[: len(group) // 2], group[len(group) // 2 :]
+    return found

@@ -1,0 +1,91 @@
+"""Message templates for the causes and remedies of a `Verdict`."""
+
+from collections.abc import Sequence
+
+from scheduler.messages import wording
+from scheduler.model import devices
+from scheduler.model.causes import Cause
+from scheduler.model.reasons import counted, some
+
+NAMED = 2
+"""The maximum number of tenants or workloads listed in a message."""
+
+COMPLETE = frozenset({"OverLimit", "SharedLimit", "NotLentBy"})
+"""The causes that include what the gang lacks."""
+
+FOR_ADMINISTRATORS = frozenset({"RaiseLimit", "RaiseQuota", "Lend", "EnablePreemption"})
+
+
+def remedies(alternatives: Sequence[Cause]) -> str:
+    """Format what the gang's user can do, and then what an administrator can."""
+    own = [wording.describe([each]) for each in alternatives if each.reason not in FOR_ADMINISTRATORS]
+    theirs = " or ".join(wording.describe([each]) for each in alternatives if each.reason in FOR_ADMINISTRATORS)
+    return ", or ".join([*own, f"have an administrator {theirs}"] if theirs else own)
+
+
+def _number(milli: int) -> str:
+    return f"{milli / devices.WHOLE_GPU_MILLI:g}"
+
+
+def _gpus(milli: int, model: str = "") -> str:
+    return f"{_number(milli)} {model and f'{model} '}GPU{'s' * (milli != devices.WHOLE_GPU_MILLI)}"
+
+
+def _tenants(names: Sequence[str]) -> str:
+    return f"tenant{'s' * (len(names) > 1)} {some(names, NAMED)}"
+
+
+def _do_not_lend(names: Sequence[str]) -> str:
+    return f"{_tenants(names)} {'do' if names[1:] else 'does'} not lend"
+
+
+def _over_limit(tenant: str, child: str, model: str, used: int, most: int, need: int) -> str:
+    who = f"tenant {tenant}, to which {child} belongs," if child else f"tenant {tenant}"
+    uses = f"already uses {_number(used)} of" if used else "may use"
+    return f"it needs {_gpus(need, model)}, and {who} {uses} at most {_gpus(most, model)}"
+
+
+def _not_lent(tenants: Sequence[str], model: str, need: int, left: int, ever: bool) -> str:
+    gets = f"can get only {_number(left)}" if left else "can get none"
+    when = " even in an empty cluster" * ever
+    return (
+        f"it needs {_gpus(need, model)} and {gets}{when}, "
+        f"because {_do_not_lend(tenants)} {'their' if tenants[1:] else 'its'} unused quota"
+    )
+
+
+def _must_borrow(tenant: str, used: int, nominal: int, need: int, gangs: Sequence[str]) -> str:
+    if not used:
+        return (
+            f"it has to borrow, because it needs {_gpus(need)} and the quota of tenant {tenant} is {_number(nominal)}"
+        )
+    holders = f" for {some(gangs, NAMED)}" if gangs else ""
+    return (
+        f"it has to borrow, because tenant {tenant} has a quota of {_gpus(nominal)} and uses {_number(used)}{holders}"
+    )
+
+
+wording.define(
+    ", ",
+    OverLimit=_over_limit,
+    SharedLimit=lambda tenant, causes: f"{wording.describe(causes)}, although {tenant} itself has enough quota",
+    HeldBy=lambda gangs: f"for {some(gangs, NAMED)}",
+    NotLentBy=_not_lent,
+    FreeButNotLent=lambda gpus, tenants: f"{_do_not_lend(tenants)} {gpus} of the free GPUs",
+)
+
+wording.define(
+    MustBorrow=_must_borrow,
+    QuotaLent=lambda tenant, borrowers: (
+        f"tenant {tenant} has the quota for it, but {_tenants(borrowers)} {'have' if borrowers[1:] else 'has'} "
+        "borrowed GPUs"
+    ),
+    QuotaAndCapacity="more quota alone would not start it: it does not fit on the free capacity either",
+    WaitForEnds="wait for running workloads to end",
+    WaitForGangs=lambda gangs: f"wait for {some(gangs, NAMED)} to end",
+    RequestLess="request less",
+    RaiseQuota="raise the quota",
+    RaiseLimit=lambda tenant, model, gpus: f"raise that limit by {counted(gpus, f'{model} GPU' if model else 'GPU')}",
+    Lend=lambda tenants: f"raise the lendingLimit of {some(tenants, NAMED)}",
+    EnablePreemption="enable preemption (--preempt execute)",
+)

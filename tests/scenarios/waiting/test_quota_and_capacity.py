@@ -1,0 +1,110 @@
+"""On the cluster of the guide for 16 nodes, messages do not mix up quota and capacity."""
+
+import time
+from dataclasses import replace
+from unittest import mock
+
+import pytest
+
+from scheduler.common.apiserver import timestamps
+from scheduler.explain import explain_gangs, history
+from scheduler.explain.console import gang_capacity
+from scheduler.gang import effects
+from scheduler.messages import eviction_messages, workload_names
+from scheduler.model import names
+from scheduler.model.causes import Cause
+from scheduler.service.metrics import tenants
+from tests.scenarios.preemption import team_sites
+from tests.support import invariants, scenarios
+
+pytestmark = [pytest.mark.slow, pytest.mark.regression]
+
+
+def reads(teams, job, reason, *phrases):
+    """Check that status, Event, metric, explain and console agree, and return the blockers."""
+    cluster, loop = teams.cluster, teams.cluster.home.scheduler.loop
+    message = scenarios.message(cluster, f"job-{job}")
+    assert invariants.records(cluster)[f"job-{job}"][1] == reason and all(each in message for each in phrases), message
+    assert (scenarios.last_event(cluster, job) or scenarios.last_event(cluster, job, "GangRejected")).startswith(reason)
+    explainer = explain_gangs.Explain(loop, "test", history.History(), mock.Mock())
+    answer = explainer.gang("default", "job", job)()
+    assert answer.refusal.reason == reason
+    samples = (each for family in tenants.families(loop.machine, loop.tracked.values(), 0) for each in family.samples)
+    assert answer.refusal.permanent or {"reason": reason, "tenant": answer.gang.tenant} in [
+        each.labels for each in samples
+    ]
+    clearing = gang_capacity.find_capacity(explainer, "default", "job", job)().clearing
+    assert answer.blockers == [each.gang for each in (clearing.gangs if clearing else ())]
+    return [each.removeprefix("default/job-") for each in answer.blockers]
+
+
+def test_a_full_cluster():
+    async def play(teams):
+        await teams.usual_day()
+        await teams.submit("finetune", "sweep")
+        uses = "quota of 48 GPUs and uses 48 for Job default/pretrain"
+        assert len(reads(teams, "sweep", "InsufficientGPUs", "lacks 36 GPUs", "does not lend 7 of", uses)) == 1
+        await teams.job("huge", "vision", 20)
+        assert not reads(teams, "huge", "GangLargerThanCluster", "lacks 32 GPUs", "add nodes")
+        await teams.job("second", "notebooks", 1)
+        assert reads(teams, "second", "TenantQuotaExceeded", "uses 1 of at most 8", "by 1 GPU") == ["notebook"]
+
+        await teams.submit("eval")
+        await teams.job("small", "vision", 1, 4, annotations={names.EXPECTED_S: "soon"})
+        assert "'soon' is not valid" in scenarios.last_event(teams.cluster, "small", "AnnotationNotRead")
+        assert reads(teams, "small", "TenantQuotaExceeded", "raise the lendingLimit of notebooks") == ["eval"]
+        # It would fit on the notebook's node, but what a notebook frees is not lent.
+        await teams.job("node", "vision", 1, 8, team_sites.LOW)
+        assert reads(teams, "node", "InsufficientGPUs") in (["eval"], ["pretrain"], ["finetune"])
+
+    team_sites.run(play)
+
+
+@pytest.mark.parametrize("is_booked", [True, False])
+def test_an_owner_learns_which_nodes_are_out_of_service(is_booked):
+    async def play(teams):
+        await teams.usual_day()
+        await teams.job("loan", "vision", 3)
+        if is_booked:
+            spec = {"start": timestamps.timestamp(time.time()), "duration": "4h", "maintenance": True}
+            spec["domains"] = sorted(teams.site.idle_nodes())[2:]
+            teams.cluster.create("reservations.muster.dev", {"metadata": {"name": "pdu"}, "spec": spec})
+        else:
+            teams.leave_idle(2)
+        await teams.site.wait(4)
+        await teams.submit("finetune")
+        reads(teams, "finetune", "InsufficientGPUs", "for maintenance until" if is_booked else "kubectl uncordon")
+
+    team_sites.run(play)
+
+
+def test_without_preemption_a_team_learns_what_stands_between_it_and_its_quota():
+    async def play(teams):
+        await teams.usual_day()
+        await teams.submit("ablation", "check", "finetune")
+        assert reads(teams, "finetune", "InsufficientGPUs", "uses 1 for Job default/check") == ["ablation"]
+        await teams.job("within", "speech", 5)
+        reads(teams, "within", "InsufficientGPUs", "tenant vision has borrowed", "--preempt execute")
+
+    team_sites.run(play, preempt="never")
+
+
+def test_an_eviction_names_the_workload_and_of_another_team_only_the_tenant():
+    async def play(teams):
+        await teams.job("loan", "vision", 1)
+        await teams.job("owner", "speech", 1)
+        first, second = scenarios.last_event(teams.cluster, "loan", "GangEvicted").split(". ")
+        assert first.startswith("Job default/loan is evicted for Job default/owner, because it ran on borrowed GPUs")
+        assert second.endswith("queued again.")
+
+        loan, owner = (teams.cluster.home.scheduler.loop.tracked[f"default/job-{name}"] for name in ("loan", "owner"))
+        elsewhere = replace(owner.workload, identity=replace(owner.workload.identity, namespace="speech"))
+        lookup, by = {"speech/job-owner": elsewhere}.get, effects.Claimant("speech/job-owner", "speech")
+        for reason in effects.Eviction:
+            facts = eviction_messages.EvictionFacts(loan, reason, by=by, lookup=lookup)
+            for text in (eviction_messages.of_gang(facts), eviction_messages.of_notice(facts, 60)):
+                assert text.startswith("Job default/loan ") and text.count(". ") == 1 and "speech/" not in text
+        behind = workload_names.in_cause(Cause.of("Behind", gang=by.gang), lookup, loan.workload)
+        assert behind.fact("gang") == "a workload of tenant speech"
+
+    team_sites.run(play, nodes=1, vision=0, speech=8)
