@@ -14,7 +14,7 @@ from tests.support import custom_resources, fake_kueue, live, operator_manifests
 
 pytestmark = pytest.mark.slow
 OVERRIDES, STOPS = "priorityoverrides.muster.dev", "queuestops.muster.dev"
-LEADERS = pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.proof)])
+LEADERS = pytest.mark.parametrize("restarts", [pytest.param(False, marks=pytest.mark.long), True])
 
 
 async def use(site, control, *arguments, restarts=False):
@@ -83,6 +83,7 @@ def test_a_long_hold_stores_no_old_position(restarts, monkeypatch):
 
 
 @pytest.mark.parametrize("pods", [2, 3], ids=["starving", "a node is missing"])
+@pytest.mark.long
 def test_a_held_gang_reserves_and_requests_nothing(pods):
     def reasons(site):
         return {each["reason"] for pod in site.cluster.pods("large") for each in pod["status"]["conditions"]}
@@ -106,7 +107,6 @@ def test_a_held_gang_reserves_and_requests_nothing(pods):
     sites.run(play, "aa", patience_s=30)
 
 
-@pytest.mark.proof
 def test_a_stop_gives_no_gang_what_another_had_reserved():
     async def play(site):
         await site.train("first", 1, 8)
@@ -120,6 +120,7 @@ def test_a_stop_gives_no_gang_what_another_had_reserved():
 
 
 @pytest.mark.parametrize("control", [(controls.hold, "job/urgent"), (controls.stop, "", "")], ids=["hold", "stop"])
+@pytest.mark.long
 def test_nobody_is_evicted_for_a_withheld_gang_even_after_notice(control):
     async def play(site):
         await site.train("low", 1, 8, annotations={names.NOTICE_PERIOD: "60s"})
@@ -133,6 +134,7 @@ def test_nobody_is_evicted_for_a_withheld_gang_even_after_notice(control):
     sites.run(play, "a", preempt="execute")
 
 
+@pytest.mark.long
 def test_any_workload_can_be_held():
     def pod(site, name, **metadata):
         spec = operator_manifests.template(1, restartPolicy="Never")["spec"] | site.gates()
@@ -233,6 +235,7 @@ def test_a_stop_covers_descendants_and_ends_in_queue_order(restarts):
 
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("strategy", service_controllers.STRATEGIES)
+@pytest.mark.long
 def test_a_stop_leaves_what_runs_as_available_as_before(strategy, restarts):
     async def play(site, stops):
         chat, seen = await site.serve("chat", 1, 8, strategy=strategy), []
@@ -260,6 +263,7 @@ def test_a_stop_leaves_what_runs_as_available_as_before(strategy, restarts):
 
 
 @pytest.mark.parametrize("notes", [{}, {names.MIN_MEMBER: "1"}], ids=["independent pods", "elastic gang"])
+@pytest.mark.long
 def test_a_sweep_runs_out_under_a_stop(notes):
     async def play(site):
         first = await site.train("first", 1, 8)
