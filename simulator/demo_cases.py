@@ -144,8 +144,8 @@ DECLARED = replace(
 CASES = (RACKS, DECLARED, GENERATIONS, PLAIN)
 
 
-def measured(count: int, item: tuple[Case, str, int], stopped: workers.Stopped) -> float | None:
-    """Replay a case under a policy with a seed, and return its measure, or None if the replay was interrupted."""
+def measured(count: int, item: tuple[Case, str, int], stopped: workers.Stopped) -> dict[str, float] | None:
+    """Replay a case under a policy with a seed, and return its measures, or None if the replay was interrupted."""
     case, policy, seed = item
     outcome = scenario.run(case.scenario(count, case.policy(policy), seed), stopped=stopped, accounted=False).outcome
-    return None if outcome.partial else figures.measures(outcome)[case.measure]
+    return None if outcome.partial else figures.measures(outcome)

@@ -80,7 +80,7 @@ def command(out: Path, seeds: int, jobs: int, workers: workers.Processes, as_jso
         record = made.record(tuple(range(seeds)))
         result = results.of_comparison(comparison, record, [each.as_json() for each in partings])
         result["cases"] = [dataclasses.asdict(each) for each in answers]
-        sentences = [f"On {each.condition}, {each.result}" for each in answers]
+        sentences = [f"On {each.condition}, {each.result} {each.work}" for each in answers]
         opening = page.Opening(f"{basis} {CAUTION}", sentences, demo_answers.drawing(answers)) if answers else None
         folder = stack.enter_context(results.exchanging(out))
         parted, fleet = [each.sheets() for each in partings], fleet_sheets.sheets(made.fleet)
@@ -91,7 +91,7 @@ def command(out: Path, seeds: int, jobs: int, workers: workers.Processes, as_jso
         console.put_json(result)
     else:
         for each in answers:
-            click.echo(f"On {each.condition},\n   {each.result}")
+            click.echo(f"On {each.condition},\n   {each.result} {each.work}")
         click.echo(f"\n{CAUTION}\nreport: {out / 'report.html'}")
     replay.finish(comparison.partial, out if as_json or comparison.partial else None)
 
@@ -101,7 +101,7 @@ def _answers(
 ) -> list[demo_answers.Answer]:
     """Replay the cases beside the detailed one, and return the answers of all that were not interrupted."""
     sides, done = demo.POLICIES[:2], demo_cases.GENERATIONS
-    values = {(done, policy): detailed.values(policy, done.measure) for policy in sides}
+    values = {(done, policy): detailed.samples[policy] for policy in sides}
     items = list(itertools.product((case for case in demo_cases.CASES if case is not done), sides, detailed.seeds))
     measured = workers.answers(functools.partial(demo_cases.measured, jobs), items, processes, stopped)
     with replay.progress("further cases", "replays") as step:
@@ -109,7 +109,7 @@ def _answers(
             values.setdefault((case, policy), []).extend([] if value is None else [value])
             step(number, len(items))
     return [
-        demo_answers.Answer(case.name, case.condition, case.measure, *(values[case, policy] for policy in sides))
+        demo_answers.of(case.name, case.condition, case.measure, *(values[case, policy] for policy in sides))
         for case in demo_cases.CASES
         if all(len(values[case, policy]) == len(detailed.seeds) for policy in sides)
     ]

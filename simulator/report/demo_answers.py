@@ -2,7 +2,7 @@
 
 import math
 import statistics
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from simulator.report import figures, page, plots
@@ -14,13 +14,14 @@ SAME = 0.05
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """One measure of one case, in seconds for each seed."""
+    """One measure of one case, in seconds for each seed, and Muster's GPU-hours for the same work over Kueue's."""
 
     name: str
     condition: str
     measure: str
     muster: Sequence[float]
     kueue: Sequence[float]
+    gpu_hours_ratio: float = 1.0
 
     @property
     def ratio(self) -> float:
@@ -45,12 +46,26 @@ class Answer:
         size = f"{100 * abs(self.ratio - 1):.0f} % " if means[1] else ""
         return f"the mean {self.noun} is {size}{'shorter' if gains else 'longer'} ({both}){seeds}."
 
+    @property
+    def work(self) -> str:
+        """The sentence about GPU-hours."""
+        change = self.gpu_hours_ratio - 1
+        amount = f"{100 * abs(change):.0f} % {'fewer' if change < 0 else 'more'}"
+        return f"The work takes {amount if abs(change) > SAME else 'about as many'} GPU-hours."
+
+
+def of(name: str, condition: str, measure: str, *sides: Sequence[Mapping[str, float]]) -> Answer:
+    """Return the answer from each seed's measures under Muster and under Kueue."""
+    muster, kueue = ([seed[measure] for seed in side] for side in sides)
+    ours, theirs = (sum(seed[figures.GPU_HOURS] for seed in side) for side in sides)
+    return Answer(name, condition, measure, muster, kueue, ours / theirs)
+
 
 def drawing(answers: Sequence[Answer]) -> page.Drawing:
-    """Draw each case's measure in percent of Kueue's."""
+    """Draw each case's measure and GPU-hours in percent of Kueue's."""
     series = [
-        ("Muster", [100 * each.ratio for each in answers]),
-        ("Kueue", [100 if any(each.kueue) else math.nan for each in answers]),
+        ("mean time", [100 * each.ratio for each in answers]),
+        ("GPU-hours for the same work", [100 * each.gpu_hours_ratio for each in answers]),
     ]
-    svg = plots.bars("results", [f"{each.name}:\n{each.noun}" for each in answers], series, "% of Kueue's mean")
-    return page.Drawing("Muster beside Kueue (lower is better)", svg)
+    svg = plots.bars("results", [f"{each.name}:\n{each.noun}" for each in answers], series, "% of Kueue's")
+    return page.Drawing("Muster in percent of Kueue (below 100 is a gain)", svg)

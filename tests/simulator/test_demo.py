@@ -12,7 +12,7 @@ from benchmarks.queues import placement, waits
 from scheduler.model.machine_models import catalog
 from simulator import cli, demo, demo_cases
 from simulator.fleet import fleets
-from simulator.report import demo_answers
+from simulator.report import demo_answers, figures
 from simulator.trace import samples, synthetic
 
 
@@ -44,6 +44,12 @@ def test_the_words_follow_the_figures(muster, kueue, words) -> None:
     assert words in demo_answers.Answer("", "", demo_cases.WAIT, muster, kueue).result
 
 
+@pytest.mark.parametrize(("hours", "words"), [(80, "20 % fewer"), (98, "about as many"), (110, "10 % more")])
+def test_gpu_hours_are_compared_with_those_of_kueue(hours, words) -> None:
+    sides = ([{demo_cases.WAIT: 0, figures.GPU_HOURS: each}] for each in (hours, 100))
+    assert words in demo_answers.of("", "", demo_cases.WAIT, *sides).work
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("scheduler", [placement.MUSTER, placement.KUEUE])
 def test_the_cases_have_the_settings_of_the_benchmarks(scheduler) -> None:
@@ -66,8 +72,9 @@ def test_the_terminal_the_report_and_the_json_have_the_same_answers(tmp_path: Pa
     answers = re.findall('<p class="answer">(.*?)</p>', report[: report.index("<svg")].replace("\xa0", " "))
     assert len(answers) == 4 and report.index("<svg") < report.index("<h2") and len(printed.splitlines()) < 20
     for answer, case in zip(map(html.unescape, answers), result["cases"], strict=True):
-        assert answer in " ".join(printed.split()) and answer.endswith(demo_answers.Answer(**case).result)
-    assert result["cases"][0]["kueue"][1] == demo_cases.measured(30, (demo_cases.RACKS, "kueue", 1), lambda: False)
+        assert answer in " ".join(printed.split()) and demo_answers.Answer(**case).result in answer
+    again = demo_cases.measured(30, (demo_cases.RACKS, "kueue", 1), lambda: False)
+    assert result["cases"][0]["kueue"][1] == again[figures.COMPLETION]
     assert result["provenance"]["config"]["queue"] == "muster: quick, kueue: skip, dra-first-fit: skip"
     assert all((tmp_path / f"demo/{name}-jobs.csv").exists() for name in demo.POLICIES)
     for table in ("Jobs that changed", "First divergent decision", "<h2>Fleet</h2>", "makespan"):
