@@ -1,4 +1,8 @@
-"""Small versions of four benchmarks, on generated jobs. A test compares their settings with the benchmarks'."""
+"""Four small cases on generated jobs, which illustrate the benchmarks' results.
+
+So few jobs would not fill a cluster at the benchmarks' loads. Therefore the racks get only large jobs, and the equal nodes
+a burst of twice their capacity.
+"""
 
 import functools
 from collections.abc import Callable
@@ -18,7 +22,6 @@ from simulator.report import figures
 from simulator.trace import jobs, pods, samples, synthetic, workloads
 
 WAIT = "wait, mean (s)"
-LARGEST_GPUS = 64
 WRONG = 10.0
 """A declared run time is up to this many times too long or too short."""
 
@@ -37,11 +40,11 @@ def fleet_of(racks: Racks) -> fabrics.Fabric:
     return fabrics.from_paths(nodes, paths, ("rack",))
 
 
-def training(load: float, fleet: fabrics.Fabric, count: int, seed: int) -> jobs.Trace:
-    """Draw the benchmarks' generated jobs, without tenants, priorities or levels."""
+def training(load: float, gpus: range, fleet: fabrics.Fabric, count: int, seed: int) -> jobs.Trace:
+    """Draw the benchmarks' generated jobs of some sizes, without tenants, priorities or levels."""
     nodes = list(fleet.nodes())
     source = samples.benchmark(count, sum(len(node.gpus) for node in nodes), load)
-    classes = [each for each in source.spec.classes if each.gpus <= LARGEST_GPUS]
+    classes = [each for each in source.spec.classes if each.gpus in gpus]
     source = source.model_copy(update={"spec": source.spec.model_copy(update={"classes": classes})})
     drawn = synthetic.generate(source, np.random.default_rng(seed))
     shapes = [pods.training(each.gpus, pods.of_fleet(nodes)) for each in classes]
@@ -116,10 +119,10 @@ class Case:
 
 RACKS = Case(
     "NVL72 racks",
-    "4 NVL72 racks, if a split job runs 50 % longer and no job requires a rack",
+    "4 NVL72 racks with jobs of 8 to 64 GPUs, if a split job runs 50 % longer and none requires a rack",
     figures.COMPLETION,
     (("gb200-nvl72", catalog.TRAYS_PER_RACK),) * 4,
-    functools.partial(training, 0.7),
+    functools.partial(training, 0.7, range(8, 65)),
     real=scoring_policies.RunTime(crossing_percent={"rack": 50}),
 )
 GENERATIONS = Case(
@@ -133,13 +136,16 @@ GENERATIONS = Case(
 )
 PLAIN = Case(
     "nothing declared",
-    "16 equal nodes, if jobs declare nothing",
+    "16 equal nodes with a backlog of small jobs, if they declare nothing",
     WAIT,
     (("hgx-h100", 16),),
-    functools.partial(training, 0.85),
+    functools.partial(training, 2.0, range(1, 9)),
 )
 DECLARED = replace(
-    PLAIN, name="declared run times", condition="16 equal nodes, if jobs declare a rough run time", declared=True
+    PLAIN,
+    name="declared run times",
+    condition="16 equal nodes with a backlog of small jobs, if they declare a rough run time",
+    declared=True,
 )
 CASES = (RACKS, DECLARED, GENERATIONS, PLAIN)
 
