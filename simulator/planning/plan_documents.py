@@ -144,7 +144,11 @@ def read(path: Path) -> PlanSpec:
     ------
     PlanError
     """
-    spec = document.read(path, PlanError).check(Plan).spec
+    source = document.read(path, PlanError)
+    if isinstance(source.value, dict) and "kind" not in source.value:
+        remedy = "a plan has apiVersion: muster.dev/v1alpha1, kind: Plan, and its settings below spec"
+        raise source.fault(("kind",), document.MESSAGES["missing"], remedy=remedy)
+    spec = source.check(Plan).spec
     names = [case.name for case in spec.cases]
     twice = next((name for name in names if names.count(name) > 1), None)
     if twice is not None:
@@ -168,8 +172,11 @@ def _place(name: str, folder: Path) -> str:
 
 
 def is_plan(path: Path) -> bool:
-    """Return whether a file is a plan: it says so in its first lines."""
+    """Return whether a file is a plan: its first lines say so, or name a trace and no kind."""
     if path.suffix.lower() not in (".yaml", ".yml") or not path.is_file():
         return False
     with path.open("rb") as stream:
-        return re.search(rb'kind"?:\s*"?Plan\b', stream.read(4096)) is not None
+        head = stream.read(4096)
+    if kinds := re.findall(rb"""\bkind["']?:\s*["']?(\w+)""", head):
+        return b"plan" in map(bytes.lower, kinds)
+    return re.search(rb"""\btrace["']?:""", head) is not None

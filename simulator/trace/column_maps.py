@@ -37,8 +37,11 @@ FIELDS = {
 }
 """What a field is called in the tables of clusters, the surest names first."""
 
-UNIT = re.compile(rf"_(?:{'|'.join(cell_values.SPELLED.values())})$")
-"""Behind the name of a duration."""
+UNITS = {
+    **dict.fromkeys(("duration", "expected"), rf"_(?:{'|'.join(cell_values.SPELLED.values())})$"),
+    **dict.fromkeys(("submit", "eligible", "start", "end"), rf"_(?:{cell_values.SPELLED['ms']})$"),
+}
+"""The units in which the name of a field's column may end."""
 
 REQUIRED = (("name",), ("submit", "start"), ("duration", "end"), ("gpus", "gpus_per_pod"))
 """A table needs one of each; without a name jobs are numbered."""
@@ -71,14 +74,22 @@ def guess(header: Sequence[str], given: Mapping[str, str] | None = None) -> dict
     """
     chosen = dict(given or {})
     free = [field for field in reversed(header) if field not in chosen.values()]
-    by_name = {without_unit(field): field for field in free}
-    timed = {UNIT.sub("", name): field for name, field in by_name.items()}
     for field, names in FIELDS.items():
-        known = timed | by_name if field in ("duration", "expected") else by_name
-        column = next((known[name] for name in names.split() if name in known), None)
+        known = {_letters(re.sub(UNITS.get(field, ""), "", without_unit(_parted(each)))): each for each in free}
+        known |= {_letters(without_unit(each)): each for each in free}
+        column = next((known[name] for name in _letters(names).split() if name in known), None)
         if field not in chosen and column is not None and column not in chosen.values():
             chosen[field] = column
     return {field: chosen[field] for field in FIELDS if field in chosen}
+
+
+def _parted(name: str) -> str:
+    return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", name)
+
+
+def _letters(names: str) -> str:
+    """Join the words of each name, so that ``SubmitTime`` is ``submit_time``. ``start_s`` must not become ``starts``."""
+    return re.sub(r"_(?!s\b)", "", names)
 
 
 def missing(columns: Mapping[str, str]) -> str:

@@ -48,7 +48,7 @@ COMMENT = re.compile(r"\{\{-?\s*/\*"), re.compile(r"\*/\s*-?\}\}")
 """Begin and end of a comment of Helm's templates: all that some manifests have of a template."""
 
 JSON = re.compile(r"(?:\s*(?:#|//)[^\n]*\n)*\s*[\[{]")
-YAML = re.compile(r"""^(?:[ \t]*(?:- )?["']?apiVersion["']?|jobs)[ \t]*:""", re.M)
+YAML = re.compile(r"""^(?:[ \t]*(?:- )?["']?apiVersion["']?|(?:!!str )?jobs)[ \t]*:""", re.M)
 """A field that objects of Kubernetes have, or the records of ``sacct --yaml``."""
 
 HEADER = re.compile(r"""\b(?:apiVersion|kind)["']?\s*:\s*["']?([^\s"',}]+)""")
@@ -214,6 +214,7 @@ def parts(file: str, text: str, error: type[bad_input.BadInput]) -> Iterator[doc
         Of the class `error`.
     """
     text = _without_comments(re.sub(r"\r\n?", "\n", text))
+    text = re.sub(r"^%YAML .*", "", text, flags=re.M)  # It belongs to the document that follows it.
     start = 0
     for end in [match.start() for match in re.finditer(r"^---(?=\s|$)", text, re.M)] + [len(text)]:
         part = text[start:end]

@@ -30,6 +30,8 @@ TRAILING_ROWS = layouts.ROWS
 
 NAMELESS = "column without name "
 
+IN_MILLISECONDS = "write seconds; or, for milliseconds, end the name of each such column with _ms, as in submit_ms"
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Table:
@@ -170,7 +172,7 @@ class Table:
     def spans(self, field: str, high: float, default: float | None = None, unit_s: float = 1.0) -> NDArray[np.float64]:
         """Return a column of durations in seconds, given as numbers of `unit_s` seconds, or as 1-04:30:00 or 90 min."""
         self._cells(field, default is not None)
-        return self._bounded(field, self.spans_or_null(field, unit_s), 0, high, default)
+        return self._bounded(field, self.spans_or_null(field, unit_s), 0, high, default, IN_MILLISECONDS)
 
     def spans_or_null(
         self, field: str, unit_s: float = 1.0, parse: Callable[[str], float | None] = cell_values.span
@@ -185,12 +187,12 @@ class Table:
     def instants(self, field: str, high: float, default: float | None = None) -> NDArray[np.float64]:
         """Return a column of times in seconds, given as numbers (also Unix time in milliseconds) or as dates from 1970 on."""
         values, _ = self._moments(field, default is not None)
-        return self._bounded(field, values, 0, high, default)
+        return self._bounded(field, values, 0, high, default, IN_MILLISECONDS)
 
     def since(self, field: str, high: float) -> NDArray[np.float64]:
         """Return a column of times as `instants` does, but dates as seconds since the first of them."""
         values, dated = self._moments(field, False)
-        checked = self._bounded(field, values, 0, high, None)
+        checked = self._bounded(field, values, 0, high, None, IN_MILLISECONDS)
         if not dated:
             return checked
         begin = float(checked.min())
@@ -208,6 +210,8 @@ class Table:
                     int(cells.is_not_null().arg_max() or 0), field, "not a time", "write 2023-11-16 18:17:03"
                 )
             return moments, True
+        if cell_values.unit_of(field) == cell_values.UNITS_S["ms"]:
+            return values / 1000, False
         least = values.min()
         if (values.is_between(*cell_values.DAY_NUMBERS) | values.is_null()).all() and (values % 1 > 0).any():
             remedy = "these may be a spreadsheet's day numbers: give the column a date format"
@@ -251,12 +255,13 @@ class Table:
             raise self.error(error.row, field, "two readings", str(error)) from error
 
     def _bounded(
-        self, field: str, values: pl.Series, low: float, high: float, default: float | None
+        self, field: str, values: pl.Series, low: float, high: float, default: float | None, if_large: str = ""
     ) -> NDArray[np.float64]:
-        """Refuse values that are missing or outside of bounds."""
+        """Refuse values that are missing or outside of bounds. `if_large` is the remedy for those above."""
         outside = values.is_null() | values.is_nan() | (values < low) | (values > high)
         bad = self.frame[field].is_not_null() & outside.fill_null(True)
-        self.refuse(field, bad, f"not a number from {low:g} to {high:g}")
+        is_large = (values.is_finite() & (values > high)).any()
+        self.refuse(field, bad, f"not a number from {low:g} to {high:g}", if_large if is_large else "")
         return (values if default is None else values.fill_null(default)).to_numpy()
 
     def _cells(self, field: str, may_be_empty: bool) -> pl.Series:

@@ -60,7 +60,8 @@ def test_a_command_without_its_extra_reports_which_one_to_install(function, call
     done = subprocess.run([sys.executable, "-c", text, *arguments], capture_output=True, text=True, check=False)
     assert done.returncode == 3
     assert done.stderr == (
-        f"{program}: the package {package} is not installed; run: pip install 'muster-scheduler[{extra}]'\n"
+        f"{program}: the package {package} is not installed; "
+        f"in a clone of Muster, run: pip install '.[{extra}]', or pipx install --force '.[{extra}]'\n"
     )
 
 

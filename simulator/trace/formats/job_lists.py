@@ -16,6 +16,7 @@ UNEVEN_S = 60.0
 """A note says so if the times of a gang's pods differ by more than this on average."""
 
 NEVER_RAN = "never ran, as far as the file says"
+HELD = "held or not yet eligible, so they did not wait for GPUs"
 WITHOUT_GPUS = "had no GPUs"
 UNKNOWN_GPUS = "the cell for their GPUs is empty"
 WITHOUT_SUBMISSION = "the file does not say when they were submitted"
@@ -57,6 +58,8 @@ class JobList:
         The remedy if no job has GPUs.
     job_names : list of str
         What their submitters called the jobs, whereas `names` may be ids; "" where the file does not say.
+    blocked : list of str
+        Why no number of GPUs would start a job that waited; "" for the others.
     """
 
     names: list[str]
@@ -75,6 +78,7 @@ class JobList:
     waited_until_s: jobs.Floats | None = None
     without_gpus: str = ""
     job_names: list[str] = field(default_factory=list)
+    blocked: list[str] = field(default_factory=list)
 
 
 def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str) -> jobs.Trace:
@@ -87,19 +91,21 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
     """
     ran = np.nan_to_num(listed.duration_s) > 0
     submitted = np.isfinite(listed.submit_s)
-    waited = _waited_s(listed, ran)
+    waited, blocked = _waits(listed, ran)
     ran |= ~np.isnan(waited)
     kept = ran & (listed.gpus > 0) & submitted
     notes = [
         f"{int(count)} job{'s' * bool(count > 1)} left out: {why}"
         for count, why in (
-            ((~ran).sum(), NEVER_RAN),
+            ((~ran).sum() - len(blocked), NEVER_RAN),
             ((ran & (listed.gpus <= 0)).sum(), WITHOUT_GPUS),
             ((ran & np.isnan(listed.gpus)).sum(), UNKNOWN_GPUS),
             ((ran & (listed.gpus > 0) & ~submitted).sum(), WITHOUT_SUBMISSION),
         )
         if count
     ]
+    for why in dict.fromkeys(blocked.values()):
+        notes += caveats.note("job", f"left out: {why}", (listed.names[row] for row in blocked if blocked[row] == why))
     notes += listed.notes
     if not kept.any():
         notes += [listed.without_gpus] * bool(listed.without_gpus and not (listed.gpus > 0).any())
@@ -137,10 +143,10 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
     )
 
 
-def _waited_s(listed: JobList, ran: np.ndarray) -> jobs.Floats:
-    """Return the waits so far of the jobs that never ran, and NaN for those that were held or asked for no GPUs."""
+def _waits(listed: JobList, ran: np.ndarray) -> tuple[jobs.Floats, dict[int, str]]:
+    """Return the waits so far, NaN for jobs that did not wait for GPUs; and by row, what else blocked a job."""
     if listed.waited_until_s is None:
-        return np.full(len(ran), np.nan)
+        return np.full(len(ran), np.nan), {}
     until = np.where(ran | ~(listed.gpus > 0), np.nan, listed.waited_until_s)
     since, start = listed.submit_s, listed.submit_s if listed.start_s is None else listed.start_s
     # The start of a pending job may be a forecast, and its eligible time a begin time in the future.
@@ -148,7 +154,11 @@ def _waited_s(listed: JobList, ran: np.ndarray) -> jobs.Floats:
     if listed.eligible_s is not None:
         empty_is_held = np.isfinite(listed.eligible_s[ran]).all()
         since = np.maximum(since, listed.eligible_s) if empty_is_held else np.fmax(since, listed.eligible_s)
-    return backlogs.waited_s(since, until, now)
+    waiting = ~np.isnan(until) & np.isfinite(listed.submit_s)
+    blocked = dict.fromkeys(np.flatnonzero(waiting & ~(since <= np.minimum(until, now))).tolist(), HELD)
+    blocked |= {row: why for row, why in enumerate(listed.blocked) if why and waiting[row]}
+    until[list(blocked)] = np.nan
+    return backlogs.waited_s(since, until, now), blocked
 
 
 def shape(gpus: float, model: str, size: pods.PodSize, pod_gpus: float = 0) -> jobs.JobShape:

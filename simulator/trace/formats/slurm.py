@@ -19,7 +19,7 @@ from simulator.trace.formats import job_lists
 RESOURCES = ("alloctres", "reqtres", "allocgres", "reqgres")
 COMMAND = (
     "sacct --allusers --duplicates --parsable2"
-    " --format=JobID,Account,Submit,Eligible,Start,End,ElapsedRaw,Timelimit,State,AllocTRES,ReqTRES"
+    " --format=JobID,Account,Submit,Eligible,Start,End,ElapsedRaw,Timelimit,State,Reason,AllocTRES,ReqTRES"
 )
 WHOLE = f"{COMMAND} writes cells whole"
 HEAD = 50
@@ -49,8 +49,16 @@ CUT_TASKS = r"(,[\d-]*)?\.\.\."
 MOST_TASKS = 100_000
 
 PENDING, WITHDRAWN = r"(?i)^(pending|pd)$", r"(?i)^(cancelled|ca\b|deadline|dl$)"
-HELD = r"(?i)^(JobHeld|JobHold|Dependency|BeginTime|JobArrayTaskLimit)"
+HELD, DEFERRED = r"(?i)^job_?(held|hold|.requeued.in.held)", r"(?i)^(Dependency|BeginTime|JobArrayTaskLimit)"
 """The reasons of pending jobs that do not wait for resources."""
+
+REFUSED = (
+    r"(?i)^(PartitionTimeLimit|DependencyNever|BadConstraints|Invalid(Account|QOS)|(Account|QOS)NotAllowed|QOSMin"
+    r"|(QOS|Assoc)Max\w*Per(Job|Node))"
+)
+"""The reasons of jobs that would not start in an empty cluster of any size."""
+
+NO_REASONS = "waiting jobs may include some that are held or that Slurm would never start; add Reason to sacct --format"
 
 RUNNING = ("RUNNING", "SUSPENDED")
 NEVER = ("unknown", "none", "n/a", "", "invalid", "unlimited", "partition_limit", "partition limit")
@@ -160,11 +168,13 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
     running = int(_text(source, fields, "state").is_in(RUNNING).sum())
     if running:
         source.notes.append(job_lists.still_ran(running))
-    start = _moments(source, fields["start"]) if "start" in fields else None
+    earlier_s = _before_resizing_s(source, fields, jobid)
+    source.note(earlier_s > 0, "of resized jobs, counted from the change of size")
+    start = _moments(source, fields["start"]) + earlier_s if "start" in fields else None
     listed = job_lists.JobList(
         names=source.text(jobid).to_list(),
         submit_s=_moments(source, fields["submit"]),
-        duration_s=_duration(source, fields),
+        duration_s=_duration(source, fields) - earlier_s,
         gpus=np.array([each.number for each in had], dtype=np.int64),
         tenants=_text(source, fields, _plain(tenant) or ("account" if "account" in fields else "user")).to_list(),
         gpu_models=[each.model for each in had],
@@ -173,11 +183,15 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
         priority=_priorities(source, fields),
         eligible_s=_eligible(source, fields, start),
         start_s=start,
-        waited_until_s=np.where(throttled, np.nan, _waited_until(source, fields, start)),
+        waited_until_s=_waited_until(source, fields, start),
+        blocked=np.where(throttled, job_lists.HELD, _blocked(source, fields, jobid)).tolist(),
         without_gpus=UNTRACKED,
         job_names=source.text(fields["jobname"], "").to_list() if "jobname" in fields else [],
     )
-    return job_lists.trace(name, _whole(listed), size, source.sha256, source.file)
+    trace = job_lists.trace(name, _whole(listed), size, source.sha256, source.file)
+    if "reason" not in fields and trace.backlog().any():
+        source.notes.append(NO_REASONS)
+    return trace
 
 
 def _once(source: tables.Table, fields: dict[str, str], jobid: str) -> tuple[tables.Table, np.ndarray]:
@@ -199,7 +213,7 @@ def _once(source: tables.Table, fields: dict[str, str], jobid: str) -> tuple[tab
     if free:
         ids, running = source.text(jobid).to_list(), _text(source, fields, "state").is_in(RUNNING).to_numpy()
         waited = np.nan_to_num(_waited_until(source, fields, None))
-        waiting = np.flatnonzero(~running & ~(_duration(source, fields) > 0) & (waited > 0))
+        waiting = np.flatnonzero(~running & ~(_duration(source, fields) > 0) & (waited > 0) & (_blocked(source, fields, jobid) == ""))
         for row in (*np.flatnonzero(running), *waiting[np.argsort(-waited[waiting], kind="stable")]):
             if (array := ids[row].partition("_")[0]) in free:
                 free[array] -= 1
@@ -222,7 +236,20 @@ def _newest(source: tables.Table, fields: dict[str, str], jobid: str) -> tables.
     state, duration = _text(source, fields, "state"), _duration(source, fields)
     ended = np.where(state.is_in(RUNNING) | state.str.contains(PENDING), np.nan, np.nan_to_num(end))
     ids = source.text(jobid) + "@" + _text(source, fields, "cluster")
+    start = start + _before_resizing_s(source, fields, jobid)
     return repeats.runs_once(source, ids, submit, np.where(duration > 0, start, np.nan), ended, duration)
+
+
+def _before_resizing_s(source: tables.Table, fields: dict[str, str], jobid: str) -> jobs.Floats:
+    """Return how much of each record's run time belongs to an earlier size of its job.
+
+    A change of size adds a record that is submitted at that moment, and may keep the job's first start.
+    """
+    ids, resizing = source.text(jobid), _text(source, fields, "state").str.contains(r"(?i)^(resizing|rs)$")
+    if "start" not in fields or not resizing.any():
+        return np.zeros(len(source))
+    early_s = np.fmax(_moments(source, fields["submit"]) - _moments(source, fields["start"]), 0.0)
+    return np.where(ids.is_in(ids.filter(resizing).implode()), early_s, 0.0)
 
 
 def _waited_until(source: tables.Table, fields: dict[str, str], start: jobs.Floats | None) -> jobs.Floats:
@@ -233,10 +260,25 @@ def _waited_until(source: tables.Table, fields: dict[str, str], start: jobs.Floa
     pending, withdrawn = (state.str.contains(words).to_numpy() for words in (PENDING, WITHDRAWN))
     if "state" not in fields and "start" in fields:
         pending, withdrawn = np.isnan(start) & np.isnan(end), np.isnan(start)
-    until = np.where(pending, np.inf, np.where(withdrawn, end, np.nan))
-    if "eligible" in fields:  # It is surer than the reason, which stays in the record after a hold has ended.
-        return np.where(np.isnan(_moments(source, fields["eligible"])), np.nan, until)
-    return np.where(_text(source, fields, "reason").str.contains(HELD), np.nan, until)
+    return np.where(pending, np.inf, np.where(withdrawn, end, np.nan))
+
+
+def _blocked(source: tables.Table, fields: dict[str, str], jobid: str) -> np.ndarray:
+    """Return `JobList.blocked`.
+
+    A reason stays in the record after it has ceased to apply. An eligible time shows that a dependency has ended, and
+    a late one that a hold has. A requeued job gets a late one even while it is held.
+    """
+    reason = _text(source, fields, "reason")
+    held, deferred, refused = (reason.str.contains(words).to_numpy() for words in (HELD, DEFERRED, REFUSED))
+    if "eligible" in fields:
+        delay_s = _moments(source, fields["eligible"]) - _moments(source, fields["submit"])
+        released = (delay_s > 1) & source.text(jobid).is_unique().to_numpy()
+        held, deferred = held & ~released, np.isnan(delay_s)
+    why = np.full(len(source), "", dtype=object)
+    why[held | deferred] = job_lists.HELD
+    why[refused] = [f"Slurm would never start them, because of {each}" for each in reason.filter(refused).str.extract(r"(\w+)")]
+    return why
 
 
 def note_uncounted(source: tables.Table, resources: list[str]) -> None:
@@ -282,6 +324,7 @@ def _whole(listed: job_lists.JobList) -> job_lists.JobList:
         waited_until_s=None if listed.waited_until_s is None else listed.waited_until_s[largest],
         without_gpus=listed.without_gpus,
         job_names=[listed.job_names[row] for row in largest] if listed.job_names else [],
+        blocked=[max(listed.blocked[row] for row in each) for each in rows],
     )
 
 
@@ -291,7 +334,7 @@ def of_json(file: str, digest: str, listed: list[Any]) -> tables.Table:
         name: []
         for name in (
             *("JobID", "Account", "Submit", "Eligible", "Start", "ElapsedRaw", "TimelimitRaw", "Priority", "State"),
-            *("End", "AllocTRES", "ReqTRES", "JobName"),
+            *("End", "AllocTRES", "ReqTRES", "JobName", "Reason"),
         )
     }
     for number, job in enumerate(listed):
@@ -315,6 +358,7 @@ def of_json(file: str, digest: str, listed: list[Any]) -> tables.Table:
         rows["Priority"].append(str(_value(job.get("priority")) or 0))
         rows["ElapsedRaw"].append(str(_value(time.get("elapsed", 0))))
         rows["State"].append(str(state[0] if isinstance(state, list) and state else state) or None)
+        rows["Reason"].append(str((job.get("state") or {}).get("reason") or "") or None)
         rows["AllocTRES"].append(_tres(resources.get("allocated")))
         rows["ReqTRES"].append(_tres(resources.get("requested")))
     return tables.rows_of(file, digest, rows, 1)
