@@ -28,6 +28,7 @@ with lazy_imports.deferred():
     from simulator.planning import (
         calibrations,
         cases,
+        deciding_submissions,
         demands,
         goals,
         machine_terms,
@@ -43,7 +44,7 @@ with lazy_imports.deferred():
         unstartable_jobs,
     )
     from simulator.report import page, results, sheet, units
-    from simulator.trace import cell_values, jobs, pods, samples, synthetic, traces
+    from simulator.trace import cell_values, jobs, pods, samples, submissions, synthetic, traces
 
 DAYS_A_MONTH = 30.44
 
@@ -185,7 +186,12 @@ class _GroupedHelp(click.Command):
     metavar="DOMAIN@START+DURATION",
     help="Take a domain offline at START for DURATION. Each value adds a column.",
 )
-@click.option("--goal", default="", help='Target to meet, such as "wait p90 of 64 GPUs < 30min".')
+@click.option(
+    "--goal",
+    default="",
+    help='Target to meet, such as "wait p90 of 64 GPUs < 30min". "wait p90 by submission < 1h" counts a job array once,'
+    ' and "by GPU-hours" weighs each job by its work.',
+)
 @click.option(
     "--grow",
     multiple=True,
@@ -243,13 +249,13 @@ def command(trace: str, workers: workers.Processes, as_json: bool, out: Path | N
     muster-sim plan jobs.csv --fleet fleet.yaml --goal "wait p90 < 1h" --grow hgx-h100 --grow hgx-b200 \
         --speed hgx-b200=2 --price hgx-h100=2.5 --price hgx-b200=4
     muster-sim plan jobs.csv --fleet fleet.yaml --goal "wait p90 of 64 GPUs < 30min" --grow hgx-h100
-    muster-sim plan jobs.csv --fleet fleet.yaml --goal "wait p90 < 1h" --growth 3
+    muster-sim plan jobs.csv --fleet fleet.yaml --goal "wait p90 by submission < 1h" --growth 3
     """
     path = Path(trace)
     spec = plan_documents.read(path) if plan_documents.is_plan(path) else _spec(trace, given)
     goal = goals.parse(spec.goal) if spec.goal else None
     if (spec.kinds or spec.growth_percent) and goal is None:
-        console.refuse('--grow and --growth need a --goal, such as "wait p90 < 1h"')
+        console.refuse('--grow and --growth need a --goal, such as "wait p90 by submission < 1h"')
     planner = _Planner(Reading(spec, given), goal)
     if out:
         results.check(out)
@@ -386,7 +392,7 @@ class Reading:
             given = {name: self.given[name] for name in ("columns", "processors_per_gpu", "any_gpu_model")}
             trace = traces.read(path, inputs.trace_options(**given, size=size))
         trace = trace.head(self.given["head"]) if self.given["head"] else trace
-        return demands.cut(trace, size.gpus_per_node)
+        return demands.cut(submissions.numbered(trace), size.gpus_per_node)
 
 
 @dataclass(slots=True, eq=False)
@@ -447,6 +453,8 @@ class _Planner:
             )
         self.draws: int = reading.given["draws"] if demands.block_s(today.trace) else 0
         self.calibration: calibrations.Calibration | None = None
+        self.deciding: deciding_submissions.Deciding | None = None
+        self.fits_queue = any(each.queue == FITTED for each in (spec, *spec.cases))
         self.question = plan_pages.Question(today, goal, "", None, self.draws)
 
     def answer(self, running: Running) -> tuple[list[str], sheet.Sheet, dict[str, Any]]:
@@ -485,6 +493,7 @@ class _Planner:
         calibration = self.calibration.as_json() if self.calibration else None
         result = {"calibration": calibration, "assumptions": assumptions, "notes": self.notes}
         result |= {"purchase": found.best} if found else {}
+        result |= {"decided_by": self.deciding.as_json() if self.deciding else None} if spec.kinds else {}
         table = tables.table(rows, [case.name for case in self.made], values)
         return sentences, table, _as_json(sentences, self.made, values) | result
 
@@ -493,8 +502,11 @@ class _Planner:
         today, demands_, kinds = self.made[0], 1 + self.draws, len(self.traces)
         search = searches.FIRST_REPLAYS + searches.NEAR_REPLAYS * self.draws
         own = demands_ * (1 + searches.POINTS * with_report) + search * bool(self.spec.growth_percent)
-        own += len(calibrations.RULES) * (today.trace.recorded_wait_s is not None)
+        free = None if self.fits_queue else calibrations.without_quotas(today)
+        own += len(calibrations.RULES) * (today.trace.recorded_wait_s is not None and not free)
         work = [(today, own), *((case, demands_ + searches.FIRST_REPLAYS * kinds) for case in self.made[1:])]
+        if free:  # The replays with quotas that this saves take at least twice as long as others.
+            work.append((free, 2 * len(calibrations.RULES)))
         for kind in self.traces:
             bought = mixes.Shop(today, self.traces).case({kind: purchases.unit(kind)})
             work.append((replace(bought, name=f"more {kind}"), search + demands_))
@@ -516,7 +528,8 @@ class _Planner:
             plain = replace(today.queue, mode=defaults.PEER_MODE, least_bandwidth=0, patience_s=0.0)
             today = replace(today, queue=plain)
         with replay.progress("calibration", "rules") as step:
-            self.calibration = calibrations.calibrate(replace(today, compiles=self.made[0].compiles), running[1], step)
+            calibrate = calibrations.calibrate if self.fits_queue else calibrations.calibrate_quickly
+            self.calibration = calibrate(replace(today, compiles=self.made[0].compiles), running[1], step)
         if self.calibration is None:
             return []
         said, best = self.calibration.sentences(), self.calibration.best.rule
@@ -543,7 +556,7 @@ class _Planner:
     def _machines(self, shop: mixes.Shop, goal: goals.Goal, running: Running) -> str:
         """Find how many machines of one kind reach the goal."""
         [kind] = self.traces
-        growing = searches.Growing(replace(shop.today, trace=self.traces[kind]), goal, kind, today=shop.today)
+        growing = searches.Growing(replace(shop.today, trace=self.traces[kind]), goal, kind, after=shop.case)
         with replay.progress("machines", "demands") as step:
             answer = searches.search(growing, self.draws, *running, step)
         self._add(shop.case({kind: answer.recorded or 0}))
@@ -558,7 +571,7 @@ class _Planner:
         for bought in (found.best or {}, *({kind: count or 0} for kind, count in found.alone.items())):
             self._add(shop.case(bought))
         kind = next(iter(found.best or self.traces))
-        growing = searches.Growing(replace(shop.today, trace=self.traces[kind]), goal, kind, today=shop.today)
+        growing = searches.Growing(replace(shop.today, trace=self.traces[kind]), goal, kind, after=shop.case)
         self.question = replace(self.question, grow=kind, answer=found.alone[kind], growing=growing)
         return found
 
@@ -570,7 +583,7 @@ class _Planner:
         others: list[cases.Case],
         running: Running,
     ) -> list[str]:
-        """Name the limits that decide the purchase, and say what the other cases need."""
+        """Name the submissions and limits that decide the purchase, and say what the other cases need."""
         alone = None if self.question.answer is None else {self.question.grow: self.question.answer}
         bought = found.best if found else alone
         shops = [
@@ -578,12 +591,11 @@ class _Planner:
         ]
         with replay.progress("limits", "replays") as step:
             search = mixes.Search(shop, goal, self.spec.max_power_kw, running[1], step)
-            return [
-                *purchase_limits.of_short_waits(search, bought),
-                *purchase_limits.of_quotas(search, bought),
-                *purchase_limits.of_power(search, bought),
-                *purchase_limits.of_cases(search, shops),
-            ]
+            limits = [*purchase_limits.of_quotas(search, bought), *purchase_limits.of_power(search, bought)]
+            if bought is not None or not limits:  # A limit that rules out every purchase is the cause, and no job is.
+                self.deciding = deciding_submissions.find(search, bought)
+            named = [self.deciding.sentence(goal)] if self.deciding else []
+            return [*limits, *named, *purchase_limits.of_cases(search, shops)]
 
     def _month(self, goal: goals.Goal, running: Running) -> str:
         """Find the month in which growing demand misses the goal."""

@@ -218,6 +218,7 @@ def progress(title: str, noun: str = "jobs") -> Iterator[pieces.Progress]:
         rich.progress.TextColumn("{task.description}"),
         rich.progress.BarColumn(),
         rich.progress.TextColumn("{task.fields[said]}"),
+        rich.progress.TimeElapsedColumn(),
     )
     with rich.progress.Progress(*columns, console=console.progress(), transient=True) as shown:
         task = shown.add_task(title, total=None, said="")
@@ -231,12 +232,12 @@ def progress(title: str, noun: str = "jobs") -> Iterator[pieces.Progress]:
 
 def _speaking(title: str, noun: str) -> pieces.Progress:
     """Return a function that writes a line when the last one is some seconds old."""
-    spoken = time.monotonic()
+    began = spoken = time.monotonic()
 
     def step(done: int, jobs: int) -> None:
         nonlocal spoken
         if time.monotonic() - spoken >= SPOKEN_S:
             spoken = time.monotonic()
-            click.echo(f"{title}: {done} of {jobs} {noun}", err=True)
+            click.echo(f"{title}: {done} of {jobs} {noun} in {units.duration(round(spoken - began))}", err=True)
 
     return step

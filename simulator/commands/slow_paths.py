@@ -7,7 +7,6 @@ import click
 from simulator import compilation, pieces, workers
 from simulator.commands import console
 from simulator.planning import cases
-from simulator.report import units
 
 COMPILING = "compiling the simulator, which takes about two minutes; the result is kept for all later runs"
 
@@ -27,15 +26,15 @@ def prepare(
 ) -> tuple[bool, workers.Processes]:
     """Return whether to use compiled code for some cases with their numbers of replays, and on which processes.
 
-    Each reason why a long replay needs the engine is named once.
+    Each reason why a long replay needs the engine is named once. No duration is promised: it follows the length of
+    the queue, which only the replay shows.
     """
     replayed: dict[str, float] = {}
     for case, replays in work:
         refusal, count = cases.Ready(case).refusal, len(case.trace) * case.load
         if refusal and refusal not in replayed and count * replays >= cases.FAST_JOBS:
-            each = units.duration(max(1, round(count * compilation.ENGINE_S)))
             why = f"compiled code can't replay this ({refusal})"
-            console.note([f"{case.name}: {why}; the engine takes about {each} for each replay"])
+            console.note([f"{case.name}: {why}; the engine is much slower, especially with long queues"])
         replayed[refusal] = replayed.get(refusal, 0.0) + count * replays
     compiles = compilation.pays(replayed.get("", 0.0))
     if compiles and not isinstance(processes, str):

@@ -25,6 +25,9 @@ RULES: dict[queue_config.Mode, str] = {
 MOST_JOBS, MOST_JOBS_IN_THE_ENGINE = 200_000, 5_000
 """Of a longer trace only the beginning is compared."""
 
+FEW_JOBS = 1000
+"""Up to so many jobs, the engine replays all rules in little time."""
+
 LATENCY_S = 60.0
 """Real schedulers start jobs in cycles of up to a minute, which no replay has."""
 
@@ -75,6 +78,8 @@ class Calibration:
         The best first.
     cause : str
         The likely reason why the best rule disagrees; "" if it agrees.
+    without_quotas : bool
+        Whether the case has quotas that the replays did not need, and so did not check.
     """
 
     jobs: int
@@ -82,6 +87,7 @@ class Calibration:
     recorded: Waits
     fits: tuple[Fit, ...]
     cause: str
+    without_quotas: bool = False
 
     @property
     def best(self) -> Fit:
@@ -105,9 +111,15 @@ class Calibration:
         )
         if not self.trusted:
             return [said, f"This plan can't be trusted: the replay does not behave like the cluster. {self.cause}"]
+        unchecked = [
+            "The calibration did not need the quotas. To check them too, add --queue fitted."
+        ] * self.without_quotas
         if recorded.mean <= LATENCY_S:
-            return [f"{said} They agree, but hardly any job waited, so this says little about a busier cluster."]
-        return [f"{said} They agree."]
+            return [
+                f"{said} They agree, but hardly any job waited, so this says little about a busier cluster.",
+                *unchecked,
+            ]
+        return [f"{said} They agree.", *unchecked]
 
     def table(self) -> sheet.Sheet:
         """Return the recorded waits, and those under each rule."""
@@ -124,6 +136,7 @@ class Calibration:
             "trusted": self.trusted,
             "rule": self.best.rule,
             "cause": self.cause,
+            "without_quotas": self.without_quotas,
             "jobs": self.jobs,
             "recorded": _figures(self.recorded),
             "replayed": rules,
@@ -132,6 +145,27 @@ class Calibration:
 
 def _figures(waits: Waits) -> dict[str, float]:
     return {"mean": waits.mean, "p50": waits.p50, "p90": waits.p90, "p99": waits.p99}
+
+
+def without_quotas(case: cases.Case) -> cases.Case | None:
+    """Return a case without its tenants, if only they keep a long calibration from compiled code."""
+    if (
+        not (case.queue.quotas or case.queue.tenants)
+        or case.trace.recorded_wait_s is None
+        or len(case.trace) <= FEW_JOBS
+    ):
+        return None
+    free = replace(case, queue=replace(case.queue, quotas=(), tenants=()))
+    return None if cases.Ready(free).refusal else free
+
+
+def calibrate_quickly(
+    case: cases.Case, stopped: workers.Stopped, progress: Callable[[int, int], None]
+) -> Calibration | None:
+    """Like `calibrate`, but use the quotas only if the record cannot be explained without them."""
+    if (free := without_quotas(case)) and (found := calibrate(free, stopped, progress)) and found.trusted:
+        return replace(found, without_quotas=True)
+    return calibrate(case, stopped, progress)
 
 
 def calibrate(

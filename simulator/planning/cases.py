@@ -49,6 +49,8 @@ class Case:
         With `knows_mix`, another trace whose pods it is given instead.
     compiles : bool
         Whether compiled code may replay it. The results are the same without.
+    replayed : dict of int to Result
+        By seed, the replays that needed the engine, so that a search and the table share them. A changed copy has none.
     """
 
     name: str
@@ -65,6 +67,7 @@ class Case:
     learns: bool = False
     mix_of: jobs.Trace | None = None
     compiles: bool = True
+    replayed: dict[int, "Result"] = field(default_factory=dict, init=False, repr=False)
 
     def demand(self, seed: int) -> jobs.Trace:
         """Return the jobs of a seed: as recorded for seed 0, else with resampled weeks."""
@@ -108,8 +111,12 @@ class Result:
         """Return a measure."""
         if measure.kind == "utilisation":
             return self.utilisation()
-        seconds = self.wait_s if measure.kind == "wait" else self.completion_s
-        return measure.of(seconds[measure.rows(self.trace)])
+        rows = measure.rows(self.trace)
+        return measure.of(self.seconds(measure)[rows], measure.weights(self.trace)[rows])
+
+    def seconds(self, measure: goals.Measure) -> jobs.Floats:
+        """Return each job's value of a measure of time."""
+        return self.wait_s if measure.kind == "wait" else self.completion_s
 
     def for_goal(self, measure: goals.Measure) -> float:
         """Return a measure, or infinity if one of its jobs never starts: a percentile would hide that job."""
@@ -177,6 +184,12 @@ class Ready:
 
     def run(self, seed: int, stopped: Stopped = lambda: False) -> Result | None:
         """Replay the demand of a seed; None if it was stopped."""
+        result = self.case.replayed.get(seed) or self._replay(seed, stopped)
+        if result is not None and not self.fast:
+            self.case.replayed[seed] = result
+        return result
+
+    def _replay(self, seed: int, stopped: Stopped) -> Result | None:
         case, trace = self.case, self.case.demand(seed)
         if self.fast:
             running = compiled.Compiled(trace, self.scored, case.queue, times=case.runtime, speeds=case.terms.speeds)

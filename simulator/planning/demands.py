@@ -224,7 +224,7 @@ def _taken(trace: jobs.Trace, rows: np.ndarray, submit: jobs.Floats, copy: np.nd
     marks = np.array(
         [f"{mark}{number}" if number else "" for number in range(int(copy.max(initial=0)) + 1)], dtype=jobs.TEXT
     )
-    return jobs.build(
+    made = jobs.build(
         trace.name,
         trace.shapes,
         names=np.strings.add(trace.names[rows], marks[copy]),
@@ -240,3 +240,8 @@ def _taken(trace: jobs.Trace, rows: np.ndarray, submit: jobs.Floats, copy: np.nd
         notes=trace.notes,
         began_s=trace.began_s,
     )
+    if trace.submission is None:
+        return made
+    # Each copy is a submission of its own. The remainder of its number names the original.
+    numbers = trace.submission[rows] + copy * (int(trace.submission.max()) + 1)
+    return replace(made, submission=numbers[np.argsort(submit, kind="stable")])

@@ -9,15 +9,21 @@ import numpy as np
 
 from scheduler.common import bad_input
 from simulator.report import figures
-from simulator.trace import cell_values, jobs, summary
+from simulator.trace import cell_values, jobs, submissions, summary
 
 FORM = re.compile(
     r"^\s*(?P<kind>wait|completion|utilisation)\s*(?P<statistic>mean|median|max|p\d{1,2}(?:\.\d+)?)?"
     r"(?:\s+of\s+(?P<size>\d+)(?P<more>\+)?\s*GPUs?)?(?:\s+of\s+tenant\s+(?P<tenant>\S+))?"
+    r"(?:\s+(?:by|per)\s+(?:(?P<once>submissions?)|(?P<hours>GPU[- ]?hours?)))?"
     r"\s*<=?\s*(?P<limit>\S.*?)\s*$",
     re.I,
 )
-EXAMPLES = '"wait p90 of 64 GPUs < 30min", "wait mean of tenant nlp < 1h", "completion p50 of 8+ GPUs < 1d", "utilisation < 80%"'
+EXAMPLES = (
+    '"wait p90 by submission < 1h", "wait p90 of 64 GPUs < 30min", "wait mean of tenant nlp by GPU-hours < 1h",'
+    ' "completion p50 of 8+ GPUs < 1d", "utilisation < 80%"'
+)
+
+SUBMISSION, GPU_HOURS = "submission", "GPU-hours"
 
 
 class GoalError(bad_input.BadInput):
@@ -40,6 +46,8 @@ class Measure:
         Larger jobs too.
     tenant : str
         "" for all.
+    by : str
+        `SUBMISSION` if the jobs of a submission together count once, `GPU_HOURS` if each counts by its work, else "".
     """
 
     kind: str = "wait"
@@ -47,11 +55,13 @@ class Measure:
     size: int = 0
     more: bool = False
     tenant: str = ""
+    by: str = ""
 
     def __str__(self) -> str:
         plus = "+" if self.more else ""
         size = f"of {self.size}{plus} GPUs" if self.size else ""
-        return " ".join(filter(None, (self.kind, self.statistic, size, self.tenant and f"of {self.tenant}")))
+        tenant, by = self.tenant and f"of {self.tenant}", self.by and f"by {self.by}"
+        return " ".join(filter(None, (self.kind, self.statistic, size, tenant, by)))
 
     def rows(self, trace: jobs.Trace) -> np.ndarray:
         """Return the jobs that it is about."""
@@ -63,16 +73,28 @@ class Measure:
             rows = rows & (np.array(trace.tenants)[trace.tenant] == self.tenant)
         return rows
 
-    def of(self, seconds: np.ndarray) -> float:
-        """Return the statistic; jobs that never start count as infinite, and a percentile is the value of a job."""
+    def weights(self, trace: jobs.Trace) -> jobs.Floats:
+        """Return how much each job counts. GPU-hours are the recorded ones, so that no purchase changes a weight."""
+        if self.by == SUBMISSION:
+            _, own, counts = np.unique(submissions.of(trace), return_inverse=True, return_counts=True)
+            return 1 / counts[own]
+        return trace.gpus() * trace.duration_s if self.by == GPU_HOURS else np.ones(len(trace))
+
+    def of(self, seconds: np.ndarray, weights: jobs.Floats | None = None) -> float:
+        """Return the statistic; jobs that never start count as infinite. A weighted percentile is the value of a job."""
         if not len(seconds):
             return 0.0
-        if self.statistic == "mean":
-            return float(seconds.mean())
         if self.statistic == "max":
             return float(seconds.max())
+        if not self.by or weights is None or not weights.any():
+            weights = None
+        if self.statistic == "mean":
+            return np.inf if np.isinf(seconds).any() else float(np.average(seconds, weights=weights))
         share = 50.0 if self.statistic == "median" else float(self.statistic.removeprefix("p"))
-        return summary.percentile(seconds, share)
+        if weights is None:
+            return summary.percentile(seconds, share)
+        # The margin keeps rounded sums of weights from passing over a job that completes the share exactly.
+        return float(np.percentile(seconds, share * (1 - 1e-9), weights=weights, method="inverted_cdf"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +108,10 @@ class Goal:
     def met(self, value: float) -> bool:
         """Return whether a value is good enough."""
         return value <= self.limit if "<=" in self.words else value < self.limit
+
+    def by_submission(self) -> str:
+        """Return the words of an unweighted goal, changed to count each submission once."""
+        return re.sub(r"\s*<", f" by {SUBMISSION} <", self.words, count=1)
 
 
 def parse(words: str) -> Goal:
@@ -105,7 +131,10 @@ def parse(words: str) -> Goal:
         int(match["size"] or 0),
         bool(match["more"]),
         match["tenant"] or "",
+        SUBMISSION if match["once"] else GPU_HOURS * bool(match["hours"]),
     )
+    if measure.by and kind == "utilisation":
+        raise GoalError("utilisation has no weights", value=words, remedy=f'leave out "by {measure.by}"')
     limit = _share(match["limit"]) if kind == "utilisation" else cell_values.span(match["limit"])
     if limit is None:
         remedy = "write a share such as 80%" if kind == "utilisation" else "write a time such as 30min"

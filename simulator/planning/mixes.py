@@ -22,15 +22,21 @@ class Shop:
 
     today: cases.Case
     traces: Mapping[str, jobs.Trace]
+    _cases: dict[str, cases.Case] = field(default_factory=dict, init=False)
 
     def case(self, bought: Purchase) -> cases.Case:
-        """Return the case after a purchase."""
+        """Return the case after a purchase, with the replays that it has kept."""
         bought = {kind: count for kind, count in bought.items() if count}
         if not bought:
             return self.today
         trace = self.traces[min(bought, key=purchases.gpus)]
         name = ",".join(f"{kind}={count}" for kind, count in bought.items())
-        return replace(self.today, name=name, trace=trace, fleet=purchases.with_machines(self.today.fleet, bought))
+        if name not in self._cases:
+            for unused in [each for each, case in self._cases.items() if not case.replayed]:
+                del self._cases[unused]
+            fleet = purchases.with_machines(self.today.fleet, bought)
+            self._cases[name] = replace(self.today, name=name, trace=trace, fleet=fleet)
+        return self._cases[name]
 
     def cost(self, bought: Purchase) -> float:
         """Return what a purchase costs in an hour; without prices, its GPUs."""
@@ -80,6 +86,10 @@ class Search:
     progress: Callable[[int, int], None] = lambda done, count: None
     _met: dict[frozenset[tuple[str, int]], bool] = field(default_factory=dict)
 
+    def of(self, shop: Shop) -> "Search":
+        """Return a new search for the same goal."""
+        return Search(shop, self.goal, self.max_power_kw, self.stopped, self.progress)
+
     def run(self) -> Cheapest:
         """Search."""
         kinds = list(self.shop.traces)
@@ -119,12 +129,13 @@ class Search:
             return None
 
         def enough(units: int) -> bool:
-            return self._meets(bought | {kind: units * unit})
+            return self.meets(bought | {kind: units * unit})
 
         units = goals.least(enough, most, most) if bought else goals.fewest(enough, most)
         return None if units is None else units * unit
 
-    def _meets(self, bought: Purchase) -> bool:
+    def meets(self, bought: Purchase) -> bool:
+        """Return whether a purchase meets the goal."""
         key = frozenset((kind, count) for kind, count in bought.items() if count)
         if key not in self._met:
             ordered = {kind: bought.get(kind, 0) for kind in self.shop.traces}

@@ -121,7 +121,9 @@ def _curve(by: str, axis: tuple[str, list[int]], values: list[list[float]], goal
     caption = "The line is the demand as recorded"
     caption += f", the band four fifths of {len(values[0]) - 1} redrawn demands." if ends else "."
     caption += " The dashed line is the goal." if goal is not None else ""
-    return page.Drawing(f"{measure[0].upper()}{measure[1:]} by {by}", svg, caption)
+    return page.Drawing(
+        f"{measure[0].upper()}{measure[1:]}{',' if goal and goal.measure.by else ''} by {by}", svg, caption
+    )
 
 
 def hours(made: Plan) -> page.Drawing:

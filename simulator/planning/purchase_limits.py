@@ -24,33 +24,14 @@ def of_quotas(search: mixes.Search, bought: mixes.Purchase | None) -> Iterator[s
     if (result := ready.run(0, search.stopped)) is not None:
         tree = tenant_trees.resolve(queue.quotas, queue.tenants, cluster_models.of(ready.scored.topology))
         exceeded = units.listing(list(_exceeded(tree, result))) or "the tenants' guarantees and lending limits"
-        yield f"The quotas were held fixed, and limit this answer: {exceeded}. If they grow, the goal needs {_words(best)}."
+        yield f"The quotas were held fixed, and limit this answer: {exceeded}. If they grow, the goal needs {words(best)}."
 
 
 def of_power(search: mixes.Search, bought: mixes.Purchase | None) -> Iterator[str]:
     """Name the power limit if no purchase within it is enough, but a larger one is."""
     if bought is None and search.max_power_kw and (best := _best(replace(search, max_power_kw=0.0), search.shop)):
-        needed = f"{_words(best)}, with {search.shop.power_kw(best):g} kW"
+        needed = f"{words(best)}, with {search.shop.power_kw(best):g} kW"
         yield f"The limit of {search.max_power_kw:g} kW was held fixed. Without it, the goal needs {needed}."
-
-
-def of_short_waits(search: mixes.Search, bought: mixes.Purchase | None) -> Iterator[str]:
-    """Name the jobs that enlarge the purchase although they never ran and waited only briefly. They may be mistakes."""
-    shop, trace = search.shop, search.shop.today.trace
-    if trace.waited_s is None or (bought is not None and not any(bought.values())):
-        return
-    limit_s = search.goal.limit if search.goal.measure.kind == "wait" else cases.HOUR_S
-    brief = trace.waited_s < limit_s
-    if not brief.any() or brief.all():
-        return
-    today, *others = (each.take(np.flatnonzero(~brief), "no short waits") for each in (trace, *shop.traces.values()))
-    best = _best(search, mixes.Shop(replace(shop.today, trace=today), dict(zip(shop.traces, others, strict=True))))
-    if best is not None and (bought is None or shop.cost(best) < shop.cost(bought)):
-        yield (
-            f"Without {units.counted(int(brief.sum()), 'job')} that never started and had waited less than"
-            f" {units.duration(limit_s)} when cancelled or exported ({units.listing(trace.names[brief].tolist(), 3)}),"
-            f" the goal needs {_words(best)}."
-        )
 
 
 def of_cases(search: mixes.Search, others: Sequence[mixes.Shop]) -> Iterator[str]:
@@ -59,7 +40,7 @@ def of_cases(search: mixes.Search, others: Sequence[mixes.Shop]) -> Iterator[str
     for shop in others:
         best = _best(search, shop)
         fixed = " under its quotas" if best is None and has_quotas(shop.today) else ""
-        needs.append(f'"{shop.today.name}" needs {_words(best)}{fixed}')
+        needs.append(f'"{shop.today.name}" needs {words(best)}{fixed}')
     if needs:
         yield f"This purchase answers for today only. The case {'; '.join(needs)}."
 
@@ -69,10 +50,10 @@ def has_quotas(case: cases.Case) -> bool:
 
 
 def _best(search: mixes.Search, shop: mixes.Shop) -> mixes.Purchase | None:
-    return mixes.Search(shop, search.goal, search.max_power_kw, search.stopped, search.progress).run().best
+    return search.of(shop).run().best
 
 
-def _words(bought: mixes.Purchase | None) -> str:
+def words(bought: mixes.Purchase | None) -> str:
     if bought is None:
         return "more than any purchase that was tried"
     return " and ".join(f"{count} more {kind}" for kind, count in bought.items()) or "no more machines"

@@ -81,7 +81,7 @@ class Answer:
 class Growing:
     """Looks for the least number of machines with which a case meets a goal.
 
-    `today` is the case without new machines, where these need smaller pods.
+    `after` returns the case after a purchase, where other searches share it or the machines need smaller pods.
     """
 
     case: cases.Case
@@ -89,7 +89,7 @@ class Growing:
     kind: str
     near: int = 1
     ready: dict[int, cases.Ready] = field(default_factory=dict)
-    today: cases.Case | None = None
+    after: Callable[[dict[str, int]], cases.Case] | None = None
 
     def __call__(self, seed: int, stopped: workers.Stopped) -> int | None:
         """Return the machines that the demand of a seed asks for."""
@@ -105,7 +105,7 @@ class Growing:
     def ready_with(self, machines: int) -> cases.Ready:
         """Return the case with so many more machines."""
         if machines not in self.ready:
-            case = replace(self.case, fleet=self.fleet(machines)) if machines else self.today or self.case
+            case = self.after({self.kind: machines}) if self.after else replace(self.case, fleet=self.fleet(machines))
             self.ready[machines] = cases.Ready(case, cases.OFTEN)
         return self.ready[machines]
 

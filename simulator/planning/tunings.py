@@ -131,16 +131,17 @@ class Trying:
         result = cases.Ready(case).run(0, stopped)
         if result is None:
             return None
-        seconds = result.wait_s if self.measure.kind == "wait" else result.completion_s
+        seconds = result.seconds(self.measure)
         ends = np.nan_to_num(result.end_s, nan=0.0)
         last = max(float(ends.max(initial=0.0)), float(result.trace.submit_s[-1]))
         seconds = np.where(np.isinf(seconds), last - result.trace.submit_s, seconds)
-        rows = self.measure.rows(result.trace)
+        rows, counts = self.measure.rows(result.trace), self.measure.weights(result.trace)
         edges = self.weeks.edges
         parts = [slice(edges[0], edges[-1]), *map(slice, edges[:-1], edges[1:])]
         work = result.trace.gpus() * result.trace.duration_s
         hours = float(result.gpu_hours().sum() * work.sum() / (work[np.isfinite(result.wait_s)].sum() or 1))
-        return [self.measure.of(seconds[part][rows[part]]) for part in parts if rows[part].any()], hours
+        measured = [np.flatnonzero(rows[part]) + part.start for part in parts if rows[part].any()]
+        return [self.measure.of(seconds[own], counts[own]) for own in measured], hours
 
 
 Progress = Callable[[int, int], None]

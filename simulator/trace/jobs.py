@@ -132,6 +132,8 @@ class Trace:
         The wait so far of a job that never started, whose `duration_s` is an estimate. NaN for the others.
     templates : array of StringDType, shape (J,), optional
         The `Gang.template` of each job. As a part of the shapes, it would multiply them.
+    submission : ndarray of int32, shape (J,), optional
+        What `submissions.of` has found. No replay reads it, and it is no part of the hash.
     """
 
     name: str
@@ -151,6 +153,7 @@ class Trace:
     has_eligible_times: bool = False
     waited_s: Floats | None = None
     templates: Texts | None = None
+    submission: Ints | None = None
 
     def __len__(self) -> int:
         return len(self.submit_s)
@@ -215,6 +218,7 @@ class Trace:
             recorded_wait_s=None if self.recorded_wait_s is None else _frozen(self.recorded_wait_s[rows]),
             waited_s=None if self.waited_s is None else _frozen(self.waited_s[rows]),
             templates=None if self.templates is None else _frozen(self.templates[rows]),
+            submission=None if self.submission is None else _frozen(self.submission[rows]),
         )
 
     def on_any_gpus(self) -> "Trace":

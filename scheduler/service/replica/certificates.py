@@ -29,7 +29,8 @@ async def supplied(config: Config, api: client.Client) -> AsyncIterator[Config]:
         from scheduler.common.certificates import secrets  # cryptography is loaded only where it is used
     except ModuleNotFoundError as error:
         raise bad_input.BadInput(
-            f"--tls-secret needs the package {error.name}", remedy="in a clone of Muster, run: pip install '.[scheduler]'"
+            f"--tls-secret needs the package {error.name}",
+            remedy="in a clone of Muster, run: pip install '.[scheduler]'",
         ) from None
     with tempfile.TemporaryDirectory(prefix="muster-tls-") as name:
         folder = Path(name)

@@ -213,7 +213,9 @@ def _once(source: tables.Table, fields: dict[str, str], jobid: str) -> tuple[tab
     if free:
         ids, running = source.text(jobid).to_list(), _text(source, fields, "state").is_in(RUNNING).to_numpy()
         waited = np.nan_to_num(_waited_until(source, fields, None))
-        waiting = np.flatnonzero(~running & ~(_duration(source, fields) > 0) & (waited > 0) & (_blocked(source, fields, jobid) == ""))
+        waiting = np.flatnonzero(
+            ~running & ~(_duration(source, fields) > 0) & (waited > 0) & (_blocked(source, fields, jobid) == "")
+        )
         for row in (*np.flatnonzero(running), *waiting[np.argsort(-waited[waiting], kind="stable")]):
             if (array := ids[row].partition("_")[0]) in free:
                 free[array] -= 1
@@ -277,7 +279,9 @@ def _blocked(source: tables.Table, fields: dict[str, str], jobid: str) -> np.nda
         held, deferred = held & ~released, np.isnan(delay_s)
     why = np.full(len(source), "", dtype=object)
     why[held | deferred] = job_lists.HELD
-    why[refused] = [f"Slurm would never start them, because of {each}" for each in reason.filter(refused).str.extract(r"(\w+)")]
+    why[refused] = [
+        f"Slurm would never start them, because of {each}" for each in reason.filter(refused).str.extract(r"(\w+)")
+    ]
     return why
 
 

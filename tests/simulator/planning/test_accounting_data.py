@@ -36,7 +36,8 @@ def test_the_backlog_is_demand():
 
 def test_the_answer_is_also_given_without_a_job_that_was_soon_withdrawn(tmp_path):
     (tmp_path / "jobs.csv").write_text("job_id,submit,start,end,gpus\na,0,0,900,8\ntypo,0,,120,16\n")
-    assert "(typo), the goal needs no more machines" in str(plan(tmp_path / "jobs.csv")["answers"])
+    named = "job typo (16 GPUs, waited 2 min and never started). Without it, the goal needs no more machines"
+    assert named in str(plan(tmp_path / "jobs.csv")["answers"])
 
 
 def test_nothing_assumed_is_written_as_a_fact(tmp_path):

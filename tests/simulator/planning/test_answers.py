@@ -136,7 +136,7 @@ def test_the_cheapest_mix_is_found(options: tuple[object, ...], bought: dict[str
 class Counting(mixes.Search):
     """Meets the goal by a weighted sum, without replays."""
 
-    def _meets(self, bought: dict[str, int]) -> bool:
+    def meets(self, bought: dict[str, int]) -> bool:
         return sum(count * WORTH[kind] for kind, count in bought.items()) >= self.goal.limit
 
 
@@ -149,7 +149,7 @@ def test_no_mix_of_three_models_is_cheaper_than_the_one_found(needed: int) -> No
     shop = mixes.Shop(cases.Case("today", None, fleets.preset("demo"), None, terms=terms), dict.fromkeys(WORTH))
     search = Counting(shop, goals.Goal(goals.Measure(), needed, ""))
     every = (dict(zip(WORTH, counts, strict=True)) for counts in itertools.product(range(15), range(7), range(4)))
-    assert shop.cost(search.run().best) == min(shop.cost(bought) for bought in every if search._meets(bought))
+    assert shop.cost(search.run().best) == min(shop.cost(bought) for bought in every if search.meets(bought))
 
 
 def slurm_plan(jobs: list[str], nodes: list[str], *options: object) -> dict[str, Any]:
