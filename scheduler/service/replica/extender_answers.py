@@ -49,8 +49,8 @@ class ExtenderAnswers:
                 PlannedNodes(loop),
                 extender_preemption.HoldersByPod(loop),
                 self.requested,
-                # A standby does not count planned pods until they are bound, so it takes kube-scheduler's word.
-                core.foreign.short if loop.leads else core.snapshot.topology.row,
+                core.foreign.short,
+                is_standby=not loop.leads,
                 unhealthy=loop.health.excluded,
                 queued=functools.partial(_queued, loop),
             )

@@ -103,6 +103,9 @@ class Answers:
         Nodes that other pods may have overcommitted, so that a pod assigned there has to preempt them.
     wanted : callable
         Returns a pod's request for Muster's devices, or None.
+    is_standby : bool
+        A standby counts planned pods only once they are bound. So it takes kube-scheduler's word that a node is
+        overcommitted, unless a victim is planned too.
     unhealthy : callable
         Returns the nodes that are closed only to Muster's gangs. They pass the filter for other pods, and rank last.
     queued : callable
@@ -115,6 +118,7 @@ class Answers:
     held: Mapping[str, Holder]
     wanted: Callable[[extender_messages.Pod], requests.PodRequest | None]
     short: Container[str] = frozenset()
+    is_standby: bool = field(default=False, kw_only=True)
     unhealthy: Callable[[], Iterable[str]] = field(default=tuple, kw_only=True)
     queued: Callable[[extender_messages.Pod], QueuedPod | None] = field(default=lambda _: None, kw_only=True)
     _rule: cost_rows.Rule = field(init=False)
@@ -204,7 +208,8 @@ class Answers:
 
     def _crowded(self, node: str, uids: Sequence[str]) -> Sequence[str]:
         """Return the proposed victims on a planned pod's node if it is overcommitted and no gang would break, else none."""
-        return uids if node in self.short and self._spares_gangs(uids, self._holders({node: uids})) else ()
+        is_short = node in self.short or (self.is_standby and not any(uid in self.plans for uid in uids))
+        return uids if is_short and self._spares_gangs(uids, self._holders({node: uids})) else ()
 
     def _holders(self, victims: Mapping[str, Sequence[str]]) -> dict[str, Holder]:
         """Map each preemption victim's UID to the pods that must be evicted together, omitting unknown and protected pods."""

@@ -63,11 +63,13 @@ async def scaler(home: live.Cluster, preempt: str = "offer", **settings: Any) ->
         **settings,
     )
     running = asyncio.create_task(scaler_servers.run(made))
-    async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
-        await asyncio.wait_for(channel.channel_ready(), live.WAIT_S)
-        yield external_scaler_pb2_grpc.ExternalScalerStub(channel), f"http://127.0.0.1:{metrics_port}"
-    running.cancel()
-    await asyncio.gather(running, return_exceptions=True)
+    try:
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
+            await asyncio.wait_for(channel.channel_ready(), live.WAIT_S)
+            yield external_scaler_pb2_grpc.ExternalScalerStub(channel), f"http://127.0.0.1:{metrics_port}"
+    finally:
+        running.cancel()
+        await asyncio.gather(running, return_exceptions=True)
 
 
 def asked(workload: str) -> external_scaler_pb2.ScaledObjectRef:
@@ -185,7 +187,8 @@ async def test_a_warm_pool_has_as_many_sandboxes_as_fit_beside_those_that_are_cl
         await home.create(warm, owned(home, "coders-claim", "Sandbox", "coders-claim", {}))
         await home.bound("coders-x2k4p", "coders-claim")
         found = await gauges(metrics, "SandboxWarmPool/coders")
-        assert (found["running"], found["startable"], found["queueable"]) == (1, 2, 1)
+        # The claimed sandbox restarts for ever, so nothing queues for its GPUs.
+        assert (found["running"], found["startable"], found["queueable"]) == (1, 2, 0)
 
 
 async def test_a_role_of_a_disaggregated_set_is_counted_over_its_revisions() -> None:
