@@ -27,7 +27,7 @@ class Eviction(Enum):
         "PreemptedByPriority",
         EvictionRule(
             "preempted by a higher-priority gang",
-            because="it has a lower priority",
+            because="that workload has a higher priority",
             chosen=True,
             preempts=True,
             for_capacity=True,

@@ -23,8 +23,11 @@ async def hold(api: client.Client, namespace: str, workload: str) -> Answer:
         await _annotate(api, each, "true")
     specs = [line[-1].item["spec"] for line in lines]
     if running := sum("nodeName" in each for each in specs):
-        note += f" That does not affect its {reasons.counted(running, 'running pod')}, or a service that runs."
-    elif specs and not any(map(_waits_for_muster, specs)):
+        note += f" It keeps its {reasons.counted(running, 'running pod')}. An evicted job stays held until you release"
+        note += " it, and a service that runs ignores the hold."
+    elif not specs:
+        note += " It has no pods now. The hold will apply to them only if Muster manages them."
+    elif not any(map(_waits_for_muster, specs)):
         note += " That has no effect now, because none of its pods waits in Muster's queue."
     return _answer(f"{top} is on hold.{note}", targets)
 
@@ -67,7 +70,8 @@ async def stop(api: client.Client, tenant: str, reason: str) -> Answer:
     scope: JsonDict = {"tenant": tenant} if tenant else {"cluster": True}
     with _as_administrator("stop the queue", "QueueStop"):
         await _put(api, STOPS, "QueueStop", made.name, scope | {"reason": reason})
-    text = f"{_sentence(control_messages.stopped(made))} To end that, run: {control_messages.resume_command(made)}"
+    text = f"{_sentence(control_messages.stopped(made))} Running jobs go on, and existing services can still scale up."
+    text += f" To end the stop, run: {control_messages.resume_command(made)}"
     with contextlib.suppress(errors.ApiError):  # A tenant needs no object, so this is only a warning.
         lists = (paths.of(names.API_VERSION, "tenants"), paths.of("v1", "namespaces")) if tenant else ()
         if lists and tenant not in {each["metadata"]["name"] for path in lists for each in (await api.list(path))[0]}:

@@ -4,7 +4,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from scheduler.common.apiserver import timestamps
+from scheduler.common.apiserver import readable_namespaces, timestamps
 from scheduler.kubectl import tables
 from scheduler.model import reasons
 
@@ -47,7 +47,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
             "position": f"{queue['position']} of {queue['total']} in the cluster's queue" if queue else "",
             "run time": (answer.get("runTime") or {}).get("text", ""),
             "details": refusal["text"] if (refusal := answer["refusal"]) and refusal["detail"] else "",
-            "blocked by": reasons.some(list(dict.fromkeys(answer.get("blockers", ()))), 6),
+            "blocked by": _blockers(answer.get("blockers", ())),
             "tenant": f"{gang['tenant']}, priority {gang['priority']}",
             "replica of": gang.get("pool", ""),
             "asks": "; ".join(_role(each) for each in answer["roles"]),
@@ -317,6 +317,13 @@ def _facts(paper: tables.Paper, facts: Mapping[str, str]) -> None:
 def _role(role: Answer) -> str:
     each = f" x {role['asks']}" if role["asks"] else ""
     return f"{role['name']} {role['count']}{each}"
+
+
+def _blockers(keys: Sequence[str]) -> str:
+    named = reasons.some([*dict.fromkeys(key for key in keys if key != readable_namespaces.ANOTHER)], 6)
+    count = keys.count(readable_namespaces.ANOTHER)
+    hidden = f"{reasons.counted(count, 'running gang')} in namespaces that you may not read" if count else ""
+    return ", and ".join(filter(None, (named, hidden)))
 
 
 def _refusal(paper: tables.Paper, refusal: Answer | None) -> None:

@@ -26,9 +26,18 @@ def resumed(stop: QueueStop) -> str:
     return f"the stop of new starts for {_scope(stop)} has ended"
 
 
+def _release_command(target: Target) -> str:
+    return f"kubectl muster release {target.kind.lower()}/{target.name} -n {target.namespace}"
+
+
 def held(target: Target) -> str:
-    command = f"kubectl muster release {target.kind.lower()}/{target.name} -n {target.namespace}"
-    return f"{_called(target)} is on hold; to let it start, run {command}"
+    return f"{_called(target)} is on hold; to let it start, run {_release_command(target)}"
+
+
+def put_on_hold(target: Target) -> str:
+    """Return the Event of a hold, whose workload may be running."""
+    effect = "which affects neither running pods nor a running service"
+    return f"{_called(target)} is put on hold, {effect}; to end the hold, run {_release_command(target)}"
 
 
 def released(target: Target) -> str:

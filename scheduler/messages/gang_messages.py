@@ -504,7 +504,7 @@ def for_whom(by: effects.Claimant | None) -> str:
     """Format the last clause of a message about an eviction, which names who gets the capacity, or "" if nobody does."""
     if by is None:
         return ""
-    return f"; evicted for gang {by.gang} of tenant {by.tenant}" if by.gang else f"; evicted for tenant {by.tenant}"
+    return f"; evicted for tenant {by.tenant}" + (f" ({by.gang})" if by.gang else "")
 
 
 def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> str:

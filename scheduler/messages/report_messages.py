@@ -24,6 +24,7 @@ from scheduler.messages import (
 )
 from scheduler.model import names, reasons
 from scheduler.objects import pods
+from scheduler.workloads import operators
 
 NO_WORKERS = (
     "the leader pod runs without its workers, and no capacity is reserved for them any more; they are created when "
@@ -153,6 +154,10 @@ def class_unpublished(ctx: Context, report: Report) -> str:
 
 
 def incomplete(ctx: Context, report: Report) -> str:
+    gang, identity = report.gang, report.gang.workload.identity
+    is_owned = any((pod.owner.kind, pod.owner.name) == (identity.kind, identity.owner) for pod in gang.pods)
+    if is_owned and gang.workload.error and (why := operators.of(identity).stopped_by(identity, ctx.objects)):
+        return f"{why}, so its remaining pods will not start"
     return gang_messages.incomplete(report.gang) + missing_pod_messages.incomplete(ctx, report.gang)
 
 

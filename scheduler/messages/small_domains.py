@@ -11,11 +11,15 @@ from scheduler.messages import waits, wording
 from scheduler.model import gangs, names, reasons, requests
 from scheduler.model.causes import Cause
 
-REMEDY = f"restore or add nodes, or recreate the workload with {names.PREFERRED_LEVEL} instead of a required level"
+RELAX = f"recreate the workload with {names.PREFERRED_LEVEL} instead of a required level"
+REMEDY = f"restore or add nodes, or {RELAX}"
+ON_ONE_NODE = f"provide a node with more usable GPUs, or {RELAX}"
 
 wording.define(
     OwnDomainTooSmall="its {level} has too few usable GPUs for all its pods: " + REMEDY,
-    DomainsTooSmall="every {level} has too few usable GPUs for all its pods: " + REMEDY,
+    DomainsTooSmall=lambda level: (
+        f"every {level} has too few usable GPUs for all its pods: {ON_ONE_NODE if level == 'node' else REMEDY}"
+    ),
 )
 
 

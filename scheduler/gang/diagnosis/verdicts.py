@@ -65,7 +65,8 @@ def check(
     new = _new_pods(machine.held[gang.name], gang) if is_running else gang
     if new is not None and (refusal.permanent or not machine.ledger.allows(new)):
         verdict = _Check(machine, new, refusal, is_running).of_quota(autoscaled)
-        return replace(verdict, refusal=replace(verdict.refusal, gang=refusal.gang))
+        told = _with_running_pods(machine, gang, verdict.refusal) if is_running else verdict.refusal
+        return replace(verdict, refusal=replace(told, gang=refusal.gang))
     # The same decision went on to preempt, so the state that refused the gang is gone.
     by_parent = refusal.fact("LimitReached", "tenant") not in (None, gang.tenant)
     if refusal.fact("NotLent", "model") is not None or (by_parent and not machine.ledger.borrows(gang.tenant)):
@@ -331,6 +332,12 @@ def _raised(limit: Cause) -> Cause:
     """Return the remedy for a cause `OverLimit`."""
     milli = limit.fact("used") + limit.fact("need") - limit.fact("most")
     return Cause.of("RaiseLimit", tenant=limit.fact("tenant"), model=limit.fact("model"), gpus=-(-milli // WHOLE))
+
+
+def _with_running_pods(machine: decision_machine.MachineView, gang: gangs.Gang, of_new: Rejection) -> Rejection:
+    """Count a growing gang's running pods too, if its new ones alone are too many for the empty cluster."""
+    whole = machine.permanent_rejection(replace(gang, min_member=0)) if of_new.reason is Reason.TOO_LARGE else None
+    return replace(of_new, missing=whole.missing) if whole and whole.resource == of_new.resource else of_new
 
 
 def _new_pods(holding: holdings.Holding, gang: gangs.Gang) -> gangs.Gang | None:

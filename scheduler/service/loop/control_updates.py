@@ -38,7 +38,7 @@ class ControlUpdates:
         if after is None:
             return
         if new == "true":
-            self._record(after.target, Reason.WORKLOAD_HELD, control_messages.held(after.target))
+            self._record(after.target, Reason.WORKLOAD_HELD, control_messages.put_on_hold(after.target))
         elif old == "true":
             self._record(after.target, Reason.WORKLOAD_RELEASED, control_messages.released(after.target))
         if new not in ("", "true", "false"):

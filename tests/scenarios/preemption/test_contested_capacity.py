@@ -246,7 +246,7 @@ def test_evicted_pods_that_nobody_makes_anew_are_promised_no_successor_and_no_st
             await asyncio.sleep(120)
             about = (event for event in cluster.of("events") if "low" in event["involvedObject"]["name"])
             said = " ".join(event["message"] for event in about)
-            assert "because it has a lower priority" in said
+            assert "because that workload has a higher priority" in said
             assert "starts in" not in said
             assert "successor" not in said
 

@@ -6,10 +6,11 @@ from unittest import mock
 
 import pytest
 
-from scheduler.common.apiserver import timestamps
+from scheduler.common.apiserver import readable_namespaces, timestamps
 from scheduler.explain import explain_gangs, history
 from scheduler.explain.console import gang_capacity
 from scheduler.gang import effects
+from scheduler.kubectl import views
 from scheduler.messages import eviction_messages, workload_names
 from scheduler.model import names
 from scheduler.model.causes import Cause
@@ -58,6 +59,24 @@ def test_a_full_cluster():
         assert reads(teams, "node", "InsufficientGPUs") in (["eval"], ["pretrain"], ["finetune"])
 
     team_sites.run(play)
+
+
+def test_jobs_that_more_quota_or_equal_nodes_would_not_help():
+    async def play(teams):
+        await teams.job("tight", "vision", 2, annotations={names.REQUIRED_LEVEL: "node"})
+        assert "a node with more usable GPUs" in scenarios.message(teams.cluster, "job-tight")
+        await teams.job("other", "speech", 14)
+        await teams.job("elastic", "speech", 30, annotations={names.MIN_MEMBER: "1"})
+        await teams.site.wait(70)
+        assert teams.running("elastic") == [1]
+        assert "lacks 112 GPUs" in scenarios.message(teams.cluster, "job-elastic")
+
+    team_sites.run(play)
+
+
+def test_hidden_blockers_are_counted():
+    assert not views._blockers([])
+    assert views._blockers(["ml/job-a", *[readable_namespaces.ANOTHER] * 2]).startswith("ml/job-a, and 2 running gangs")
 
 
 @pytest.mark.parametrize("is_booked", [True, False])
