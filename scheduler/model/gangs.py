@@ -544,9 +544,14 @@ class Gang:
         return -(2**31) if self.binds_directly else self.kube_priority
 
     @property
+    def cover_priority(self) -> int:
+        """The priority by which its tenant's quota covers it. With an override, a covered gang would become a borrower."""
+        return self.priority if self.own_priority is None else self.own_priority
+
+    @property
     def preemptor_priority(self) -> int:
         """The priority with which it preempts and moves others. An override can only lower it."""
-        return self.priority if self.own_priority is None else min(self.priority, self.own_priority)
+        return min(self.priority, self.cover_priority)
 
     @property
     def victim_priority(self) -> int:

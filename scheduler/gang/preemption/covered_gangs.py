@@ -52,9 +52,9 @@ class CoveredGangs:
 
         Borrowers among them count too. Otherwise each remainder of a quota would let a busy tenant reclaim.
         """
-        own, trial = quota_cover.rank(gang), self.ledger.trial()
+        trial = self.ledger.trial()
         for each in self.held.of_tenant(gang.tenant):
-            if quota_cover.rank(each.gang) > own and not (each.user_protected or each.gang.guaranteed):
+            if quota_cover.may_claim_from(gang, each.gang) and not (each.user_protected or each.gang.guaranteed):
                 trial.charge(each.counted(), -1)
         return trial.has_cover_for(gang, model, quotas.gpu_milli(gang))
 

@@ -12,7 +12,8 @@ def allows(preemptor: gangs.Gang, victim: gangs.Gang) -> bool:
     own, other = preemptor.admitted_by, victim.admitted_by
     if own is None or other is None or not other.queue:
         return True
-    policy, is_lower = own.policy, victim.priority < preemptor.priority
+    priority = max(victim.priority, victim.cover_priority)  # A lower override gives nobody a right to preempt.
+    policy, is_lower = own.policy, priority < preemptor.priority
     if own.queue == other.queue:
         return is_lower and policy.within_queue in ("LowerPriority", "LowerOrNewerEqualPriority")
     if not (own.cohort and own.cohort == other.cohort and other.borrows):
@@ -21,5 +22,5 @@ def allows(preemptor: gangs.Gang, victim: gangs.Gang) -> bool:
         return False
     if not own.borrows:
         return True
-    within_threshold = policy.max_priority is None or victim.priority <= policy.max_priority
+    within_threshold = policy.max_priority is None or priority <= policy.max_priority
     return policy.borrow == "LowerPriority" and is_lower and within_threshold

@@ -315,7 +315,8 @@ class Rights:
         It may use such a claim only once. That job can be reclaimed and then preempt it, which would go on for ever.
         """
         gang, held = self.gang, self.context.held
-        higher = (each.gang.name for each in held.of_tenant(gang.tenant) if each.gang.priority > gang.priority)
+        own = (each.gang for each in held.of_tenant(gang.tenant))
+        higher = (each.name for each in own if each.cover_priority > gang.cover_priority)
         return (
             gang.name not in held
             and bool(self._claimed_models)

@@ -25,7 +25,16 @@ those that terminate or are past a soft or idle time limit."""
 
 
 def rank(gang: gangs.Gang) -> Rank:
-    return -gang.priority, not gang.serves, gang.replica.created if gang.serves and gang.replica else 0.0
+    return -gang.cover_priority, not gang.serves, gang.replica.created if gang.serves and gang.replica else 0.0
+
+
+def may_claim_from(gang: gangs.Gang, running: gangs.Gang) -> bool:
+    """Return whether a waiting gang may count on the quota that a gang of its tenant uses.
+
+    An override that spares the running gang ends that claim, or another tenant's borrower would be evicted instead.
+    """
+    highest = max(running.priority, running.cover_priority)
+    return (-gang.preemptor_priority, *rank(gang)[1:]) < (-highest, *rank(running)[1:])
 
 
 def can_borrow_instead(gang: gangs.Gang) -> bool:

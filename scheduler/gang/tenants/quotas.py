@@ -195,8 +195,8 @@ class Ledger:
         if self.reclaims and self.quotas and quota_cover.can_borrow_instead(gang):
             for model in (ANY, held[0][0]) if self.tree.by_model and len(held) == 1 else (ANY,):
                 sizes = dict(self.job_sizes.get((gang.tenant, model), {}))
-                if count := sizes.pop((gang.priority, need), 0) + sign:
-                    sizes[gang.priority, need] = count
+                if count := sizes.pop((gang.cover_priority, need), 0) + sign:
+                    sizes[gang.cover_priority, need] = count
                 self.job_sizes[gang.tenant, model] = sizes
 
     # Which gangs may start, and on which GPU models.
@@ -387,7 +387,7 @@ class Ledger:
         if any(use.of(tenant, each) + need > node.limit(each).ceiling for each in (ANY, model)):
             return False
         sizes = self.job_sizes.get((tenant, limited[-1]), {})
-        jobs = [(None, milli, priority > gang.priority) for priority, milli in Counter(sizes).elements()]
+        jobs = [(None, milli, priority > gang.cover_priority) for priority, milli in Counter(sizes).elements()]
         return bool(quota_cover.displaced(jobs, need - unused, need, largest_pod_milli(gang)))
 
     def guarantor(self, gang: gangs.Gang) -> str:

@@ -1,15 +1,19 @@
 """Holds, priorities and stops, used through the functions behind `kubectl muster`."""
 
+from dataclasses import replace
+
 import pytest
 
 from scheduler.common import scheduler_client
 from scheduler.documents import orphaned_overrides
+from scheduler.gang.preemption import kueue_policies
 from scheduler.installation import document_findings
 from scheduler.kubectl import controls
 from scheduler.lifecycle import queue_places
-from scheduler.model import names
+from scheduler.model import gangs, names, requests
 from scheduler.workloads.operators import jobsets
 from tests.scenarios.differential import cases, node_pools, service_controllers, sites
+from tests.scenarios.preemption import team_sites
 from tests.support import custom_resources, fake_kueue, live, operator_manifests
 
 pytestmark = pytest.mark.slow
@@ -166,6 +170,18 @@ def test_any_workload_can_be_held():
     sites.run(play, "a")
 
 
+def test_the_pods_of_a_deleted_job_do_not_wait_for_it():
+    async def play(site):
+        owner = site.cluster.controller("batch/v1", "Job", "gone")
+        metadata = {"name": "left", "labels": {"gang": "gone"}, "ownerReferences": [owner]}
+        spec = operator_manifests.template(1, restartPolicy="Never")["spec"] | site.gates()
+        site.cluster.create("pods", {"metadata": metadata, "spec": spec})
+        await site.wait(100)
+        assert status(site, "gone")["message"] == "Job default/gone is gone, so its remaining pods will not start"
+
+    sites.run(play, "a")
+
+
 def test_garbage_withholds_nothing():
     async def play(site):
         for name, spec in {
@@ -208,6 +224,66 @@ def test_a_priority_overtakes_but_neither_preempts_nor_is_preempted(restarts):
         assert len(site.events("PriorityChanged", "high")) == 2
 
     sites.run(play, "a", preempt="execute")
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("override", [("job/loan", 2000), ("job/covered", -100)], ids=["raised", "lowered"])
+@LEADERS
+def test_a_priority_makes_no_covered_job_a_borrower(override, restarts):
+    async def play(teams):
+        await teams.job("covered", "vision", 1)
+        await teams.job("loan", "vision", 1)
+        await use(teams.site, controls.set_priority, *override, restarts=restarts)
+        await teams.job("owner", "speech", 1)
+        assert await teams.lost() == {"loan"}
+        assert teams.running("covered", "owner") == [1, 1]
+
+    team_sites.run(play, nodes=2, vision=8, speech=8)
+
+
+@pytest.mark.parametrize("override", [("job/covered", 2000), ("job/urgent", -100)], ids=["raised", "lowered"])
+def test_no_other_tenant_pays_for_a_job_that_a_priority_spares(override):
+    async def play(teams):
+        await teams.job("covered", "vision", 1)
+        await teams.job("loan", "speech", 1)
+        await teams.job("urgent", "vision", 1, priority=10, annotations={names.HOLD: "true"})
+        await use(teams.site, controls.set_priority, *override)
+        await use(teams.site, controls.release, "job/urgent")
+        assert not await teams.lost()
+        await use(teams.site, controls.set_priority, override[0], None)
+        assert await teams.lost() == {"covered"}
+
+    team_sites.run(play, nodes=2, vision=8, speech=0, idle=8)
+
+
+def test_a_lowered_priority_does_not_widen_kueues_policy():
+    admission = gangs.QueueAdmission("queue", policy=gangs.QueuePolicy(within_queue="LowerPriority"))
+    gang = gangs.Gang("job", (gangs.Role("pods", 1, requests.PodRequest()),), admitted_by=admission)
+    assert kueue_policies.allows(gang, replace(gang, priority=-5))
+    assert not kueue_policies.allows(gang, gangs.with_override(gang, -5))
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("kind", ["Job", "ConfigMap"])
+def test_a_job_passes_no_stop_as_a_service_but_an_unknown_kind_may_be_replacing_its_replica(kind):
+    async def play(site):
+        template = operator_manifests.template(1, restartPolicy="Never")
+        plural, api, body = ("jobs.batch", "batch/v1", {"spec": {"template": template}})
+        if kind != "Job":
+            plural, api, body = "configmaps", "v1", {}
+        uid = site.cluster.create(plural, {"metadata": {"name": "own"}} | body)["metadata"]["uid"]
+        await site.wait(20)
+        await use(site, controls.stop, "", "")
+        owner = {"apiVersion": api, "kind": kind, "name": "own", "uid": uid, "controller": True}
+        metadata = {"name": "new", "labels": {"gang": "new"}, "ownerReferences": [owner]}
+        metadata["annotations"] = {names.WORKLOAD_TYPE: "service"}
+        site.cluster.create("pods", {"metadata": metadata, "spec": template["spec"] | site.gates()})
+        await site.wait(20)
+        assert running(site) == ([] if kind == "Job" else ["new"])
+        await use(site, controls.resume, "")
+        assert running(site) == ["new"]
+
+    sites.run(play, "a")
 
 
 @LEADERS
@@ -289,6 +365,7 @@ def test_a_preempted_gang_does_not_return_during_a_hold(restarts):
     async def play(site):
         await site.train("low", 4, 2, ignores_disruptions=True)
         await use(site, controls.hold, "job/low")
+        assert "affects neither running pods" in site.events("WorkloadHeld")[0]
         urgent = await site.train("urgent", 1, 8, priority=10)
         await site.wait(20)
         await end(site, urgent)
