@@ -180,7 +180,7 @@ def test_a_borrower_and_a_less_important_gang_of_the_owner_leave_together(live: 
         await submit(cluster, Gang("borrower", "job", 1, 8, 0, "b"), Gang("low", "job", 1, 8, 0, "a"))
         await submit(cluster, Gang("high", "job", 2, 8, 9, "a"))
         assert running(cluster) == {"high": 2}
-        assert "lower priority" in evictions(cluster)["low"] and "borrowed" in evictions(cluster)["borrower"]
+        assert "higher priority" in evictions(cluster)["low"] and "borrowed" in evictions(cluster)["borrower"]
 
     live(play, 2, {"a": (24, 0), "b": (0, 8)})
 
