@@ -1,8 +1,10 @@
 """An adapter with the signature of release 0.1.0 for running a simulator study."""
 
+import re
 from typing import Any
 
 from simulator.packing_study import studies
+from simulator.trace import cell_values
 
 
 def run(
@@ -18,3 +20,6 @@ GROUP_LABELS = (
     *("leaderworkerset.sigs.k8s.io/name", "batch.kubernetes.io/job-name", "job-name"),
 )
 """The labels by which the reader of dumps grouped pods."""
+
+UNIT = re.compile(rf"_(?:{'|'.join(cell_values.SPELLED.values())})$")
+"""A unit of time at the end of a column's name."""

@@ -40,6 +40,7 @@ async def test_5000_nodes_are_drawn_at_once_and_stay_smooth_while_gangs_start(pa
         names = [shape["text"] for shape in await pictures.painted(page) if shape["kind"] == "text"]
         assert any(name.startswith("gang-") for name in names) and len(names) < 500, "only visible nodes are named"
         await pictures.take(page, "fleet-zoomed")
+        await page.call("Page.navigate", url="about:blank")  # it would report that the server is gone
     print(
         f"{len(core.scoring.topology.nodes)} nodes drawn after {drawn_ms:.0f} ms; 95 % of frames in {frame_ms:.0f} ms"
     )

@@ -14,10 +14,11 @@ import pytest
 import yaml
 
 from scheduler.cluster import fabric_file
+from scheduler.common import bad_input, document
 from scheduler.common.http import tls
 from scheduler.model import names
 from scheduler.model.annotations import LABELS, READ, WRITTEN
-from scheduler.policies import quota_documents
+from scheduler.policies import quota_documents, tenant_documents
 from scheduler.service import config
 from tests.patience import patient
 
@@ -95,6 +96,7 @@ def test_every_option_exists() -> None:
 
 def test_documents_on_the_page_are_read(tmp_path: Path) -> None:
     readers = {"FabricPaths": fabric_file.read, "Quotas": quota_documents.read}
+    readers["Tenant"] = lambda path: tenant_documents.checked(document.read(path, bad_input.BadInput))
     blocks = re.findall(r"^    apiVersion: muster\.dev/.*\n(?:    .*\n)+", TEXT, re.M)
     documents = {yaml.safe_load(block)["kind"]: textwrap.dedent(block) for block in blocks}
     assert documents.keys() == readers.keys()

@@ -41,13 +41,13 @@ class Blockers(NamedTuple):
 def find(state: state_views.StateView, gang: gangs.Gang, among: Container[str] | None = None) -> Blockers | None:
     """Return gangs whose end lets `gang` fit, of which none can be spared. None if no end is needed, or none helps.
 
-    Gangs of a lower priority are preferred, and then those that are expected to end first.
+    Gangs of a lower priority are preferred, then those whose known run time ends first, and then small ones.
     """
 
     def order(each: Holder) -> tuple[object, ...]:
         other = each.gang
         priority = min(other.priority, gang.priority) if other.preemptible else gang.priority
-        return priority, other.serves, each.ends_at, other.gpus, other.name
+        return priority, other.serves, other.resident, each.ends_at, other.gpus, other.name
 
     running = sorted((_holders(state, among)), key=order)
     trial = Trial(state, gang, on_one_model=True)
@@ -96,7 +96,8 @@ class Trial:
 
 def _holders(state: state_views.StateView, among: Container[str] | None) -> Iterator[Holder]:
     for each in (each for each in state.held if among is None or each.gang.name in among):
-        yield Holder(each.counted(), each.placement.grants, each.started_at + gang_times.left_s(state, each.gang, 0.0))
+        run_s = min(gang_times.known_run_s(state, each.gang), gang_times.limits(state, each.gang).limit_s)
+        yield Holder(each.counted(), each.placement.grants, each.started_at + run_s)
     taken = {gang.name: grants for gang, grants in node_choice.hidden_grants(state)}
     for name, hidden in state.records.hidden.items():
         if among is None or name in among:
