@@ -16,7 +16,7 @@ from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import running_parts
 from scheduler.model.causes import Cause
-from scheduler.model.queue_controls import HELD, STOPPED, QueueStop
+from scheduler.model.queue_controls import HELD, QueueStop
 from scheduler.objects import pods
 from scheduler.workloads import identities, outlines, services
 from scheduler.workloads.observed_gangs import ObservedGang
@@ -37,8 +37,10 @@ def cause(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> Cause | No
     if pod and _is_running_service(ctx, gang, pod):
         return None
     if held:
-        return Cause.of(HELD, target=held.target)
-    return next((Cause.of(STOPPED, stop=each) for each in stops if not (pod and _served_before(ctx, pod, each))), None)
+        return Cause.of("Held", target=held.target)
+    return next(
+        (Cause.of("QueueStopped", stop=each) for each in stops if not (pod and _served_before(ctx, pod, each))), None
+    )
 
 
 def _stops(ctx: Context, workload: ObservedGang) -> list[QueueStop]:

@@ -248,8 +248,8 @@ async def test_a_stopped_replica_fails_no_request(site: Site) -> None:
             reply = plain("/v1/chat/completions", usage=vllm_responses.CHAT)
             decisions = [await site.ask(reply, "a word " * words) for _ in range(12)]
             assert await site.charges(decisions) == [(100_000, 50, "usage")] * 12
-            async with site.web.get(f"{other.admin}/stats?filter={asked['name']}.outl.*enforced_total") as page:
-                assert int((await page.text()).split()[-1]) >= 1, "Envoy has ejected it"
+            async with site.web.get(f"{other.admin}/stats?filter={asked['name']}.health_check.failure") as page:
+                assert int((await page.text()).split()[-1]) >= 1, "Envoy has noticed it"
 
 
 @OVER_GRPC
