@@ -99,7 +99,7 @@ def test_the_event_of_a_move_says_why_and_where():
 @pytest.mark.proof
 def test_the_event_of_a_backfiller_names_the_starving_gang():
     is_early, [message] = play(backfill)
-    assert is_early and "ran on nodes that are reserved" in message and "for gang default/job-large" in message
+    assert is_early and "ran on nodes that are reserved" in message and "for Job default/large" in message
 
 
 @pytest.mark.slow
