@@ -178,9 +178,10 @@ def check_remedies(case, name, tried):
 
 @pytest.mark.parametrize(
     "seeds",
-    [(*range(25), 124, 187, 236, 293, 430, 458), pytest.param(range(25, 500), marks=pytest.mark.slow)],
+    [(*range(25), 124, 187, 236, 293, 430, 458), pytest.param(range(25, 500), marks=pytest.mark.long)],
     ids=["few", "many"],
 )
+@pytest.mark.regression
 def test_a_remedy_works(seeds):
     tried = Counter()
     for seed in seeds:

@@ -69,7 +69,7 @@ IN_CI = {("shards", False), ("RayService", False), ("min-member", True), ("Grove
 @pytest.mark.parametrize(
     ("name", "restarts"),
     [
-        pytest.param(name, restarts, marks=() if (name, restarts) in IN_CI else pytest.mark.slow)
+        pytest.param(name, restarts, marks=() if (name, restarts) in IN_CI else pytest.mark.long)
         for name in CASES
         for restarts in (False, True)
     ],

@@ -108,7 +108,7 @@ async def test_a_pod_that_is_given_up_comes_back_where_there_is_other_capacity(t
     record = gang_records.find(tmp_path / "audit", "default", ["job-low"], live.WAIT_S)
     assert record is not None
     said = [history.text(effect) for step in record.steps for effect in step.follows]
-    assert any("It is left with 3 pods" in text for text in said)
+    assert any("the gang is left with 3 pods" in text for text in said)
 
 
 def test_a_gang_does_not_grow_into_what_it_has_given_up_when_the_leader_changes(

@@ -13,11 +13,11 @@ def condition(site, name):
 
 
 @pytest.mark.parametrize(
-    ("nodes", "words", "later"), [("a", "8 GPUs", "Unschedulable"), ("aa", "quota", "SchedulingGated")]
+    ("nodes", "words", "later"), [("a", "8 GPUs", "Unschedulable"), ("aa", "at most 8 GPUs", "SchedulingGated")]
 )
 def test_the_reason_is_there_at_once_and_is_not_written_again(nodes, words, later):
     async def play(site):
-        site.quota(8 if words == "quota" else 16)
+        site.quota(8 if words == "at most 8 GPUs" else 16)
         first, step = pod_owners.Owner(site), pod_owners.Owner(site)
         first.add("first", template(8), {})
         await site.wait(3)
