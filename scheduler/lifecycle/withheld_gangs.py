@@ -72,12 +72,12 @@ def _is_running_service(ctx: Context, gang: TrackedGang, pod: pods.Pod) -> bool:
 def _served_before(ctx: Context, pod: pods.Pod, stop: QueueStop) -> bool:
     """Return whether a pod's service, which has no replica now, may have run before a stop.
 
-    Nothing records that, so only a service that is newer than the stop, or still has its first pods, has not. A Job never
+    Nothing records that, so only a service that is newer than the stop, or still has its first pods, has not. A job never
     counts, because its user can suspend it and declare it a service.
     """
     if pod.owner.kind in services.NODE_OWNERS:
         return True
-    if pod.owner.kind == "Job" or not (pod.owner.uid and services.serves(pod, ctx.objects)):
+    if services.is_of_job(pod, ctx.objects) or not (pod.owner.uid and services.serves(pod, ctx.objects)):
         return False
     own = services.membership(pod)
     if own and (spec := ctx.cache.services.spec(own.service)):

@@ -48,6 +48,12 @@ def serves(pod: pods.Pod, objects: outlines.Objects = outlines.NOTHING) -> bool:
     return membership(pod) is not None
 
 
+def is_of_job(pod: pods.Pod, objects: outlines.Objects) -> bool:
+    """Return whether a pod's owner is a known job that ends, whatever the pod declares."""
+    operator = operators.registry().workloads.get(pod.owner.kind)
+    return pod.owner.kind in operators.registry().job_kinds and not (operator and operator.has_no_end(pod, objects))
+
+
 def membership(pod: pods.Pod) -> interfaces.Membership | None:
     """Return the service and the replica that a pod is part of, or None if it belongs to no service."""
     if declared(pod) is False:
