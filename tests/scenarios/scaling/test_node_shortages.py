@@ -61,6 +61,7 @@ async def test_a_busy_api_server_learns_of_the_shortage_later(
 
 
 async def test_pods_show_why_they_wait_now(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("scheduler.lifecycle.wait_conditions.RENEW_S", 0.2)
     monkeypatch.setattr(node_shortages, "SHOW_S", 0.2)
     async with live.cluster(tmp_path, "") as home:
         await home.start()
@@ -82,7 +83,10 @@ async def test_pods_show_why_they_wait_now(tmp_path: Path, monkeypatch: pytest.M
         await home.until(shows("unclear", "no node publishes any"))
         await live.furnish(home.api, nodes.bodies(presets.read("hgx-h100=1"), 37))
         await home.until(shows("picky", "pool"))
-        await home.until(shows("unclear", "scheduling gates"))  # no node helps a claim that could mean GPUs and NICs
+        await home.until(shows("unclear", "types gpu and nic"))  # no node helps such a claim
+        assert [each["reason"] for each in (await home.pods())["unclear"]["status"]["conditions"]] == [
+            "SchedulingGated"
+        ]
 
 
 async def test_gangs_that_no_node_would_help_ask_for_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
