@@ -1,7 +1,7 @@
-"""Four small cases on generated jobs, which illustrate the benchmarks' results.
+"""Four small cases on generated jobs, which illustrate three gains of the benchmarks, and a setting without gain.
 
-So few jobs would not fill a cluster at the benchmarks' loads. Therefore the racks get only large jobs, and the equal nodes
-a burst of twice their capacity.
+So few jobs would not fill a cluster at the benchmarks' loads. Therefore the racks get only large jobs, and the small jobs
+come as a backlog.
 """
 
 import functools
@@ -25,6 +25,10 @@ WAIT = "wait, mean (s)"
 WRONG = 10.0
 """A declared run time is up to this many times too long or too short."""
 
+WORK_PERCENT = {8: 20.5, 16: 13.5, 32: 24.5, 64: 25.5}
+BURSTINESS = 3.8
+"""Of the four public traces of `make bench-placement`: the mean share of GPU time by job size, and the median burstiness."""
+
 Racks = tuple[tuple[str, int], ...]
 """The machine model and the number of nodes of each rack."""
 
@@ -40,17 +44,36 @@ def fleet_of(racks: Racks) -> fabrics.Fabric:
     return fabrics.from_paths(nodes, paths, ("rack",))
 
 
-def training(load: float, gpus: range, fleet: fabrics.Fabric, count: int, seed: int) -> jobs.Trace:
-    """Draw the benchmarks' generated jobs of some sizes, without tenants, priorities or levels."""
-    nodes = list(fleet.nodes())
-    source = samples.benchmark(count, sum(len(node.gpus) for node in nodes), load)
-    classes = [each for each in source.spec.classes if each.gpus in gpus]
-    source = source.model_copy(update={"spec": source.spec.model_copy(update={"classes": classes})})
-    drawn = synthetic.generate(source, np.random.default_rng(seed))
-    shapes = [pods.training(each.gpus, pods.of_fleet(nodes)) for each in classes]
+def large_jobs(fleet: fabrics.Fabric, count: int, seed: int) -> jobs.Trace:
+    """Draw jobs of 8 to 64 GPUs, with the sizes and bursts of the public traces."""
+    classes = [workloads.JobClass(name=f"gang-{n}", weight=share / n, gpus=n) for n, share in WORK_PERCENT.items()]
+    spec = workloads.Spec(jobs=count, fleet_gpus=_gpus(fleet), offered_load=0.7, burstiness=BURSTINESS, classes=classes)
+    return _on_nodes(spec, fleet, seed)
+
+
+def training(load: float, largest: int, fleet: fabrics.Fabric, count: int, seed: int) -> jobs.Trace:
+    """Draw the benchmarks' generated jobs of up to `largest` GPUs."""
+    spec = samples.benchmark(count, _gpus(fleet), load).spec
+    classes = [each for each in spec.classes if each.gpus <= largest]
+    return _on_nodes(spec.model_copy(update={"classes": classes}), fleet, seed)
+
+
+def _on_nodes(spec: workloads.Spec, fleet: fabrics.Fabric, seed: int) -> jobs.Trace:
+    """Draw jobs whose pods fit the cluster's nodes, without tenants, priorities or levels."""
+    drawn, size = _drawn("training", spec, seed), pods.of_fleet(list(fleet.nodes()))
+    shapes = [pods.training(each.gpus, size) for each in spec.classes]
     return jobs.build(
-        "training", shapes, names=drawn.names, submit_s=drawn.submit_s, duration_s=drawn.duration_s, shape=drawn.shape
+        drawn.name, shapes, names=drawn.names, submit_s=drawn.submit_s, duration_s=drawn.duration_s, shape=drawn.shape
     )
+
+
+def _drawn(name: str, spec: workloads.Spec, seed: int) -> jobs.Trace:
+    source = workloads.Workload(metadata=workloads.Metadata(name=name), spec=spec)
+    return synthetic.generate(source, np.random.default_rng(seed))
+
+
+def _gpus(fleet: fabrics.Fabric) -> int:
+    return sum(len(node.gpus) for node in fleet.nodes())
 
 
 def generations(fleet: fabrics.Fabric, count: int, seed: int) -> jobs.Trace:
@@ -64,10 +87,8 @@ def generations(fleet: fabrics.Fabric, count: int, seed: int) -> jobs.Trace:
         workloads.JobClass(name="gang-16", weight=6, gpus=16, preferred="rack"),
         workloads.JobClass(name="gang-32", weight=3, gpus=32, preferred="rack"),
     ]
-    gpus = sum(len(node.gpus) for node in fleet.nodes())
-    spec = workloads.Spec(jobs=count, fleet_gpus=gpus, offered_load=0.7, burstiness=1.5, classes=classes)
-    source = workloads.Workload(metadata=workloads.Metadata(name="generations"), spec=spec)
-    return synthetic.generate(source, np.random.default_rng(seed))
+    spec = workloads.Spec(jobs=count, fleet_gpus=_gpus(fleet), offered_load=0.7, burstiness=1.5, classes=classes)
+    return _drawn("generations", spec, seed)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -122,7 +143,7 @@ RACKS = Case(
     "4 NVL72 racks with jobs of 8 to 64 GPUs, if a split job runs 50 % longer and none requires a rack",
     figures.COMPLETION,
     (("gb200-nvl72", catalog.TRAYS_PER_RACK),) * 4,
-    functools.partial(training, 0.7, range(8, 65)),
+    large_jobs,
     real=scoring_policies.RunTime(crossing_percent={"rack": 50}),
 )
 GENERATIONS = Case(
@@ -134,18 +155,20 @@ GENERATIONS = Case(
     runtime="collectives",
     stated=scoring_policies.RunTime(gpu_speeds=dict.fromkeys(("H100", "A100", "L40S"), 1)),
 )
-PLAIN = Case(
-    "nothing declared",
-    "16 equal nodes with a backlog of small jobs, if they declare nothing",
+DECLARED = Case(
+    "declared run times",
+    "16 equal nodes with a backlog of small jobs, if they declare a rough run time",
     WAIT,
     (("hgx-h100", 16),),
-    functools.partial(training, 2.0, range(1, 9)),
-)
-DECLARED = replace(
-    PLAIN,
-    name="declared run times",
-    condition="16 equal nodes with a backlog of small jobs, if they declare a rough run time",
+    functools.partial(training, 2.0, 8),
     declared=True,
+)
+PLAIN = Case(
+    "nothing declared",
+    "16 equal nodes with jobs that need up to half of them, if they declare nothing",
+    WAIT,
+    DECLARED.racks,
+    functools.partial(training, 0.85, 64),
 )
 CASES = (RACKS, DECLARED, GENERATIONS, PLAIN)
 

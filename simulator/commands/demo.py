@@ -22,7 +22,7 @@ with lazy_imports.deferred():
     from simulator.report import demo_answers, page, results, story, units
     from simulator.report.sheets import fleet_sheets
 
-CAUTION = "Small samples are noisy, and gains depend on the jobs. docs/benchmarks.md replays months of public traces."
+CAUTION = "These samples are small, and gains depend on the jobs. docs/benchmarks.md has the README's longer replays."
 
 
 @click.command()

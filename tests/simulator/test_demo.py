@@ -61,7 +61,7 @@ def test_the_cases_have_the_settings_of_the_benchmarks(scheduler) -> None:
     assert settings(case.scenario(len(full.trace), case.policy(scheduler.policy), 1)) == settings(full)
     assert demo_cases.RACKS.real == placement.run_time_of(placement.COSTLY, "true")
     plain, declared = (each.scenario(20, full.policy, 1).trace for each in (demo_cases.PLAIN, demo_cases.DECLARED))
-    assert not plain.expected_s.any() and (declared.expected_s == waits.declared(plain, 1).expected_s).all()
+    assert not plain.expected_s.any() and (declared.expected_s == waits.declared(declared, 1).expected_s).all()
 
 
 @pytest.mark.slow
