@@ -7,6 +7,7 @@ becoming the leader, it keeps its mirror after verifying that the mirror has the
 import asyncio
 import contextlib
 import functools
+import math
 import os
 import signal
 import socket
@@ -44,6 +45,12 @@ LEASE: dict[str, Any] = {}
 MOST_FAILURES = 3
 """A leader resigns after so many failed terms in a row that no object explains."""
 
+BETWEEN_TERMS_S = 60.0
+"""How long a replica stays ready without a running term. Its webhook then answers from the last term's cache.
+
+A new leader is often the only replica left. If it left the Service, new pods would get neither gate nor claims.
+"""
+
 log = structlog.get_logger()
 
 
@@ -76,6 +83,7 @@ class Scheduler:
     _answers: extender_answers.ExtenderAnswers = field(init=False)
     _latest: fenced_client.Latest = field(init=False)
     _standby: control_loop.ControlLoop | None = field(default=None, init=False)
+    _live_until: float = field(default=-math.inf, init=False)
     _mounted: files.Files = field(init=False)
     errors: defects.Defects = field(default_factory=defects.Defects, init=False)
 
@@ -128,7 +136,9 @@ class Scheduler:
             self.past,
             memory_uses.MemoryUses(self.config.prometheus, secret_folder=self.config.prometheus_secret_folder),
         ).routes()
-        served = servers.Served(self.decisions, self.cache, explanations, self._catch_up, self.present)
+        served = servers.Served(
+            self.decisions, self.cache, explanations, self._catch_up, self.present, self._changes_role
+        )
         return servers.new(self.config, self.api, served, self.meters.registry, self.tracing)
 
     def cache(self) -> caches.ClusterCache | None:
@@ -146,6 +156,9 @@ class Scheduler:
         kube-scheduler would retry only after minutes.
         """
         return self._answers.current() if self.live else None
+
+    def _changes_role(self) -> bool:
+        return not self.live and asyncio.get_running_loop().time() < self._live_until + BETWEEN_TERMS_S
 
     async def _catch_up(self) -> None:
         if (loop := self.present()) is not None:
@@ -217,6 +230,7 @@ class Scheduler:
             finally:
                 self.live = False
                 self.leading = False
+                self._live_until = asyncio.get_running_loop().time()
 
     def _observer(self) -> observers.Observer:
         """Return an observer that forwards the leader's activity to the metrics, the history and the traces."""

@@ -87,6 +87,8 @@ class Routes:
         The verbs to serve. Empty on the port that requires no client certificate.
     catch_up : callable or None
         Awaited before each verb, to apply deferred watch events.
+    changes_role : callable
+        Returns whether a synced replica is becoming the leader or a standby. It then has no `decisions`, but stays ready.
     """
 
     decisions: Callable[[], extenders.Decisions | None]
@@ -96,6 +98,7 @@ class Routes:
     verbs: tuple[str, ...] = VERBS
     middleware: tuple[Middleware, ...] = ()
     catch_up: Callable[[], Awaitable[None]] | None = None
+    changes_role: Callable[[], bool] = lambda: False
 
     def app(self) -> Starlette:
         """Return the ASGI application."""
@@ -117,7 +120,7 @@ class Routes:
 
     async def readyz(self, request: Request) -> Response:
         """Serve the readiness probe: 503 until the cache has synced, then 200."""
-        if self.decisions() is None:
+        if self.decisions() is None and not self.changes_role():
             return Response(b"not synced with the API server yet\n", 503, media_type="text/plain")
         return Response(b"ok\n", media_type="text/plain")
 

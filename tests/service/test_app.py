@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
+import aiohttp
 import pytest
 
 from scheduler.common.apiserver import paths
@@ -15,6 +16,7 @@ from scheduler.record import journals, replays
 from scheduler.service import app, config
 from scheduler.service.loop import control_loop
 from scheduler.writer import recovery
+from tests.explain import questions
 from tests.support import live
 from tests.support.cluster_pods import left_to_kube_scheduler
 
@@ -29,8 +31,8 @@ async def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
 
 
 @contextlib.asynccontextmanager
-async def replica(home: live.Cluster, name: str) -> AsyncIterator[app.Scheduler]:
-    scheduler = app.Scheduler(config.Config(port=0, host="127.0.0.1"), home.api, name)
+async def replica(home: live.Cluster, name: str, port: int = 0) -> AsyncIterator[app.Scheduler]:
+    scheduler = app.Scheduler(config.Config(port=port, host="127.0.0.1"), home.api, name)
     task = asyncio.create_task(scheduler.run())
     try:
         yield scheduler
@@ -41,6 +43,11 @@ async def replica(home: live.Cluster, name: str) -> AsyncIterator[app.Scheduler]
 
 async def true(ask: Any) -> bool:
     return bool(ask())
+
+
+async def is_ready(scheduler: app.Scheduler) -> bool:
+    async with aiohttp.request("GET", f"http://127.0.0.1:{scheduler.config.port}/readyz") as answer:
+        return answer.ok
 
 
 async def machines(home: live.Cluster) -> list[str]:
@@ -61,6 +68,7 @@ async def feasible(
     return list(deciding.filter(pod, await machines(home)).feasible)
 
 
+@pytest.mark.regression
 async def test_nobody_is_answered_from_what_a_standby_knew_while_it_begins_to_lead(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -76,12 +84,15 @@ async def test_nobody_is_answered_from_what_a_standby_knew_while_it_begins_to_le
     async with contextlib.AsyncExitStack() as second:
         async with replica(home, "one") as first:
             await home.until(lambda: true(lambda: first.leading))
-            other = await second.enter_async_context(replica(home, "two"))
+            other = await second.enter_async_context(replica(home, "two", questions.free_port()))
             await home.until(lambda: true(lambda: other.decisions() is not None))
             monkeypatch.setattr(recovery, "recover", slow)
         async with asyncio.timeout(live.WAIT_S):
             await reached.wait()
         assert other.decisions() is None and other.present() is None
+        assert await is_ready(other), "the webhook needs its only replica"
+        monkeypatch.setattr(app, "BETWEEN_TERMS_S", 0.0)
+        assert not await is_ready(other), "a takeover that hangs leaves a stale cache"
         held.set()
         await home.until(lambda: true(lambda: other.leading and other.decisions() is not None))
 

@@ -43,6 +43,8 @@ class Served:
         Awaited before each response of the extender.
     loop : callable
         Returns the running control loop, if any.
+    changes_role : callable
+        Returns whether the replica is between two terms.
     """
 
     decisions: Callable[[], extenders.Decisions | None]
@@ -50,6 +52,7 @@ class Served:
     explanations: "Iterable[routing.Route]"
     catch_up: Callable[[], Awaitable[None]] | None = None
     loop: Callable[[], control_loop.ControlLoop | None] = lambda: None
+    changes_role: Callable[[], bool] = lambda: False
 
     def documents(self) -> document_review.Present | None:
         """Return the loop and the active configuration against which the webhook validates muster.dev objects, or None."""
@@ -87,7 +90,14 @@ def new(
     lookup = webhook_lookup.WebhookLookup(served.cache, config.claimed_resources)
     hooks = replace(webhook.Webhook.new(lookup, metrics.registry, *traced), documents=served.documents).routes()
     explained = tuple(served.explanations)
-    face = server.Routes(served.decisions, config.extender_weight, metrics, also=explained, catch_up=served.catch_up)
+    face = server.Routes(
+        served.decisions,
+        config.extender_weight,
+        metrics,
+        also=explained,
+        catch_up=served.catch_up,
+        changes_role=served.changes_role,
+    )
     guard = (middleware.Middleware(readers.Guard, readers=readers.Readers(api, config.protect, served.namespaces)),)
     guarded = replace(face, middleware=guard) if config.protect != "nothing" else face
     hooked = replace(guarded, also=(*hooks, *explained))
