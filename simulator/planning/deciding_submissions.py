@@ -22,11 +22,15 @@ SMALLER = 0.75
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Deciding:
-    """Some submissions, each as a trace; their share of all GPU-hours; and the purchase without them."""
+    """Some submissions, each as a trace; their share of all GPU-hours; and the purchase without them.
+
+    `further` counts the submissions that were suspected too, and are still part of that purchase.
+    """
 
     submissions: tuple[jobs.Trace, ...]
     share: float
     without: mixes.Purchase
+    further: int = 0
 
     def sentence(self, goal: goals.Goal) -> str:
         count, share = len(self.submissions), units.percent(self.share)
@@ -36,6 +40,8 @@ class Deciding:
             f" {'; '.join(map(_described, self.submissions))}."
             f" Without {them}, the goal needs {purchase_limits.words(self.without)}."
         )
+        if self.further and any(self.without.values()):
+            text += f" That may be due to {units.counted(self.further, 'further submission')}."
         counts_jobs = not goal.measure.by and goal.measure.statistic not in ("", "max")
         if counts_jobs and any(len(each) > 1 for each in self.submissions):
             text += f' To count each submission once, use the goal "{goal.by_submission()}".'
@@ -60,7 +66,8 @@ def find(search: mixes.Search, bought: mixes.Purchase | None) -> Deciding | None
     result = cases.Ready(shop.case(smaller), cases.OFTEN).run(0, search.stopped)
     if result is None or search.goal.met(result.for_goal(search.goal.measure)):
         return None
-    suspects = _suspects(result, search.goal, trace)
+    ranked = _suspects(result, search.goal, trace)
+    suspects = ranked[:MOST]
     if not suspects:
         return None
     rest = _without(search, suspects)
@@ -73,7 +80,8 @@ def find(search: mixes.Search, bought: mixes.Purchase | None) -> Deciding | None
         if others and _without(search, others).meets(best):
             suspects = others
     named = tuple(trace.take(np.flatnonzero(submissions.of(trace) == each), "one submission") for each in suspects)
-    return Deciding(named, float(sum(_hours(each).sum() for each in named) / (_hours(trace).sum() or 1)), best)
+    share = float(sum(_hours(each).sum() for each in named) / (_hours(trace).sum() or 1))
+    return Deciding(named, share, best, len(ranked[MOST:]))
 
 
 def _suspects(result: cases.Result, goal: goals.Goal, recorded: jobs.Trace) -> list[int]:
@@ -89,7 +97,7 @@ def _suspects(result: cases.Result, goal: goals.Goal, recorded: jobs.Trace) -> l
         if measured - {*found, number}:
             found.append(number)
     few = len(np.unique(numbers)) // 10
-    return [number for rank, number in enumerate(found) if rank < few or unstarted[number]][:MOST]
+    return [number for rank, number in enumerate(found) if rank < few or unstarted[number]]
 
 
 def _blames(result: cases.Result, goal: goals.Goal) -> list[jobs.Floats]:

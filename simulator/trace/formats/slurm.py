@@ -54,7 +54,7 @@ HELD, DEFERRED = r"(?i)^job_?(held|hold|.requeued.in.held)", r"(?i)^(Dependency|
 
 REFUSED = (
     r"(?i)^(PartitionTimeLimit|DependencyNever|BadConstraints|Invalid(Account|QOS)|(Account|QOS)NotAllowed|QOSMin"
-    r"|(QOS|Assoc)Max\w*Per(Job|Node))"
+    r"|(QOS|Assoc)Max\w*Per(Job|Node)|MaxMemPerLimit)"
 )
 """The reasons of jobs that would not start in an empty cluster of any size."""
 
@@ -436,6 +436,15 @@ def _moments(source: tables.Table, field: str) -> jobs.Floats:
 
 
 def _duration(source: tables.Table, fields: dict[str, str]) -> jobs.Floats:
+    """Return the run times. Start and End stand in for an empty cell of the elapsed time."""
+    stated, field = _stated_duration(source, fields), fields.get("elapsedraw") or fields.get("elapsed")
+    if not field or not {"start", "end"} <= fields.keys() or not source.frame[field].has_nulls():
+        return stated
+    between = _moments(source, fields["end"]) - _moments(source, fields["start"])
+    return np.where(source.frame[field].is_null() & pl.Series(between > 0), between, stated)
+
+
+def _stated_duration(source: tables.Table, fields: dict[str, str]) -> jobs.Floats:
     if "elapsedraw" in fields:
         return source.numbers(fields["elapsedraw"], 0, job_lists.MAX_DURATION_S, float("nan"))
     if "elapsed" in fields:

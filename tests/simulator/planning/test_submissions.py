@@ -35,6 +35,12 @@ def plan(rows, *options, by="", starts=False):
     return json.loads(out)
 
 
+def quotas():
+    spec = "{quotas: [{nominal: 8, borrowingLimit: 0}]}"
+    Path("q.yaml").write_text(f"apiVersion: muster.dev/v1alpha1\nkind: Tenant\nmetadata: {{name: lab}}\nspec: {spec}")
+    return "q.yaml"
+
+
 def array(number, at_s):
     return [f"{number}_{task},sweeps,{at_s},,100,8" for task in range(7)]
 
@@ -100,17 +106,31 @@ def test_submissions_are_arrays_or_sweeps_and_stay_whole_when_demand_grows():
 
 
 @pytest.mark.parametrize(
+    ("count", "gap_s", "span_s", "expected"),
+    [(20, 3, 90_000, 1), (20, 60, 90_000, 1), (19, 3, 90_000, 19), (20, 61, 90_000, 20), (100, 3, 300, 100)],
+)
+def test_a_slow_sweep_is_one_submission_and_steady_demand_is_not(count, gap_s, span_s, expected):
+    rows = [*(f"s{job},a,{job * gap_s},,50,1" for job in range(count)), f"last,b,{span_s},,50,1"]
+    assert len(set(submissions.of(traces.read(written(rows)))[:-1])) == expected
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("preempts", [False, True])
+def test_a_plan_with_quotas_says_if_it_preempts_nothing(preempts):
+    got = plan(LIGHT[:2], "--quotas", quotas(), *["--preempt"] * preempts)
+    assert ("add --preempt" in " ".join(got["assumptions"])) != preempts
+
+
+@pytest.mark.parametrize(
     ("wait_s", "queue", "needed"), [(0, "quick", False), (0, "fitted", True), (400, "quick", True)]
 )
 def test_quotas_are_replayed_only_where_they_are_needed(monkeypatch, wait_s, queue, needed):
     """The second job of each pair waits only under the quota."""
     rows = [f"{job}{part},lab,{job * 900},{job * 900 + part * wait_s},400,8" for job in (1, 2, 3) for part in (0, 1)]
-    spec = "{quotas: [{nominal: 8, borrowingLimit: 0}]}"
-    Path("q.yaml").write_text(f"apiVersion: muster.dev/v1alpha1\nkind: Tenant\nmetadata: {{name: lab}}\nspec: {spec}")
     run, with_quotas = replay.Replay.run, []
     monkeypatch.setattr(calibrations, "FEW_JOBS", 0)
     monkeypatch.setattr(replay.Replay, "run", lambda own, **kw: with_quotas.append(own.queue.tenants) or run(own, **kw))
-    got = plan(rows, "--quotas", "q.yaml", "--queue", queue, "--goal", "wait max < 1h", starts=True)
+    got = plan(rows, "--quotas", quotas(), "--queue", queue, "--goal", "wait max < 1h", starts=True)
     assert (got["calibration"]["without_quotas"], got["calibration"]["trusted"]) == (not needed, queue == "quick")
     assert got["cases"]["today"]["recorded"]["goal: wait max"] == 400
     assert sum(map(bool, with_quotas)) == 1 + needed * len(got["calibration"]["replayed"])

@@ -32,6 +32,7 @@ TAGGED = """\
     [
         (2, 20, "PartitionTimeLimit", "because of PartitionTimeLimit"),
         (2, 20, "QOSMaxGRESPerJob", "because of QOSMaxGRESPerJob"),
+        (2, 20, "MaxMemPerLimit", "because of MaxMemPerLimit"),
         (2, 20, "JobHeldAdmin", job_lists.HELD),
         (1, 141, "JobHeldUser", job_lists.HELD),
         (2, "Unknown", "Dependency", job_lists.HELD),
@@ -46,6 +47,12 @@ def test_a_job_that_more_gpus_would_not_start_is_left_out_and_named(tmp_path, jo
     trace = read(tmp_path, f"{HEADER}{RAN}{job}|20|{eligible}|Unknown|Unknown|0|PENDING|{reason}|gres/gpu=16\n")
     assert len(trace) == (1 if note else 2) and slurm.NO_REASONS not in trace.notes
     assert [each.endswith(f"{note} ({job})") for each in trace.notes if "left out" in each] == [True] * bool(note)
+
+
+@pytest.mark.parametrize(("field", "stated"), [("ElapsedRaw", "60"), ("Elapsed", "01:00")])
+def test_start_and_end_stand_in_for_an_empty_elapsed_time(tmp_path, field, stated):
+    rows = (f"{job}|10|10|10|510|{cell}|COMPLETED|None|gres/gpu=8\n" for job, cell in enumerate((stated, "")))
+    assert read(tmp_path, HEADER.replace("ElapsedRaw", field) + "".join(rows)).duration_s.tolist() == [60, 500]
 
 
 def test_a_backlog_without_reasons_asks_for_them(tmp_path):
