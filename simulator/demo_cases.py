@@ -148,7 +148,7 @@ RACKS = Case(
 )
 GENERATIONS = Case(
     "GPU generations",
-    "20 nodes of three GPU generations, if only their links differ in speed and the policy says so",
+    "20 NVLink and PCIe nodes of three GPU generations, if the GPUs are equally fast and the policy says so",
     WAIT,
     (*[("hgx-h100", 4)] * 2, *[("dgx-a100", 4)] * 2, ("l40s-8", 4)),
     generations,
