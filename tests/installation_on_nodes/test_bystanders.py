@@ -178,7 +178,7 @@ def installed(story: Story) -> Iterator[None]:
 
 
 def test_doctor_names_the_other_owners_before_the_installation(home: clusters.Cluster) -> None:
-    said = installations.kubectl_muster(home, "doctor", "--driver")
+    said = installations.kubectl_muster(home, "doctor --driver")
     assert PLUGIN_NODE in said and NVIDIA in said, said
 
 
