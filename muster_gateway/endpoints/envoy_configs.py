@@ -511,7 +511,7 @@ def _logs(gateway: Gateway) -> Iterable[Value]:
             "status": "%RESPONSE_CODE%",
             "details": "%RESPONSE_CODE_DETAILS%",
             "decision": "%RESP(X-MUSTER-DECISION)%",
-            "picked": f"%DYNAMIC_METADATA({LOAD_BALANCER}:{PICKED})%",
+            "picked": "%DYNAMIC_METADATA(muster.picker:picked)%",  # see new_endpoints.lua
             "upstream": "%UPSTREAM_HOST%",
             "ms": "%DURATION%",
         }

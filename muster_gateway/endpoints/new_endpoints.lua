@@ -17,6 +17,8 @@ function envoy_on_request(request)
   local function decided(name) return decision[name] or decision["x-muster-" .. name] or "" end -- gRPC, or HTTP
   local known = decided("known")
   local picked = tostring((metadata:get("envoy.lb") or {})[PICKED] or "")
+  -- The access log needs the picker's own choice, which keep_to_hint extends.
+  if picked ~= "" then metadata:set("muster.picker", "picked", picked) end
   if known == "" then return keep_to_hint(metadata, picked) end
   for endpoint in picked:gmatch("[^, ]+") do
     if not known:find("," .. endpoint .. ",", 1, true) then

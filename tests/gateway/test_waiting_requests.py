@@ -67,6 +67,8 @@ async def test_a_picked_pod_that_envoy_does_not_know_leads_to_no_other_tenant(tm
         assert await servers("sales", "research", "sales") == {chains.SERVERS[1]}
         assert await servers("sales", "sales", "sales") == {503}
         assert await servers("research", "research", "research") == set(chains.SERVERS)
+        await patience.until(lambda: any(line["picked"] for line in chain.log()))
+        assert {line["picked"] for line in chain.log()} - {None} == {picker.own_choice}
 
 
 @both_forms
