@@ -13,6 +13,7 @@ from starlette import requests
 
 from scheduler.cluster import mirror
 from scheduler.common.apiserver import bursts, client, errors, watch
+from scheduler.lifecycle import patience
 from scheduler.objects import pods
 from scheduler.web import server
 from tests.support import cluster_pods, live
@@ -179,7 +180,7 @@ async def test_a_gang_gets_no_capacity_that_one_pod_of_a_burst_has_left_and_anot
         await filled(home, "first")
         await home.start()
         await home.create(live.pod("late", claim="one"))
-        await asyncio.sleep(5)
+        await asyncio.sleep(patience.BEHIND_S + 1)  # The turn that follows up its wait would find the node free.
         await home.api.delete(f"{PATH}/first", grace_s=0)
         await asyncio.sleep(bursts.PERIOD_S / 4)
         await filled(home, "second")

@@ -19,7 +19,7 @@ from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.documents import registry
 from scheduler.model import names
-from scheduler.service.replica import run_time_records
+from scheduler.service.replica import run_time_records, webhook_probes
 from scheduler.workloads import operators
 from tests.live import sites, teams, work
 from tests.patience import patient
@@ -54,15 +54,19 @@ FOREIGN = (
 """Kinds of which only the right to watch them matters here."""
 
 SPECS = {
-    "Reservation": {"maintenance": True, "domains": ["cluster"], "start": "2099-01-01T00:00:00Z", "duration": "1h"}
+    "Reservation": {"maintenance": True, "domains": ["cluster"], "start": "2099-01-01T00:00:00Z", "duration": "1h"},
+    "QueueStop": {"cluster": True},
 }
-"""For examples that the webhook would refuse in this cluster."""
+"""For kinds without an example, and for examples that the webhook would refuse in this cluster."""
 
 SYNTHETIC = "resourceclaims/binding"
 """No request: the server asks for this right when an allocation is written. See the last test."""
 
 Right = tuple[str, str, str]
 """Group, resource, verb."""
+
+ORPHANS = ("muster.dev", "priorityoverrides", "delete")
+"""The leader uses this right only after ten minutes, so a scenario tests that in virtual time."""
 
 
 def crd(kind: str, plural: str, group: str, version: str) -> dict[str, Any]:
@@ -116,6 +120,7 @@ async def test_every_call_is_allowed_and_every_right_is_used(team: teams.Team) -
         await documents_accepted(team)
         await team.empty()
         await team.until(lambda: run_times_written(team), within_s=run_time_records.REST_S + 30)
+        await team.until(lambda: webhook_probed(team), within_s=2 * webhook_probes.PROBE_S)
     finally:  # a step that failed most likely lacked a right: that is what has to be told
         calls = list(_audit(team).calls())
         assert not (denied := [call for call in calls if refused(call)]), denied[:3]
@@ -124,23 +129,33 @@ async def test_every_call_is_allowed_and_every_right_is_used(team: teams.Team) -
     # Jobs of these kinds fail by the same requests as a Job, but their operators do not run here.
     failing = (each for each in operators.registry().stores.values() if each.failure and each.group != "batch")
     of_operators = {(each.group, f"{each.plural}/status", verb) for each in failing for verb in ("get", "patch")}
-    assert unused == not_here(team.site) | of_operators
+    assert unused == not_here(team.site) | of_operators | {ORPHANS}
     assert {call.namespace for call in calls if call.resource == "leases"} == {sites.SPACE}
 
 
 async def documents_accepted(team: teams.Team) -> None:
     """An example of each kind of document gets its status."""
     examples = [item for path in sorted((sites.DEPLOY / "examples").iterdir()) for item in sites.manifest(str(path))]
+    job = await team.api.create(team.path(work.BATCH, "jobs"), work.job("steered", 1))
+    target = {"apiVersion": work.BATCH, "kind": "Job"} | {
+        key: job["metadata"][key] for key in ("namespace", "name", "uid")
+    }
+    specs = SPECS | {"PriorityOverride": {"workload": target, "priority": 1}}
     for kind, resource in registry.RESOURCES.items():
-        item = next(item for item in examples if item["kind"] == kind.name)
+        bare = {"apiVersion": names.API_VERSION, "kind": kind.name, "metadata": {"name": "example"}}
+        item = next((item for item in examples if item["kind"] == kind.name), bare)
         path = resource.path(item["metadata"]["name"])
-        await team.api.create(resource.path(), item | {"spec": SPECS.get(kind.name, item["spec"])})
+        await team.api.create(resource.path(), item | {"spec": specs.get(kind.name) or item["spec"]})
 
         async def has_status(path: str = path) -> bool:
             return "status" in await team.api.get(path)
 
         await team.until(has_status)
         await team.api.delete(path)
+
+
+async def webhook_probed(team: teams.Team) -> bool:
+    return any(call.resource == "mutatingwebhookconfigurations" for call in _audit(team).calls())
 
 
 async def run_times_written(team: teams.Team) -> bool:
