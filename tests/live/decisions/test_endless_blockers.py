@@ -98,7 +98,7 @@ async def test_a_service_scales_up_beside_a_starving_job(team: teams.Team, guest
     await guest.apply(deployment("embed", 3, nodeSelector=rack), deployment("chat", 3, nodeSelector=rack))
     assert len({pod["spec"]["nodeName"] for pod in (await guest.bound(6)).values()}) == 2
     await team.apply(job("train", 2, {names.EXPECTED_S: "1"}, nodeSelector=rack))
-    await status_names(team, "job-train", "chat", "embed", "stop or move these", within_s=120)
+    await status_names(team, "job-train", f"workloads of tenant {guest.name}", "stop or move these", within_s=120)
     await guest.apply(deployment("chat", 12, nodeSelector=rack))
     await guest.bound(15)
     await guest.api.delete(guest.path("apps/v1", "deployments"), propagation="Background")
