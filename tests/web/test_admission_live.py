@@ -66,6 +66,27 @@ async def applied(api: client.Client, loaded: list[JsonDict]) -> AsyncIterator[N
             await api.delete(await known.of(item))
 
 
+@contextlib.asynccontextmanager
+async def policy_in_force(here: world.World, file: str, **labels: str) -> AsyncIterator[None]:
+    """Manage the namespace, and let only this policy of deploy/ gate its pods.
+
+    The API server goes on applying a deleted policy until it next reloads them, and both policies set the same gate.
+    """
+    if here.minor < 36:
+        pytest.skip("MutatingAdmissionPolicy v1 came with 1.36")
+    probe = pod("probe", namespace=here.namespace)
+
+    async def nothing_gates() -> bool:
+        return not pod_patch.gated(await here.api.create(here.path("pods"), probe, dryRun="All"))
+
+    await manage(here.api, here.namespace, **labels)
+    await here.until(nothing_gates)
+    async with applied(here.api, list(yaml.safe_load_all((DEPLOY / file).read_text()))):
+        await webhooks.answer(here.api, probe, ("spec", "schedulingGates"))
+        yield
+    await here.until(nothing_gates)
+
+
 @pytest.fixture
 async def hooked(here: world.World) -> AsyncIterator[Hooked]:
     """The webhook of deploy/, called by URL; answered in this process."""
@@ -188,14 +209,7 @@ PLUGIN_PODS = (
 
 @pytest.mark.regression
 async def test_the_policy_gates_without_a_webhook(here: world.World) -> None:
-    if here.minor < 36:
-        pytest.skip("MutatingAdmissionPolicy v1 came with 1.36")
-    loaded = list(yaml.safe_load_all((DEPLOY / "webhook-policy.yaml").read_text()))
-    async with applied(here.api, loaded):
-        await manage(here.api, here.namespace, **{names.TENANT: "blue"})
-        probe = pod("probe")
-        probe["metadata"]["namespace"] = here.namespace
-        await webhooks.answer(here.api, probe, ("spec", "schedulingGates"))
+    async with policy_in_force(here, "webhook-policy.yaml", **{names.TENANT: "blue"}):
         made = await here.api.create(here.path("pods"), pod("bare"))
         assert made["spec"]["schedulingGates"] == [{"name": names.GATE}]
         assert made["metadata"]["labels"] == {names.TENANT: "blue"}
@@ -230,16 +244,11 @@ async def test_the_policy_gates_without_a_webhook(here: world.World) -> None:
 
 @pytest.mark.regression
 async def test_the_policy_beside_the_webhook_gates_jobs_as_that_does_and_no_service(here: world.World) -> None:
-    if here.minor < 36:
-        pytest.skip("MutatingAdmissionPolicy v1 came with 1.36")
-
     async def admitted(spec: JsonDict, **metadata: Any) -> JsonDict:
         item = pod(**metadata)
         return await here.api.create(here.path("pods"), item | {"spec": item["spec"] | spec}, dryRun="All")
 
-    async with applied(here.api, list(yaml.safe_load_all((DEPLOY / "job-policy.yaml").read_text()))):
-        await manage(here.api, here.namespace)
-        await webhooks.answer(here.api, pod(namespace=here.namespace), ("spec", "schedulingGates"))
+    async with policy_in_force(here, "job-policy.yaml"):
         owned = [(kind, "Always", {}) for kind in ("", "ReplicaSet", "PyTorchJob", "RayCluster", "ModelServer")]
         owned += [
             ("Job", "Never", {}),
