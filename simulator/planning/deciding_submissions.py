@@ -52,7 +52,12 @@ class Deciding:
             {"tenant": each.tenants[each.tenant[0]], "jobs": each.names.tolist(), "gpu_hours": _hours(each).sum()}
             for each in self.submissions
         ]
-        return {"submissions": listed, "share_of_gpu_hours": self.share, "purchase_without": self.without}
+        return {
+            "submissions": listed,
+            "share_of_gpu_hours": self.share,
+            "purchase_without": self.without,
+            "further_submissions": self.further,
+        }
 
 
 def find(search: mixes.Search, bought: mixes.Purchase | None) -> Deciding | None:

@@ -75,6 +75,13 @@ def test_only_the_submissions_that_matter_are_named(more, named):
     assert {each["jobs"][0] for each in (got["decided_by"] or {}).get("submissions", ())} == named
 
 
+def test_a_plan_says_that_more_submissions_may_decide_it_than_it_names():
+    light = [f"{job},lab,{job * 9000},,8000,8" for job in range(1, 41)]
+    got = plan(light + [row for number in range(4) for row in array(900 + number, 9100 + 18_000 * number)])
+    assert (len(got["decided_by"]["submissions"]), got["decided_by"]["further_submissions"]) == (3, 1)
+    assert "That may be due to 1 further submission." in got["answers"][1]
+
+
 @pytest.mark.parametrize("seed", range(5))
 def test_a_weight_counts_like_so_many_equal_jobs(seed):
     draw = np.random.default_rng(seed)
