@@ -135,6 +135,11 @@ class ForeignUsage:
         if gone := [event.holder for uid in uids if uid not in self.retained for event in self._gone(f"pod/{uid}")]:
             yield events.Vacated(gone[0], tuple(gone[1:]))
 
+    def retain(self, pod: pods.Pod, use: snapshots.Grant) -> Iterator[events.Event]:
+        """Yield events that keep what an ended pod used occupied, for as long as the pod is in `retained`."""
+        self.retained.add(pod.uid)
+        yield from self._there(f"pod/{pod.uid}", pod.node, use)
+
     def expect(self, node: str, like: pods.Pod, until: float) -> Iterator[events.Event]:
         """Yield events that reserve node capacity, until time `until`, for a pod that a DaemonSet is about to create.
 

@@ -83,7 +83,7 @@ def stages(ctx: Context, identity: Identity, seen: list[ObservedGang], now: floa
     for workload in seen:
         step = stage(ctx, workload, now)
         if ended := replica_starts.absorbed_by(ctx, workload):
-            step = replica_starts.hand_over(ctx, ended, step, now, recreated=workload.identity.key)
+            step = replica_starts.grow(ctx, workload, ended, step, now)
         yield from step
         if (gang := tracked.get(workload.identity.key)) is not None and not workload.evicted:
             yield from partial_starts.step(ctx, gang, now)

@@ -54,6 +54,22 @@ def hand_over(ctx: Context, ended: Sequence[str], submit: Step[None], now: float
     yield Decide(events.HandoverEnded())
 
 
+def grow(ctx: Context, workload: ObservedGang, ended: Sequence[str], submit: Step[None], now: float) -> Step[None]:
+    """Hand the replicas of `absorbed_by` over. If the new one starts on other nodes, the next may need its old devices."""
+    machine, key = ctx.machine, workload.identity.key
+    old = machine.held[key]
+
+    def submit_and_reserve() -> Step[None]:
+        yield from submit
+        has_moved = key in machine.held and set(machine.held[key].placement.nodes).isdisjoint(old.placement.nodes)
+        has_quota = machine.handover is not None and machine.handover.milli >= machine.ledger.need(old.gang)
+        if has_moved and has_quota and replica_sizes.is_whole(old.gang):
+            like = workload.members[0].pod
+            yield from bypassing_pods.reserve_former_place(ctx, old.gang, old.placement.grants, like, now)
+
+    yield from hand_over(ctx, ended, submit_and_reserve(), now, recreated=key)
+
+
 def absorbed_by(ctx: Context, workload: ObservedGang) -> list[str]:
     """If a replica was recreated under its name with more devices, return it and the ended replicas that it needs."""
     new, key = workload.gang, workload.identity.key

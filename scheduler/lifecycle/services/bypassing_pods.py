@@ -1,7 +1,7 @@
 """Counts the running pods of managed namespaces that got their devices before or without Muster.
 
 They stay foreign pods, which Muster never evicts. A hidden gang charges them to their tenant, and makes them replicas of
-their service.
+their service. The devices that a replica leaves behind when it grows elsewhere are reserved like those of such pods.
 """
 
 import contextlib
@@ -19,6 +19,7 @@ from scheduler.lifecycle.views import held_devices
 from scheduler.model import gangs, plugin_resources, requests
 from scheduler.node_rules import device_ownership, served_pools
 from scheduler.objects import pods
+from scheduler.snapshot import snapshots
 from scheduler.workloads import services
 
 
@@ -57,6 +58,27 @@ def count(ctx: Context, name: str, changed: Sequence[pods.Pod], now: float) -> S
     yield from _release(ctx, name)
     ctx.services.bypassing[name] = {pod.uid: pod for pod in members}
     return gang if exceeds else None
+
+
+def reserve_former_place(
+    ctx: Context, old: gangs.Gang, grants: Sequence[snapshots.Grant], like: pods.Pod, now: float
+) -> Step[None]:
+    """Reserve the devices of the gang `old` for its service, although its successor has taken its name.
+
+    The old pods are gone. Copies of `like` stand for them, with UIDs that no event of the cluster concerns.
+    """
+    name = f"{like.namespace}/former-{like.name}"
+    yield from forget(ctx, name)
+    ended = []
+    for number, grant in enumerate(grants):
+        [node] = ctx.machine.capacity.nodes_of([grant])
+        ended.append(replace(like, uid=f"former-{number}-{like.uid}", node=node))
+        yield from map(Decide, ctx.foreign.retain(ended[-1], grant))
+    hidden = replace(old, name=name, preemptible=False, movable=False)
+    yield Decide(events.GangHidden(hidden, foreign_usage.holders(ended, ())))
+    ctx.services.bypassing[name] = {pod.uid: pod for pod in ended}
+    if not vacancies.reserve(ctx, name, ended, now):
+        yield from forget(ctx, name)
 
 
 def forget(ctx: Context, name: str) -> Step[None]:

@@ -56,6 +56,29 @@ async def test_a_service_keeps_its_gpus(team: teams.Team, update: str, scheduler
     await gives_up_its_gpus(team, service)
 
 
+async def test_a_replica_that_grows_on_another_node_leaves_its_gpus_to_the_next(
+    team: teams.Team, scheduler: str
+) -> None:
+    first, second = sorted(node["metadata"]["name"] for node in await team.nodes())
+
+    async def update(replicas: int, gpus: int, revision: int) -> JsonDict:
+        service = work.deployment("chat", replicas) | {"kind": "StatefulSet"}
+        service["spec"]["template"] = serving.template(team, "chat", gpus, revision, schedulerName=scheduler)
+        await team.apply(service)
+        await serving.ready(team, "chat", replicas, revision)
+        return service
+
+    team.kubectl("cordon", second)
+    try:
+        await update(2, 4, 0)
+    finally:
+        team.kubectl("uncordon", second)
+    assert {pod["spec"]["nodeName"] for pod in await team.pods()} == {first}
+    await update(4, 4, 0)
+    await serving.queue_job(team)
+    await gives_up_its_gpus(team, await update(2, 8, 1))
+
+
 async def test_two_groups_of_a_leader_worker_set_become_one(team: teams.Team, scheduler: str) -> None:
     for revision, groups in enumerate((2, 2, 1)):
         service = work.leader_worker_set("chat", 2, groups)

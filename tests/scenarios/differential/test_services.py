@@ -10,13 +10,13 @@ from typing import NamedTuple
 import pytest
 
 from scheduler.lifecycle.phases import replica_starts
-from scheduler.lifecycle.services import replica_sizes, vacancies
+from scheduler.lifecycle.services import bypassing_pods, replica_sizes, vacancies
 from scheduler.model import health_signals
 from scheduler.node_rules import served_pools
 from tests.scenarios.differential import false_signals, node_pools, sites
 from tests.scenarios.differential.cases import Workload
 from tests.scenarios.differential.node_pools import name_of
-from tests.scenarios.differential.service_controllers import RECREATE, STRATEGIES, Controller, Service
+from tests.scenarios.differential.service_controllers import RECREATE, STATEFUL, STRATEGIES, Controller, Service
 from tests.support import mock_clusters
 
 IN_CI = (1, 2)
@@ -46,6 +46,8 @@ class Case:
     changes: tuple[Change, ...]
     preempt: str = "offer"
     nodes: str = "aabbcc"
+    placement: str = "spread"
+    pause_s: int = PAUSE_S
 
 
 class Sample(NamedTuple):
@@ -131,7 +133,7 @@ async def play(case: Case, site: sites.Site) -> dict[str, list[Sample]]:
     for change in case.changes:
         had = {name: replicas_on_own_gpus(service, change) for name, service in site.services.items()}
         lost = await apply(site, change)
-        for _ in range(0, PAUSE_S, SAMPLE_S):
+        for _ in range(0, case.pause_s, SAMPLE_S):
             await site.wait(SAMPLE_S)
             for name, service in site.services.items():
                 owed = min(service.service.replicas, int(had[name] > 1) if lost else had[name])
@@ -147,7 +149,10 @@ async def play(case: Case, site: sites.Site) -> dict[str, list[Sample]]:
 def worse(case: Case) -> dict[str, str]:
     """Return the services that lag for long without an excuse, with their ready replicas in both runs."""
     without, managed = (
-        sites.run(functools.partial(play, case), case.nodes, each, preempt=case.preempt) for each in (False, True)
+        sites.run(
+            functools.partial(play, case), case.nodes, each, preempt=case.preempt, service_placement=case.placement
+        )
+        for each in (False, True)
     )
     found = {}
     for name, samples in managed.items():
@@ -191,6 +196,14 @@ def test_the_comparison_notices_a_resize_that_loses_gpus(old, new, cure, monkeyp
     case = Case((chat,), SWEEP, (Change("resize", "chat", new, 8 // new),), nodes="a")
     assert not worse(case)
     monkeypatch.setattr(*cure)
+    assert worse(case)
+
+
+def test_the_comparison_notices_the_loss_of_the_gpus_that_a_growing_replica_leaves(monkeypatch):
+    chat = Service("chat", 4, 4, STATEFUL, priority=1000)
+    case = Case((chat,), SWEEP, (Change("resize", "chat", 2, 8),), nodes="aa", placement="pack", pause_s=2 * PAUSE_S)
+    assert not worse(case)
+    monkeypatch.setattr(bypassing_pods, "reserve_former_place", lambda *_: ())
     assert worse(case)
 
 

@@ -120,3 +120,46 @@ def test_a_resize_that_never_comes_reserves_gpus_only_briefly():
         assert len(chat.ready()) == 1 and train.running() and site.events("RolloutBlocked")
 
     sites.run(play, "a")
+
+
+@pytest.mark.parametrize("before_muster", [False, True])
+@pytest.mark.parametrize("placement", [pytest.param("pack", marks=pytest.mark.regression), "spread"])
+def test_a_replica_that_grows_on_another_node_leaves_its_gpus_to_the_next(placement, before_muster, tmp_path):
+    async def play(site):
+        site.quota(16)
+        chat = await site.serve("chat", 4, 4, strategy=STATEFUL)
+        await site.manage()
+        train = await site.train("train", 1, 1)
+        chat.restart(replicas=2, gpus=8)
+        await site.wait(100)
+        assert len(chat.updated()) == 2 and not train.running()
+        site.assert_settled()
+
+    sites.run(play, "aa", managed=not before_muster, service_placement=placement, audit_folder=str(tmp_path))
+    assert replays.replay(tmp_path).difference is None
+
+
+@pytest.mark.parametrize("then", ["the rollout stops", "it is deleted", "a node is lost", "a new leader"])
+def test_the_gpus_that_a_replica_has_left_are_not_reserved_for_ever(then):
+    async def play(site):
+        chat = await site.serve("chat", 4, 4, strategy=STATEFUL)
+        train, node = await site.train("train", 1, 4), chat.ready()[0]["spec"]["nodeName"]
+        chat.restart(replicas=2, gpus=8)
+        for _ in range(50):
+            await site.wait(sites.STEP_S)
+            if any(pod["metadata"]["labels"]["controller-revision-hash"] == "r2" for pod in chat.active()):
+                break
+        chat.stopped = True
+        await site.wait(4)
+        assert len(chat.updated()) == 1 and not train.running()
+        if then == "it is deleted":
+            site.cluster.delete(chat.storage, "chat")
+        elif then == "a node is lost":
+            site.cluster.delete("nodes", node)
+        elif then == "a new leader":
+            await site.cluster.restart()
+        await site.wait(int(patience.REMAKE_S) + 10)
+        assert bool(train.running()) == (then != "a node is lost")
+        site.assert_settled()
+
+    sites.run(play, "aa", service_placement="pack")
