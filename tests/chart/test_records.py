@@ -18,7 +18,7 @@ from tests.chart import argo_cd, releases
 from tests.chart.releases import SPACE
 from tests.installation_on_nodes import former_release, manuals
 from tests.released import stored
-from tests.testbed import build, clusters, fixtures
+from tests.testbed import build, clusters, crds, fixtures
 from tools import manifests
 
 pytestmark = fixtures.NEWEST_ONLY
@@ -44,7 +44,7 @@ def former(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def home(control_plane: clusters.Cluster) -> Iterator[clusters.Cluster]:
     """A cluster without the records that other tests have left."""
     control_plane.kubectl("create", "namespace", SPACE, check=False)
-    control_plane.kubectl("delete", "--ignore-not-found", "crd", *chart_defaults.DEFINITIONS, "approvals.muster.dev")
+    crds.delete(control_plane, *chart_defaults.DEFINITIONS, "approvals.muster.dev")
     delete_records(control_plane)
     yield control_plane
     releases.helm(control_plane, "uninstall", "muster", "--ignore-not-found", "--no-hooks")
@@ -55,7 +55,9 @@ def delete_records(home: clusters.Cluster) -> None:
     [command] = re.findall(
         r"^\| all records.*\| `(.*)` \|$", (manuals.ROOT / "docs/guides/operate.md").read_text(), re.M
     )
-    manuals.run(command, home)
+    manuals.run(f"{command} --wait=false", home)
+    crds.finish_deletions(home)
+    manuals.run(command, home)  # waits for the volume claims
 
 
 def write_records(home: clusters.Cluster) -> dict[str, Any]:

@@ -24,12 +24,13 @@ from tests.gateway import replicas
 from tests.kubectl import plugin
 from tests.patience import patient
 from tests.released.stored import RELEASE
-from tests.testbed import clusters, fixtures
+from tests.testbed import clusters, crds, fixtures
 from tests.testbed.machine import process
 from tools import manifests
 
 NAME = "muster-scheduler"
 KUEUE_KINDS = {"admissionchecks": "AdmissionCheck", "clusterqueues": "ClusterQueue", "workloads": "Workload"}
+KUEUE_DEFINITIONS = [f"{plural}.kueue.x-k8s.io" for plural in KUEUE_KINDS]
 pytestmark = fixtures.NEWEST_ONLY
 
 
@@ -145,7 +146,7 @@ async def test_the_account_of_the_hook_may_free_queues_and_requeue_workloads(hom
             assert not (await api.get(paths.of(removal.KUEUE, "clusterqueues", "", removal.CHECK)))["spec"]
             assert (await api.get(status))["status"]["conditions"][-1]["type"] == "Requeued"
     finally:
-        home.kubectl("delete", "--wait", "-f", "-", stdin=definitions)
+        crds.delete(home, *KUEUE_DEFINITIONS)
 
 
 @pytest.mark.regression
@@ -168,7 +169,7 @@ def test_releases_go_on_when_kueue_comes_and_goes(home: clusters.Cluster) -> Non
     assert home.kubectl("get", check, "-o", "jsonpath={.metadata.uid}") == made
     home.kubectl("patch", check, "--type=merge", "-p", '{"metadata": {"finalizers": null}}')
 
-    home.kubectl("delete", "--wait", "-f", "-", stdin=definitions)
+    crds.delete(home, *KUEUE_DEFINITIONS)
     helm(home, "upgrade", "muster", chart)
     helm(home, "rollback", "muster", "2")
     helm(home, "uninstall", "muster", "--no-hooks", "--wait")
@@ -195,14 +196,14 @@ def said(value: Any) -> Any:
 @pytest.mark.regression
 def test_an_upgrade_from_the_first_release_leaves_nothing_of_it(home: clusters.Cluster) -> None:
     """Server-side apply keeps fields that others have written, unless the chart names them."""
-    home.kubectl("delete", "--ignore-not-found", "crd", *chart_defaults.DEFINITIONS)
+    crds.delete(home, *chart_defaults.DEFINITIONS)
     home.kubectl("apply", "-f", "-", stdin=(RELEASE / "manifests.yaml").read_text())
     install = ("upgrade", "--install", "muster", str(manifests.CHART), "--take-ownership", "--force-conflicts")
     install += ("--set", "certificates.source=secret")
     helm(home, *install)
     upgraded = specs(home)
     helm(home, "uninstall", "muster", "--no-hooks", "--wait")
-    home.kubectl("delete", "crd", *chart_defaults.DEFINITIONS)
+    crds.delete(home, *chart_defaults.DEFINITIONS)
     helm(home, *install)
     fresh = specs(home)
     assert {name: (upgraded.get(name), fresh[name]) for name in fresh if upgraded.get(name) != fresh[name]} == {}

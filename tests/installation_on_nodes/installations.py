@@ -13,7 +13,7 @@ from tests.chart.releases import SPACE, helm
 from tests.installation_on_nodes import gangs, hardware, manuals
 from tests.installation_on_nodes.bystanders import listed
 from tests.patience import patient
-from tests.testbed import clusters
+from tests.testbed import clusters, crds
 
 CHART = str(manuals.ROOT / "deploy/chart")
 TIMEOUT = "--timeout", f"{patient(200):.0f}s"
@@ -37,7 +37,7 @@ def remove_muster(home: clusters.Cluster) -> None:
         gangs.until("the gangs are gone", lambda: not gangs.pods(home))
     helm(home, "uninstall", "muster", "--ignore-not-found", "--no-hooks")
     home.kubectl("-n", gangs.TEAM, "delete", "pods", "--all", "--force")
-    home.kubectl("delete", "--ignore-not-found", "--wait=false", "crd", *chart_defaults.DEFINITIONS)
+    crds.delete(home, *chart_defaults.DEFINITIONS)
     home.kubectl("delete", "--ignore-not-found", "--wait=false", "namespace", SPACE, gangs.TEAM)
     gangs.until(
         "the namespaces are gone", lambda: not home.kubectl("get", "--ignore-not-found", "namespace", SPACE, gangs.TEAM)
