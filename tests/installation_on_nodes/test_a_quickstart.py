@@ -99,8 +99,8 @@ def test_a_section_runs_as_printed(home: clusters.Cluster, title: str) -> None:
 def test_the_simulation_is_marked(home: clusters.Cluster) -> None:
     assert "simulated" in helm(home, "get", "notes", "muster")
     assert "are simulated" in " ".join(run(home, "kubectl muster doctor").split())
-    events = home.kubectl("get", "events", "--field-selector=reason=SimulatedDevices", "-o", "name")
-    assert len(events.split()) == len(home.nodes)
+    events = "get", "events", "--field-selector=reason=SimulatedDevices", "-o", "name"
+    gangs.until("each node has its Event", lambda: len(home.kubectl(*events).split()) == len(home.nodes))
     driver = installations.drivers(home)["real-0"]["metadata"]["name"]
     said = run(home, f"kubectl -n {SPACE} exec {driver} -- muster-dra-driver doctor || true")
     assert "the devices are simulated" in said, said

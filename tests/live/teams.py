@@ -221,6 +221,15 @@ class Team:
             for event in listed
         ]
 
+    async def event_notes(self, reason: str, namespace: str = "") -> list[str]:
+        """Wait for an Event with a reason, and return the notes of all such Events. An Event may lag behind its cause."""
+
+        async def ask() -> list[str]:
+            events, _ = await self.api.list(paths.of("events.k8s.io/v1", "events", namespace or self.name))
+            return [event["note"] for event in events if event["reason"] == reason]
+
+        return list(await self.until(ask))
+
     async def event_note(self, regarding: str, reason: str, note: str = "") -> str:
         """Wait for the Event of an object with a reason, and a note that holds some words; returns the whole note."""
 

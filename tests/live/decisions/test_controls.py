@@ -76,7 +76,8 @@ async def test_rbac_alone_decides_who_steers_the_queue(team: teams.Team, capsys:
         await team.event_note("Job/held", "WorkloadReleased")
         team.kubectl("delete", "job", "raised")
         await team.phase("job-held", "Running")
-        assert {"StartsStopped", "StartsResumed"} <= set(home.kubectl("get", "events", "-n", "default").split())
+        for reason in ("StartsStopped", "StartsResumed"):
+            await team.event_notes(reason, "default")
     finally:
         team.kubectl("delete", "queuestops,priorityoverrides", "--all")
         team.kubectl("delete", "clusterrolebinding", team.name)

@@ -70,5 +70,4 @@ async def test_a_job_moves_so_that_a_gang_of_a_whole_machine_fits(team: teams.Te
         assert sum(after[name] != before[name] for name in ("first", "last")) == 1, "one of them moved"
         devices = [device for own in (await team.devices()).values() for device in own]
         assert len(devices) == len(set(devices)) == 16
-        notes = [note for _, word, note in team.events() if word == "GangEvicted"]
-        assert notes and all("moved" in note for note in notes)
+        assert all("moved" in note for note in await team.event_notes("GangEvicted"))

@@ -268,8 +268,8 @@ async def test_a_node_that_is_deleted_under_a_gang_takes_its_pod_along_or_all(af
         assert node not in {pod["spec"]["nodeName"] for pod in now.values()}
         stayed = uids & {pod["metadata"]["uid"] for pod in now.values()}
         assert len(stayed) == (2 if pods == 3 else 0)
+        await after.event_notes("PodsReplaced" if pods == 3 else "GangEvicted")
         reasons = {reason for _, reason, _ in after.events()}
-        assert ("PodsReplaced" if pods == 3 else "GangEvicted") in reasons
         assert "GangRolledBack" not in reasons, "pods that were about to go were planned again"
     finally:
         await create.create(after.api, sites.FLEET, after.site.home.kubernetes.minor)

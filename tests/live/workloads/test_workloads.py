@@ -20,6 +20,7 @@ async def test_a_jobset_lands_in_one_rack(team: teams.Team) -> None:
     shown = team.kubectl("get", "gangplacements").splitlines()
     assert "PHASE" in shown[0] and "DOMAIN" in shown[0]
     assert "jobset-train" in shown[1] and "Running" in shown[1] and "rack" in shown[1]
+    await team.event_note("JobSet/train", "GangPlanned")
     events = team.kubectl("events")
     assert "GangPlanned" in events and "4 pods on 4 nodes in rack" in events and "JobSet/train" in events
 
