@@ -121,6 +121,11 @@ def check(file: Path, policy: Path | None) -> int:
     required=True,
     help="Address of a model server. Repeat it for each server.",
 )
+@click.option(
+    "--new-connections",
+    is_flag=True,
+    help="Open a new connection for each request to a model server. Set it for llama.cpp, to avoid occasional 503s.",
+)
 @click.option("--pool", default="", metavar="NAMESPACE/NAME", help="InferencePool that the servers belong to, if any.")
 @click.option(
     "--picker",

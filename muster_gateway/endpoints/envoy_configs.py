@@ -162,6 +162,9 @@ class Gateway:
         Get the requests for `MCP_PATH`.
     cors_origins : tuple of str
         Origins whose pages may call the gateway from a browser.
+    new_connections : bool
+        Whether each request to a model server gets a new connection. llama.cpp closes a connection after a stream without
+        notice, which fails a request that Envoy has just sent on it. A retry could run an approved request twice.
     """
 
     listener: Address
@@ -180,6 +183,7 @@ class Gateway:
     picker_tls: bool = False
     mcp_servers: tuple[Address, ...] = ()
     cors_origins: tuple[str, ...] = ()
+    new_connections: bool = False
 
     @property
     def verifies_clients(self) -> bool:
@@ -208,7 +212,7 @@ def bootstrap(gateway: Gateway) -> Value:
     listener: Value = {"name": "clients", "address": _socket(gateway.listener), "filter_chains": [chain]}
     if gateway.body_bytes > BUFFER_BYTES:
         listener["per_connection_buffer_limit_bytes"] = gateway.body_bytes
-    clusters = [_cluster("models", gateway.servers), _cluster("muster", gateway.workers, is_grpc=True)]
+    clusters = [_model_servers(gateway), _cluster("muster", gateway.workers, is_grpc=True)]
     if gateway.over_http:
         clusters.append(_cluster("muster-http", gateway.over_http))
     for cluster in clusters[1:]:
@@ -217,7 +221,6 @@ def bootstrap(gateway: Gateway) -> Value:
         for cluster, protocol in zip(clusters[1:], ("h2", "http/1.1"), strict=False):
             cluster["transport_socket"] = _muster_tls(gateway.muster_tls, protocol)
     if gateway.picker is not None:
-        clusters[0]["load_balancing_policy"] = _picked_host()
         clusters.append(_cluster("picker", [gateway.picker], is_grpc=True))
         if gateway.picker_tls:
             clusters[-1]["transport_socket"] = _upstream_tls({"alpn_protocols": ["h2"]})
@@ -572,6 +575,18 @@ def _upstream_tls(common: Value, **more: str) -> Value:
     return {"name": "tls", "typed_config": {"@type": kind, **more, "common_tls_context": common}}
 
 
+def _model_servers(gateway: Gateway) -> Value:
+    cluster = _cluster("models", gateway.servers)
+    if gateway.picker is not None:
+        cluster["load_balancing_policy"] = _picked_host()
+    if gateway.new_connections:
+        cluster |= _protocol_options(
+            explicit_http_config={"http_protocol_options": {}},
+            common_http_protocol_options={"max_requests_per_connection": 1},
+        )
+    return cluster
+
+
 def _picked_host() -> Value:
     """Return the policy that goes where the picker says, and only to servers of the cluster."""
     policies = f"{TYPES}.load_balancing_policies"
@@ -610,14 +625,13 @@ def _cluster(name: str, addresses: Iterable[Address], is_grpc: bool = False) -> 
     if is_grpc:
         # Without pings, the stream of the access log would stay with a hung replica.
         pings = {"connection_keepalive": {"interval": "2s", "timeout": "8s"}} if name == "muster" else {}
-        options = f"{TYPES}.upstreams.http.v3.HttpProtocolOptions"
-        cluster["typed_extension_protocol_options"] = {
-            "envoy.extensions.upstreams.http.v3.HttpProtocolOptions": {
-                "@type": options,
-                "explicit_http_config": {"http2_protocol_options": pings},
-            }
-        }
+        cluster |= _protocol_options(explicit_http_config={"http2_protocol_options": pings})
     return cluster
+
+
+def _protocol_options(**options: Value) -> Value:
+    kind = "upstreams.http.v3.HttpProtocolOptions"
+    return {"typed_extension_protocol_options": {f"envoy.extensions.{kind}": {"@type": f"{TYPES}.{kind}", **options}}}
 
 
 def _socket(address: Address) -> Value:

@@ -26,7 +26,9 @@ def chain(tmp_path_factory):
     policy, host = chains.POLICY.replace('"/v1/"', '"/"'), chains.SERVERS[0]
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(chains, "SERVERS", (host,))
-        with chains.running(folder, policy=policy, over_http=True, cors_origins=(ORIGIN,)) as running:
+        with chains.running(
+            folder, policy=policy, over_http=True, cors_origins=(ORIGIN,), new_connections=True
+        ) as running:
 
             def is_ready() -> bool:
                 with urllib.request.urlopen(f"http://{host}:{running.models}/health", timeout=patient(5)):

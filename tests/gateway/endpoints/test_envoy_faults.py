@@ -309,6 +309,16 @@ def test_the_example_needs_neither_pool_nor_picker_and_finds_the_chart(capsys):
     assert cli.main(["envoy", "example", "--server", "tools.ml:80", "--picker", "epp:9002"]) == 2
 
 
+@pytest.mark.parametrize("flags", [[], ["--new-connections"]])
+def test_only_model_servers_get_new_connections_and_only_on_request(capsys, flags):
+    assert cli.main(["envoy", "example", "--server=chat.ml:80", "--mcp-server=tools.ml:80", *flags]) == 0
+    printed = yaml.safe_load(capsys.readouterr().out)
+    clusters = printed["static_resources"]["clusters"]
+    limited = [each["name"] for each in clusters if "max_requests_per_connection: 1\n" in yaml.dump(each)]
+    assert limited == (["models"] if flags else [])
+    assert envoy_faults.faults(printed) == []
+
+
 def test_the_example_knows_the_workers_of_a_plain_start():
     settings = config.Config(policy="policy.yaml")
     assert [port for _, port in envoy.WORKERS] == [settings.own_port(number) for number in range(settings.workers)]
