@@ -2,6 +2,7 @@
 
 import asyncio
 import cProfile
+import functools
 import re
 
 import pytest
@@ -11,7 +12,7 @@ from scheduler.common.apiserver import client
 from scheduler.lifecycle import wait_conditions
 from scheduler.lifecycle.views import large_jobs
 from scheduler.model import names
-from scheduler.service.loop import control_loop, gang_updates
+from scheduler.service.loop import capacity_offers, control_loop, gang_updates, status_refreshes
 from tests.support import clocks, mock_clusters, scenarios
 
 pytestmark = pytest.mark.slow
@@ -26,8 +27,13 @@ def calls(turn):
 
 @pytest.mark.parametrize("play", [backlog_trials.sweep, backlog_trials.jobs])
 def test_ten_times_the_backlog_is_at_most_twice_the_work(play, monkeypatch):
+    """As in the benchmark, both backlogs are longer than the front of the queue, whose statuses are refreshed at once."""
     monkeypatch.setattr(large_jobs, "MANY", 10)
+    monkeypatch.setattr(status_refreshes, "FRONT", 10)
     monkeypatch.setattr(backlog_trials, "ARRIVALS", 5)
+    # With a real clock, a busy machine would end each batch early and hide its work.
+    search = capacity_offers.OfferSearch
+    monkeypatch.setattr(search, "__init__", functools.partialmethod(search.__init__, clock=lambda: 0.0))
     small, large = (backlog_trials.costs(play, size, 1, calls, nodes=1) for size in (25, 250))
     assert small and all(large[event] <= 2 * small[event] for event in small), (small, large)
 
