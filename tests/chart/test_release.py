@@ -203,6 +203,7 @@ def test_an_upgrade_from_the_first_release_leaves_nothing_of_it(home: clusters.C
     helm(home, *install)
     upgraded = specs(home)
     helm(home, "uninstall", "muster", "--no-hooks", "--wait")
+    home.kubectl("get", "crd", *chart_defaults.DEFINITIONS)  # fails if the uninstallation has deleted one
     crds.delete(home, *chart_defaults.DEFINITIONS)
     helm(home, *install)
     fresh = specs(home)
