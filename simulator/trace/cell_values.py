@@ -216,8 +216,8 @@ def spans(cells: pl.Series, other: Callable[[str], float | None] = span) -> pl.S
     return cells.replace_strict(distinct, read, default=None, return_dtype=pl.Float64)
 
 
-def unit_of(header: str) -> float:
-    """Return the seconds of the unit that a column's name gives in brackets or at its end; 1 without any.
+def unit_of(header: str, default: float = 1.0) -> float:
+    """Return the seconds of the unit that a column's name gives in brackets or at its end; `default` without any.
 
     Examples
     --------
@@ -227,5 +227,11 @@ def unit_of(header: str) -> float:
     plain = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", unicodedata.normalize("NFKC", header).strip()).lower()
     words = re.search(r"(?:^|[\[(/_ ])\s*([a-z]+)\.?\s*[\])]?$", plain)
     if not words:
-        return 1.0
-    return next((UNITS_S[unit] for unit, names in SPELLED.items() if re.fullmatch(names, words[1])), 1.0)
+        return default
+    return next((UNITS_S[unit] for unit, names in SPELLED.items() if re.fullmatch(names, words[1])), default)
+
+
+def are_milliseconds(header: str, times: pl.Series) -> bool:
+    """Return whether times that are given as numbers count milliseconds, by their column's name or by their size."""
+    least = times.min()
+    return isinstance(least, float) and (unit_of(header) == UNITS_S["ms"] or least > MILLISECONDS_FROM)

@@ -210,14 +210,16 @@ class Table:
                     int(cells.is_not_null().arg_max() or 0), field, "not a time", "write 2023-11-16 18:17:03"
                 )
             return moments, True
-        if cell_values.unit_of(field) == cell_values.UNITS_S["ms"]:
+        if cell_values.are_milliseconds(field, values):
             return values / 1000, False
-        least = values.min()
         if (values.is_between(*cell_values.DAY_NUMBERS) | values.is_null()).all() and (values % 1 > 0).any():
             remedy = "these may be a spreadsheet's day numbers: give the column a date format"
             raise self.error(int(values.is_not_null().arg_max() or 0), field, "two readings", remedy)
-        milliseconds = isinstance(least, float) and least > cell_values.MILLISECONDS_FROM
-        return (values / 1000 if milliseconds else values), False
+        return values, False
+
+    def counts_milliseconds(self, field: str) -> bool:
+        """Return whether a column of times has numbers that are milliseconds."""
+        return cell_values.are_milliseconds(field, self._floats(field, self.frame[field]))
 
     def names(self, field: str) -> jobs.Texts:
         """Return a column of names, none of them empty, none twice."""

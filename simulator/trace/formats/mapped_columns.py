@@ -60,7 +60,7 @@ def read(source: tables.Table, name: str, columns: Mapping[str, str], size: pods
     assert begin is not None
     if "duration" in columns:
         field = columns["duration"]
-        duration = source.spans(field, job_lists.MAX_DURATION_S, float("nan"), cell_values.unit_of(field))
+        duration = source.spans(field, job_lists.MAX_DURATION_S, float("nan"), _unit_s(source, columns, "duration"))
         if submit is not None and start is not None and np.isfinite(start).any():
             duration = _run_times(source, field, duration, (submit, start, end))
     else:
@@ -84,7 +84,7 @@ def read(source: tables.Table, name: str, columns: Mapping[str, str], size: pods
         tenants=source.text(columns["tenant"], "default").to_list() if "tenant" in columns else [],
         gpu_models=models,
         priority=_priority(source, columns),
-        expected_s=_declared(source, columns["expected"]) if "expected" in columns else None,
+        expected_s=_declared(source, columns) if "expected" in columns else None,
         eligible_s=_moments(source, columns, "eligible"),
         start_s=None if submit is None else start,
         waited_until_s=None if submit is None else _waited_until(source, start, end),
@@ -124,9 +124,33 @@ def _moments(source: tables.Table, columns: Mapping[str, str], field: str) -> jo
     return source.instants(columns[field], job_lists.MAX_SUBMIT_S, float("nan"))
 
 
-def _declared(source: tables.Table, field: str) -> jobs.Floats:
+def _unit_s(source: tables.Table, columns: Mapping[str, str], field: str) -> float:
+    """Return the unit of a column of durations. Beside times in milliseconds, bare numbers may count those too."""
+    column, first = columns[field], "submit" if "submit" in columns else "start"
+    if stated := cell_values.unit_of(column, default=0.0):
+        return stated
+    if not source.counts_milliseconds(columns[first]):
+        return 1.0
+    numbers = source.spans_or_null(column, parse=lambda _: None).to_numpy()
+    if np.isnan(numbers).all():
+        return 1.0
+    begin, end = _moments(source, columns, first), _moments(source, columns, "end")
+    if field == "duration" and begin is not None and end is not None and (ended := np.isfinite(numbers + end)).any():
+        if (numbers > end - begin + ROUNDING_S)[ended].mean() <= 0.5:
+            return 1.0
+        source.notes.append(f"numbers in {column} were read as milliseconds: as seconds, jobs would outlast their ends")
+        return cell_values.UNITS_S["ms"]
+    source.notes.append(
+        f"numbers in {column} were read as seconds, although {columns[first]} counts milliseconds;"
+        f" if they do too, call the column {column}_ms"
+    )
+    return 1.0
+
+
+def _declared(source: tables.Table, columns: Mapping[str, str]) -> jobs.Floats:
     """Return declared run times; NaN where a cell is no duration, such as ``UNLIMITED``."""
-    unit_s = 60.0 if tables.plain(field) == "timelimitraw" else cell_values.unit_of(field)
+    field = columns["expected"]
+    unit_s = 60.0 if tables.plain(field) == "timelimitraw" else _unit_s(source, columns, "expected")
     values = source.spans_or_null(
         field, unit_s, slurm.elapsed if tables.plain(field) == "timelimit" else cell_values.span
     )

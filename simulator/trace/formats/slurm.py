@@ -54,9 +54,9 @@ HELD, DEFERRED = r"(?i)^job_?(held|hold|.requeued.in.held)", r"(?i)^(Dependency|
 
 REFUSED = (
     r"(?i)^(PartitionTimeLimit|DependencyNever|BadConstraints|Invalid(Account|QOS)|(Account|QOS)NotAllowed|QOSMin"
-    r"|(QOS|Assoc)Max\w*Per(Job|Node)|MaxMemPerLimit)"
+    r"|(QOS|Assoc)Max\w*Per(Job|Node)|MaxMemPerLimit|Reservation(Deleted|Invalid)|BurstBufferOperation)"
 )
-"""The reasons of jobs that would not start in an empty cluster of any size."""
+"""The reasons of jobs that would not start in an empty cluster of any size. With the last three, Slurm holds the job."""
 
 NO_REASONS = "waiting jobs may include some that are held or that Slurm would never start; add Reason to sacct --format"
 

@@ -33,6 +33,10 @@ TAGGED = """\
         (2, 20, "PartitionTimeLimit", "because of PartitionTimeLimit"),
         (2, 20, "QOSMaxGRESPerJob", "because of QOSMaxGRESPerJob"),
         (2, 20, "MaxMemPerLimit", "because of MaxMemPerLimit"),
+        (2, 9000, "ReservationDeleted", "because of ReservationDeleted"),
+        (2, 20, "ReservationInvalid", "because of ReservationInvalid"),
+        (2, 20, "BurstBufferOperation", "because of BurstBufferOperation"),
+        (2, 20, "Reservation", ""),
         (2, 20, "JobHeldAdmin", job_lists.HELD),
         (1, 141, "JobHeldUser", job_lists.HELD),
         (2, "Unknown", "Dependency", job_lists.HELD),
@@ -83,6 +87,26 @@ def test_yaml_with_a_directive_and_tags(tmp_path):
 def test_columns_of_times_are_guessed_with_their_unit(tmp_path, times, unit):
     trace = read(tmp_path, f"JobId,{times},NumGPUs\na,{5_000_000 * unit},{5_000_010 * unit},{5_000_070 * unit},2\n")
     assert (*trace.submit_s, *trace.recorded_wait_s, *trace.duration_s) == (5_000_000, 10, 60)
+
+
+@pytest.mark.parametrize(
+    ("columns", "cells", "seconds", "note"),
+    [
+        ("submit,duration", "1793000000000,3600000", 3_600_000, "call the column duration_ms"),
+        ("submit_ms,duration", "5000,3600", 3600, "call the column duration_ms"),
+        ("submit,duration_ms,requested_time", "1793000000000,3600000,7200", 3600, "requested_time_ms"),
+        ("submit,end,duration", "1793000000000,1793003700000,3600000", 3600, "read as milliseconds"),
+        ("submit,end,duration", "1793000000000,1793003700000,3600", 3600, ""),
+        ("submit,duration_ms", "1793000000000,3600000", 3600, ""),
+        ("submit,duration_sec", "1793000000000,3600", 3600, ""),
+        ("submit,duration", "1793000000000,1:00:00", 3600, ""),
+        ("submit,duration", "1793000000,3600", 3600, ""),
+    ],
+)
+def test_the_unit_of_a_duration_beside_milliseconds_is_found_or_reported(tmp_path, columns, cells, seconds, note):
+    trace = read(tmp_path, f"id,gpus,{columns}\na,8,{cells}\n")
+    assert trace.duration_s.tolist() == [seconds]
+    assert [note in each for each in trace.notes if "milliseconds" in each] == [True] * bool(note)
 
 
 @pytest.mark.parametrize("header", ["name,submit_s,duration_s,gpus", "id,submit,duration,gpus"])
