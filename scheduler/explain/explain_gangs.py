@@ -233,8 +233,11 @@ class Explain:
         identity = _named(self.past.ended_identities(), namespace, kind, name)
         if identity is None:
             here = (gang.workload.identity for gang in self.seen())
-            others = ", ".join(sorted(other.name for other in here if other.namespace == namespace)[:8]) or "none"
-            raise problems.NotFound(f"{kind} {namespace}/{name}: no such gang; gangs of the namespace: {others}")
+            others = ", ".join(sorted(other.name for other in here if other.namespace == namespace)[:8])
+            hint = f"gangs of the namespace: {others or 'none'}"
+            if not others and not self._cache.managed(namespace):
+                hint = f"Muster does not manage this namespace, which needs the label {names.MANAGED}=true"
+            raise problems.NotFound(f"{kind} {namespace}/{name}: no such gang; {hint}")
         return self._without_pods(self.past.ended_gang(identity.key), ENDED, "none of its pods is left")
 
     def _without_pods(

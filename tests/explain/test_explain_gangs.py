@@ -71,6 +71,21 @@ async def test_a_gang_that_has_ended_is_explained_by_what_was_decided(
     assert "no such gang" in (await asker.ask("/explain/gangs/default/gang/other", status=404))["detail"]
 
 
+async def test_a_job_of_an_unmanaged_namespace_gets_the_label_as_its_remedy(
+    home: live.Cluster, asker: questions.Asker
+) -> None:
+    async def detail(namespace: str) -> str:
+        return (await asker.ask(f"/explain/gangs/{namespace}/gang/train", status=404))["detail"]
+
+    async def is_managed() -> bool:
+        return (await detail("given")).endswith("gangs of the namespace: none")
+
+    for name, labels in (("plain", {}), ("given", {"muster.dev/managed": "true"})):
+        await home.api.create("/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
+    await home.until(is_managed)
+    assert (await detail("plain")).endswith("needs the label muster.dev/managed=true")
+
+
 async def test_a_gang_runs_while_its_node_publishes_no_devices(home: live.Cluster, asker: questions.Asker) -> None:
     await home.create(*(live.pod(f"w-{i}", "train", 2) for i in range(2)))
     nodes = await home.bound("w-0", "w-1")
