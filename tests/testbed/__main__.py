@@ -36,7 +36,8 @@ def main() -> None:
     "--fleet",
     default="fleet_16",
     show_default=True,
-    help=f"Simulated nodes, with their ResourceSlices: {', '.join(presets.PRESETS)}, KIND=COUNT with commas, or none.",
+    help=f"Simulated nodes, with their ResourceSlices: {', '.join(presets.PRESETS)}, KIND=COUNT with commas, or none."
+    f" After @ may follow what offers their GPUs: {', '.join(presets.DRIVERS)}. Their Job pods complete at once.",
 )
 @click.option(
     "--controllers",
@@ -196,7 +197,7 @@ def usage(home: homes.Home) -> None:
     enter = f"nsenter --net=/proc/{state.get('pid')}/ns/net " if state.get("options", {}).get("own_network") else ""
     click.echo(f"\n  export KUBECONFIG={state.get('kubeconfig')}\n  {enter}{build.kubectl()} get nodes")
     suffix = "" if home.name == "muster" else f" --name {home.name}"
-    click.echo(f"  python -m tests.testbed status{suffix}      end it with `make cluster-down`")
+    click.echo(f"  python -m tests.testbed status{suffix}\n  python -m tests.testbed down{suffix}")
 
 
 def end(home: homes.Home) -> None:
