@@ -22,7 +22,10 @@ with lazy_imports.deferred():
     from simulator.report import demo_answers, page, results, story, units
     from simulator.report.sheets import fleet_sheets
 
-CAUTION = "These samples are small, and gains depend on the jobs. docs/benchmarks.md has the README's longer replays."
+CAUTION = (
+    "These samples are small and noisy, so they differ from the README's longer replays in docs/benchmarks.md."
+    " The first three were chosen to show a gain. On the racks, Kueue does as well if every job requires one."
+)
 
 
 @click.command()
@@ -92,7 +95,7 @@ def command(out: Path, seeds: int, jobs: int, workers: workers.Processes, as_jso
     else:
         for each in answers:
             click.echo(f"On {each.condition},\n   {each.result} {each.work}")
-        click.echo(f"\n{CAUTION}\nreport: {out / 'report.html'}")
+        click.echo(f"\n{click.wrap_text(CAUTION, 120)}\nreport: {out / 'report.html'}")
     replay.finish(comparison.partial, out if as_json or comparison.partial else None)
 
 
