@@ -246,12 +246,8 @@ def restarts(space: fixtures.Space, name: str) -> int:
 
 def report(on: node.Node, space: fixtures.Space, name: str, restart: int = 0) -> JsonDict:
     """Return what the container of a pod said about itself when it started, the first or a later time."""
-
-    def lines() -> list[str]:
-        return on.pod_log(space.name, name).splitlines()
-
-    printed = wait(f"report {restart} of {name}", lambda: len(lines()) > restart and lines(), 20)
-    parsed: JsonDict = json.loads(printed[restart])
+    printed = wait(f"report {restart} of {name}", lambda: on.pod_log(space.name, name, restart=restart), 20)
+    parsed: JsonDict = json.loads(printed.splitlines()[0])
     return parsed
 
 

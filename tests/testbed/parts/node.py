@@ -108,9 +108,13 @@ class Node:
         for kubelet in self.processes("kubelet"):
             kubelet.kill()
 
-    def pod_log(self, namespace: str, pod: str, container: str = "") -> str:
-        """Return what the containers of a pod wrote, without the runtime's prefixes."""
-        files = sorted(self.logs.glob(f"pods/{namespace}_{pod}_*/{container or '*'}/*.log"))
+    def pod_log(self, namespace: str, pod: str, container: str = "", restart: int | None = None) -> str:
+        """Return what the containers of a pod wrote, without the runtime's prefixes.
+
+        `restart` selects one run. The kubelet may delete the log of a run as soon as the next one is created.
+        """
+        run = "*" if restart is None else restart
+        files = sorted(self.logs.glob(f"pods/{namespace}_{pod}_*/{container or '*'}/{run}.log"))
         lines = [line for path in files for line in path.read_text(errors="replace").splitlines()]
         return "\n".join(line.split(" ", 3)[3] for line in lines if line.count(" ") >= 3)
 
