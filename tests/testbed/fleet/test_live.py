@@ -6,7 +6,7 @@ from typing import Any
 import orjson
 
 from benchmarks.cluster import burst
-from scheduler.common.apiserver import client
+from scheduler.common.apiserver import client, paths
 from scheduler.model.machine_models import catalog
 from tests.model import api_limits
 from tests.testbed import clusters, fixtures
@@ -39,3 +39,20 @@ async def test_a_fleet_is_kept_as_sent_takes_pods_and_goes(simulated: clusters.C
         assert len(bound.waits) == 40
         assert await create.delete(api, ALL) == 2 * len(ALL)
         assert (await api.list(nodes.SLICES))[0] == (await api.list(nodes.NODES))[0] == []
+
+
+@fixtures.NEWEST_ONLY
+async def test_kwok_deletes_a_pod_only_once(simulated: clusters.Cluster) -> None:
+    """It deletes by name, so a second request could hit the pod that a StatefulSet has just recreated."""
+    fleet = presets.Fleet("deleted", presets.blocks(1, 1, "hgx-h100", 1))
+    async with await client.Client.connect(simulated.kubeconfig) as api:
+        await create.create(api, fleet, simulated.kubernetes.minor, ready_s=60)
+        [node], _ = await api.list(nodes.NODES)
+        spec = {"nodeName": node["metadata"]["name"], "containers": [{"name": "main", "image": "none"}]}
+        for number in range(20):
+            metadata = {"name": f"pod-{number}", "labels": {"app": "deleted"}}
+            await api.create(paths.of("v1", "pods", "default"), {"metadata": metadata, "spec": spec})
+        simulated.kubectl("wait", "pods", "-l", "app=deleted", "--for=condition=Ready")
+        simulated.kubectl("delete", "pods", "-l", "app=deleted")
+        await create.delete(api, fleet)
+    assert "failed to delete pod pod-" not in (simulated.folder / "logs" / "kwok.log").read_text()

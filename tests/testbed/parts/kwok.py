@@ -29,6 +29,10 @@ WORKERS = 16
 
 READY_S = patient(10)
 
+IN_GRACE_PERIOD = {"key": ".metadata.deletionGracePeriodSeconds > 0", "operator": "In", "values": ["true"]}
+"""The API server sets the grace period to 0 before it removes a pod. kwok would answer that update with a second
+deletion, which names no UID, unlike a kubelet's, and so can hit a successor of the same name."""
+
 
 class Cluster(Protocol):
     """What kwok needs of a cluster."""
@@ -83,7 +87,7 @@ def configuration(module: Path, without: Collection[str] = ()) -> str:
     kept = [each for stage in STAGES for each in stages(module, stage) if each["metadata"]["name"] not in without]
     for deletes in [each for each in kept if each["metadata"]["name"] == "pod-delete"]:
         kept.append(_ending(deletes))
-        deletes["spec"]["selector"]["matchExpressions"].append(_phase("In"))
+        deletes["spec"]["selector"]["matchExpressions"] += [_phase("In"), IN_GRACE_PERIOD]
     return yaml.safe_dump_all([first, *kept])
 
 
