@@ -12,6 +12,17 @@ from simulator.trace import jobs
 
 KUEUE = "kueue"
 
+CLASS_LIMITS_S = (3600, 8 * 3600)
+
+
+def priority_class(declared_s: float) -> int:
+    """Return the class of a declared run time: 2 under an hour, 1 under eight, and 0 for a longer one or none.
+
+    >>> [priority_class(seconds) for seconds in (60, 3600, 8 * 3600, 0)]
+    [2, 1, 0, 0]
+    """
+    return sum(0 < declared_s < limit for limit in CLASS_LIMITS_S)
+
 
 def is_kueue(policy: scoring_policies.ScoringPolicy) -> bool:
     """Return whether a policy is the built-in one that this module completes."""
