@@ -1,6 +1,5 @@
 """Models of the Job and JobSet controllers, and of the programs in their pods."""
 
-import copy
 from collections import Counter
 
 from scheduler.model import names
@@ -24,8 +23,23 @@ def _index(pod: Item) -> int:
     return int(pod["metadata"]["labels"][INDEX])
 
 
+def _counts(pod: Item) -> bool:
+    return TRACKING in (pod["metadata"].get("finalizers") or ())
+
+
+def _is_suspended(item: Item | None) -> bool:
+    return bool(item and item["spec"].get("suspend"))
+
+
+def _suspension(suspended: bool) -> Item:
+    return {"conditions": [{"type": "Suspended", "status": str(suspended)}]}
+
+
 class Job:
-    """An Indexed Job. A pod that fails or is deleted uses a retry, also if it never ran, unless the policy ignores it."""
+    """An Indexed Job. A pod that fails or is deleted uses a retry, also if it never ran, unless the policy ignores it.
+
+    Only pods with the finalizer `TRACKING` are counted, or cause a back-off. A suspension removes it before it deletes.
+    """
 
     def __init__(self, cluster: MockCluster, metadata: Item, spec: Item, gated: bool) -> None:
         self._cluster, self._spec, self._gated = cluster, spec, gated
@@ -34,19 +48,23 @@ class Job:
         self._succeeded: set[int] = set()
         self._made, self._in_a_row, self._create_at = 0, 0, 0.0
         self.failures: list[str] = []
+        self.name, self.suspended, self.suspensions = metadata["name"], False, 0
         self.end = ""
 
     def pods(self) -> list[Item]:
-        return [self._cluster.store.get("pods", "default", name) for name in self._tracked]
+        return [pod for name in self._tracked if (pod := self._cluster.store.get("pods", "default", name))]
 
     def running(self) -> list[Item]:
         alive = (pod for pod in self.pods() if "deletionTimestamp" not in pod["metadata"])
         return [pod for pod in alive if pod["status"]["phase"] == "Running"]
 
     def step(self, now: float, creates: bool = True) -> None:
+        self._tracked = [name_of(pod) for pod in self.pods() if _counts(pod) or not self._has_ended(pod)]
         if ended := list(filter(self._has_ended, self.pods())):
             self._count(ended, now)
-        if creates and not self.end and now >= self._create_at:
+        if not self.end:
+            self._follow_suspension()
+        if creates and not (self.end or self.suspended) and now >= self._create_at:
             left = set(range(self._spec["completions"])) - self._succeeded - set(map(_index, self.pods()))
             for index in sorted(left)[: self._spec["parallelism"] - len(self._tracked)]:
                 self._create(index)
@@ -59,6 +77,16 @@ class Job:
             self._cluster.delete("pods", name)
             self._cluster.patch("pods", name, {"metadata": {"finalizers": None}})
         self._tracked = []
+
+    def _follow_suspension(self) -> None:
+        wanted = _is_suspended(self._cluster.store.get("jobs.batch", "default", self.name))
+        for pod in self.pods() if wanted else ():
+            if "deletionTimestamp" not in pod["metadata"]:
+                self._cluster.patch("pods", name_of(pod), {"metadata": {"finalizers": None}})
+                self._cluster.delete("pods", name_of(pod))
+        if wanted != self.suspended:
+            self.suspended, self.suspensions = wanted, self.suspensions + wanted
+            self._cluster.patch("jobs.batch", self.name, {"status": _suspension(wanted)}, "status")
 
     def _has_ended(self, pod: Item) -> bool:
         grace_s = pod["metadata"].get("deletionGracePeriodSeconds")
@@ -83,8 +111,7 @@ class Job:
             "failed": len(self.failures),
             "succeeded": len(self._succeeded),
             "completedIndexes": ",".join(map(str, sorted(self._succeeded))),
-            "conditions": [{"type": self.end, "status": "True"}] if self.end else [],
-        }
+        } | ({"conditions": [{"type": self.end, "status": "True"}]} if self.end else {})
         self._cluster.patch("jobs.batch", name_of(self._item), {"status": status}, "status")
         for name in map(name_of, ended):
             self._tracked.remove(name)
@@ -122,6 +149,8 @@ class Submission:
         stages = self.workload.stages
         if len(self.jobs) < len(stages) and len(self.running()) == sum(stages[: len(self.jobs)]):
             self.jobs.append(Job(self._cluster, self._next_metadata(), self._spec(len(self.jobs)), self._gated))
+        if self._jobset:
+            self._pass_on_suspension()
         self._work(passed_s)
         for job in self.jobs:
             job.step(now, creates=not self.stopped)
@@ -129,8 +158,7 @@ class Submission:
         if "Failed" in ends or all(ends):
             self.end = "Failed" if "Failed" in ends else "Completed"
             if self._jobset:
-                ended = {"status": {"terminalState": self.end}}
-                self._cluster.store.put(owner_objects.JOBSETS, copy.deepcopy(self._jobset) | ended)
+                self._set_status({"terminalState": self.end})
             for job in self.jobs:
                 job.stop()
 
@@ -139,6 +167,18 @@ class Submission:
         self._cluster.delete(owner_objects.JOBSETS if self._jobset else "jobs.batch", self.workload.name)
         for job in self.jobs:
             job.stop()
+
+    def _pass_on_suspension(self) -> None:
+        """Suspend all Jobs of a suspended JobSet. Otherwise resume each whose earlier stages are ready."""
+        wanted = _is_suspended(self._cluster.store.get(owner_objects.JOBSETS, "default", self.workload.name))
+        for stage, job in enumerate(self.jobs):
+            if job.suspended != wanted and (wanted or len(self.running()) >= sum(self.workload.stages[:stage])):
+                self._cluster.patch("jobs.batch", job.name, {"spec": {"suspend": wanted}})
+                self._set_status(_suspension(wanted))
+
+    def _set_status(self, status: Item) -> None:
+        item = self._cluster.store.get(owner_objects.JOBSETS, "default", self.workload.name)
+        self._cluster.store.put(owner_objects.JOBSETS, item | {"metadata": dict(item["metadata"]), "status": status})
 
     def _work(self, passed_s: int) -> None:
         workload, running = self.workload, self.running()

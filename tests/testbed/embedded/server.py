@@ -29,8 +29,10 @@ class Server:
     """Use it as an async context manager; `url` is set from then on.
 
     `run` names the controllers that work beside it (see `controllers.ALL`). `store` and `objects` are open to tests that set
-    up a state or look at it without HTTP.
+    up a state or look at it without HTTP. `grants_access` is its answer to every SelfSubjectAccessReview.
     """
+
+    grants_access = True
 
     def __init__(self, version: str = "1.37", run: frozenset[str] = controllers.ALL) -> None:
         self.version, self.url = version, ""
@@ -87,6 +89,8 @@ class Server:
                 discovery = paths.discovery(request.path, self.objects.served, self.version)
                 if discovery is not None:
                     return _json(discovery)
+            if request.path == "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews":
+                return _json({"status": {"allowed": self.grants_access}}, 201)
             target = paths.parse(request.path, self.objects.served)
             if request.method == "GET" and request.query.get("watch") in ("1", "true", "True"):
                 return await self._watch(request, target)
@@ -126,7 +130,7 @@ class Server:
                 return 200, pages.listed(self.store, target, params)
             case "POST", False, _:
                 return 201, act.create(target, body, manager, trial=params.get("dryRun") == "All")
-            case ("POST", True, "binding") | ("PATCH", True, "") if params.get("dryRun") == "All":
+            case ("POST", True, "binding" | "eviction") | ("PATCH", True, "") if params.get("dryRun") == "All":
                 return 200, act.get(target)  # there is no admission here that could deny it
             case "POST", True, "binding":
                 return 201, act.bind(target, body or {}, manager)
