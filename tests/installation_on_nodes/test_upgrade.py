@@ -48,6 +48,7 @@ INSTALLATIONS = {
     former_release.THIRD: ("docs/guides/install.md", "Exact devices with Muster's driver"),
     former_release.FOURTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
     former_release.FIFTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
+    former_release.SIXTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
 }
 """The page and the section in which each release with a chart shows how to install it."""
 NEW = TAGS[1]
@@ -172,7 +173,8 @@ def replace_gang(home: clusters.Cluster, ending: str, starting: str) -> None:
         former_release.SECOND,
         former_release.THIRD,
         former_release.FOURTH,
-        pytest.param(former_release.FIFTH, marks=pytest.mark.proof),
+        former_release.FIFTH,
+        pytest.param(former_release.SIXTH, marks=pytest.mark.proof),
     ],
 )
 async def test_gangs_outlive_helm_upgrade_and_rollback(

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-RELEASES = tuple(Path(__file__).parent / name for name in ("0.1.0", "f5088670", "0.2.0", "0.3.0", "0.4.0"))
+RELEASES = tuple(Path(__file__).parent / name for name in ("0.1.0", "f5088670", "0.2.0", "0.3.0", "0.4.0", "0.5.0"))
 """The folders of the releases, oldest first. The first two call themselves 0.1.0, so the second goes by its commit."""
 RELEASE = RELEASES[0]
 
@@ -42,5 +42,5 @@ def differences(value: Any, was: Any, path: str = "") -> Iterator[str]:
             yield from differences(now, part, f"{path}[{i}]")
     else:
         now = value.value if isinstance(value, enum.Enum) else value
-        if now != was:
+        if (str(now) if isinstance(now, frozenset) else now) != was:  # The writers turn a set into text.
             yield f"{path} is {now!r}, it was {was!r}"

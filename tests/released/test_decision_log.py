@@ -16,8 +16,9 @@ from scheduler.placement.packing import several_roles
 from scheduler.record import gang_records, journals, ledger, lines, logs, replays
 from tests.released import former_rules, stored
 
-FIRST, SECOND, THIRD, FOURTH, FIFTH = (release / "decisions" for release in stored.RELEASES)
-WRITERS = {FIRST: lines.FIRST_RELEASE, SECOND: lines.SECOND_RELEASE, THIRD: "0.2.0", FOURTH: "0.3.0", FIFTH: "0.4.0"}
+FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH = (release / "decisions" for release in stored.RELEASES)
+WRITERS = {FIRST: lines.FIRST_RELEASE, SECOND: lines.SECOND_RELEASE}
+WRITERS |= {folder: folder.parent.name for folder in (THIRD, FOURTH, FIFTH, SIXTH)}
 LOGS = [
     pytest.param(folder, term, id=f"{folder.parent.name}-{term}")
     for folder in WRITERS
@@ -26,7 +27,8 @@ LOGS = [
 
 
 @pytest.mark.parametrize(
-    ("folder", "kinds"), [(FIRST, (18, 7)), (SECOND, (29, 7)), (THIRD, (34, 8)), (FOURTH, (42, 10)), (FIFTH, (45, 10))]
+    ("folder", "kinds"),
+    [(FIRST, (18, 7)), (SECOND, (29, 7)), (THIRD, (34, 8)), (FOURTH, (42, 10)), (FIFTH, (45, 10)), (SIXTH, (54, 10))],
 )
 def test_the_logs_have_every_event_and_every_effect_of_their_release(folder: Path, kinds: tuple[int, int]) -> None:
     entries = [entry for term in journals.terms(folder) for entry in logs.open_log(folder, term).entries()]
@@ -102,9 +104,14 @@ CHANGED_SINCE_FIFTH: dict[str, tuple[int, str, int]] = {
 }
 """The same for the logs of 0.4.0."""
 
+CHANGED_SINCE_SIXTH: dict[str, tuple[int, str, int]] = {}
+"""The same for the logs of 0.5.0."""
+
 
 def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     """Undo intended changes, since the first difference in a log hides later ones."""
+    if folder == SIXTH:
+        return
     former_rules.use_former_links(monkeypatch)
     former_rules.use_former_ties(monkeypatch)
     # A gang with several roles took the tightest domain, not the cheapest (g7 in events-idle).
@@ -123,9 +130,12 @@ def check_decisions(folder: Path, term: str) -> None:
     with pytest.MonkeyPatch.context() as monkeypatch:
         use_former_rules(monkeypatch, folder)
         replayed = replays.replay(folder, term)
-    changed = {SECOND: CHANGED_SINCE_SECOND, FOURTH: CHANGED_SINCE_FOURTH, FIFTH: CHANGED_SINCE_FIFTH}.get(
-        folder, CHANGED
-    )
+    changed = {
+        SECOND: CHANGED_SINCE_SECOND,
+        FOURTH: CHANGED_SINCE_FOURTH,
+        FIFTH: CHANGED_SINCE_FIFTH,
+        SIXTH: CHANGED_SINCE_SIXTH,
+    }.get(folder, CHANGED)
     number, decided, count = changed.get(term, (0, "", 0))
     assert replayed.starts > 0 and len(replayed.differences) == count, replayed.difference
     assert all(first.number == number and first.decided.endswith(decided) for first in replayed.differences[:1])
@@ -149,10 +159,16 @@ def test_the_events_of_the_fourth_release_give_the_same_decisions(term: str) -> 
     check_decisions(FOURTH, term)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("term", journals.terms(FIFTH))
 def test_the_events_of_the_fifth_release_give_the_same_decisions(term: str) -> None:
     check_decisions(FIFTH, term)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("term", journals.terms(SIXTH))
+def test_the_events_of_the_sixth_release_give_the_same_decisions(term: str) -> None:
+    check_decisions(SIXTH, term)
 
 
 def test_the_first_release_decided_otherwise_where_rules_were_corrected_since() -> None:

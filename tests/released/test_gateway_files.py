@@ -17,7 +17,7 @@ from muster_gateway.workers import approval_files, approval_objects, state_files
 from tests.gateway.authorisation import setups
 from tests.released import stored
 
-pytestmark = stored.having("gateway")
+WITH_GATEWAY = stored.having("gateway")
 NOW = 1_800_000_000.0
 """When the files were written, by the gateway's clock."""
 
@@ -36,6 +36,7 @@ def records(folder: Path) -> list[dict]:
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
+@WITH_GATEWAY
 def test_the_policy_reads_as_it_did_and_passes_its_examples(release: Path) -> None:
     policy = policy_documents.read(release / "gateway/policy.yaml").model_dump(mode="json", by_alias=True)
     assert list(stored.differences(policy, stored.load("gateway/read.json", release)["policy"])) == []
@@ -44,6 +45,7 @@ def test_the_policy_reads_as_it_did_and_passes_its_examples(release: Path) -> No
     )
 
 
+@WITH_GATEWAY
 async def test_an_approval_allows_the_action_that_it_was_given_for(release: Path, tmp_path: Path) -> None:
     item = stored.load("gateway/read.json", release)["approval"]
     ticket, answer = item["metadata"]["name"], {"approved": True, "by": "ada", "until": NOW + 605, "uses": 2}
@@ -63,11 +65,13 @@ async def test_an_approval_allows_the_action_that_it_was_given_for(release: Path
         assert (await decider.decide(GatewayRequest("POST", "tools", "/mcp", **asked), NOW + 60)).outcome == outcome
 
 
+@WITH_GATEWAY
 def test_budgets_keep_what_was_used(release: Path, tmp_path: Path) -> None:
     used = budgets.Budgets.read(Path(shutil.copy(release / "gateway/budgets.json", tmp_path)))
     assert [used.used_gpu_hours("research", period, NOW + 86_400) for period in ("day", "month")] == [3, 6]
 
 
+@WITH_GATEWAY
 def test_the_audit_log_is_whole_signed_and_decided_the_same(
     release: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -81,6 +85,7 @@ def test_the_audit_log_is_whole_signed_and_decided_the_same(
     assert "0 different" in capsys.readouterr().out
 
 
+@WITH_GATEWAY
 def test_a_journal_that_a_released_worker_left_goes_into_the_log(release: Path, tmp_path: Path) -> None:
     """Into a new log: the released one's private key was not kept."""
     written = stored.load("gateway/audit.json", release)
@@ -89,3 +94,17 @@ def test_a_journal_that_a_released_worker_left_goes_into_the_log(release: Path, 
     integrator.step(NOW)
     integrator.close()
     assert records(tmp_path / "log") == written["records"]
+
+
+@stored.having("gateway/archive.json")
+def test_a_log_with_compressed_and_expired_entries_is_verified_and_replayed(
+    release: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The entry with the policy has expired, so the replay needs the copy beside the tiles."""
+    written = stored.load("gateway/archive.json", release)
+    folder, kept = unpack(written["files"], tmp_path), range(written["first"], written["size"])
+    assert [path.name for path in folder.glob("tile/entries/*") if path.is_file()] == ["001.gz"]
+    assert records(folder) == [written["request"] | {"decision": f"d{number}"} for number in kept]
+    assert cli.main(["audit", "verify", str(folder)]) == 0
+    assert cli.main(["audit", "replay", str(folder)]) == 0
+    assert f"{len(kept)} the same, 0 different" in capsys.readouterr().out
