@@ -188,13 +188,12 @@ class Compiled:
             self.slowed = self.slowed._replace(speed_rank=rank.astype(np.int64))
         self.strict = queue.mode == "fifo"
         self.refused = _refused(trace, scored, tiers)
-        self.classes, self.pods, self.ganged, kind, examples = _classes(
-            peers.submitted(trace, scored), scored, self.refused
-        )
+        submitted = peers.submitted(trace, scored)
+        self.classes, self.pods, self.ganged, kind, examples = _classes(submitted, scored, self.refused)
         self._examples, self._measure = examples, scored.tables.whole
         self._updates: list[tuple[int, targets.TargetWorkload]] = []  # the next one last
         self._updated = 0
-        self.jobs = _jobs(trace, kind, self.classes)
+        self.jobs = _jobs(submitted, kind, self.classes)
         self.nodes = arrays.nodes_of(snapshots.empty(fleet))
         self.rule = arrays.rule_of(scored)
         stated = scored.policy.spec.run_time.crossings
@@ -202,7 +201,7 @@ class Compiled:
         self.counts = tree.counts_of(fleet)
         changes = 2 * int(self.classes.size[kind].sum()) if len(trace) else 0
         self.rows = rows.new_rows(self.nodes, self.pods, changes)
-        urgencies = len(np.unique(trace.priority)) if len(trace) else 1
+        urgencies = len(np.unique(submitted.priority)) if len(trace) else 1
         wakes = 2 * len(trace) + 1 if queue.least_bandwidth else 0  # an arrival or an end adds one at most
         self.run = new_run(self.jobs, self.classes, urgencies, replay.SAMPLES, wakes)
         self.quick = None if queue.mode in ("fifo", "skip") else self._quick_parts(queue, examples)

@@ -225,7 +225,7 @@ class Replay:
         self.machine = decision_machine.Machine(self.scored, self.queue, self.tiers)
         self._breakage = faults.Breakage(fleet, self.broken, np.random.default_rng(self.seed))
         self._pace = Pace(References(fleet, self.tiers), self.runtime, self.speeds, self.crossing_costs)
-        self._submitted = peers.submitted(self.trace, self.scored)
+        self._submitted = peers.submitted(self.trace, self.scored, self.queue.preempt)
         self._meter = outcomes.GpuMeter(self.trace, fleet)
         recorded = faults.recorded(
             fleet, self.broken, float(self.trace.submit_s[0]) if len(self.trace) else 0.0, self.seed

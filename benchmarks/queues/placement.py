@@ -19,7 +19,7 @@ from benchmarks import figure, inputs
 from benchmarks.queues import mixed_fleets, steady_arrivals, steady_waits, waits
 from scheduler import policies
 from scheduler.gang import queue_config
-from scheduler.model import fabrics, gangs
+from scheduler.model import fabrics
 from scheduler.model.machine_models import catalog
 from scheduler.placement import scoring_policies
 from scheduler.placement.pricing import targets
@@ -78,36 +78,41 @@ class Scheduler(NamedTuple):
     policy: str = policies.DEFAULT
     stated: str = ""
     queue: queue_config.Mode | None = None
-    required: str = ""
+    one_name: bool = False
 
 
 MUSTER = Scheduler("Muster", stated="true")
 ALONE = Scheduler("placement alone", stated="true", queue=defaults.PEER_MODE)
 DEFAULTS = Scheduler("defaults")
+ONE_NAME = Scheduler("defaults, one name", one_name=True)
 WRONG = Scheduler("wrong cost", stated="wrong")
 KUEUE = Scheduler("Kueue", peers.KUEUE)
-REQUIRED = Scheduler("Kueue, required rack", peers.KUEUE, required="rack")
+CONFIGURED = Scheduler("configured Kueue", peers.CONFIGURED)
 MOST_ALLOCATED = Scheduler("MostAllocated", "most-allocated")
 
 EQUAL = Setting("switch"), Setting("leaves", 10), Setting("nvl72", 10), Setting("pcie")
 COSTLY, DECLARED, FREE = Setting("nvl72", 50, 0.7), Setting("nvl72", 50, 0.7, True), Setting("nvl72", 0, 0.7)
 GENERATIONS, TWO_SPEEDS = Setting("generations"), Setting("two-models")
 
-_ALWAYS = (KUEUE, MUSTER, ALONE, MOST_ALLOCATED)
+_ALWAYS = (KUEUE, MUSTER, ONE_NAME, ALONE, MOST_ALLOCATED)
+_WITH_COSTS = (*_ALWAYS, DEFAULTS, WRONG, CONFIGURED)
 TABLE = {
-    **{each: (*_ALWAYS, DEFAULTS, WRONG, REQUIRED) if each.split_percent else _ALWAYS for each in (*EQUAL, COSTLY)},
-    DECLARED: (KUEUE, MUSTER, DEFAULTS, WRONG),
-    FREE: (KUEUE, MUSTER, DEFAULTS, WRONG),
-    GENERATIONS: _ALWAYS,
-    TWO_SPEEDS: (*_ALWAYS, DEFAULTS, WRONG),
+    **{each: _WITH_COSTS if each.split_percent else _ALWAYS for each in (*EQUAL, COSTLY)},
+    DECLARED: (KUEUE, MUSTER, ONE_NAME, DEFAULTS, WRONG, CONFIGURED),
+    FREE: (KUEUE, MUSTER, ONE_NAME, DEFAULTS, WRONG),
+    GENERATIONS: (*_ALWAYS, DEFAULTS, CONFIGURED),
+    TWO_SPEEDS: _WITH_COSTS,
 }
+"""Kueue has nothing to configure where splits are free, GPUs are equal and no run time is declared."""
 
 FIGURES = {
     **{f"weighted completion under one queue: {each}": (each, ALONE, WEIGHTED, KUEUE) for each in EQUAL},
     "weighted completion at a costly split, to a preferred rack": (COSTLY, MUSTER, WEIGHTED, KUEUE),
-    "weighted completion at a costly split, to a required rack": (COSTLY, MUSTER, WEIGHTED, REQUIRED),
+    "weighted completion at a costly split, to a required rack": (COSTLY, MUSTER, WEIGHTED, CONFIGURED),
     "work per GPU-hour at a costly split, with declared run times": (DECLARED, MUSTER, WORK, KUEUE),
     "mean wait on generations": (GENERATIONS, MUSTER, WAIT, KUEUE),
+    "mean wait on generations, to the configured Kueue": (GENERATIONS, MUSTER, WAIT, CONFIGURED),
+    "mean completion at a costly split with one name, to the configured Kueue": (COSTLY, ONE_NAME, MEAN, CONFIGURED),
     "mean completion with two speeds of GPU": (TWO_SPEEDS, MUSTER, MEAN, KUEUE),
 }
 
@@ -164,10 +169,7 @@ def scenario_of(cell: Cell, folder: Path | None = None) -> scenario.Scenario:
         trace = jobs_of(inputs.traces(folder), setting.cluster, setting.load, source, seed)
     else:
         fleet, trace = mixed_fleets.drawn(setting.cluster, seed)
-    if scheduler.required:
-        level = gangs.TopologyConstraint(scheduler.required)
-        shapes = (replace(s, gang=replace(s.gang, constraint=level)) if s.gang.size > 1 else s for s in trace.shapes)
-        trace = replace(trace, shapes=tuple(shapes))
+    trace = waits.with_one_name(trace) if scheduler.one_name else waits.named(trace)
     return scenario.Scenario(
         waits.declared(trace, seed) if setting.declared else trace,
         fleet,

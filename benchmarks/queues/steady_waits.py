@@ -18,7 +18,7 @@ from benchmarks.queues import behind_kueue, steady_arrivals, waits
 from benchmarks.queues.steady_arrivals import Cell
 from scheduler import policies
 from scheduler.placement import scorings
-from simulator import compiled, defaults, outcomes, workers
+from simulator import compiled, defaults, outcomes, peers, workers
 from simulator.trace import jobs
 
 SEED = 1
@@ -27,6 +27,9 @@ GROUPS = {"10 %": (10,), "25 and 50 %": (25, 50), "80 and 100 %": (80, 100)}
 
 PEER_POLICY = "kueue-tas-best-fit"
 PEER, UNDECLARED, DECLARED, BEHIND_KUEUE = "peer", "undeclared", "declared", "behind Kueue"
+ONE_NAME, ONE_NAME_DECLARED = "one name", "one name, declared"
+CONFIGURED = "configured Kueue"
+"""The peer with priority classes by the declared run times. These clusters have one flavor and one rack."""
 
 KUEUE_CELLS = tuple(Cell("gavel-philly/2869ce.csv", 32, percent, 0.85) for percent in (50, 100))
 """A replay behind Kueue needs the engine, which is slow, so it gets only two cells with few jobs."""
@@ -78,12 +81,16 @@ def replayed(trace: jobs.Trace, cell: Cell, policy: str = policies.DEFAULT) -> M
 
 
 def compared(folder: Path, seed: int, cell: Cell, stopped: Callable[[], bool]) -> dict[str, Measures]:
-    """Replay one draw of a cell under the peer and under Muster."""
-    trace = steady_arrivals.draw(steady_arrivals.source(folder, cell.source), cell, seed)
+    """Replay one draw of a cell under the peers and under Muster."""
+    trace = waits.named(steady_arrivals.draw(steady_arrivals.source(folder, cell.source), cell, seed))
+    declared = waits.declared(trace, seed)
     found = {
         PEER: replayed(trace, cell, PEER_POLICY),
         UNDECLARED: replayed(trace, cell),
-        DECLARED: replayed(waits.declared(trace, seed), cell),
+        DECLARED: replayed(declared, cell),
+        ONE_NAME: replayed(waits.with_one_name(trace), cell),
+        ONE_NAME_DECLARED: replayed(waits.with_one_name(declared), cell),
+        CONFIGURED: replayed(peers.with_classes(declared), cell, PEER_POLICY),
     }
     if cell in KUEUE_CELLS:
         scored, until_s = scoring(policies.DEFAULT, cell.gpus), float(trace.submit_s[-1])
@@ -145,5 +152,10 @@ def measurements(made: Bench) -> Iterator[tuple[str, figure.Measurement]]:
             (MEAN, WORST, WEIGHTED, P99, LARGE, STUCK, IDLE), (UNDECLARED, DECLARED)
         ):
             yield f"{measure}, largest gang {group}: {rule}", functools.partial(made.take, cells, rule, measure)
+        for rule in (ONE_NAME, ONE_NAME_DECLARED, CONFIGURED):  # These have no bounds, so they share entries.
+            take = functools.partial(made.take, cells, rule)
+            for measure in (MEAN, WORST, WEIGHTED, P99, LARGE):
+                yield f"{rule}: {measure}, largest gang {group}", functools.partial(take, measure)
+            yield f"{STUCK}: {rule}, largest gang {group}", functools.partial(take, STUCK)
     for measure in (MEAN, LARGE):
         yield f"{BEHIND_KUEUE}: {measure}", functools.partial(made.take, KUEUE_CELLS, BEHIND_KUEUE, measure)

@@ -35,6 +35,25 @@ WORST_CLASS = "mean wait of the worst class beside the best peer"
 FEW = 50
 """A class of fewer jobs says nothing."""
 
+BURST_GAP_S = 120
+
+
+def named(trace: jobs.Trace) -> jobs.Trace:
+    """Give each burst a name of its own: jobs of one shape, of which each arrives within `BURST_GAP_S` of the last.
+
+    The public traces have no names. These depend on no run time, so they tell the queue nothing that was made up.
+    """
+    order = np.argsort(trace.shape, kind="stable")
+    begins = (np.diff(trace.shape[order]) != 0) | (np.diff(trace.submit_s[order]) > BURST_GAP_S)
+    burst = np.zeros(len(trace), dtype=int)
+    burst[order[1:]] = np.cumsum(begins)
+    return replace(trace, templates=np.strings.add("Job/burst-", burst.astype(jobs.TEXT)))
+
+
+def with_one_name(trace: jobs.Trace) -> jobs.Trace:
+    """Return the jobs as if they were called train-1, train-2 and so on."""
+    return replace(trace, templates=np.full(len(trace), "Job/train", dtype=jobs.TEXT))
+
 
 def undeclared(trace: jobs.Trace, seed: int) -> jobs.Trace:
     """Return the jobs without declared run times."""

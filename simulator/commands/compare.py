@@ -69,7 +69,7 @@ def command(
     Changed jobs and the first divergent decision are those of seed 0.
 
     \b
-    muster-sim compare cluster04.csv --fleet 80x8 --policy muster --policy kueue --seeds 10 --out cmp/
+    muster-sim compare cluster04.csv --fleet 80x8 --policy muster --policy kueue-configured --seeds 10 --out cmp/
     """
     if len(names) < 2:
         console.refuse("--policy: name at least two policies to compare")

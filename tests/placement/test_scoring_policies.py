@@ -43,7 +43,14 @@ def test_every_built_in_policy_loads_under_its_own_name() -> None:
     names = policies.names()
     assert names[0] == "muster" and names[1:] == sorted(names[1:])
     assert {policies.load(name).metadata.name for name in names} == set(names)
-    assert set(names) == {"muster", *BASELINES, "kueue", "kueue-tas-best-fit", "kueue-tas-least-free"}
+    assert set(names) == {
+        "muster",
+        *BASELINES,
+        "kueue",
+        "kueue-configured",
+        "kueue-tas-best-fit",
+        "kueue-tas-least-free",
+    }
 
 
 @pytest.mark.parametrize(("name", "rule"), BASELINES.items())

@@ -93,6 +93,37 @@ def test_kueue_breaks_ties_by_path_and_prefers_a_rack(gpus) -> None:
     assert list(map(metrics.split_share, runs)) == [0, 1]
 
 
+def test_the_configured_kueue_gives_only_jobs_of_one_gpu_the_slowest_flavor() -> None:
+    peer = replace(made(racks(A100, H100), 1, 2, policy="kueue-configured"), speeds=speeds.Speeds({H100: 2}))
+    assert peer.replay().run().jobs.run_s.tolist() == [1000, 500]
+
+
+@pytest.mark.parametrize(
+    ("policy", "gpus", "wait_s"),
+    [("kueue", (16, 16, 16), 0), ("kueue-configured", (16, 16, 16), 1000), ("kueue-configured", (16, 32), 0)],
+)
+def test_the_configured_kueue_requires_a_rack_if_one_can_hold_the_gang(policy: str, gpus, wait_s: int) -> None:
+    assert made(racks(H100, H100, size=3), *gpus, policy=policy).replay().run().jobs.start_s[-1] == wait_s
+
+
+def declaring(hours: list[float], priorities: list[int]) -> scenario.Scenario:
+    """Return jobs that each need the one node under the configured Kueue, and arrive a second apart."""
+    peer = made(racks(H100, size=1), *[8] * len(hours), policy="kueue-configured")
+    columns = {"expected_s": 3600.0 * np.array(hours), "priority": np.array(priorities, dtype=np.int32)}
+    return replace(peer, trace=replace(peer.trace, submit_s=np.arange(len(hours), dtype=float), **columns))
+
+
+def test_the_configured_kueue_orders_each_priority_by_the_class_of_the_declared_run_time() -> None:
+    peer = declaring([9, 0, 9, 7, 2, 0.5, 9, 0.1], [0, 0, 0, 0, 0, 0, 2_000_000_000, -1])
+    outcomes = [peer.replay().run(), *([scenario.run_compiled(peer).outcome] if kernel.AVAILABLE else [])]
+    assert {tuple(np.argsort(each.jobs.start_s).tolist()) for each in outcomes} == {(0, 6, 5, 3, 4, 1, 2, 7)}
+
+
+def test_the_classes_of_the_configured_kueue_preempt_nobody() -> None:
+    peer = declaring([9, 0.5], [0, 0])
+    assert replace(peer, queue=replace(peer.queue, preempt=True)).replay().run().jobs.starts.tolist() == [1, 1]
+
+
 @pytest.mark.parametrize("fast", [A100, H100])
 def test_the_speeds_of_a_plan_reach_the_scoring(fast: str) -> None:
     one = made(racks(A100, H100), 1, policy="muster")

@@ -17,10 +17,17 @@ def test_what_a_policy_states_changes_neither_the_jobs_nor_their_true_cost(trace
     assert trace.gpus() @ trace.duration_s / trace.submit_s[-1] == pytest.approx(0.7 * 288, rel=0.02)
 
 
+def test_jobs_have_many_names_or_one() -> None:
+    cells = (placement.Cell(placement.GENERATIONS, each, "", 101) for each in (placement.DEFAULTS, placement.ONE_NAME))
+    many, one = (set(placement.scenario_of(cell).trace.job_templates().tolist()) for cell in cells)
+    assert len(many) > 100
+    assert one == {"Job/train"}
+
+
 def test_every_figure_is_a_ratio_of_means_with_a_bound_or_a_goal(monkeypatch) -> None:
     def replayed(cell: placement.Cell, *_, **__) -> placement.Measures:
         names = (placement.MEAN, placement.WEIGHTED, placement.WORK, placement.WAIT, placement.SPLIT)
-        return dict.fromkeys(names, cell.seed if cell.scheduler.stated else 4)
+        return dict.fromkeys(names, cell.seed if cell.scheduler.policy == "muster" else 4)
 
     monkeypatch.setattr(placement, "replayed", replayed)
     bench, settings = placement.Bench(), list(placement.TABLE)

@@ -42,6 +42,12 @@ def test_a_starved_gang_counts_with_its_wait_until_the_last_arrival() -> None:
     assert found[steady_waits.WEIGHTED] == pytest.approx(80 * 16 / (16 + 7 * 15))
 
 
+def test_jobs_share_a_name_if_they_have_one_size_and_arrive_in_one_burst() -> None:
+    minutes_and_gpus = [(0, 1), (1, 8), (1.5, 1), (3, 1), (4, 8), (6, 1)]
+    names = waits.named(trace_of([(minute / 60, 1, gpus) for minute, gpus in minutes_and_gpus])).templates.tolist()
+    assert [names.index(name) for name in names] == [0, 1, 0, 0, 4, 5]
+
+
 def test_every_figure_has_an_entry_in_the_bounds() -> None:
     known = figure.bounds("time")
     assert all(figure.bound_of(known, name).unit for name, _ in steady_waits.measurements(steady_waits.Bench()))
