@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import copy
 import functools
 import itertools
 import time
@@ -82,6 +83,7 @@ class MockCluster:
     away: dict[str, list[Item]] = field(default_factory=dict)
     failing: list[int] = field(default_factory=list)
     made: Counter[str] = field(default_factory=Counter)
+    namespace: str = "default"
     _numbers: Iterator[int] = field(default_factory=itertools.count)
     _remade_at: dict[str, float] = field(default_factory=dict)
     _ended_at: dict[str, float] = field(default_factory=dict)
@@ -119,12 +121,21 @@ class MockCluster:
 
     # The API, from inside.
 
+    def within(self, namespace: str) -> "MockCluster":
+        """Return the same cluster, for objects of another namespace."""
+        other = copy.copy(self)
+        other.namespace = namespace
+        return other
+
+    def get(self, storage: str, name: str) -> Item | None:
+        return self.store.get(storage, self.namespace, name)
+
     def of(self, storage: str) -> list[Item]:
         return list(self.store.of(storage).values())
 
     def target(self, storage: str, name: str = "", sub: str = "") -> Target:
         kind = next(kind for kind in self.server.objects.served.values() if kind.storage == storage)
-        return Target(kind, "default" if kind.namespaced else "", name, sub)
+        return Target(kind, self.namespace if kind.namespaced else "", name, sub)
 
     def create(self, storage: str, item: Item) -> Item:
         return self.server.objects.create(self.target(storage), item, "town")

@@ -46,13 +46,13 @@ class Job:
         self._item = cluster.create("jobs.batch", {"metadata": metadata, "spec": spec})
         self._tracked: list[str] = []
         self._succeeded: set[int] = set()
-        self._made, self._in_a_row, self._create_at = 0, 0, 0.0
+        self._made, self._in_a_row, self.create_at = 0, Counter[int](), Counter[int]()
         self.failures: list[str] = []
         self.name, self.suspended, self.suspensions = metadata["name"], False, 0
         self.end = ""
 
     def pods(self) -> list[Item]:
-        return [pod for name in self._tracked if (pod := self._cluster.store.get("pods", "default", name))]
+        return [pod for name in self._tracked if (pod := self._cluster.get("pods", name))]
 
     def running(self) -> list[Item]:
         alive = (pod for pod in self.pods() if "deletionTimestamp" not in pod["metadata"])
@@ -64,13 +64,14 @@ class Job:
             self._count(ended, now)
         if not self.end:
             self._follow_suspension()
-        if creates and not (self.end or self.suspended) and now >= self._create_at:
+        if creates and not (self.end or self.suspended):
             left = set(range(self._spec["completions"])) - self._succeeded - set(map(_index, self.pods()))
             for index in sorted(left)[: self._spec["parallelism"] - len(self._tracked)]:
-                self._create(index)
+                if now >= self.create_at[self._back_off_of(index)]:
+                    self._create(index)
 
     def reset_back_off(self) -> None:
-        self._in_a_row = 0
+        self._in_a_row.clear()
 
     def stop(self) -> None:
         for name in self._tracked:
@@ -79,7 +80,7 @@ class Job:
         self._tracked = []
 
     def _follow_suspension(self) -> None:
-        wanted = _is_suspended(self._cluster.store.get("jobs.batch", "default", self.name))
+        wanted = _is_suspended(self._cluster.get("jobs.batch", self.name))
         for pod in self.pods() if wanted else ():
             if "deletionTimestamp" not in pod["metadata"]:
                 self._cluster.patch("pods", name_of(pod), {"metadata": {"finalizers": None}})
@@ -88,6 +89,10 @@ class Job:
             self.suspended, self.suspensions = wanted, self.suspensions + wanted
             self._cluster.patch("jobs.batch", self.name, {"status": _suspension(wanted)}, "status")
 
+    def _back_off_of(self, index: int) -> int:
+        """Return the key of an index's back-off, which all share unless the Job counts failures by index."""
+        return index if "backoffLimitPerIndex" in self._spec else 0
+
     def _has_ended(self, pod: Item) -> bool:
         grace_s = pod["metadata"].get("deletionGracePeriodSeconds")
         deleted = grace_s == 0 if "podFailurePolicy" in self._spec else grace_s is not None
@@ -95,15 +100,17 @@ class Job:
 
     def _count(self, ended: list[Item], now: float) -> None:
         for pod in ended:
+            key = self._back_off_of(_index(pod))
             if pod["status"]["phase"] == "Succeeded":
                 self._succeeded.add(_index(pod))
-                self._in_a_row = 0
+                self._in_a_row[key] = 0
                 continue
-            self._create_at, self._in_a_row = now + min(600, 10 * 2**self._in_a_row), self._in_a_row + 1
+            self.create_at[key] = now + min(600, 10 * 2 ** self._in_a_row[key])
+            self._in_a_row[key] += 1
             disrupted = any(DISRUPTED.items() <= each.items() for each in pod["status"].get("conditions", ()))
             if not (disrupted and "podFailurePolicy" in self._spec):
                 self.failures.append(name_of(pod))
-        if len(self.failures) > self._spec["backoffLimit"]:
+        if len(self.failures) > self._spec.get("backoffLimitPerIndex", self._spec["backoffLimit"]):
             self.end = "Failed"
         elif len(self._succeeded) == self._spec["completions"]:
             self.end = "Complete"
