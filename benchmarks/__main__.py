@@ -11,7 +11,7 @@ from typing import Any
 import click
 from rich import console
 
-from benchmarks import assess, core, figure, first_answers, forecasts, gangs, host, node_health, openb, room
+from benchmarks import assess, core, figure, first_answers, forecasts, gangs, host, inputs, node_health, openb, room
 from benchmarks.busy import backlogs, event_times, preemption, statuses
 from benchmarks.cluster import churn, full_clusters, live, node_changes, starts, stock
 from benchmarks.gateway import defaults, hooks
@@ -19,6 +19,8 @@ from benchmarks.node import driver
 from benchmarks.queues import lending, mixed_fleets, placement, resumable_waits, steady_waits
 from benchmarks.rivals import contest, contestants, results, rows
 from benchmarks.serving import replays
+from benchmarks.week import clusters, reports, schedulers
+from benchmarks.week import runs as week_runs
 from scheduler.common import heap
 from simulator import whole_files, workers
 from simulator.packing_study import studies
@@ -31,6 +33,35 @@ OUT = Path("build/bench")
 @click.group()
 def bench() -> None:
     """Measure Muster against its bounds."""
+
+
+@bench.command("week")
+@click.option("--quick", is_flag=True, help="Few draws of three days, into week-quick.json: a look, not a verdict.")
+@click.option("--cluster", type=click.Choice(list(clusters.ALL)), help="Only this cluster.")
+@click.option("--way", type=click.Choice(week_runs.WAYS), help="Only the whole scheduler, or its decision machine.")
+@click.option("--beside", "commits", metavar="COMMIT", multiple=True, help="Also run this commit's scheduler.")
+@click.option("--first-draw", type=click.IntRange(0), default=0, help="Take other draws than those that chose a rule.")
+@click.option("--resume", is_flag=True, help="Keep the saved runs, and play only those that are missing.")
+@click.option("--traces", type=click.Path(path_type=Path), help="Folder with the public traces.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_week(quick: bool, cluster: str | None, way: str | None, resume: bool, check: bool, **given: Any) -> None:
+    """Measure ordinary weeks under the installed scheduler, beside a plain and a configured model of Kueue."""
+    name = "-".join(filter(None, ("week", "quick" * quick, cluster, way)))
+    saved, extent = OUT / f"{name}.saved.jsonl", week_runs.QUICK if quick else week_runs.FULL
+    every = extent.runs((*schedulers.SCHEDULERS, *given["commits"]), given["first_draw"])
+    wanted = [run for run in every if cluster in (None, run.cluster) and way in (None, run.way)]
+    if not resume:
+        saved.unlink(missing_ok=True)
+    try:
+        found = week_runs.complete(wanted, inputs.traces(given["traces"]), workers.default(), saved)
+    except figure.Missing as error:
+        raise click.ClickException(str(error)) from error
+    figures = []
+    for report in (reports.Report(each, found) for each in clusters.ALL if cluster in (None, each)):
+        for table in report.sheets():
+            print_sheet(table)
+        figures += figure.take("week", report.measurements())
+    finish(name, figures, check, runs=[run._asdict() | result._asdict() for run, result in found.items()])
 
 
 @bench.command("openb")

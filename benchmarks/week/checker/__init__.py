@@ -1,0 +1,1 @@
+"""Evaluates a cluster as its users would. It reads only API objects, and imports nothing of Muster."""

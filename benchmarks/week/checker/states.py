@@ -1,0 +1,187 @@
+"""The fields of API objects that users look at, and what follows from them at one moment."""
+
+import functools
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, NamedTuple
+
+Item = dict[str, Any]
+GPU, RACK, PREFIX = "nvidia.com/gpu", "nvidia.com/gpu.clique", "muster.dev/"
+
+
+class Pod(NamedTuple):
+    """`workload` is the key of its Job or Deployment, or else its own. `disruption` is the reason of its eviction."""
+
+    workload: str
+    gpus: int
+    node: str
+    ready: bool
+    ended: bool
+    grace_s: int | None
+    noticed: bool
+    disruption: str
+
+    @property
+    def is_active(self) -> bool:
+        return not self.ended and self.grace_s is None
+
+
+class Job(NamedTuple):
+    pods: int
+    pod_gpus: int
+    priority: int
+    held: bool
+    notice_s: float
+    end: str
+
+    @property
+    def gpus(self) -> int:
+        return self.pods * self.pod_gpus
+
+
+class Node(NamedTuple):
+    gpus: int
+    rack: str
+    usable: bool
+
+
+def tenant_of(key: str) -> str:
+    return key.partition("/")[0]
+
+
+def key_of(item: Item) -> str:
+    return "/".join(filter(None, (item["metadata"].get("namespace"), item["metadata"]["name"])))
+
+
+def _conditions(item: Item) -> dict[str, Item]:
+    return {each["type"]: each for each in item.get("status", {}).get("conditions") or () if each["status"] == "True"}
+
+
+def _gpus(spec: Item) -> int:
+    return sum(int(each["resources"]["limits"].get(GPU, 0)) for each in spec["containers"])
+
+
+def _pod(item: Item) -> Pod:
+    meta, true = item["metadata"], _conditions(item)
+    [owner] = meta.get("ownerReferences") or [{"kind": "Pod", "name": meta["name"]}]
+    name = owner["name"].rpartition("-")[0] if owner["kind"] == "ReplicaSet" else owner["name"]
+    return Pod(
+        f"{meta['namespace']}/{name}",
+        _gpus(item["spec"]),
+        item["spec"].get("nodeName", ""),
+        ready="Ready" in true,
+        ended=item["status"]["phase"] in ("Succeeded", "Failed"),
+        grace_s=meta.get("deletionGracePeriodSeconds"),
+        noticed=PREFIX + "eviction-time" in meta.get("annotations", ()),
+        disruption=(true.get(PREFIX + "Evicted") or true.get("DisruptionTarget") or {}).get("reason", ""),
+    )
+
+
+def _job(item: Item) -> Job:
+    pod, notes = item["spec"]["template"]["spec"], item["metadata"].get("annotations") or {}
+    return Job(
+        item["spec"]["parallelism"],
+        _gpus(pod),
+        pod.get("priority", 0),
+        held=PREFIX + "hold" in notes,
+        notice_s=float(notes.get(PREFIX + "notice-period", "0").removesuffix("s")),
+        end=next((each for each in ("Complete", "Failed") if each in _conditions(item)), ""),
+    )
+
+
+def _node(item: Item) -> Node:
+    gpus = int(item.get("status", {}).get("allocatable", {}).get(GPU, 0))
+    usable = "Ready" in _conditions(item) and not item["spec"].get("taints")
+    return Node(gpus, item["metadata"]["labels"].get(RACK, ""), usable)
+
+
+READERS: dict[str, Callable[[Item], Any]] = {
+    "pods": _pod,
+    "jobs": _job,
+    "nodes": _node,
+    "deployments": lambda item: item["spec"]["replicas"],
+    "tenants": lambda item: item["spec"]["quotas"][0],
+    "queuestops": lambda item: item["spec"]["tenant"],
+    "priorityoverrides": lambda item: (key_of({"metadata": item["spec"]["workload"]}), item["spec"]["priority"]),
+    "gangplacements": lambda item: tuple(item.get("status", {}).get(each, "") for each in ("reason", "message")),
+}
+"""What is kept of each kind of object."""
+
+
+class State:
+    """The cluster at one moment. It is valid until `objects`, which are the results of `READERS`, change."""
+
+    def __init__(self, objects: Mapping[str, Mapping[str, Any]]) -> None:
+        self._objects = objects
+        self.pods: Mapping[str, Pod] = objects["pods"]
+        self.jobs: Mapping[str, Job] = objects["jobs"]
+        self.nodes: Mapping[str, Node] = objects["nodes"]
+        self.replicas: Mapping[str, int] = objects["deployments"]
+        self.raised: dict[str, int] = dict(objects["priorityoverrides"].values())
+        self.free = {name: node.gpus for name, node in self.nodes.items() if node.usable}
+        self.bound: dict[str, list[Pod]] = defaultdict(list)
+        self.pending: dict[str, list[Pod]] = defaultdict(list)
+        self.ending: set[str] = set()
+        self.used = Counter[str]()
+        for pod in self.pods.values():
+            if pod.node in self.free and not pod.ended:
+                self.free[pod.node] -= pod.gpus
+            if pod.is_active:
+                (self.bound if pod.node else self.pending)[pod.workload].append(pod)
+            elif pod.ended and pod.grace_s is None:
+                self.ending.add(pod.workload)
+        for key, pods in self.bound.items():
+            self.used[tenant_of(key)] += len(pods) * pods[0].gpus
+
+    @functools.cached_property
+    def unlent(self) -> int:
+        """The GPUs that lending limits keep from other tenants."""
+        limited = ((name, quota) for name, quota in self._objects["tenants"].items() if "lendingLimit" in quota)
+        return sum(max(0, quota["nominal"] - quota["lendingLimit"] - self.used[name]) for name, quota in limited)
+
+    @functools.cached_property
+    def incomplete(self) -> dict[str, Job]:
+        """The Jobs that have work left and lack a bound pod, the oldest first."""
+        unfinished = ((key, job) for key, job in self.jobs.items() if not job.end and key not in self.ending)
+        return {key: job for key, job in unfinished if len(self.bound.get(key, ())) < job.pods}
+
+    @functools.cached_property
+    def waiting(self) -> dict[str, Job]:
+        """The Jobs that have no bound pod, and may start."""
+        return {key: job for key, job in self.incomplete.items() if key not in self.bound and not self.is_held(key)}
+
+    @functools.cached_property
+    def fitting(self) -> set[str]:
+        """The waiting Jobs that free GPUs could hold, each by itself."""
+        fits = {job: self.fits(job, self.free) for job in set(self.waiting.values())}
+        return {key for key, job in self.waiting.items() if fits[job]}
+
+    def is_held(self, key: str) -> bool:
+        return self.jobs[key].held or tenant_of(key) in self._objects["queuestops"].values()
+
+    def priority(self, key: str) -> int:
+        return self.raised.get(key, self.jobs[key].priority)
+
+    def is_within_quota(self, key: str, more_gpus: int = 0) -> bool:
+        return self.used[tenant_of(key)] + more_gpus <= self._objects["tenants"][tenant_of(key)]["nominal"]
+
+    def status(self, key: str) -> tuple[str, str]:
+        """Return the reason and message that Muster gives a Job. They name a cause, and never excuse a complaint."""
+        return self._objects["gangplacements"].get(key.replace("/", "/job-"), ("", ""))
+
+    def free_without(self, pods: Iterable[Pod]) -> dict[str, int]:
+        free = dict(self.free)
+        for pod in pods:
+            if pod.node in free:
+                free[pod.node] += pod.gpus
+        return free
+
+    def fits(self, job: Job, free: Mapping[str, int]) -> bool:
+        return sum(free.values()) - self.unlent >= job.gpus and bool(self.nodes_for(job, free))
+
+    def nodes_for(self, job: Job, free: Mapping[str, int]) -> list[str]:
+        """Return the tightest nodes of one rack for a Job's pods, or none."""
+        racks = defaultdict(list)
+        for node in sorted(free, key=free.__getitem__):
+            racks[self.nodes[node].rack] += [node] * (free[node] // job.pod_gpus)
+        return min((slots for slots in racks.values() if len(slots) >= job.pods), key=len, default=[])[: job.pods]

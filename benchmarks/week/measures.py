@@ -1,0 +1,40 @@
+"""What a week gave its jobs, in the same terms for every scheduler."""
+
+import statistics
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from benchmarks.week import demand
+
+WAIT, WEIGHTED, COMPLETION, LOST = "mean wait", "wait by GPUs", "completion time", "lost work"
+SHORT, JOBS, UNFINISHED = "wait of short jobs", "jobs", "unfinished jobs"
+UNITS = {WAIT: "min", WEIGHTED: "min", COMPLETION: "min", LOST: "%"}
+SHORT_S = 600
+
+
+class Fate(NamedTuple):
+    """`wait_s` includes the waits after evictions, and `lost_s` is run time that was undone, or spent on restarts.
+
+    Neither the wait nor the completion time includes holds and stops.
+    """
+
+    job: demand.Job
+    wait_s: float
+    completion_s: float
+    lost_s: float
+    finished: bool
+
+
+def of(fates: Sequence[Fate]) -> dict[str, float]:
+    """Summarise a week. Lost work is a share of the requested GPU time, and `SHORT` is a part of the mean wait."""
+    waits, gpus = [each.wait_s / 60 for each in fates], [each.job.gpus for each in fates]
+    requested = sum(each.job.run_s * each.job.gpus for each in fates)
+    return {
+        JOBS: len(fates),
+        UNFINISHED: sum(not each.finished for each in fates),
+        WAIT: statistics.fmean(waits),
+        WEIGHTED: statistics.fmean(waits, gpus),
+        SHORT: statistics.fmean(each.wait_s / 60 * (each.job.run_s < SHORT_S) for each in fates),
+        COMPLETION: statistics.fmean(each.completion_s / 60 for each in fates),
+        LOST: 100 * sum(each.lost_s * each.job.gpus for each in fates) / requested,
+    }

@@ -1,0 +1,105 @@
+"""Tables and figures from the results of runs."""
+
+import functools
+import itertools
+import statistics
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+
+from benchmarks import figure
+from benchmarks.week import measures, ratios, runs
+from benchmarks.week.checker.complaints import Rule
+from benchmarks.week.runs import LIVED, MACHINE
+from benchmarks.week.schedulers import CONFIGURED, MUSTER
+from simulator.report import sheet
+
+BOUNDED = (Rule.FAILS, Rule.WITHIN_QUOTA, Rule.IN_VAIN, runs.ANY)
+LEAST_PERCENT = 0.05
+"""Causes below this share under every scheduler are shown together."""
+
+
+class Report:
+    """The results on one cluster."""
+
+    def __init__(self, cluster: str, results: Mapping[runs.Run, runs.Result]) -> None:
+        self._cluster = cluster
+        self._draws: dict[str, dict[str, dict[int, runs.Result]]] = {LIVED: {}, MACHINE: {}}
+        for run, result in results.items():
+            if run.cluster == cluster:
+                self._draws[run.way].setdefault(run.scheduler, {})[run.draw] = result
+
+    def ratio(self, way: str, measure: str, peer: str, only_lived: bool = False) -> ratios.Ratio:
+        """Return Muster's mean over a peer's, on the draws that both have played."""
+        ours, theirs = self._draws[way][MUSTER], self._draws[way][peer]
+        draws = ours.keys() & theirs.keys() & (self._draws[LIVED][MUSTER] if only_lived else ours).keys()
+        return ratios.of(*([each[draw].measures[measure] for draw in sorted(draws)] for each in (ours, theirs)))
+
+    def rate(self, scheduler: str, rule: str) -> float:
+        """Return the workloads with a complaint for each 1,000 jobs."""
+        lived = self._draws[LIVED][scheduler].values()
+        return (
+            1000 * sum(each.complainers()[rule] for each in lived) / sum(each.measures[measures.JOBS] for each in lived)
+        )
+
+    def sheets(self) -> Iterator[sheet.Sheet]:
+        yield self._means()
+        if self._peers(LIVED) or self._peers(MACHINE):
+            yield self._ratios()
+        if lived := self._draws[LIVED]:
+            rows = [(rule, *(f"{self.rate(each, rule):.1f}" for each in lived)) for rule in (*Rule, runs.ANY)]
+            yield sheet.sheet(
+                f"{self._cluster}: complaints for each 1,000 jobs", "|".join(("<complaint", *lived)), rows
+            )
+            yield self._causes("GPU-hours", lambda result: result.gpu_hours)
+            yield self._causes("hours of waiting", lambda result: result.wait_hours)
+
+    def measurements(self) -> Iterator[tuple[str, figure.Measurement]]:
+        def beside_configured(way: str, measure: str) -> tuple[float, str]:
+            ratio = self.ratio(way, measure, CONFIGURED)
+            return ratio.value, str(ratio)
+
+        for way, measure in itertools.product(runs.WAYS, measures.UNITS):
+            if CONFIGURED in self._peers(way):
+                yield f"{measure}: {self._cluster}, {way}", functools.partial(beside_configured, way, measure)
+        for rule in BOUNDED if MUSTER in self._draws[LIVED] else ():
+            yield f"{rule}: {self._cluster}", functools.partial(self.rate, MUSTER, rule)
+        every = [each for way in self._draws.values() for each in way.get(MUSTER, {}).values()]
+        yield f"unfinished jobs: {self._cluster}", lambda: sum(each.measures[measures.UNFINISHED] for each in every)
+        yield f"internal errors: {self._cluster}", lambda: sum(len(each.errors) for each in every)
+
+    def _peers(self, way: str) -> list[str]:
+        return [each for each in self._draws[way] if each != MUSTER and MUSTER in self._draws[way]]
+
+    def _means(self) -> sheet.Sheet:
+        units, rows = measures.UNITS | {measures.SHORT: "min"}, []
+        for way, schedulers in self._draws.items():
+            for scheduler, draws in schedulers.items():
+                means = (statistics.fmean(each.measures[name] for each in draws.values()) for name in units)
+                jobs = sum(each.measures[measures.JOBS] for each in draws.values())
+                rows.append((way, scheduler, str(len(draws)), f"{jobs:,}", *map("{:.1f}".format, means)))
+        head = "<way|<scheduler|draws|jobs|" + "|".join(map(", ".join, units.items()))
+        note = "The last column is the part of the mean wait that falls on jobs of under ten minutes."
+        return sheet.sheet(f"{self._cluster}: means", head, rows, note)
+
+    def _ratios(self) -> sheet.Sheet:
+        rows = []
+        for peer, measure in itertools.product(
+            dict.fromkeys(self._peers(LIVED) + self._peers(MACHINE)), measures.UNITS
+        ):
+            lived, alone = (self.ratio(way, measure, peer) if peer in self._peers(way) else None for way in runs.WAYS)
+            same = lived and alone and self.ratio(MACHINE, measure, peer, only_lived=True)
+            verdict = "DISAGREE" if same and (lived.differs_from(alone) or lived.differs_from(same)) else ""
+            rows.append((peer, measure, *(str(each or "") for each in (lived, same, alone)), verdict))
+        head = "<beside|<measure|lived|machine, the same draws|machine, all draws|<"
+        return sheet.sheet(f"{self._cluster}: Muster in multiples of the others, with 95 % intervals", head, rows)
+
+    def _causes(self, what: str, hours_of: Callable[[runs.Result], Mapping[str, float]]) -> sheet.Sheet:
+        lived = self._draws[LIVED]
+        hours = [sum((Counter(hours_of(each)) for each in draws.values()), Counter()) for draws in lived.values()]
+        shares = [Counter({cause: 100 * part / each.total() for cause, part in each.items()}) for each in hours]
+        largest = functools.reduce(Counter.__or__, shares)
+        shown = [cause for cause, share in largest.most_common() if share >= LEAST_PERCENT]
+        rows = [(cause, *(f"{each[cause]:.1f}" for each in shares)) for cause in shown]
+        rows.append(("smaller causes", *(f"{sum(map(each.get, each.keys() - shown)):.1f}" for each in shares)))
+        rows.append((f"all {what}", *(f"{each.total():,.0f}" for each in hours)))
+        return sheet.sheet(f"{self._cluster}: {what} by cause, %", "|".join(("<cause", *lived)), rows)

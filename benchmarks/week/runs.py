@@ -1,0 +1,160 @@
+"""Which weeks are played under which scheduler, and the processes that play them.
+
+This module imports no scheduler at its top, so that a worker can load that of another commit.
+"""
+
+import contextlib
+import json
+import multiprocessing
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent import futures
+from pathlib import Path
+from typing import NamedTuple
+from unittest import mock
+
+from benchmarks import figure
+from benchmarks.week import clusters, demand, measures
+from benchmarks.week.checker import complaints
+from benchmarks.week.schedulers import PEERS, SCHEDULERS
+
+LIVED, MACHINE = WAYS = "lived", "machine"
+ANY = "any complaint"
+
+
+class Run(NamedTuple):
+    """`scheduler` is one of `SCHEDULERS`, or a commit of Muster. Draws take the weeks of the traces in turn."""
+
+    way: str
+    cluster: str
+    scheduler: str
+    draw: int
+    days: int = 7
+
+    @property
+    def source(self) -> str:
+        return demand.SOURCES[self.draw % len(demand.SOURCES)]
+
+    def week(self, traces: Path) -> demand.Week:
+        seed = f"{self.source}/{self.draw // len(demand.SOURCES)}"
+        return demand.draw(clusters.ALL[self.cluster], demand.arrivals(traces, self.source), seed, self.days)
+
+    def __str__(self) -> str:
+        return f"{self.cluster}, {self.way}, draw {self.draw} ({self.source}), {self.scheduler}"
+
+
+class Result(NamedTuple):
+    """Only lived weeks have more than `measures`."""
+
+    measures: Mapping[str, float]
+    complaints: Sequence["complaints.Complaint"] = ()
+    gpu_hours: Mapping[str, float] = {}
+    wait_hours: Mapping[str, float] = {}
+    errors: Sequence[str] = ()
+    processor_s: float = 0
+
+    def complainers(self) -> Counter[str]:
+        """Count the workloads with each complaint, and with `ANY`."""
+        pairs = {(rule, each.workload) for each in self.complaints for rule in (str(each.rule), ANY)}
+        return Counter(rule for rule, _ in pairs)
+
+
+class Extent(NamedTuple):
+    """The days of each draw, and for each way the draws on each of `clusters.ALL`."""
+
+    days: int
+    draws: Mapping[str, tuple[int, ...]]
+
+    def runs(self, schedulers: Sequence[str], first_draw: int = 0) -> Iterator[Run]:
+        for way, counts in self.draws.items():
+            for cluster, count in zip(clusters.ALL, counts, strict=True):
+                for draw in range(first_draw, first_draw + count):
+                    yield from (Run(way, cluster, each, draw, self.days) for each in schedulers)
+
+
+FULL = Extent(7, {LIVED: (8, 8, 3), MACHINE: (96, 24, 48)})
+QUICK = Extent(3, {LIVED: (2, 2, 1), MACHINE: (16, 8, 8)})
+
+
+def play(run: Run, traces: Path) -> Result:
+    from benchmarks.week import replays
+    from benchmarks.week.lived import weeks
+
+    week, peer, began = run.week(traces), run.scheduler if run.scheduler in PEERS else "", time.process_time()
+    if run.way == MACHINE:
+        result = Result(measures.of(replays.under_kueue(week, peer) if peer else replays.under_muster(week)))
+    else:
+        lived = weeks.run(week, peer)
+        seen = lived.observer
+        result = Result(measures.of(lived.fates), lived.complaints, seen.gpu_hours, seen.wait_hours, lived.errors)
+    return result._replace(processor_s=time.process_time() - began)
+
+
+def play_all(runs: Sequence[Run], traces: Path, processes: int) -> Iterator[tuple[Run, Result]]:
+    """Yield the results as they arrive."""
+    by_commit: dict[str, list[Run]] = {}
+    for run in runs:
+        by_commit.setdefault("" if run.scheduler in SCHEDULERS else run.scheduler, []).append(run)
+    for commit, own in sorted(by_commit.items(), reverse=True):  # A mistyped commit fails at once.
+        with workers(commit, processes) as pool:
+            coming = {pool.submit(play, run, traces): run for run in own}
+            for each in futures.as_completed(coming):
+                if error := each.exception():
+                    error.add_note(f"in the run: {coming[each]}")
+                yield coming[each], each.result()
+
+
+def complete(runs: Sequence[Run], traces: Path, processes: int, saved: Path) -> dict[Run, Result]:
+    """Return the results of some runs. Those that the file lacks are played, and appended to it."""
+    found = read(saved) if saved.exists() else {}
+    missing = [run for run in runs if run not in found]
+    saved.parent.mkdir(parents=True, exist_ok=True)
+    for done, (run, result) in enumerate(play_all(missing, traces, processes), 1):
+        found[run] = result
+        with saved.open("a", encoding="utf-8") as file:
+            print(json.dumps(run._asdict() | result._asdict()), file=file)
+        if run.way == LIVED or done % 20 == 0:
+            print(f"{done}/{len(missing)} {run}: {result.processor_s:.0f} s", file=sys.stderr, flush=True)
+    return {run: found[run] for run in runs}
+
+
+def read(saved: Path) -> dict[Run, Result]:
+    found = {}
+    for line in map(json.loads, saved.read_text(encoding="utf-8").splitlines()):
+        line["complaints"] = [complaints.Complaint(*each) for each in line["complaints"]]
+        found[Run(*map(line.get, Run._fields))] = Result(*map(line.get, Result._fields))
+    return found
+
+
+@contextlib.contextmanager
+def workers(commit: str, processes: int) -> Iterator[futures.Executor]:
+    """Start processes with the scheduler and simulator of a commit, or with "" of this checkout."""
+    from tests.installation_on_nodes import former_release
+
+    with tempfile.TemporaryDirectory() as folder, mock.patch.dict(os.environ, PYTHONHASHSEED="0"):
+        if commit:
+            try:
+                former_release.unpack(commit, Path(folder), "scheduler", "simulator")
+            except subprocess.CalledProcessError as error:
+                raise figure.Missing(f"this clone has no commit {commit!r}: check the name, or fetch it") from error
+        pool = futures.ProcessPoolExecutor(processes, multiprocessing.get_context("spawn"), _begin, (folder,))
+        try:
+            yield pool
+        finally:
+            pool.shutdown(cancel_futures=True)
+
+
+def _begin(sources: str) -> None:
+    """Prefer the packages in a folder, and run them as Muster's own programs do."""
+    assert "scheduler" not in sys.modules, "this worker would measure the checkout, whatever commit it was given"
+    sys.path.insert(0, sources)
+    from scheduler.common import heap
+    from scheduler.compat import hook
+
+    hook.is_own_program = lambda: True
+    heap.collect_seldom()
