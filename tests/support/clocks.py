@@ -1,7 +1,7 @@
 """An event loop whose time passes only while nothing happens: a day on a cluster lasts seconds, on a busy machine too.
 
-Everything runs on this loop, the API server as well. As long as a request is on its way, or a thread works for the
-loop, no time passes.
+Everything runs on this loop, the API server as well, which clients reach without sockets. As long as a request is on its
+way, or a thread works for the loop, no time passes.
 """
 
 import asyncio
@@ -17,6 +17,7 @@ import pytest
 from scheduler.common.apiserver import client
 from scheduler.service.loop import control_loop
 from scheduler.writer import lease
+from tests.testbed.embedded import direct
 
 Result = TypeVar("Result")
 
@@ -80,6 +81,7 @@ def _kept(clock: Clock, loop: asyncio.BaseEventLoop, monkeypatch: pytest.MonkeyP
         patched.setattr(time, "monotonic", clock.monotonic)
         patched.setattr(time, "time", clock.time)
         patched.setattr(client.Client, "request", request)
+        patched.setattr(client.Client, "_connected", direct.connected)
         for timed in (control_loop.ControlLoop, lease.Lease):  # their default clocks were bound at import
             patched.setattr(timed, "__init__", functools.partialmethod(timed.__init__, clock=clock.monotonic))
         yield

@@ -48,6 +48,7 @@ from tests.testbed.assumptions.world import NODES
 from tests.testbed.contract.suite.lists import *  # noqa: F403
 from tests.testbed.contract.suite.objects import *  # noqa: F403
 from tests.testbed.contract.suite.patches import *  # noqa: F403
+from tests.testbed.embedded import direct
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,9 +59,14 @@ class Home:
     kubernetes: versions.Kubernetes
 
 
-@pytest.fixture(params=[versions.NEWEST, versions.FLOOR])
-async def here(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[world.World]:
-    version = versions.kubernetes(request.param)
+@pytest.fixture(params=[(versions.NEWEST, "http"), (versions.FLOOR, "http"), (versions.NEWEST, "direct")], ids="-".join)
+async def here(
+    request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[world.World]:
+    version, transport = versions.kubernetes(request.param[0]), request.param[1]
+    if transport == "direct":
+        monkeypatch.setattr(client.Client, "_connected", direct.connected)
+        monkeypatch.setattr(embedded.Server, "_handle", None)
     async with embedded.Server(f"1.{version.minor}") as server:
         config = server.kubeconfig(tmp_path / "kubeconfig")
         async with await client.Client.connect(config) as api:

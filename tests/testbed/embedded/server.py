@@ -1,9 +1,11 @@
-"""The HTTP side: an API server in this process, at a free port of 127.0.0.1."""
+"""An API server in this process, with HTTP at a free port of 127.0.0.1. `direct` reaches it without a socket."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -23,6 +25,10 @@ PATCHES = (
     "application/merge-patch+json",
     "application/strategic-merge-patch+json",
 )
+HEALTH = ("/livez", "/readyz", "/healthz")
+
+RUNNING: dict[tuple[asyncio.AbstractEventLoop, str], Server] = {}
+"""The servers that `direct` can reach, by their loop and URL."""
 
 
 class Server:
@@ -53,12 +59,14 @@ class Server:
         listening = socket.create_server(("127.0.0.1", 0), backlog=1024)
         await web.SockSite(self._runner, listening).start()
         self.url = f"http://127.0.0.1:{listening.getsockname()[1]}"
+        RUNNING[asyncio.get_running_loop(), self.url] = self
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Stop; a controller that failed on the way raises here."""
+        RUNNING.pop((asyncio.get_running_loop(), self.url), None)
         failed = self._task.done() and not self._task.cancelled() and self._task.exception()
         for task in (self._task, *self._watches):
             task.cancel()
@@ -81,31 +89,50 @@ class Server:
         path.write_text(yaml.safe_dump(config))
         return path
 
-    async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
+    def respond(self, request: web.BaseRequest, data: bytes) -> tuple[int, bytes | watches.Watch]:
+        """Return the status and the body of the answer, or a watch for `stream`."""
         try:
-            if request.path in ("/livez", "/readyz", "/healthz"):
-                return web.Response(text="ok")
+            if request.path in HEALTH:
+                return 200, b"ok"
             if request.method == "GET":
                 discovery = paths.discovery(request.path, self.objects.served, self.version)
                 if discovery is not None:
-                    return _json(discovery)
-            if request.path == "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews":
-                return _json({"status": {"allowed": self.grants_access}}, 201)
+                    return 200, orjson.dumps(discovery)
             target = paths.parse(request.path, self.objects.served)
             if request.method == "GET" and request.query.get("watch") in ("1", "true", "True"):
-                return await self._watch(request, target)
-            body = await self._body(request)
-            status, answer = self._answer(request, target, body)
-            return _json(answer, status)
+                key = (target.kind.group, target.kind.version, target.kind.plural)
+                return 200, watches.Watch(self.store, target, request.query, lambda: key in self.objects.served)
+            status, answer = self._answer(request, target, self._body(request, data))
+            return status, orjson.dumps(answer)
         except failure.Failure as refused:
-            return _json(refused.status(), refused.code)
+            return refused.code, orjson.dumps(refused.status())
 
-    async def _body(self, request: web.BaseRequest) -> Any:
-        if (request.content_length or 0) > BODY:
-            raise failure.Failure(413, "RequestEntityTooLarge", f"Request entity too large: limit is {BODY}")
-        data = await request.content.read(BODY + 1)
-        while data and (more := await request.content.read(BODY + 1 - len(data))):
+    async def stream(self, watch: watches.Watch, write: Callable[[bytes], Awaitable[None]]) -> None:
+        """Write the events of a watch until it ends, its listener leaves, or the server is closed."""
+        task = asyncio.current_task()
+        assert task is not None
+        self._watches.add(task)
+        try:
+            with contextlib.suppress(ConnectionError, asyncio.CancelledError):
+                async for event in watch.events():
+                    await write(orjson.dumps(event) + b"\n")
+        finally:
+            self._watches.discard(task)
+
+    async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
+        data = b""
+        while more := await request.content.read(BODY + 1 - len(data)):
             data += more
+        status, answer = self.respond(request, data)
+        headers = {"Content-Type": "text/plain" if request.path in HEALTH else "application/json"}
+        if isinstance(answer, bytes):
+            return web.Response(body=answer, status=status, headers=headers)
+        response = web.StreamResponse(headers=headers)
+        await response.prepare(request)
+        await self.stream(answer, response.write)
+        return response
+
+    def _body(self, request: web.BaseRequest, data: bytes) -> Any:
         if len(data) > BODY:
             raise failure.Failure(413, "RequestEntityTooLarge", f"Request entity too large: limit is {BODY}")
         if not data:
@@ -169,25 +196,6 @@ class Server:
             self.objects.delete(paths.Target(target.kind, meta.get("namespace", ""), meta["name"]), options)
         return page
 
-    async def _watch(self, request: web.BaseRequest, target: paths.Target) -> web.StreamResponse:
-        kind = target.kind
-        key = (kind.group, kind.version, kind.plural)
-        watch = watches.Watch(self.store, target, request.query, lambda: key in self.objects.served)
-        response = web.StreamResponse(headers={"Content-Type": "application/json"})
-        await response.prepare(request)
-        task = asyncio.current_task()
-        assert task is not None
-        self._watches.add(task)
-        try:
-            async for event in watch.events():
-                await response.write(orjson.dumps(event) + b"\n")
-            await response.write_eof()
-        except (ConnectionError, asyncio.CancelledError):
-            pass  # the listener left, or the server is closed
-        finally:
-            self._watches.discard(task)
-        return response
-
 
 def _options(body: Any, params: Any) -> dict[str, Any]:
     options = dict(body or {})
@@ -196,7 +204,3 @@ def _options(body: Any, params: Any) -> dict[str, Any]:
     if "propagationPolicy" in params:
         options["propagationPolicy"] = params["propagationPolicy"]
     return options
-
-
-def _json(answer: Any, status: int = 200) -> web.Response:
-    return web.Response(body=orjson.dumps(answer), status=status, content_type="application/json")
