@@ -24,6 +24,7 @@ TESTS_OF = {
     "benchmarks/": "tests/bench/",
     "tools/manifests.py": "tests/chart/test_chart.py",
     "tools/stage_runner.py": "tests/release/test_stage_runner.py",
+    "tools/run_durations.py": "tests/release/test_stage_runner.py",
     "tools/passed_tests.py": "tests/release/test_passed_tests.py",
     "tools/check.py": "tests/release/test_check.py",
     "tools/": "tests/",

@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tools import passed_tests
+from tools import passed_tests, run_durations
 
 LOGS, REPORTS = Path("build/stages"), Path("build/junit")
 FOLDERS = ("scheduler", "simulator", "dra_driver", "muster_gateway", "benchmarks", "tools", "tests")
@@ -133,6 +133,8 @@ class Run:
     def __init__(self, stages: Mapping[str, Stage]) -> None:
         self._stages = stages
         self._tasks: dict[str, asyncio.Task[bool]] = {}
+        self._times: dict[str, run_durations.StageTime] = {}
+        self._began, self._counted_s = time.monotonic(), _children_cpu_s()
 
     async def passes(self, names: Sequence[str]) -> bool:
         """Run some stages and what they need, print the results, and return whether all have passed."""
@@ -142,7 +144,11 @@ class Run:
             path.unlink()
         await asyncio.gather(*map(self._task, names))
         failed = [name for name, task in self._tasks.items() if not task.result()]
-        print()
+        print("", *run_durations.slowest(self._times), sep="\n")
+        try:
+            print(f"All durations are in {run_durations.keep(self._times, sys.argv[1:])}")
+        except OSError as error:
+            print(f"The durations were not kept: {error}")
         for name in dict.fromkeys([*names, *failed]):
             print(f"== {name:<16} {(LOGS / f'{name}.result').read_text()}", end="")
         return not failed
@@ -163,9 +169,19 @@ class Run:
         else:
             log.write_text("no tests\n")
             passed = True
-        result = f"{'passed' if passed else 'FAILED'} in {time.monotonic() - began:.0f} s\n"
+        wall_s, cpu_s = round(time.monotonic() - began, 1), round(_children_cpu_s() - self._counted_s, 1)
+        self._counted_s = _children_cpu_s()
+        by_file = run_durations.by_file(REPORTS / f"{name}.xml")
+        self._times[name] = run_durations.StageTime(passed, round(began - self._began, 1), wall_s, cpu_s, by_file)
+        result = f"{'passed' if passed else 'FAILED'} in {wall_s:.0f} s, with {cpu_s:.0f} s of processor time\n"
         (LOGS / f"{name}.result").write_text(result)
         return passed
+
+
+def _children_cpu_s() -> float:
+    """Return the processor time of the commands that have ended. It grows by that of a stage when the stage ends."""
+    times = os.times()
+    return times.children_user + times.children_system
 
 
 async def _execute(stage: Stage, log: Path) -> int:

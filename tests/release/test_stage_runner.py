@@ -1,9 +1,12 @@
 """The runner on which CI's verdict rests: no failure is lost, and none hides another stage."""
 
+import json
+import re
+
 import pytest
 
 from tools import stage_runner
-from tools.stage_runner import LOGS, Stage
+from tools.stage_runner import LOGS, REPORTS, Stage
 
 QUICK = ["collection", "computing", "waiting", "released"]
 
@@ -11,6 +14,7 @@ QUICK = ["collection", "computing", "waiting", "released"]
 @pytest.fixture(autouse=True)
 def elsewhere(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
 
 
 def shell(script, *after, **options):
@@ -52,3 +56,26 @@ async def test_independent_stages_run_side_by_side():
 async def test_finding_no_tests_is_a_failure_if_some_were_listed(files, options, passes):
     stages = {"list": shell(f"printf '{files}' >{LOGS}/tests.files"), "tests": shell("exit 5", "list", **options)}
     assert await stage_runner.Run(stages).passes(["tests"]) is passes
+
+
+async def test_the_durations_of_a_failed_run_are_kept_by_stage_and_file(tmp_path, capfd):
+    case = (
+        '<testcase time="{}"><property name="function" value="{}::test"/><property name="cpu_s" value="1"/></testcase>'
+    )
+    cases = "".join(case.format(*each) for each in ((2, "a.py"), (9, "b.py"), (3, "a.py")))
+    stages = {
+        "tests": shell(f"echo '<suite>{cases}<testcase/></suite>' >{REPORTS}/tests.xml"),
+        "killed": shell(f"echo '<suite' >{REPORTS}/killed.xml; exit 1"),
+    }
+    assert not await stage_runner.Run(stages).passes(list(stages))
+    [path] = (tmp_path / "cache/muster/durations").iterdir()
+    kept = json.loads(path.read_text())["stages"]
+    assert kept["tests"]["files"]["a.py"] == {"tests": 2, "wall_s": 5, "cpu_s": 2}
+    assert (kept["killed"]["passed"], kept["killed"]["files"]) == (False, {})
+    assert re.findall(r"(\d+) s +tests +(\S+)", capfd.readouterr().out) == [("9", "b.py"), ("5", "a.py")]
+
+
+async def test_an_unwritable_cache_fails_no_run(tmp_path, capfd):
+    (tmp_path / "cache").touch()
+    assert await stage_runner.Run({"tests": shell("true")}).passes(["tests"])
+    assert "not kept" in capfd.readouterr().out
