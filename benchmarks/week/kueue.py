@@ -14,9 +14,6 @@ from typing import NamedTuple
 from benchmarks.week import clusters, schedulers
 from simulator import peers
 
-UNDECLARED_S = 7200
-"""A job without a declaration gets the middle class."""
-
 
 @dataclass(eq=False)
 class Workload:
@@ -131,7 +128,7 @@ class Kueue:
             yield queues[first.tenant].popleft()
 
     def _rank(self, workload: Workload) -> tuple[bool, int, int, float]:
-        brevity = peers.priority_class(workload.expected_s or UNDECLARED_S) if self._configured else 0
+        brevity = peers.priority_class(workload.expected_s) if self._configured else 0
         return not workload.preempting, -workload.priority, -brevity, workload.created_s
 
     def _borrows(self, workload: Workload, usage: _Usage) -> bool:

@@ -122,10 +122,12 @@ class State:
         self.bound: dict[str, list[Pod]] = defaultdict(list)
         self.pending: dict[str, list[Pod]] = defaultdict(list)
         self.ending: set[str] = set()
+        self._holding: set[str] = set()
         self.used = Counter[str]()
         for pod in self.pods.values():
             if pod.node in self.free and not pod.ended:
                 self.free[pod.node] -= pod.gpus
+                self._holding.add(pod.workload)
             if pod.is_active:
                 (self.bound if pod.node else self.pending)[pod.workload].append(pod)
             elif pod.ended and pod.grace_s is None:
@@ -141,8 +143,9 @@ class State:
 
     @functools.cached_property
     def incomplete(self) -> dict[str, Job]:
-        """The Jobs that have work left and lack a bound pod, the oldest first."""
-        unfinished = ((key, job) for key, job in self.jobs.items() if not job.end and key not in self.ending)
+        """The Jobs that have work left and lack a bound pod, the oldest first. One that saves on SIGTERM still runs."""
+        stopping = self.ending | (self._holding - self.bound.keys())
+        unfinished = ((key, job) for key, job in self.jobs.items() if not job.end and key not in stopping)
         return {key: job for key, job in unfinished if len(self.bound.get(key, ())) < job.pods}
 
     @functools.cached_property

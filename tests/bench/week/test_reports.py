@@ -1,0 +1,52 @@
+"""Intervals cover what they claim, and a report shows where the two ways disagree."""
+
+import numpy as np
+import pytest
+
+from benchmarks import figure
+from benchmarks.week import measures, ratios, reports, runs
+from benchmarks.week.checker.complaints import Complaint, Rule
+from benchmarks.week.schedulers import CONFIGURED, MUSTER
+
+
+def test_about_95_of_100_intervals_cover_the_true_ratio():
+    dice, missed = np.random.default_rng(1), 0
+    for _ in range(400):
+        ours, theirs = dice.lognormal(0, 0.8, 96) * dice.lognormal(0, 0.3, (2, 96))
+        missed += ratios.of((0.8 * ours).tolist(), theirs.tolist()).differs_from(ratios.Ratio(0.8, 0))
+    assert 10 <= missed <= 32
+
+
+@pytest.mark.parametrize(("ours", "theirs", "text"), [([1], [2], "0.50"), ([0, 0], [1, 2], "0.00"), ([1], [0], "-")])
+def test_a_ratio_without_an_interval_differs_from_none(ours, theirs, text):
+    ratio = ratios.of(ours, theirs)
+    assert (str(ratio), ratio.differs_from(ratios.Ratio(1, 0))) == (text, False)
+
+
+def result_of(run):
+    """Only the whole scheduler waits twice as long as the peer. Its one unhappy job has three complaints."""
+    ours = run.scheduler == MUSTER
+    found = dict.fromkeys((*measures.UNITS, measures.SHORT), 20 + run.draw * ours)
+    found[measures.WAIT] *= 1 + (ours and run.way == runs.LIVED)
+    complaints = [Complaint(rule, "vision/train", 0) for rule in (Rule.FITS, Rule.FAILS, Rule.FAILS)] * ours
+    return runs.Result(found | {measures.JOBS: 500, measures.UNFINISHED: 0}, complaints, {"working": 1}, {}, [])
+
+
+EVERY = [runs.Run(way, "nvl72", name, n) for way in runs.WAYS for name in (MUSTER, CONFIGURED) for n in range(4)]
+
+
+def test_a_report_names_disagreements_and_missed_bounds():
+    report = reports.Report("nvl72", {run: result_of(run) for run in EVERY})
+    _, compared, *_ = report.sheets()
+    assert [row[1] for row in compared.rows if row[-1]] == [measures.WAIT]
+    assert (report.rate(MUSTER, runs.ANY), report.rate(CONFIGURED, runs.ANY)) == (2, 0)
+    missed = [(each.figure, each.value) for each in figure.take("week", report.measurements()) if each.ok is False]
+    assert missed == [("fails after evictions: nvl72", 2)]
+
+
+def test_a_resumed_benchmark_plays_only_the_missing_runs(tmp_path, monkeypatch):
+    played, saved = [], tmp_path / "saved.jsonl"
+    monkeypatch.setattr(runs, "play_all", lambda some, *_: played.extend(some) or [(r, result_of(r)) for r in some])
+    runs.complete(EVERY[:5], tmp_path, 1, saved)
+    assert runs.complete(EVERY, tmp_path, 1, saved) == {run: result_of(run) for run in EVERY}
+    assert played == EVERY

@@ -1,0 +1,116 @@
+"""Every scheduler gets the same jobs at the same costs in both ways, and Muster lives through ordinary days."""
+
+import pytest
+
+from benchmarks.week import clusters, demand, replays, runs
+from benchmarks.week.checker.complaints import Rule
+from benchmarks.week.demand import HOUR_S, Job
+from benchmarks.week.lived import weeks
+from benchmarks.week.schedulers import CONFIGURED, MUSTER, PLAIN
+
+NEVER = {Rule.HELD_STARTS, Rule.COVERED, Rule.UNSAVED, Rule.STRANDED, Rule.BELOW_BUDGET, Rule.NOTEBOOK_EVICTED}
+POD_TIMES_S = 100
+"""What starting, stopping and recreating pods may add in a lived week."""
+
+every_way = pytest.mark.parametrize(
+    ("way", "peer"),
+    [
+        (runs.MACHINE, ""),
+        (runs.MACHINE, PLAIN),
+        (runs.LIVED, PLAIN),
+        pytest.param(runs.LIVED, "", marks=pytest.mark.slow),
+    ],
+)
+
+
+def fates(way, peer, week):
+    if way == runs.LIVED:
+        return weeks.run(week, peer, checked=True).fates
+    return replays.under_kueue(week, peer) if peer else replays.under_muster(week)
+
+
+@every_way
+@pytest.mark.parametrize(("resumable", "owner_waits_s", "lost_s"), [(False, 0, 1400 + 120), (True, 90, 90 + 120)])
+def test_a_reclaim_costs_the_same(way, peer, resumable, owner_waits_s, lost_s):
+    jobs = Job("loan", "vision", 0, 6000, 12, resumable=resumable), Job("own", "speech", 5000, 500, 6)
+    borrower, owner = fates(way, peer, demand.Week(clusters.SIXTEEN, HOUR_S, jobs))
+    found = owner.wait_s, borrower.wait_s, borrower.lost_s, borrower.completion_s
+    expected = owner_waits_s, 500, lost_s, 6500 + lost_s
+    assert found == pytest.approx(expected, abs=POD_TIMES_S if way == runs.LIVED else 0.01)
+    assert borrower.lost_s == pytest.approx(lost_s, abs=20)
+
+
+@pytest.mark.parametrize("way", runs.WAYS)
+@pytest.mark.parametrize(("peer", "completion_s"), [(PLAIN, 1500), (CONFIGURED, 2000)])
+def test_a_job_runs_longer_across_racks_or_waits_for_one(way, peer, completion_s):
+    jobs = tuple(Job(f"train-{number}", "vision", number, 1000, 10, 4) for number in range(5))
+    found = [each.completion_s for each in fates(way, peer, demand.Week(clusters.NVL72, HOUR_S, jobs))]
+    assert found == pytest.approx([1000] * 4 + [completion_s], abs=POD_TIMES_S)
+
+
+@every_way
+@pytest.mark.parametrize("drained", [True, False])
+def test_a_job_that_loses_a_node_continues_from_its_checkpoint(way, peer, drained):
+    outages = tuple(demand.NodeOutage(node, demand.Span(4000, 3000), drained) for node in ("n00", "n01"))
+    week = demand.Week(clusters.SIXTEEN, HOUR_S, (Job("wide", "vision", 0, 5000, 15),), node_outages=outages)
+    [fate] = fates(way, peer, week)
+    assert (fate.lost_s, fate.completion_s) == pytest.approx((400 + 120, 7000 + 120 + 1400), abs=POD_TIMES_S)
+
+
+def test_each_draw_has_other_jobs_and_the_same_load():
+    offered = [demand.Arrival(300 * n, 600 + n * 977 % 40_000, (1, 8, 12, 32, 128)[n % 5]) for n in range(2000)]
+    first, again, second = (demand.draw(clusters.SIXTEEN, offered, seed) for seed in "aab")
+    assert first == again != second
+    for week in (first, second):
+        assert sum(job.run_s * job.gpus for job in week.jobs) / 128 / demand.WEEK_S == pytest.approx(demand.LOAD)
+        assert {job.gpus for job in week.jobs} == {1, 8, 32}
+
+
+@pytest.mark.parametrize("days", [pytest.param(1, marks=pytest.mark.proof), 7])
+def test_muster_lives_through_ordinary_days(traces, days):
+    week = runs.Run(runs.LIVED, clusters.SIXTEEN.name, MUSTER, 0, days).week(traces)
+    lived = weeks.run(week, checked=True)
+    assert lived.failed_writes and lived.observer.evictions, "these days try too little"
+    assert all(each.finished and each.completion_s > each.job.run_s + each.lost_s for each in lived.fates)
+    assert [each for each in lived.complaints if each.rule in NEVER] == []
+    assert lived.observer.gpu_hours.total() == pytest.approx(128 * 24 * days)
+    assert lived.observer.wait_hours.total() == pytest.approx(sum(each.wait_s for each in lived.fates) / HOUR_S)
+
+
+def declared(name, tenant, submit_s, hours, *size):
+    return Job(name, tenant, submit_s, hours * HOUR_S, *size, expected_s=round(hours * HOUR_S))
+
+
+FROZEN_TEAM = (
+    declared("chat", "serving", 0, 48, 3, 4),
+    declared("finetune", "speech", 10, 48, 6),
+    declared("base", "vision", 20, 20, 4),
+    declared("sweep", "speech", 30, 10),
+    declared("large", "vision", 60, 1 / 6, 4),
+    declared("debug", "vision", 18_000, 24, 1, 1),
+    declared("extra", "speech", 18_060, 24, 2),
+)
+RECLAIMED = (
+    Job("plain", "vision", 0, 2 * HOUR_S, 16, retries="plain"),
+    *(Job(f"own-{n}", "speech", n * HOUR_S / 2, 300, 6) for n in (1, 2)),
+)
+AFTER_A_WIDE_GANG = (
+    Job("wide", "vision", 0, 600, 64, 4, expected_s=360_000),
+    *(declared(f"next-{number}", "vision", 100, 10, 16, 4) for number in range(4)),
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("cluster", "jobs", "rule"),
+    [
+        (clusters.LIMITED, FROZEN_TEAM, Rule.WITHIN_QUOTA),
+        (clusters.SIXTEEN, RECLAIMED, Rule.FAILS),
+        (clusters.NVL72, AFTER_A_WIDE_GANG, Rule.SPLIT),
+    ],
+)
+def test_it_finds_the_known_faults_of_release_0_5_and_not_in_kueue(cluster, jobs, rule):
+    week = demand.Week(cluster, HOUR_S, jobs)
+    with runs.workers("63ab2f87", 1) as pool:
+        assert rule in {each.rule for each in pool.submit(weeks.run, week).result().complaints}
+    assert weeks.run(week, PLAIN).complaints == []
