@@ -3,7 +3,8 @@
 from dataclasses import dataclass
 
 from scheduler.gang import decision_machine, events
-from scheduler.gang.queries import exclusions, refilling
+from scheduler.gang.queries import demands, exclusions
+from scheduler.gang.ways import repairs
 from scheduler.model import gangs
 from scheduler.placement import placements
 
@@ -48,6 +49,6 @@ class Run:
             ranks = [rank for rank, was in enumerate(old) if was >= 0 or rank in new]
             gang, stays = gangs.subset(whole, ranks), tuple(old[rank] for rank in ranks)
             has_quota = new and exclusions.beyond_quota(machine, gang) is None
-            if has_quota and refilling.fits_now(machine, holding, gang, refilling.staying(machine, gang, stays)):
+            if has_quota and repairs.fits(machine, demands.of_running(machine, gang, stays)):
                 return events.GangChanged(gang, stays)
         return None

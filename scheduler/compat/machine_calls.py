@@ -3,6 +3,7 @@
 import functools
 import operator
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.compat import members, record_views
@@ -13,6 +14,27 @@ from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 
 State = machine_state.MachineState
+
+
+@dataclass(eq=False)
+class _Pressed(cluster_capacity.ClusterCapacity):
+    """Capacity in which some `pods` count as gone for one `gang`, until the next event. Today that is a `Trial`."""
+
+    is_current: Callable[[], bool] = bool
+    gang: str = ""
+    pods: set[str] = field(default_factory=set)
+
+    def _yielding(self, gang: gangs.Gang) -> set[str]:
+        return super()._yielding(gang).union(self.pods if gang.name == self.gang and self.is_current() else ())
+
+
+def _pressed(state: State) -> _Pressed:
+    own, outbox = state.capacity, state.outbox
+    if not (isinstance(own, _Pressed) and own.is_current()):
+        own = state.capacity = _Pressed(
+            own.snapshot, own.foreign, own.health, is_current=lambda: state.outbox is outbox
+        )
+    return own
 
 
 def _method(part: str, method: Callable[..., Any]) -> Callable[..., Any]:
@@ -71,9 +93,8 @@ take = _method("capacity", cluster_capacity.ClusterCapacity.take)
 take_down = _method("capacity.health", node_health.NodeHealth.take_down)
 
 entrances = members.of_part("capacity.health", "entrances")
-pressing = members.of_part("capacity.assumed", "preemptor")
-pressed = members.of_part("capacity.assumed", "gone")
-
+pressing = property(lambda state: _pressed(state).gang, lambda state, name: setattr(_pressed(state), "gang", name))
+pressed = property(lambda state: _pressed(state).pods, lambda state, pods: setattr(_pressed(state), "pods", pods))
 submitted = _by_gang(lambda record: record.submitted, gang_memory.GangMemory.set_submitted)
 lasts_s = _by_gang(lambda record: record.lasts_s, gang_memory.GangMemory.set_estimate)
 budgets = _by_gang(lambda record: record.broken_budgets or None, _set_broken)
@@ -91,7 +112,9 @@ def best_bandwidth(self: State, gang: gangs.Gang) -> int:
 
 
 def press(self: State, gang: gangs.Gang, everywhere: bool = False) -> bool:
-    return self.capacity.assume_preemption(gang, self.held, everywhere)
+    capacity = _pressed(self)
+    capacity.gang, capacity.pods = gang.name, set(capacity.preemptible(gang, self.held, everywhere))
+    return bool(capacity.pods)
 
 
 def copy_budgets(self: shared_budgets.SharedBudgets) -> shared_budgets.SharedBudgets:

@@ -7,6 +7,7 @@ from typing import Any
 from scheduler.claims import claim_drivers, device_assignment, device_catalog
 from scheduler.cluster import foreign_usage
 from scheduler.common.apiserver import timestamps
+from scheduler.compat import search_calls
 from scheduler.gang import events
 from scheduler.gang.parts import run_times
 from scheduler.gang.preemption import candidates, eviction_contexts, eviction_offers, move_search
@@ -109,7 +110,7 @@ def offer(*given: Any, **named: Any) -> eviction_offers.Offer | None:
     """Propose a preemption or move that lets a gang start, or return None. Takes the arguments of release 0.1.0."""
     call = _named("way gang snapshot score held ledger tiers before", given, named)
     holders = eviction_contexts.EvictionContext(call["held"], call["ledger"], call["before"])
-    return eviction_offers.find_offer(_search(call), call["gang"], holders, call["way"])
+    return search_calls.find_offer(_search(call), call["gang"], holders, call["way"])
 
 
 def assign_devices(*given: Any, **named: Any) -> Any:

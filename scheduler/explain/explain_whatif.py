@@ -8,7 +8,6 @@ import time
 from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 
 from scheduler.claims import device_assignment, needs
 from scheduler.cluster import fleet, taken_accelerators
@@ -16,12 +15,14 @@ from scheduler.common.http import problems
 from scheduler.explain import answer_types, explain_gangs, explain_policies, manifest
 from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.diagnosis import blockers, preemptible_gangs, verdicts
-from scheduler.gang.handlers import gang_starts
+from scheduler.gang.handlers import commits
 from scheduler.gang.parts import reserved_capacity
 from scheduler.gang.passes import better_placements
 from scheduler.gang.preemption import eviction_contexts
-from scheduler.gang.queries import placing, unplanned_victims
+from scheduler.gang.queries import demands, placing
 from scheduler.gang.reservations import reserved_nodes
+from scheduler.gang.ways import free_capacity, preemptions, victims
+from scheduler.gang.ways.proposals import Proposal, Way
 from scheduler.messages import gang_messages, refusal_messages, wording
 from scheduler.model import gangs, node_constraints, reasons
 from scheduler.node_rules import assigned_domains
@@ -269,22 +270,12 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
     entry = machine.queue.add(gang, sys.maxsize, machine.now, *machine.deadline(gang, machine.now))
     if machine.queue.starves_above(machine.now, gang.priority):
         reserved_nodes.update(machine, machine.now)  # as its submission would
-    machine.capacity.assumed.end()
-    decision = machine.permanent_rejection(gang) or placing.place(machine, entry)
-    if (
-        isinstance(decision, reasons.Rejection)
-        and not decision.permanent
-        and machine.capacity.assume_preemption(gang, machine.held)
-    ):
-        assumed = placing.place(machine, entry)
-        decision = assumed if isinstance(assumed, placements.Placement) else decision
-    if _is_temporary(decision):
-        decision = unplanned_victims.place(machine, gang, partial(placing.place, machine, entry)) or decision
-    if isinstance(decision, placements.Placement):
-        decision = better_placements.refusal_to_mix(machine, decision) or decision
-    better = (
-        better_placements.wait_for(machine, entry, decision) if isinstance(decision, placements.Placement) else None
-    )
+    demand = demands.of_waiting(entry)
+    found = machine.permanent_rejection(gang) or free_capacity.propose_or_refuse(machine, Way.START, demand)
+    if isinstance(found, reasons.Rejection) and not found.permanent:
+        found = preemptions.of_unplanned_pods(victims.VictimSearch(machine, demand)) or found
+    decision = found.placement if isinstance(found, Proposal) else found
+    better = better_placements.wait_for(machine, entry, found.placement) if isinstance(found, Proposal) else None
     story = explanations.explain(
         machine.capacity.open_to(gang), placing.asked_whole(machine, entry), machine.scoring, machine.tiers
     )
@@ -293,8 +284,8 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
     )
     if engines != own:  # constraints outside the engine changed the result
         story = replace(story, compared=(), passed_over=())
-    if starts and isinstance(decision, placements.Placement):
-        gang_starts.start(machine, entry, decision, machine.now)
+    if starts and isinstance(found, Proposal):
+        commits.commit(machine, found)
     else:
         machine.queue.remove(gang.name)
     return Search(replace(story, decision=decision), better=better)

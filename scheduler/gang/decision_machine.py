@@ -5,12 +5,13 @@ snapshot, the queue, the allocations and the quota ledger. The live scheduler an
 so races, lost acknowledgements and restarts are just sequences of events.
 """
 
+import copy
 import math
-from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 from typing import Protocol, assert_never
 
-from scheduler.gang import effects, events, machine_state, queue_config, state_views
+from scheduler.gang import effects, events, machine_state, state_views
+from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.handlers import (
     cluster_events,
     gang_events,
@@ -21,11 +22,12 @@ from scheduler.gang.handlers import (
 )
 from scheduler.gang.parts import handovers, outboxes
 from scheduler.gang.parts.reserved_capacity import Purpose
-from scheduler.gang.passes import better_placements, scheduling_pass
+from scheduler.gang.passes import scheduling_pass
 from scheduler.gang.preemption import eviction_offers
-from scheduler.gang.queries import competing_pods, exclusions, placing, share_claims
+from scheduler.gang.queries import competing_pods, demands, exclusions, share_claims
 from scheduler.gang.reservations import calendars, idle_budget, nominal_quotas
-from scheduler.model import gangs, reasons
+from scheduler.gang.ways import moves, victims
+from scheduler.model import reasons
 
 
 class MachineView(state_views.StateView, Protocol):
@@ -70,7 +72,6 @@ class Machine(machine_state.MachineState):
         """
         self.outbox = outboxes.Outbox(events.describe(event))
         self.now = now
-        self.capacity.assumed.end()
         idle_budget.charge(self, now)
         free_gpus = calendars.before_event(self)
         freed = gang_events.expire(self, now) | replica_handovers.end_if_due(self, event, now)
@@ -140,28 +141,16 @@ class Machine(machine_state.MachineState):
         entry = None if name in self.notices.postponed else self.queue.waiting.get(name)
         if entry is None or not entry.gang.preempts or exclusions.quota_against(self, entry) is not None:
             return None
-        holders = self.eviction_context(now, entry.gang)
-        if holders.held_back is None and not self.ledger.allows(entry.gang):
-            return None
-
-        def asked(gone: Collection[str]) -> gangs.Gang:
-            return placing.restricted_request(self, entry.gang, entry.key, gone=gone)
-
-        gang = asked(())
-        search = placing.search_for(self, gang)
-
-        def cheapest(way: queue_config.Way) -> eviction_offers.Offer | None:
-            found = better_placements.accepted_plans(
-                self, gang, lambda own: eviction_offers.find_offer(search, own, holders, way, asked, self.config.shrink)
-            )
-            return min(found, key=lambda each: sum(each.lost_gpu_s), default=None)
-
-        def is_lost(offer: eviction_offers.Offer) -> bool:
-            freed = [grant for each in offer.gone for grant in each.placement.grants]
-            return bool(competing_pods.lost_nodes(self, gang, freed, offer.placement.grants))
-
-        offers = (each for each in map(cheapest, self.config.offers) if each and not is_lost(each))
-        return next((each for each in offers if exclusions.allow_moves(self, entry, each.moves)), None)
+        allowed = copy.copy(self)
+        allowed.config, allowed.now = replace(self.config, preempt=True), now
+        search = victims.VictimSearch(allowed, demands.of_waiting(entry))
+        for way in self.config.offers:
+            found = search.propose() if way == "preempt" else moves.propose(allowed, entry)
+            # The gang evicts its backfillers by itself, as soon as that lets it start.
+            if found and any(each.gang.name not in search.holders.backfillers for each in found.evicted):
+                placement = followed_gangs.leaders(entry.gang, found.placement, self.scoring, self.tiers)
+                return eviction_offers.of(search.holders, found.evicted, found.moves, placement)
+        return None
 
     # Each event goes to its handler, which returns whether capacity may have been freed.
 

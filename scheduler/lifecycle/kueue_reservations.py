@@ -3,8 +3,9 @@
 from collections.abc import Iterator
 
 from scheduler.gang import events
-from scheduler.gang.constraints import replacements
-from scheduler.gang.queries import exclusions, growing_gangs, placing, refilling
+from scheduler.gang.queries import demands, exclusions
+from scheduler.gang.ways import free_capacity, repairs
+from scheduler.gang.ways.proposals import Way
 from scheduler.lifecycle import transitions
 from scheduler.lifecycle.actions import Decide, Do, Requeue, Step, Task
 from scheduler.lifecycle.context import Context
@@ -65,15 +66,11 @@ def refusal_to_grow(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> 
     beyond = exclusions.beyond_quota(machine, asked)
     if beyond is not None:
         return beyond
-    before = machine.held[gang.key].placement
-    kept = dict(enumerate(before.grants))
-    chosen = replacements.choices(before, kept)
-    answer = refilling.fill(
-        machine, machine.capacity.open_to(asked), placing.restricted_request(machine, asked), kept, chosen
-    )
+    demand = demands.of_running(machine, asked, range(len(machine.held[gang.key].placement.grants)))
+    answer = free_capacity.propose_or_refuse(machine, Way.REPAIR, demand)
     if not isinstance(answer, reasons.Rejection):
         return None
-    if machine.foreign.ending and growing_gangs.Growth(machine, asked, tuple(kept)).is_possible_soon():
+    if machine.foreign.ending and repairs.is_possible_soon(machine, demand):
         return answer.followed_by(causes.PODS_TERMINATING)
     return answer
 

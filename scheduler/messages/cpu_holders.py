@@ -5,11 +5,11 @@ from collections.abc import Iterator
 
 import numpy as np
 
+from scheduler.gang.queries import placing
 from scheduler.messages import device_holders, waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.objects import pods
-from scheduler.placement import engine
 from scheduler.snapshot import node_masks
 
 NAMED = 3
@@ -39,7 +39,7 @@ def beside_free_gpus(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if not any(amounts.values()):
         return
     held = machine.held[gang.name].placement.grants if gang.name in machine.held else ()
-    if engine.fits(machine.foreign.without(machine.snapshot, holders, held), gang, machine.scoring, machine.tiers):
+    if placing.fits(machine, machine.foreign.without(machine.snapshot, holders, held), gang):
         largest = sorted(filter(amounts.get, amounts), key=lambda key: (-amounts[key], key))
         yield Cause.of("HeldByPodsWithoutGPUs", resource="CPUs" if lacks_cpu else "memory", pods=tuple(largest))
 

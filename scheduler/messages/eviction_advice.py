@@ -9,11 +9,11 @@ from scheduler.gang import decision_machine
 from scheduler.gang.diagnosis import preemptible_gangs
 from scheduler.gang.parts import holdings, run_times
 from scheduler.gang.preemption import rights
-from scheduler.gang.queries import gang_times, refilling
+from scheduler.gang.queries import gang_times, placing
+from scheduler.gang.ways import repairs
 from scheduler.messages import waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
-from scheduler.placement import engine
 from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import node_masks
 from scheduler.workloads.groups import batch_pod_groups
@@ -96,7 +96,7 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
 @waits.when()
 def protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the whole gang would fit after a restart, but a PodDisruptionBudget forbids restarting it."""
-    if wait.budgets and refilling.fits_without(wait.machine, gang, (), (gang.name,)):
+    if wait.budgets and repairs.fits_without(wait.machine, gang, (), (gang.name,)):
         yield Cause.of("RestartForbidden", budget=wait.budgets[0])
 
 
@@ -113,7 +113,7 @@ def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return
     nodes = (node.name for node in machine.scoring.topology.nodes)
     free = machine.foreign.without(machine.snapshot, machine.foreign.preemptible(nodes, gang.priority))
-    if engine.fits(free, gang, machine.scoring, machine.tiers):
+    if placing.fits(machine, free, gang):
         yield Cause("OnlyGangsPreempted") if gang.binds_directly else Cause("PodPriorityTooLow")
 
 
@@ -259,4 +259,4 @@ def _fits_without(machine: decision_machine.MachineView, gang: gangs.Gang, names
     """Return whether a gang would fit if its own allocations and those of the gangs in `names` were freed."""
     gone = (machine.held[name] for name in sorted({*names, gang.name}) if name in machine.held)
     free = machine.capacity.open_to(gang, [grant for each in gone for grant in each.placement.grants])
-    return engine.fits(free, gang, machine.scoring, machine.tiers)
+    return placing.fits(machine, free, gang, gone=names)

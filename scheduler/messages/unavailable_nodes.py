@@ -6,11 +6,10 @@ from dataclasses import replace
 from scheduler.gang.diagnosis import preemptible_gangs, probes
 from scheduler.gang.parts import reserved_capacity
 from scheduler.gang.parts.reserved_capacity import Purpose
-from scheduler.gang.queries import exclusions, node_pools, placing, wait_reasons
+from scheduler.gang.queries import demands, exclusions, node_pools, placing, wait_reasons
 from scheduler.messages import waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
-from scheduler.placement import engine
 
 NOT_FOR_CAPACITY = frozenset({reasons.Reason.QUOTA, reasons.Reason.QUEUED})
 """Rejection reasons that do not depend on nodes."""
@@ -72,7 +71,7 @@ def booked(wait: waits.Wait) -> Iterator[Cause]:
     machine, entry = wait.machine, wait.machine.queue.waiting.get(wait.refusal.gang)
     if entry is not None and wait.refusal.reason in NOT_FOR_CAPACITY:
         causes = tuple(wait_reasons.calendar_causes(machine, entry.gang))
-        if causes and isinstance(placing.place(machine, entry), reasons.Rejection):
+        if causes and isinstance(placing.place(machine, demands.of_waiting(entry)), reasons.Rejection):
             yield from causes
 
 
@@ -108,4 +107,4 @@ def _needs_reserved_nodes(wait: waits.Wait, is_booked: bool) -> bool:
     if not probe.may_fit_when_idle(probe.asked) and probe.may_fit_when_idle(relaxed):
         return True
     machine = wait.machine
-    return engine.fits(machine.capacity.open_to(entry.gang, wait.loans), relaxed, machine.scoring, machine.tiers)
+    return placing.has_capacity(machine, machine.capacity.open_to(entry.gang, wait.loans), relaxed)

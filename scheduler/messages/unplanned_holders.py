@@ -3,12 +3,11 @@
 import itertools
 from collections.abc import Iterator, Mapping
 
-from scheduler.gang.queries import unplanned_victims
+from scheduler.gang.queries import placing, refilling, unplanned_victims
 from scheduler.messages import eviction_advice, waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.objects import pods
-from scheduler.placement import engine
 
 NAMED = 3
 """The maximum number of pods listed in a message."""
@@ -47,14 +46,12 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     own = machine.held[gang.name].placement.grants if gang.name in machine.held else ()
     gone = {*lower, *(f"pod/{pod.uid}" for pod in lower.values()), *machine.foreign.ending}
     free = machine.capacity.open_without(gang, gone, own)
-    if not engine.fits(free, gang, machine.scoring, machine.tiers):
+    if not placing.fits(machine, free, gang):
         return
     able = unplanned_victims.candidates(machine, gang).keys()
-    if engine.fits(
-        machine.capacity.open_without(gang, able | machine.foreign.ending, own), gang, machine.scoring, machine.tiers
-    ):
+    if placing.fits(machine, machine.capacity.open_without(gang, able | machine.foreign.ending, own), gang):
         return  # Something else keeps it waiting.
-    answer = engine.place(free, gang, machine.scoring, machine.tiers)
+    answer = refilling.fill(machine, free, gang, {})
     nodes = () if isinstance(answer, reasons.Rejection) else machine.capacity.nodes_of(answer.grants)
     if staying := {holder: pod for holder, pod in lower.items() if pod.node in nodes and holder not in able}:
         named = tuple(sorted({pod.key for pod in staying.values()}))

@@ -9,10 +9,10 @@ from scheduler.cluster import fleet
 from scheduler.cluster.fleet import Exclusion
 from scheduler.gang import state_views
 from scheduler.gang.diagnosis import probes
+from scheduler.gang.queries import placing
 from scheduler.messages import gang_messages, health_messages, unavailable_nodes, waits, wording
 from scheduler.model import causes, gangs, node_constraints, reasons
 from scheduler.model.causes import Cause
-from scheduler.placement import engine
 from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import node_masks
 
@@ -207,7 +207,7 @@ def _fits_with(wait: waits.Wait, gang: gangs.Gang, nodes: Sequence[str]) -> bool
     for row in rows:
         free.set_up(row, True)
     if entry is not None:
-        return engine.fits(free, probes.Probe(machine, entry.gang, entry).asked, machine.scoring, machine.tiers)
+        return placing.has_capacity(machine, free, probes.Probe(machine, entry.gang, entry).asked)
     # The running pods may tie the gang to the domain that its rejection names.
     domain = node_masks.rows_of(topology, refusal.nearest) or slice(None)
     within = np.intersect1d(rows, np.arange(len(topology.nodes))[domain])

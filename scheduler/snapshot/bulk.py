@@ -222,3 +222,12 @@ def _tag(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant], sign: 
     """Add `sign` for each grant to `Snapshot.tags`, the per-node pod counts by GPU count. Skip pods without GPUs."""
     where = np.array([(g.node, g.mask.bit_count()) for g in grants if g.mask], dtype=np.int64).reshape(-1, 2)
     np.add.at(snapshot.tags, (where[:, 0], where[:, 1]), sign)
+
+
+def are_free(free: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> bool:
+    """Return whether all `grants` can be allocated in the snapshot, without changing it."""
+    try:
+        take_all(free.copy(), grants)
+    except snapshots.InvariantError:
+        return False
+    return not any(map(free.mixes_modes, grants))

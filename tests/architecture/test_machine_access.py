@@ -31,7 +31,6 @@ DRIVERS = (*DRIVE_COPIES, "record/", "kubectl/assess/starts", "service/offline/u
 """The control loop drives the live machine through its journal, for which a bare machine may stand in."""
 
 PARTS = {
-    "assumed": cluster_capacity.AssumedPreemption,
     "capacity": cluster_capacity.ClusterCapacity,
     "disruptions": disruption_limits.DisruptionLimits,
     "faults": node_faults.NodeFaults,
@@ -59,7 +58,7 @@ def found(pattern: str, below: str = "", but: tuple[str, ...] = ()) -> list[str]
 def test_only_drivers_have_more_than_a_view() -> None:
     whole = r"(?<!Journal \| )decision_machine\.Machine\b|machine_state\.MachineState"
     assert found(whole, but=("gang/", "compat/", *DRIVERS)) == []
-    assert found(whole, "gang/queries") == found(whole, "gang/diagnosis") == []
+    assert found(whole, "gang/queries") == found(whole, "gang/ways") == found(whole, "gang/diagnosis") == []
 
 
 def test_no_part_is_changed_through_a_view() -> None:
@@ -72,7 +71,7 @@ def test_no_part_is_changed_through_a_view() -> None:
     call = rf"\b(machine|state)(\.capacity)?\.({'|'.join(changes)})\("
     assert found(call, "gang/handlers")
     assert found(call, but=("gang/", "compat/", *DRIVE_COPIES)) == []
-    assert found(call, "gang/queries") == found(call, "gang/diagnosis") == []
+    assert found(call, "gang/queries") == found(call, "gang/ways") == found(call, "gang/diagnosis") == []
 
 
 def test_no_part_knows_the_machine() -> None:

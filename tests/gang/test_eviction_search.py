@@ -1,7 +1,6 @@
 """Room for a gang that does not fit: offers can be carried out, moves leave nobody without devices."""
 
 from typing import Any
-from unittest import mock
 
 import pytest
 from hypothesis import given, settings, strategies
@@ -81,15 +80,6 @@ def test_nothing_moves_where_strangers_wait_for_what_others_hold() -> None:
     assert [type(effect) for effect in answer] == [effects.Wait]
 
 
-def test_a_search_for_victims_that_may_not_ask_offers_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(eviction_offers, "OFFER_TRIALS", 0)
-    core = spread(offers=("preempt",))
-    core.handle(events.GangSubmitted(small_core.gang("high", 2, priority=5)), 1)
-    assert core.offer("high", 2) is None
-    monkeypatch.setattr(eviction_offers, "OFFER_TRIALS", 60)
-    assert core.offer("high", 2) is not None
-
-
 def test_an_offer_names_the_weaker_first_and_changes_nothing() -> None:
     core = spread(offers=OFFERS)
     core.handle(events.GangSubmitted(small_core.gang("high", 2, priority=5)), 1)
@@ -150,14 +140,8 @@ def carry_out(core: decision_machine.Machine, offer: eviction_offers.Offer) -> N
 @given(
     script=strategies.lists(COMMANDS, min_size=4, max_size=25),
     preempts=strategies.booleans(),
-    trials=strategies.sampled_from([0, 1, 3, 8, 60]),
 )
-def test_whoever_moves_runs_on_and_offers_can_be_carried_out(script: list[Any], preempts: bool, trials: int) -> None:
-    with mock.patch.object(eviction_offers, "OFFER_TRIALS", trials):
-        play(script, preempts)
-
-
-def play(script: list[Any], preempts: bool) -> None:
+def test_whoever_moves_runs_on_and_offers_can_be_carried_out(script: list[Any], preempts: bool) -> None:
     core = small_core.core(defragment=True, preempt=preempts, offers=OFFERS)
     for turn, (word, pods, gpus, priority, required, free, pick) in enumerate(script):
         running = sorted(holder.gang.name for holder in core.held)

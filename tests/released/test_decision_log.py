@@ -101,10 +101,15 @@ CHANGED_SINCE_FIFTH: dict[str, tuple[int, str, int]] = {
     "events-calendar": (81, "nothing", 6),
     # g87 is covered, so the borrower g72 goes although it has a higher priority.
     "events-notices": (104, "Evict g72 (QuotaReclaimed); Start g103 on n30[0,1,2,3]", 2),
+    # What the victims of a gang with followers free beyond its need goes in queue order, as after any preemption.
+    "events-preemption3": (95, "Start g7 on n10[1]", 2),
 }
 """The same for the logs of 0.4.0."""
 
-CHANGED_SINCE_SIXTH: dict[str, tuple[int, str, int]] = {}
+CHANGED_SINCE_SIXTH: dict[str, tuple[int, str, int]] = {
+    # The soft spread of g46 also holds when it reclaims.
+    "events-quotas7": (47, "Start g46 on n21[0] n30[1] n20[0,1,2,3]", 4),
+}
 """The same for the logs of 0.5.0."""
 
 

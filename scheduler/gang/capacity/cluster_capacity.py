@@ -1,7 +1,6 @@
 """The cluster's free capacity, kept consistent with foreign pods and with the health of nodes."""
 
-import contextlib
-from collections.abc import Collection, Iterable, Iterator, Sequence, Set
+from collections.abc import Collection, Iterable, Sequence, Set
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -16,42 +15,19 @@ from scheduler.snapshot import bulk, plugin_gpus, snapshots, topologies
 
 
 @dataclass(slots=True, eq=False)
-class AssumedPreemption:
-    """The non-gang pods that count as `gone` while the gang `preemptor` is placed, because they would be preempted."""
-
-    preemptor: str = ""
-    gone: set[str] = field(default_factory=set)
-
-    def copy(self) -> "AssumedPreemption":
-        return AssumedPreemption(self.preemptor, set(self.gone))
-
-    def begin(self, preemptor: str, gone: set[str]) -> None:
-        self.preemptor, self.gone = preemptor, gone
-
-    def end(self) -> None:
-        self.preemptor = ""
-
-    def add(self, holders: Iterable[str]) -> None:
-        self.gone.update(holders)
-
-    def remove(self, holders: Iterable[str]) -> None:
-        self.gone.difference_update(holders)
-
-    def keep_only(self, holders: Iterable[str]) -> None:
-        self.gone.intersection_update(holders)
-
-
-@dataclass(slots=True, eq=False)
 class ClusterCapacity:
-    """Tracks the cluster's free capacity. It allocates and frees pods' resources without knowing their gangs."""
+    """Tracks the cluster's free capacity. It allocates and frees pods' resources without knowing their gangs.
+
+    `ignored` has the non-gang pods that count as gone. It is empty except in a `Trial`.
+    """
 
     snapshot: snapshots.Snapshot
     foreign: foreign_pods.ForeignPods = field(default_factory=foreign_pods.ForeignPods)
     health: node_health.NodeHealth = field(default_factory=node_health.NodeHealth)
-    assumed: AssumedPreemption = field(default_factory=AssumedPreemption)
+    ignored: frozenset[str] = frozenset()
 
     def copy(self) -> "ClusterCapacity":
-        return ClusterCapacity(self.snapshot.copy(), self.foreign.copy(), self.health.copy(), self.assumed.copy())
+        return ClusterCapacity(self.snapshot.copy(), self.foreign.copy(), self.health.copy(), self.ignored)
 
     # The capacity that a gang may use.
 
@@ -111,8 +87,7 @@ class ClusterCapacity:
     def _yielding(self, gang: gangs.Gang) -> set[str]:
         """Return the non-gang pods and device taints that do not block the gang, because it outranks or tolerates them."""
         yielding = self.foreign.yielding(tolerated_by_all(gang), gang.kube_preempts_below)
-        yielding |= self.foreign.of_other_profiles(gang)
-        return yielding | self.assumed.gone if gang.name == self.assumed.preemptor else yielding
+        return yielding | self.foreign.of_other_profiles(gang) | self.ignored
 
     def _entered(self, gang: gangs.Gang, free: snapshots.Snapshot) -> snapshots.Snapshot:
         """Return `free` with the cordoned nodes enabled that all the gang's pods tolerate.
@@ -126,37 +101,27 @@ class ClusterCapacity:
             free.set_up(free.topology.row[node], True)
         return free
 
-    def assume_preemption(self, gang: gangs.Gang, held: holdings.Holdings, everywhere: bool = False) -> bool:
-        """Make later searches for this gang ignore the non-gang pods that kube-scheduler would preempt for it.
+    def preemptible(self, gang: gangs.Gang, held: holdings.Holdings, everywhere: bool = False) -> frozenset[str]:
+        """Return the pods without devices that kube-scheduler would preempt for a gang.
 
         Only nodes with enough free GPUs are considered, unless `everywhere` is set because gangs are evicted too.
-        Returns whether there are any such pods.
         """
-        gone: set[str] = set()
-        if gang.preempts and self.foreign.least < gang.kube_preempts_below:
-            need = 0 if everywhere or gang.companions else min(role.request.total_gpu_milli for role in gang.roles)
-            rows = np.flatnonzero(self.snapshot.up & (self.snapshot.gpu_free.sum(axis=1) >= need))
-            fleet = self.snapshot.topology.nodes
-            gone = self.foreign.preemptible((fleet[row].name for row in rows), gang.kube_priority)
-            # Pods of a gang are only evicted with that gang, since kube-scheduler might preempt a different one.
-            gone -= {holder for holder, name in self.foreign.members.items() if name in held}
-        self.assumed.begin(gang.name, gone)
-        return bool(gone)
-
-    @contextlib.contextmanager
-    def assuming(self, gang: gangs.Gang, gone: set[str]) -> Iterator[None]:
-        """Make the searches for a gang ignore the holders in `gone` for a while."""
-        before, self.assumed = self.assumed, AssumedPreemption(gang.name, gone)
-        try:
-            yield
-        finally:
-            self.assumed = before
+        if not (gang.preempts and self.foreign.least < gang.kube_preempts_below):
+            return frozenset()
+        need = 0 if everywhere or gang.companions else min(role.request.total_gpu_milli for role in gang.roles)
+        rows = np.flatnonzero(self.snapshot.up & (self.snapshot.gpu_free.sum(axis=1) >= need))
+        pods = self.foreign.preemptible((self.snapshot.topology.nodes[row].name for row in rows), gang.kube_priority)
+        # Pods of a gang are only evicted with that gang, since kube-scheduler might preempt a different one.
+        return frozenset(pod for pod in pods if self.foreign.members.get(pod, "") not in held)
 
     # Allocations of gangs and foreign pods.
 
     def take(self, gang: gangs.Gang, grants: Sequence[snapshots.Grant]) -> None:
         """Allocate a gang's resources, displacing tolerated device taints and terminating or lower-priority non-gang pods."""
-        contested = self.foreign.waiting or self.foreign.ending or gang.name == self.assumed.preemptor
+        preempts = self.foreign.least < gang.kube_preempts_below or self.foreign.members
+        contested = (
+            self.foreign.waiting or self.foreign.ending or (preempts and not bulk.are_free(self.snapshot, grants))
+        )
         contested = contested or self.foreign.least_on_plugins < gang.kube_preempts_below
         tolerates = self.foreign.profiles or tolerated_by_all(gang)
         nodes = self.nodes_of(grants) if contested or tolerates or plugin_gpus.overlap(self.snapshot, grants) else ()

@@ -8,10 +8,12 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.gang.constraints import separate_roles, spread_placement
+from scheduler.gang.constraints.label_values import Answer
 from scheduler.gang.parts import holdings
 from scheduler.model import gangs, node_constraints, reasons
 from scheduler.placement import placements, searches
 from scheduler.placement.evictions import preemption, victim_search
+from scheduler.snapshot import snapshots
 
 Asked = Callable[[Collection[str]], gangs.Gang]
 """A callback that returns the waiting gang with the node constraints it would have if the named gangs were gone."""
@@ -52,7 +54,7 @@ class LeavingGangs:
     """A search for victims whose eviction both frees capacity and lifts anti-affinity or spread exclusions.
 
     `priority` maps each candidate's name to its priority. `quota` is the quota that the victims must free, as in
-    `preemption.with_quota`.
+    `preemption.with_quota`. For a running gang, `fit` places a request in a snapshot without the named gangs.
     """
 
     search: searches.Search
@@ -60,6 +62,7 @@ class LeavingGangs:
     held: holdings.Holdings
     priority: Mapping[str, float]
     quota: int = 0
+    fit: Callable[[gangs.Gang, snapshots.Snapshot, Collection[str]], Answer] | None = None
 
     def find(self, weaker: Victims) -> preemption.Preemption | None:
         """Choose a minimal set of victims among `weaker`, of the lowest priorities that let the gang fit.
@@ -71,7 +74,11 @@ class LeavingGangs:
         # Any victim at all trims an elastic gang to its nominal quota, so the comparison is with one that has no pods.
         if not able or self.asked(names) == self.asked({""}):
             return None
-        able.sort(key=lambda victim: (self.priority[victim.gang.name], victim.burden, victim.gang.name))
+        return self.fewest(able)
+
+    def fewest(self, weaker: Victims) -> preemption.Preemption | None:
+        """Do the same whatever keeps the gang out. This knows every hard constraint, but does not find the least cost."""
+        able = sorted(weaker, key=lambda victim: (self.priority[victim.gang.name], victim.burden, victim.gang.name))
         answer = self._place(able)
         if answer is None:
             return None
@@ -86,12 +93,13 @@ class LeavingGangs:
         """Place the gang as if the victims in `gone` were evicted. With `there`, use exactly the nodes of that placement."""
         if victim_search.quota(gone) < self.quota:
             return None
-        names = {victim.gang.name for victim in gone}
+        names = {victim.gang.name for victim in gone if not victim.keeps}
         search = self.search.on(victim_search.without(self.search.snapshot, gone))
         gang = self.asked(names)
         if there is not None:
             gang = spread_placement.bound_to(search.snapshot.topology, gang, there)
-        answer = separate_roles.place(search, gang, [each for each in self.held if each.gang.name not in names])
+        staying = (each for each in self.held if each.gang.name not in names)
+        answer = self.fit(gang, search.snapshot, names) if self.fit else separate_roles.place(search, gang, staying)
         return None if isinstance(answer, reasons.Rejection) else answer
 
     def _spared(self, chosen: Victims, answer: placements.Placement) -> preemption.Preemption:

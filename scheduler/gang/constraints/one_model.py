@@ -5,22 +5,88 @@ and is repeated for each of the `ways` only if its result mixes models. That is 
 """
 
 import itertools
+import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
+from typing import Protocol
 
 import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import queue_config
-from scheduler.model import gangs, requests
+from scheduler.gang.constraints.label_values import Answer
+from scheduler.gang.constraints.replacements import Kept
+from scheduler.gang.parts import deadlines, queues, run_times
+from scheduler.gang.tenants import cluster_models, quotas
+from scheduler.model import gangs, reasons, requests
+from scheduler.model.causes import Cause
 from scheduler.placement import gpu_speeds, placements, scorings
 from scheduler.placement.feasibility import node_capacity, refusals
 from scheduler.placement.packing import model_prices
 from scheduler.placement.pricing import speed_prices
-from scheduler.snapshot import fleet_caches, snapshots, topologies
+from scheduler.snapshot import fleet_caches, topologies
 
 WAYS = 16
 """The maximum number of combinations of models to try."""
+
+
+class View(Protocol):
+    """The part of the machine's state that the rule reads."""
+
+    @property
+    def config(self) -> queue_config.QueueConfig: ...
+    @property
+    def scoring(self) -> scorings.Scoring: ...
+    @property
+    def runs(self) -> run_times.RunTimes: ...
+    @property
+    def ledger(self) -> quotas.Ledger: ...
+
+
+def place(state: View, gang: gangs.Gang, attempt: Callable[[gangs.Gang], Answer]) -> Answer:
+    """Place a gang with `attempt`, and again if that mixes GPU models although one model has capacity."""
+    answer = attempt(gang)
+    if isinstance(answer, reasons.Rejection) or not unwanted(state, answer):
+        return answer
+    return next(
+        (each for each in map(attempt, ways(state.scoring, gang)) if isinstance(each, placements.Placement)), answer
+    )
+
+
+def place_beside(state: View, gang: gangs.Gang, kept: Kept, attempt: Callable[[gangs.Gang], Answer]) -> Answer:
+    """Place the missing pods of a running gang with `attempt`, on the model of its `kept` pods if that has capacity."""
+    first, wants_one = attempt(gang), is_wanted(state.config, state.scoring.topology, gang)
+    if wants_one and isinstance(first, placements.Placement) and mixed(state.scoring, first):
+        other = attempt(_beside(state.scoring, gang, kept))
+        if isinstance(other, placements.Placement) and len(other.grants) == len(first.grants):
+            return replace(other, gang=first.gang)
+    return first
+
+
+def unwanted(state: View, placement: placements.Placement) -> tuple[str, ...]:
+    """Return the GPU models that a placement mixes, if its gang should have one."""
+    return mixed(state.scoring, placement) if is_required(state.config, state.scoring.topology, placement.gang) else ()
+
+
+def waits_until(state: View, entry: queues.Waiting) -> float:
+    """Return until when a gang may wait for one GPU model: for a few times its run time, so that no notebook strands it.
+
+    Without a run time its size decides, but not for an owner, which other tenants' jobs must not keep from its quota.
+    """
+    gang = entry.gang
+    if not is_required(state.config, state.scoring.topology, gang):
+        return math.inf
+    if (own_s := state.runs.own_s(gang)) or state.ledger.entitled(gang):
+        return deadlines.priority_deadline(entry.since, gang, state.config, own_s)
+    return min(deadlines.deadline(entry.since, gang, None, state.config), entry.since + deadlines.equivalent_s(gang))
+
+
+def refusal(state: View, entry: queues.Waiting, placement: placements.Placement) -> reasons.Rejection:
+    """Return the rejection of a gang that waits for one model instead of taking a mixed placement."""
+    models = tuple(map(cluster_models.product, unwanted(state, placement)))
+    cause = Cause.of("OneModel", wait_s=waits_until(state, entry) - entry.since, models=models)
+    return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
 
 
 def is_wanted(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
@@ -67,7 +133,7 @@ def ways(score: scorings.Scoring, gang: gangs.Gang) -> Iterator[gangs.Gang]:
         yield way
 
 
-def beside(score: scorings.Scoring, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant]) -> gangs.Gang:
+def _beside(score: scorings.Scoring, gang: gangs.Gang, kept: Kept) -> gangs.Gang:
     """Restrict each role of a running gang to the model of its `kept` pods, if those have only one."""
     model, way = _numbers(score.topology), gang
     for roles in _groups(score, gang).values():

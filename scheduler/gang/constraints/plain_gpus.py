@@ -1,31 +1,14 @@
-"""Steers whole-GPU pods away from MIG-enabled GPUs, which partitions need. This is the weakest preference."""
+"""Steers whole-GPU pods away from MIG-enabled GPUs, which partitions need."""
 
 import operator
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator
-from dataclasses import replace
+from collections.abc import Collection, Iterator
 from typing import TypeGuard
 
-from scheduler.gang.constraints import separate_roles, spread_placement
-from scheduler.gang.parts import holdings
 from scheduler.model import gangs, node_constraints, reasons, requests
-from scheduler.placement import placements, searches
+from scheduler.placement import placements
 from scheduler.placement.feasibility import domain_capacity
 from scheduler.snapshot import fleet_caches, topologies
-
-
-def preferred(
-    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
-) -> placements.Placement:
-    """Return a placement that avoids MIG-enabled GPUs if it is as good as `answer`, otherwise `answer`."""
-    fleet = search.snapshot.topology
-    plain = kept_to(fleet, gang, answer)
-    if plain is None:
-        return answer
-    if answer.wish:  # Keep the nodes that were chosen for its service.
-        plain = spread_placement.bound_to(fleet, plain, answer)
-    other = separate_roles.place(search, plain, held)
-    return replace(other, gang=answer.gang, wish=answer.wish) if is_as_good(other, answer, fleet) else answer
 
 
 def kept_to(

@@ -91,6 +91,22 @@ def fill(
     return replace(placement, choices=picked, policy=policy)
 
 
+def missing(fleet: topologies.Topology, gang: gangs.Gang, kept: Kept) -> gangs.Gang:
+    """Return the missing pods as a gang of their own, in the domains to which required levels tie them.
+
+    Their other ties to the kept pods are dropped. So it fits wherever `fill` succeeds, and maybe elsewhere too.
+    """
+    tree, new = fleet.tree, gangs.subset(gang, set(range(gang.size)) - kept.keys())
+    roles = tuple(replace(role, segment=None) for role in new.roles)
+    new = replace(new, roles=roles, min_member=0, balances=(), roles_apart=(), label_rules=(), companions=None)
+    tied = [(role.name, role.constraint.required, _nodes(gang, role, kept)) for role in gang.roles]
+    for role, required, nodes in ("", gang.constraint.required, [grant.node for grant in kept.values()]), *tied:
+        if nodes and (level := tree.level_index(required)):
+            others = (vertex for vertex in tree.domains_at(level) if vertex != tree.ancestor[level][nodes[0]])
+            new = gangs.closed_to(new, (tree.names[vertex] for vertex in others), role)
+    return new
+
+
 def choices(before: placements.Placement, kept: Kept) -> dict[int, int]:
     """Return the index of the request alternative that each pod in `kept` got in `before`, by its new rank."""
     if not before.choices:

@@ -8,8 +8,8 @@ from functools import cached_property
 from typing import NamedTuple
 
 from scheduler.gang import state_views
-from scheduler.gang.constraints import followed_gangs, separate_roles
-from scheduler.gang.queries import exclusions, gang_times, placing
+from scheduler.gang.constraints import followed_gangs, one_model
+from scheduler.gang.queries import exclusions, gang_times, placing, refilling
 from scheduler.gang.reservations import node_choice
 from scheduler.model import gangs
 from scheduler.placement import engine, placements
@@ -87,11 +87,10 @@ class Trial:
         free = state.capacity.open_soon(self.gang, [grant for each in gone for grant in each.grants])
         if not engine.fits(free, asked, state.scoring, state.tiers):
             return None
-        search, staying = state.search.on(free), [each for each in state.held if each.gang.name not in names]
-        answer = placing.on_one_model(state, asked, lambda way: separate_roles.place(search, way, staying))
+        answer = one_model.place(state, asked, lambda way: refilling.fill(state, free, way, {}, gone=names))
         if not isinstance(answer, placements.Placement):
             return None
-        return None if self.on_one_model and placing.unwanted_models(state, answer) else Blockers(tuple(gone), answer)
+        return None if self.on_one_model and one_model.unwanted(state, answer) else Blockers(tuple(gone), answer)
 
 
 def _holders(state: state_views.StateView, among: Container[str] | None) -> Iterator[Holder]:

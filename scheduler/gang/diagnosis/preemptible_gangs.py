@@ -66,7 +66,7 @@ def snapshot_without(
 def gains(machine: decision_machine.MachineView, gang: gangs.Gang, victim: gangs.Gang) -> bool:
     """Return whether a waiting gang could get quota and capacity by preempting `victim` and every other candidate."""
     ledger = machine.ledger
-    if not (gang.tenant == victim.tenant or ledger.allows(gang) or rights_of(machine, gang).claims):
+    if not (gang.tenant == victim.tenant or ledger.allows(gang) or rights_of(machine, gang).standing.claims):
         return False
     return engine.fits(snapshot_without(machine, gang, gang.kube_preempts_below), gang, machine.scoring, machine.tiers)
 

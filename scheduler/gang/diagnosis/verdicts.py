@@ -13,7 +13,7 @@ from scheduler.gang import decision_machine, effects
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.diagnosis import blockers, diagnoses, preemptible_gangs, probes
 from scheduler.gang.parts import holdings
-from scheduler.gang.queries import exclusions, placing, wait_reasons
+from scheduler.gang.queries import demands, exclusions, placing, wait_reasons
 from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import accounts, quotas
 from scheduler.gang.tenants.tenant_trees import ROOT, WHOLE
@@ -283,7 +283,7 @@ class _Check:
             asked = placing.restricted_request(machine, self.gang)
             answer = separate_roles.place(placing.search_for(machine, self.gang), asked, machine.held)
             return replace(answer, permanent=False) if isinstance(answer, Rejection) else None
-        answer = placing.place(machine, entry)
+        answer = placing.place(machine, demands.of_waiting(entry))
         if not isinstance(answer, Rejection):
             return None
         return diagnoses.diagnose(machine, wait_reasons.detailed(machine, entry, answer))

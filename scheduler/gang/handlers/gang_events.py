@@ -6,14 +6,15 @@ from dataclasses import replace
 
 from scheduler.gang import effects, events, machine_state
 from scheduler.gang.constraints import replacements
-from scheduler.gang.handlers import gang_starts, replica_handovers
+from scheduler.gang.handlers import commits, replica_handovers
 from scheduler.gang.parts import gang_memory, holdings, run_limits
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.preemption import covered_gangs
-from scheduler.gang.queries import exclusions, gang_times, placing
+from scheduler.gang.queries import demands, exclusions, gang_times
 from scheduler.gang.reservations import calendars
+from scheduler.gang.ways import free_capacity
+from scheduler.gang.ways.proposals import Way
 from scheduler.model import time_limits
-from scheduler.placement import placements
 from scheduler.snapshot import plugin_gpus
 
 AHEAD = 8
@@ -40,9 +41,8 @@ def submit(state: machine_state.MachineState, event: events.GangSubmitted, now: 
     freed = freed or exclusions.completes_leaders(state, event.gang)
     if freed and entry is not None and state.ledger.allows(entry.gang):
         _keep_loan(state)
-        placement = placing.place(state, entry)
-        if isinstance(placement, placements.Placement):
-            gang_starts.start(state, entry, placement, now)
+        if proposal := free_capacity.propose(state, Way.HANDOVER, demands.of_waiting(entry)):
+            commits.commit(state, proposal)
     return freed
 
 
@@ -145,12 +145,11 @@ def reconsider(state: machine_state.MachineState, name: str, yielding: tuple[str
     state.enqueue(holding.gang, holding.number, now)
     entry = state.queue.waiting[name]
     _keep_loan(state)
-    answer = placing.place(state, entry) if state.ledger.allows(entry.gang) else None
-    if isinstance(answer, placements.Placement):
+    if proposal := free_capacity.propose(state, Way.HANDOVER, demands.of_waiting(entry)):
         ahead = (other for other in state.queue.in_order() if other.gang.priority > entry.gang.priority)
         able = itertools.islice((other for other in ahead if state.ledger.allows(other.gang)), AHEAD)
-        if not any(isinstance(placing.place(state, other), placements.Placement) for other in able):
-            gang_starts.start(state, entry, answer, now)
+        if not any(free_capacity.propose(state, Way.START, demands.of_waiting(other)) for other in able):
+            commits.commit(state, proposal)
     return True
 
 

@@ -1,4 +1,4 @@
-"""Starts a gang, and reserves nodes for the pods that running gangs still expect."""
+"""Gives a gang its devices for `commits`, and reserves nodes for the pods that running gangs still expect."""
 
 import functools
 import math
@@ -7,11 +7,15 @@ from dataclasses import replace
 
 from scheduler.gang import effects, machine_state
 from scheduler.gang.constraints import followed_gangs, replacements, spread_placement
+from scheduler.gang.constraints.label_values import Answer
+from scheduler.gang.constraints.replacements import Kept
 from scheduler.gang.parts import holdings, outboxes, queues, reserved_capacity
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.gang.queries import placing, refilling, resumable_gangs, unplanned_victims
+from scheduler.gang.queries.trials import Trial
 from scheduler.gang.reservations import short_gangs
-from scheduler.model import gangs
+from scheduler.gang.state_views import StateView
+from scheduler.model import gangs, reasons
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots
 
@@ -39,6 +43,54 @@ def start(
         else:
             _await(state, replace(each, until=now + short_gangs.LEADER_S), each.pods - gang.size)
     reserve_for_followers(state, gang, placement.grants, now)
+
+
+def exchange(
+    state: machine_state.MachineState,
+    holding: holdings.Holding,
+    placement: placements.Placement,
+    kept: Kept,
+    now: float,
+    keeps: tuple[int, ...] = (),
+) -> None:
+    """Switch a running gang to `placement`: allocate devices for the pods not in `kept`, and emit the decision.
+
+    If the gang shrinks, `keeps` has the previous ranks of its remaining pods.
+    """
+    new = tuple(rank for rank in range(len(placement.grants)) if rank not in kept)
+    state.capacity.take(placement.gang, [placement.grants[rank] for rank in new])
+    followed = state.reservations.of(Purpose.FOLLOWERS).get(holding.gang.name)
+    state.forget_holding(holding.gang.name)
+    state.count_decision()
+    ran_s = holding.ran_s(now)
+    changed = holdings.Holding(
+        placement.gang,
+        placement,
+        holding.number,
+        state.decisions,
+        now,
+        crippled=bool(keeps),
+        earlier_s=ran_s,
+        saved_at=holding.saved_at,
+        hangs=holding.hangs,
+        lacks_retries=holding.lacks_retries,
+        cooldown=holding.cooldown,
+    )
+    state.keep(changed, confirmed=True)  # The gang is running, so its allocation must not expire.
+    if new:
+        recount_followers(state, placement.gang)
+        reserve_for_followers(state, placement.gang, placement.grants, now)
+    elif followed is not None and placement.gang.later_roles:
+        reserve_for_followers(state, placement.gang, placement.grants, followed.until - short_gangs.LEADER_S)
+    elif followed is not None and _followers(holding.gang) == _followers(placement.gang):
+        key = reserved_capacity.ahead_of_equals(placement.gang)
+        state.reservations.add(replace(followed, owner=placement.gang, key=key))
+    state.outbox.emit(effects.Refill(placement.gang, placement, new, state.decisions, state.outbox.because, keeps))
+
+
+def _followers(gang: gangs.Gang) -> list[tuple[int, gangs.Followers | None]]:
+    """Return each role's pod count and its followers, the pods that are created once the role's own pods are placed."""
+    return [(role.count, role.followers) for role in gang.roles]
 
 
 def reserve_for_missing_pods(state: machine_state.MachineState, now: float) -> None:
@@ -83,10 +135,14 @@ def reserve_for_followers(
 
 def _over_unplanned(state: machine_state.MachineState, gang: gangs.Gang, kept: replacements.Kept) -> frozenset[str]:
     """Return the nodes on which a gang's missing pods fit once kube-scheduler has preempted unplanned pods for them."""
-    answer = unplanned_victims.place(
-        state, gang, lambda: replacements.fill(state.capacity.open_to(gang), gang, kept, state.scoring, state.tiers)
-    )
-    missing = [grant for rank, grant in enumerate(answer.grants if answer else ()) if rank not in kept]
+
+    def attempt(view: StateView) -> Answer:
+        return replacements.fill(view.capacity.open_to(gang), gang, kept, state.scoring, state.tiers)
+
+    pods = unplanned_victims.fewest(state, gang, attempt)
+    if not pods or isinstance(answer := attempt(Trial(state, pods=pods).view), reasons.Rejection):
+        return frozenset()
+    missing = [grant for rank, grant in enumerate(answer.grants) if rank not in kept]
     return frozenset(state.capacity.nodes_of(missing))
 
 

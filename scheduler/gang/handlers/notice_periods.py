@@ -10,12 +10,12 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from scheduler.gang import effects, events, machine_state
-from scheduler.gang.constraints import separate_roles
 from scheduler.gang.parts import holdings, queues, reserved_capacity
 from scheduler.gang.parts.eviction_notices import Notice, Postponed
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
-from scheduler.gang.preemption import candidates, eviction_search, prospects
-from scheduler.gang.queries import gang_times, placing
+from scheduler.gang.preemption import candidates, prospects
+from scheduler.gang.queries import demands, gang_times, placing
+from scheduler.gang.queries.trials import Trial
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.placement.evictions import victim_search
@@ -86,15 +86,16 @@ def share_victims(state: machine_state.MachineState, entry: queues.Waiting) -> b
     victims = [each for name, each in notices.victims().items() if name in state.held]
     if not all(set(each.grants) <= set(state.held[each.gang.name].placement.grants) for each in victims):
         return False  # A victim has moved during this pass.
-    ledger = state.eviction_context(state.now).ledger_without(victims)
+    trial = Trial(state, victims, frozenset(state.foreign.ending))
+    ledger, free = trial.view.ledger.trial(), trial.view.capacity.open_to(entry.gang)
     for name in notices.postponed:
         ledger.charge(state.queue.waiting[name].gang, +1)
-    free = state.capacity.open_soon(entry.gang, [grant for each in victims for grant in each.grants]).copy()
     taken = [grant for each in notices.postponed.values() for grant in each.grants]
-    if not (ledger.allows(entry.gang) and eviction_search.is_free(free, taken)):
+    if not (ledger.allows(entry.gang) and bulk.are_free(free, taken)):
         return False
-    bulk.take_all(free, taken)
-    answer = separate_roles.place(state.search.on(free), placing.asked_whole(state, entry), state.held)
+    answer = placing.place(
+        replace(trial, taken=taken).view, demands.of_waiting(entry), placing.asked_whole(state, entry)
+    )
     if isinstance(answer, placements.Placement):
         notices.postponed[entry.gang.name] = Postponed(_waits_since(state, entry.gang), state.now, (), answer.grants)
     return isinstance(answer, placements.Placement)

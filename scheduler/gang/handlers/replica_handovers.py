@@ -5,12 +5,13 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from scheduler.gang import events, machine_state
-from scheduler.gang.constraints import blocking_gangs, excluded_domains, followed_gangs, separate_roles
-from scheduler.gang.handlers import gang_starts
+from scheduler.gang.constraints import blocking_gangs, excluded_domains, followed_gangs
+from scheduler.gang.handlers import commits
 from scheduler.gang.parts import handovers
-from scheduler.gang.queries import exclusions, placing, replicas, vacant_devices
+from scheduler.gang.queries import demands, exclusions, placing, replicas, vacant_devices
+from scheduler.gang.ways import free_capacity
+from scheduler.gang.ways.proposals import Proposal, Way
 from scheduler.model import gangs
-from scheduler.placement import placements
 
 
 def begin(state: machine_state.MachineState, names: Sequence[str], now: float) -> None:
@@ -66,15 +67,19 @@ def submit(
         return
 
     request = _as_running(state, gang, handover) if inherits else placing.restricted_request(state, gang, entry.key)
-    in_place = _in_place(state, gang, request, handover.nodes)
-    anywhere = None if handover.was_moved and in_place else placing.place(state, entry)
-    found = [each for each in (anywhere, in_place) if isinstance(each, placements.Placement)]
-    if found:
-        gang_starts.start(state, entry, max(found, key=lambda each: _rank(state, each)), now)
+    fleet, demand = state.scoring.topology, demands.of_waiting(entry)
+    confined = gangs.closed_to(followed_gangs.with_followers(request, fleet), fleet.row.keys() - handover.nodes)
+    in_place = free_capacity.propose(state, Way.HANDOVER, demand, confined, state.foreign.ending)
+    if in_place and len(handover.nodes) <= confined.size:  # No preference has chosen its nodes.
+        in_place = replace(in_place, placement=replace(in_place.placement, wish=""))
+    anywhere = None if handover.was_moved and in_place else free_capacity.propose(state, Way.HANDOVER, demand)
+    if found := [each for each in (anywhere, in_place) if each]:
+        commits.commit(state, max(found, key=lambda each: _rank(state, each)))
 
 
-def _rank(state: machine_state.MachineState, placement: placements.Placement) -> tuple[bool, list[int], bool]:
+def _rank(state: machine_state.MachineState, proposal: Proposal) -> tuple[bool, list[int], bool]:
     """Free devices are there sooner, but that is worth no suspect node, no redundancy, and no other gang's start."""
+    placement = followed_gangs.leaders(proposal.demand.gang, proposal.placement, state.scoring, state.tiers)
     is_healthy = state.faults.signals.keys().isdisjoint(state.capacity.nodes_of(placement.grants))
     return is_healthy, replicas.redundancy(state, placement), not replicas.rolls_onto_wanted_node(state, placement)
 
@@ -86,19 +91,3 @@ def _as_running(state: machine_state.MachineState, gang: gangs.Gang, handover: h
     closed.update(*(each.nodes for each in exclusions.against(state, gang).reservations if each.needed_at <= state.now))
     opened = blocking_gangs.opened(gang, [each.name for each in handover.ended])
     return state.ledger.restricted(gangs.closed_to(excluded_domains.exclude_by_role(opened, held, fleet), closed))
-
-
-def _in_place(
-    state: machine_state.MachineState, gang: gangs.Gang, request: gangs.Gang, nodes: frozenset[str]
-) -> placements.Placement | None:
-    """Place a gang on its predecessors' nodes, as they will be when the terminating pods are gone."""
-    fleet, search = state.scoring.topology, state.search.on(state.capacity.open_soon(gang))
-    confined = gangs.closed_to(followed_gangs.with_followers(request, fleet), set(fleet.row) - nodes)
-    answer = separate_roles.place(search, confined, state.held)
-    if not isinstance(answer, placements.Placement):
-        return None
-    if len(nodes) > confined.size:
-        answer = replicas.preferred(
-            state, search, confined, answer, lambda own: separate_roles.place(search, own, state.held)
-        )
-    return followed_gangs.leaders(gang, answer, state.scoring, state.tiers)

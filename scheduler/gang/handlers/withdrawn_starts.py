@@ -6,8 +6,8 @@ from dataclasses import replace
 from scheduler.gang import effects, machine_state
 from scheduler.gang.constraints import blocking_gangs
 from scheduler.gang.parts import holdings
-from scheduler.gang.preemption import eviction_search
 from scheduler.model import gangs
+from scheduler.snapshot import bulk
 
 
 def withdraw(state: machine_state.MachineState, name: str, why: effects.Eviction, by: effects.Claimant) -> list[str]:
@@ -37,7 +37,7 @@ def spare(state: machine_state.MachineState, names: Iterable[str]) -> None:
         gang, grants = holding.gang, holding.placement.grants
         if gang.name not in state.queue.waiting or any(_may_exclude(gang, other) for other in started):
             continue
-        if _has_quota(state, holding) and eviction_search.is_free(state.snapshot, grants):
+        if _has_quota(state, holding) and bulk.are_free(state.snapshot, grants):
             state.queue.remove(gang.name)
             state.capacity.take(gang, grants)
             state.keep(holding, confirmed=True)

@@ -1,4 +1,4 @@
-"""Decides whether a gang that fits now should wait: for one GPU model, or for a placement on which it runs faster.
+"""Decides whether a gang that fits now should wait for a placement on which it runs faster.
 
 It waits for a faster one only while expected run times show that one becomes free before the slow one would have cost
 as much time. For faster hardware, the time already waited counts, since somebody has to use the slow machines. For a
@@ -6,31 +6,19 @@ crossing it does not, since every split gang wastes GPU time. ADR 18 has the alt
 """
 
 import math
-from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
 
 from scheduler.gang import machine_state
-from scheduler.gang.constraints import followed_gangs, one_model, separate_roles
 from scheduler.gang.parts import deadlines, queues
-from scheduler.gang.queries import gang_times, healthy_nodes, placing
-from scheduler.gang.reservations import endless_gangs, node_choice
-from scheduler.gang.tenants import cluster_models
-from scheduler.model import gangs, reasons
+from scheduler.gang.queries import demands, gang_times, placing
+from scheduler.gang.queries.trials import Trial
+from scheduler.model import gangs
 from scheduler.model.causes import Cause
 from scheduler.placement import paces, placements
-from scheduler.snapshot import bulk
+from scheduler.placement.evictions import victim_search
 
 RECHECK_S = 600.0
 """How often a gang that waits for one model checks its prospect. A service that ends the prospect frees nothing."""
-
-
-class _Plan(Protocol):
-    @property
-    def placement(self) -> placements.Placement: ...
-
-
-Plan = TypeVar("Plan", bound=_Plan)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,51 +77,6 @@ def wait_for(
     return Better(since, until, later.bandwidth_mb_s, placement.bandwidth_mb_s, assumed, percent, crosses, horizon)
 
 
-def declined_models(state: machine_state.MachineState, placement: placements.Placement) -> tuple[str, ...]:
-    """Return the GPU models that a placement mixes, if its gang fits on one once the gangs that end in time are gone."""
-    if not (models := placing.unwanted_models(state, placement)):
-        return ()
-    entry = state.queue.waiting[placement.gang.name]
-    if endless_gangs.one_model_until(state, entry) <= state.now:
-        return ()
-    gang, staying = entry.gang, endless_gangs.outlasting(state, entry)
-    freed = [grant for other, grants in node_choice.running(state) if other.name not in staying for grant in grants]
-    search = state.search.on(state.capacity.open_soon(gang, freed))
-    asked = placing.restricted_request(state, state.ledger.startable(gang))
-    ways = one_model.ways(state.scoring, followed_gangs.with_followers(asked, state.scoring.topology))
-    fits = any(isinstance(separate_roles.place(search, way, state.held), placements.Placement) for way in ways)
-    return models if fits else ()
-
-
-def refusal_to_mix(state: machine_state.MachineState, placement: placements.Placement) -> reasons.Rejection | None:
-    """Return a rejection if a gang should wait for one GPU model instead of taking this placement."""
-    if not (models := declined_models(state, placement)):
-        return None
-    entry = state.queue.waiting[placement.gang.name]
-    wait_s = endless_gangs.one_model_until(state, entry) - entry.since
-    cause = Cause.of("OneModel", wait_s=wait_s, models=tuple(map(cluster_models.product, models)))
-    return reasons.Rejection(placement.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
-
-
-def accepted_plans(
-    state: machine_state.MachineState, gang: gangs.Gang, find: Callable[[gangs.Gang], Plan | None]
-) -> list[Plan]:
-    """Find a plan of evictions for a waiting gang, or one for each GPU model if it declines a mix."""
-    plan, refusal = find(gang), state.queue.waiting[gang.name].shape.refusal
-    # While a mix is free, a search for any models sees no need for a plan.
-    if declined_models(state, plan.placement) if plan else refusal and refusal.fact("OneModel", "models"):
-        return plans_on_one_model(state, gang, find)
-    return [plan] if plan else []
-
-
-def plans_on_one_model(
-    state: machine_state.MachineState, gang: gangs.Gang, find: Callable[[gangs.Gang], Plan | None]
-) -> list[Plan]:
-    """Find a plan of evictions on each GPU model that has one."""
-    plans = map(find, one_model.ways(state.scoring, gang))
-    return [each for each in plans if each and not placing.unwanted_models(state, each.placement)]
-
-
 def _lacks_links(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:
     return 0 < own.mb_s * 100 < other.mb_s * state.config.least_bandwidth
 
@@ -152,18 +95,9 @@ def _losses(
 
 def _placement_at(state: machine_state.MachineState, entry: queues.Waiting, time: float) -> placements.Placement | None:
     """Return the placement that a waiting gang would get at `time`, after the gangs expected to finish by then are gone."""
-    free = state.capacity.open_to(entry.gang).copy()
     soon = (holding for holding in state.held if gang_times.expected_end(state, holding) <= time)
     ended = {holding.gang.name: holding for holding in soon if state.runs.expected_s(holding.gang) is not None}
-    bulk.release_all(free, [grant for holding in ended.values() for grant in holding.placement.grants])
-    # Calling the engine directly would ignore local volumes, topology spread and anti-affinity between roles.
-    staying = [holding for holding in state.held if holding.gang.name not in ended]
-
-    def place(gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
-        return placing.on_one_model(state, gang, lambda way: separate_roles.place(state.search.on(free), way, staying))
-
+    trial = Trial(state, [victim_search.Running(each.gang, each.placement.grants) for each in ended.values()])
     request = placing.restricted_request(state, entry.gang, entry.key, gone=ended)
-    answer = place(request)
-    if isinstance(answer, reasons.Rejection):
-        return None
-    return healthy_nodes.preferred(state, (request, answer), place)[1]
+    answer = placing.place(trial.view, demands.of_waiting(entry), request)
+    return answer if isinstance(answer, placements.Placement) else None

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from scheduler.gang import state_views
 from scheduler.gang.parts import queues
+from scheduler.gang.passes import pass_reservations
 from scheduler.gang.queries import queue_order
 from scheduler.model import reasons
 
@@ -21,12 +22,9 @@ class Walk:
 
     Attributes
     ----------
-    is_current : callable
-        Returns whether the reservations are up to date. Until they are, no gang is left out.
-    unchecked_keys : callable
-        Returns the queue positions of reservations for which the pass has yet to learn whether they block a tenant.
-        Behind each of them, one gang of every shape is visited.
-    may_evict : callable or None
+    reservations : PassReservations
+        Until they are up to date, no gang is left out. Behind each unchecked key, one gang of every shape is visited.
+    may_evict : callable
         Returns False if no gang of a line that needs so many milli-GPUs, or more, can start by evicting others.
     _failed : dict
         For each group of identical gangs of which one has failed, whether it lacked quota.
@@ -35,9 +33,8 @@ class Walk:
     """
 
     state: state_views.StateView
-    is_current: Callable[[], bool]
-    unchecked_keys: Callable[[str], list[queues.Key]]
-    may_evict: Callable[[queues.Line, int], bool] | None
+    reservations: pass_reservations.PassReservations
+    may_evict: Callable[[queues.Line, int], bool]
     _failed: dict[object, bool] = field(default_factory=dict)
     _unfit: set[queues.Equals] = field(default_factory=set)
     _refused: set[queues.Equals] = field(default_factory=set)
@@ -75,13 +72,15 @@ class Walk:
         if entry.gone or any(each.equals == equals for each in noticed):
             return
         first, last = queue.equals[equals][0][2], queue.equals[equals][-1][2]
-        between = (key for key in self.unchecked_keys(entry.gang.tenant) if first.key <= key < last.key)
+        between = (key for key in self.reservations.unchecked_keys(entry.gang.tenant) if first.key <= key < last.key)
         failed = [self._failed.get(group) for group in (self._group(first), *((equals, key) for key in between))]
         if None not in failed:
             (self._refused if any(failed) else self._unfit).add(equals)
 
     def _group(self, entry: queues.Waiting) -> object:
-        behind = max((key for key in self.unchecked_keys(entry.gang.tenant) if key < entry.key), default=None)
+        behind = max(
+            (key for key in self.reservations.unchecked_keys(entry.gang.tenant) if key < entry.key), default=None
+        )
         return entry.equals, behind
 
     def _version(self) -> tuple[int, ...]:
@@ -92,7 +91,7 @@ class Walk:
             state.held.removed,
             len(state.queue.waiting),
             len(state.notices.postponed),
-            self.is_current(),
+            self.reservations.are_current(),
         )
 
     def _has_given_notice(self, entry: queues.Waiting) -> bool:
@@ -102,9 +101,9 @@ class Walk:
         """Yield the borrowers of a line that may start or evict, or that lack quota and have not reported it."""
         notices = self.state.notices
         version: tuple[tuple[int, ...], list[queues.Key]] = (), []
-        while version != (version := (self._version(), self.unchecked_keys(line.tenant))):
+        while version != (version := (self._version(), self.reservations.unchecked_keys(line.tenant))):
             reserved = [key for key in version[1] if key[0] <= -line.priority]
-            may_skip = self.is_current() and not reserved
+            may_skip = self.reservations.are_current() and not reserved
             hopeful, over_quota = self._sort_shapes(line) if may_skip else (set(line.shapes), set())
             any_notice = notices.earlier or notices.postponed
             for entry in borrowers if hopeful or over_quota or any_notice else ():
@@ -115,7 +114,7 @@ class Walk:
                     or (any_notice and self._has_given_notice(entry))
                 ):
                     yield entry
-                    if version != (self._version(), self.unchecked_keys(line.tenant)):
+                    if version != (self._version(), self.reservations.unchecked_keys(line.tenant)):
                         break
                     if all(key < entry.key for key in reserved) and (same := self._group(entry)) in self._failed:
                         hopeful.discard(shape)
@@ -128,7 +127,7 @@ class Walk:
         """Return the shapes of a line that may start or evict, and those that quota does not allow."""
         free_gpus, over_quota = self.state.snapshot.free_gpus, self._over_quota(line)
         hopeful = {shape for shape in line.shapes if not shape.closed(free_gpus)} - over_quota
-        if self.may_evict and self.may_evict(line, line.least_milli):
+        if self.may_evict(line, line.least_milli):
             needs = sorted({shape.least_milli for shape in line.shapes})
             able = set(itertools.takewhile(functools.partial(self.may_evict, line), needs))
             hopeful.update(shape for shape in line.shapes if shape.least_milli in able)

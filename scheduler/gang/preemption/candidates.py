@@ -85,7 +85,7 @@ class _Candidates:
 
     def before_borrowers(self, lower: Candidates) -> Candidates:
         """Return those of the tenant's lower priorities that go before any other tenant's borrower."""
-        gang, holders, own = self._gang, self._holders, self._rights
+        gang, holders, own = self._gang, self._holders, self._rights.standing
         if holders.held_back is not None and holders.scope.node == gang.tenant:
             return lower
         if own.is_covered if gang.name in holders.held else holders.ledger.entitled(gang):
@@ -184,7 +184,7 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders:
     if all(held[each.gang.name].past_soft_or_idle_limit for each in lent):
         return _are_borrowed(ledger, others, None, (ANY,))
     if all(own.may_reclaim(other) for other, _ in others):
-        return _are_borrowed(ledger, others, gang.tenant, own.claims)
+        return _are_borrowed(ledger, others, gang.tenant, own.standing.claims)
     claim = borrowers.Claim(ledger, gang, holders.now, holders.has_waited)
     return all(each.gang.tenant != gang.tenant for each in victims) and all(claim.take(*other) for other in others)
 
@@ -210,7 +210,7 @@ def may_suffice_fairly(
     models = {model for each in weaker for model, _ in ledger.on_models.get(each.gang.name, ())}
     grants = [(each.gang.tenant, grant) for each in weaker for grant in each.grants if grant.gpu_milli]
     in_parts = any(grant.partitions or grant.milli != quotas.WHOLE for _, grant in grants)
-    if len(models) != 1 or in_parts or pod.alternatives or not pod.total_gpu_milli:
+    if len(models) != 1 or in_parts or pod.alternatives or not (pod.total_gpu_milli and rights.are_grounds_bounded()):
         return True
     if (
         holders.held.past_soft_or_idle_limit or holders.backfillers or gang.apart or gang.balances

@@ -41,7 +41,7 @@ class EvictionContext:
     overran, paused
         See `DisruptionLimits`.
     claimed_share : collection of str
-        The gangs that have preempted for their fair share or by `Rights.displaces_higher`, and may not do so again.
+        The gangs that have preempted for their fair share or by `Standing.displaces_higher`, and may not do so again.
     out_of_reach : callable
         Returns the running gangs that a gang may not preempt, because it could not use their booked nodes.
     has_waited : bool

@@ -4,23 +4,14 @@ import math
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 
-from scheduler.gang.constraints import (
-    blocking_gangs,
-    followed_gangs,
-    label_values,
-    mixed_gangs,
-    separate_roles,
-    spread_placement,
-)
+from scheduler.gang.constraints import followed_gangs, label_values, mixed_gangs, separate_roles, spread_placement
 from scheduler.gang.parts import holdings, shared_budgets
-from scheduler.gang.preemption import (
-    eviction_contexts,
-)
+from scheduler.gang.preemption import eviction_contexts
 from scheduler.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, searches
 from scheduler.placement.evictions import least_loss, preemption, victim_search
-from scheduler.snapshot import bulk, node_masks, snapshots, topologies
+from scheduler.snapshot import node_masks, topologies
 
 IMPORTANT = 1 << 20
 """Cost multiplier for the highest-priority victims, so that lower-priority gangs are preempted instead if possible."""
@@ -30,11 +21,7 @@ BUDGET_TRIES = 3
 
 
 def preempt(
-    search: searches.Search,
-    gang: gangs.Gang,
-    weaker: Sequence[victim_search.Running],
-    holders: EvictionContext,
-    trials: int = victim_search.NO_LIMIT,
+    search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], holders: EvictionContext
 ) -> preemption.Preemption | reasons.Rejection:
     """Choose victims among `weaker` so that `gang` fits, minimizing first their highest priority, then their cost.
 
@@ -42,10 +29,10 @@ def preempt(
     """
     free = [victim for victim in weaker if not victim.broken]
     if 0 < len(free) < len(weaker):
-        plan = _least_important(search, gang, free, holders, trials)
+        plan = _least_important(search, gang, free, holders)
         if not _excess(plan, holders.shared):
             return plan
-    first = plan = _least_important(search, gang, weaker, holders, trials)
+    first = plan = _least_important(search, gang, weaker, holders)
     for _ in range(BUDGET_TRIES):  # Victims that are each within a budget can violate it together.
         if isinstance(plan, reasons.Rejection) or not _excess(plan, holders.shared):
             break
@@ -53,21 +40,17 @@ def preempt(
         others = [victim for victim in free if victim.gang.name not in staying]
         if len(others) in (0, len(free)):
             break
-        free, plan = others, _least_important(search, gang, others, holders, trials)
+        free, plan = others, _least_important(search, gang, others, holders)
     return first if _excess(plan, holders.shared) else plan
 
 
 def _least_important(
-    search: searches.Search,
-    gang: gangs.Gang,
-    weaker: Sequence[victim_search.Running],
-    holders: EvictionContext,
-    trials: int,
+    search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], holders: EvictionContext
 ) -> preemption.Preemption | reasons.Rejection:
     """Choose victims from the lowest priorities that free enough capacity and quota; disruption budgets break ties."""
     known = {victim.gang.name: victim for victim in weaker if victim.gang.preemptible}
     if not known:
-        return preemption.preempt(search.snapshot, gang, search.score, weaker, search.tiers, trials)
+        return preemption.preempt(search.snapshot, gang, search.score, weaker, search.tiers)
     priority = {name: holders.importance(name, gang) for name in known}
     steps, quota = sorted(set(priority.values())), holders.lacking(weaker)
     low, high = 0, len(steps) - 1
@@ -89,11 +72,11 @@ def _least_important(
                     price = 1 + price // eviction_contexts.BUDGET_GPU_S * eviction_contexts.BUDGET_GPU_S
                 first = decisive(price, holders.restarts_gpu_s(name, len(victim.grants)), steps[low], priority[name])
                 able.append(replace(victim, cost=first * IMPORTANT + price - first))
-        plan = preemption.preempt(search.snapshot, gang, search.score, able, search.tiers, trials)
+        plan = preemption.preempt(search.snapshot, gang, search.score, able, search.tiers)
         plan = preemption.with_quota(search, gang, able, plan, quota)
         if isinstance(plan, reasons.Rejection) or not plan.victims:
             return plan
-        plan = least_loss.least(search, gang, able, plan, min(trials, least_loss.TRIALS), quota)
+        plan = least_loss.least(search, gang, able, plan, least_loss.TRIALS, quota)
         victims = tuple(known[victim.gang.name] for victim in plan.victims)
         return replace(plan, victims=victims, cost=sum(victim.price for victim in victims))
 
@@ -133,22 +116,6 @@ def _excess(plan: preemption.Preemption | reasons.Rejection, shared: shared_budg
     return shared.excess(victim.gang.name for victim in plan.victims)
 
 
-def strands_companions(search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
-    """Return whether the gang's pods without devices would have no nodes after a preemption."""
-    if gang.companions is None:
-        return False
-    return not mixed_gangs.leaves_nodes(victim_search.without(search.snapshot, plan.victims), gang, plan.placement)
-
-
-def is_free(free: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> bool:
-    """Return whether all `grants` can be allocated in the snapshot, without changing it."""
-    try:
-        bulk.take_all(free.copy(), grants)
-    except snapshots.InvariantError:
-        return False
-    return not any(map(free.mixes_modes, grants))
-
-
 def in_the_way(
     fleet: topologies.Topology, gang: gangs.Gang, weaker: Sequence[victim_search.Running]
 ) -> list[victim_search.Running]:
@@ -186,17 +153,13 @@ def is_uneven(
     """Return whether the placement in a preemption plan violates the gang's spread or pod (anti-)affinity constraints."""
     if isinstance(plan, reasons.Rejection) or not (gang.has_pod_rules or gang.companions):
         return False
-    if strands_companions(search, gang, plan):
+    if not mixed_gangs.leaves_nodes(victim_search.without(search.snapshot, plan.victims), gang, plan.placement):
         return True
     return separate_roles.is_broken(search.snapshot.topology, gang, plan.placement, _staying(plan.victims, holders))
 
 
 def preempt_evenly(
-    search: searches.Search,
-    gang: gangs.Gang,
-    weaker: Sequence[victim_search.Running],
-    holders: EvictionContext,
-    trials: int = victim_search.NO_LIMIT,
+    search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], holders: EvictionContext
 ) -> preemption.Preemption | reasons.Rejection:
     """Choose victims for a gang with inter-pod constraints, such as topology spread.
 
@@ -207,13 +170,13 @@ def preempt_evenly(
     answer = separate_roles.place(search.on(emptied), gang, _staying(weaker, holders))
     if isinstance(answer, reasons.Rejection):
         return answer
-    if on_one_value := [*_on_each_value(search, gang, weaker, holders, trials)]:
+    if on_one_value := [*_on_each_value(search, gang, weaker, holders)]:
         return min(
             on_one_value, key=lambda plan: (sorted({each.gang.priority for each in plan.victims})[-1:], plan.cost)
         )
     bound = spread_placement.bound_to(free.topology, gang, answer)
     whole = mixed_gangs.with_roles(free, emptied, bound, answer)
-    plan = preemption.preempt(free, whole, search.score, weaker, search.tiers, trials)
+    plan = preemption.preempt(free, whole, search.score, weaker, search.tiers)
     plan = preemption.with_quota(search, whole, weaker, plan, holders.lacking(weaker))
     if whole is not bound and isinstance(plan, preemption.Preemption):
         plan = replace(plan, placement=followed_gangs.leaders(bound, plan.placement, search.score, search.tiers))
@@ -221,14 +184,10 @@ def preempt_evenly(
 
 
 def _on_each_value(
-    search: searches.Search,
-    gang: gangs.Gang,
-    weaker: Sequence[victim_search.Running],
-    holders: EvictionContext,
-    trials: int,
+    search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], holders: EvictionContext
 ) -> Iterator[preemption.Preemption]:
     for confined in label_values.on_each_value(search.snapshot.topology, gang):
-        plan = preemption.preempt(search.snapshot, confined, search.score, weaker, search.tiers, trials)
+        plan = preemption.preempt(search.snapshot, confined, search.score, weaker, search.tiers)
         plan = preemption.with_quota(search, confined, weaker, plan, holders.lacking(weaker))
         if isinstance(plan, preemption.Preemption) and not is_uneven(search, gang, plan, holders):
             yield plan
@@ -237,15 +196,3 @@ def _on_each_value(
 def _staying(leaving: Sequence[victim_search.Running], holders: EvictionContext) -> list[holdings.Holding]:
     names = {victim.gang.name for victim in leaving if not holders.pods_left(victim)}
     return [holding for holding in holders.held if holding.gang.name not in names]
-
-
-def open_nodes(
-    search: searches.Search,
-    asked: blocking_gangs.Asked,
-    weaker: Sequence[victim_search.Running],
-    holders: EvictionContext,
-) -> preemption.Preemption | None:
-    """Choose victims whose pods exclude a gang from nodes by anti-affinity or spread; None if evicting them would not help."""
-    priority = {victim.gang.name: holders.held[victim.gang.name].importance for victim in weaker}
-    whole = [victim for victim in weaker if not holders.pods_left(victim)]
-    return blocking_gangs.LeavingGangs(search, asked, holders.held, priority, holders.lacking(weaker)).find(whole)

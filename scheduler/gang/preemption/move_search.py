@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 
-from scheduler.gang.constraints import mixed_gangs
 from scheduler.gang.preemption import rights
 from scheduler.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.model import gangs
@@ -40,11 +39,4 @@ def find_moves(
         able = (each for each in holders.held if each.since <= holders.before and own.may_move(each))
         among = [holders.running(holders.ledger.on_same_models(each.counted())) for each in able]
     plan = defragmentation.find_moves(search, gang, among, MOST_MOVED, trials, restrict)
-    if not (isinstance(plan, defragmentation.Defragmentation) and plan.moves):
-        return None
-    if gang.companions is None:
-        return plan
-    free = victim_search.without(search.snapshot, [move.running for move in plan.moves])
-    for move in plan.moves:
-        free = mixed_gangs.without(free, move.placement)
-    return plan if mixed_gangs.assign(free, gang, plan.placement) else None
+    return plan if isinstance(plan, defragmentation.Defragmentation) and plan.moves else None

@@ -46,7 +46,6 @@ def lessened(
     plan: Plan | reasons.Rejection,
     weaker: Sequence[Running],
     holders: EvictionContext,
-    trials: int = victim_search.NO_LIMIT,
 ) -> Plan | reasons.Rejection:
     """Return the preemption that loses least if gangs can lose single pods, or `plan` if none is better.
 
@@ -57,10 +56,10 @@ def lessened(
         return plan
     if not any(holders.held[each.gang.name].can_shrink for each in weaker):
         return plan
-    options = _Revision(search, gang, victims, weaker, holders, trials).better_plans()
+    options = _Revision(search, gang, victims, weaker, holders).better_plans()
     if gang.has_pod_rules and isinstance(plan, Plan):  # The engine ignores such rules, but the plan's nodes meet them.
         bound = spread_placement.bound_to(search.snapshot.topology, gang, plan.placement)
-        options = itertools.chain(options, _Revision(search, bound, victims, weaker, holders, trials).better_plans())
+        options = itertools.chain(options, _Revision(search, bound, victims, weaker, holders).better_plans())
     valid = (each for each in options if not eviction_search.is_uneven(search, gang, each, holders))
     return next((each for each in valid if candidates.is_fair(gang, each.victims, holders)), plan)
 
@@ -74,7 +73,6 @@ class _Revision:
     first: Sequence[Running]
     weaker: Sequence[Running]
     holders: EvictionContext
-    trials: int
     _importance: dict[str, float] = field(init=False)
     _highest: float = field(init=False)
     _quota: int = field(init=False)
@@ -209,11 +207,11 @@ class _Revision:
                 tie = TIES - 2 - spare_pods.share(TIES // 4, unit.ranks.start, len(each.whole.grants))
                 units[part.gang.name] = name, unit
                 pool.append(priced(name, part, part.cost + holders.restarts_gpu_s(name, len(part.grants)), tie))
-        plan = preemption.preempt(search.snapshot, gang, search.score, pool, search.tiers, self.trials)
+        plan = preemption.preempt(search.snapshot, gang, search.score, pool, search.tiers)
         plan = preemption.with_quota(search, gang, pool, plan, self._quota)
         if not (isinstance(plan, Plan) and plan.victims):
             return [], {}
-        plan = least_loss.least(search, gang, pool, plan, min(self.trials, least_loss.TRIALS), self._quota)
+        plan = least_loss.least(search, gang, pool, plan, least_loss.TRIALS, self._quota)
         chosen, lost = {each.gang.name for each in plan.victims}, defaultdict(list)
         for name, unit in (owned for key, owned in units.items() if key in chosen):
             lost[name].append(unit)

@@ -7,8 +7,8 @@ import math
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
-from scheduler.gang.parts import holdings
-from scheduler.gang.preemption import borrowers
+from scheduler.gang.parts import holdings, queues
+from scheduler.gang.preemption import borrowers, rights
 from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import quota_cover, quotas
 from scheduler.gang.tenants.tenant_trees import ROOT
@@ -30,7 +30,7 @@ class Prospects:
     shares : dict of parent tenant to list of (float, float, str)
         The share that a borrowing child would still have after its smallest loss, without and with history, and its name.
     overrun : set of str
-        The tenants that may preempt a gang past its soft time limit, with `ROOT` for all.
+        The tenants that may have victims of any priority, such as a gang past its soft time limit, with `ROOT` for all.
     """
 
     ledger: quotas.Ledger
@@ -70,11 +70,12 @@ class Prospects:
         least = quotas.minimum(gang)
         return self._is_below_share(gang.tenant, self.ledger.dearest_model(least), quotas.gpu_milli(least), later)
 
-    def may_any_have_victims(self, tenant: str, priority: int, milli: int, serves: bool) -> bool:
-        """Return False only if `may_have_victims` does for all gangs of a tenant and priority that need at least `milli`."""
+    def may_any_have_victims(self, line: queues.Line, milli: int) -> bool:
+        """Return False only if `may_have_victims` does for all gangs of a line that need at least `milli`."""
+        tenant, priority = line.tenant, line.priority
         if self._has_weaker(tenant, priority) or self.ledger.may_be_entitled(tenant, milli):
             return True
-        if self._outranks(tenant, (-priority, not serves, 0.0)):
+        if self._outranks(tenant, (-priority, not line.serves, 0.0)):
             return True
         return any(self._is_below_share(tenant, model, milli) for model in (ANY, *self.ledger.tree.models.gpus))
 
@@ -119,6 +120,8 @@ def of(
     found, tree, use = Prospects(ledger, now, claimed_share), ledger.tree, ledger.use
     for each in (held[name] for name in held.past_soft_or_idle_limit):
         found.overrun.add(ROOT if each.past_idle_limit or ledger.borrows(each.gang.tenant) else each.gang.tenant)
+    if not rights.are_grounds_bounded():
+        found.overrun.add(ROOT)
     least: dict[tuple[str, str], int] = {}
     for tenant in held.tenants():
         own, node = held.preemptible(tenant, ledger.on_models), tree[tenant]

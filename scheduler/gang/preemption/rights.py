@@ -6,17 +6,16 @@ whether preemption is enabled.
 
 import enum
 import math
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import NamedTuple
 
 from scheduler.gang.constraints import pool_replicas
 from scheduler.gang.parts import holdings, run_limits
-from scheduler.gang.preemption import borrowers, covered_gangs, kueue_policies
+from scheduler.gang.preemption import borrowers, kueue_policies, standings
 from scheduler.gang.preemption.eviction_contexts import EvictionContext
-from scheduler.gang.tenant_specs import ANY
-from scheduler.gang.tenants import quota_cover, quotas
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 
 
@@ -39,6 +38,14 @@ class Ground(enum.Enum):
     """It is a job of a lower priority than a covered service, and the quotas exceed the usable GPUs."""
 
 
+BOUNDED = {"TIME_LIMIT", "BACKFILL", "PLACEHOLDER", "PRIORITY", "RECLAIM", "FAIR_SHARE", "SHORTAGE"}
+"""The grounds that `prospects` and the other shortcuts allow for. Any further ground turns those shortcuts off."""
+
+
+def are_grounds_bounded() -> bool:
+    return BOUNDED.issuperset(Ground.__members__)
+
+
 class Right(NamedTuple):
     """The right to preempt a gang, except for `keeps` of its pods."""
 
@@ -58,8 +65,8 @@ class Rights:
     shrink: bool = False
 
     def __post_init__(self) -> None:
-        if self.gang.own_priority is not None:
-            self.gang = replace(self.gang, priority=self.gang.preemptor_priority)
+        self.standing = standings.Standing(self.gang, self.context)
+        self.gang, self.cover = self.standing.gang, self.standing.cover
 
     def over(self, victim: holdings.Holding) -> Right | None:
         """Return the gang's right to preempt a running gang, or None."""
@@ -90,12 +97,14 @@ class Rights:
         if other.tenant == self.gang.tenant or ledger.is_placeholder_for(other, self.gang):
             return True
         return (
-            self.is_covered and not self.cover.pods(other) and ledger.is_borrowed(other, self.gang.tenant, self.claims)
+            self.standing.is_covered
+            and not self.cover.pods(other)
+            and ledger.is_borrowed(other, self.gang.tenant, self.standing.claims)
         )
 
     def in_shortage(self, victim: holdings.Holding) -> Right | None:
         """Return the one exception to a quota's cover. It can reach further than another right over the same gang."""
-        if victim.gang.serves or not self.is_short_service:
+        if victim.gang.serves or not self.standing.is_short_service:
             return None
         right = self._by_priority(victim, Ground.SHORTAGE)
         return right and self._limited(victim, right)
@@ -103,7 +112,7 @@ class Rights:
     def every(self) -> Iterator[tuple[holdings.Holding, Right]]:
         """Yield all gangs that the gang may preempt, each with the right to do so."""
         held = self.context.held
-        tenants = set(filter(self._may_lose, held.tenants()))
+        tenants = set(filter(self._may_lose, held.tenants()) if are_grounds_bounded() else held.tenants())
         tenants.update(held[name].gang.tenant for name in self.context.backfillers if name in held)
         able = (each for each in held if each.gang.tenant in tenants or each.past_soft_or_idle_limit)
         return ((each, right) for each in able if (right := self.over(each)))
@@ -118,7 +127,7 @@ class Rights:
         if other.victim_priority > self.gang.priority or not self._is_movable(victim):
             return False
         is_own = not self.context.ledger.quotas or other.tenant == self.gang.tenant
-        return is_own or self._is_entitled or not self.cover.pods(other)
+        return is_own or self.standing.is_entitled or not self.cover.pods(other)
 
     def may_move_replica(self, victim: holdings.Holding) -> bool:
         """Return whether a replica yields its nodes to a larger, covered gang. Priority counts only within a tenant.
@@ -126,7 +135,7 @@ class Rights:
         The replica must be covered too, and its tenant within its limits, or the replacement might get no quota.
         """
         gang, other = self.gang, victim.gang
-        if not self.is_covered or self._is_barred or quotas.gpu_milli(other) >= quotas.least_milli(gang):
+        if not self.standing.is_covered or self._is_barred or quotas.gpu_milli(other) >= quotas.least_milli(gang):
             return False
         if other.tenant == gang.tenant and other.victim_priority > gang.priority:
             return False
@@ -152,7 +161,7 @@ class Rights:
         other, ledger = victim.gang, self.context.ledger
         if not ledger.quotas:
             return True
-        will_borrow = other.tenant == self.gang.tenant and not self._is_within_unused
+        will_borrow = other.tenant == self.gang.tenant and not self.standing.is_within_unused
         return not ((will_borrow or ledger.borrows(other.tenant)) and self.cover.pods(other))
 
     def _may_lose(self, tenant: str) -> bool:
@@ -161,13 +170,15 @@ class Rights:
         if (
             not ledger.quotas
             or tenant == self.gang.tenant
-            or self.is_short_service
+            or self.standing.is_short_service
             or ledger.has_placeholders(tenant, -1)
         ):
             return True
         if not (ledger.tree.by_model or ledger.tree[tenant].has_children or ledger.borrows(tenant)):
             return False
-        return bool(self.claims) or (self._share is not None and self._share.is_ahead_of(tenant))
+        return bool(self.standing.claims) or (
+            self.standing.share is not None and self.standing.share.is_ahead_of(tenant)
+        )
 
     # The grounds.
 
@@ -205,15 +216,17 @@ class Rights:
         if covered and not self._can_shrink_to(victim, covered):
             covered = 0  # It cannot return its loan in any other way.
         if self.may_reclaim(other):
-            return Right(Ground.RECLAIM, covered) if ledger.is_borrowed(other, gang.tenant, self.claims) else None
-        if self._share is not None and self._share.may_take(*self.least_loss(victim)):
+            return (
+                Right(Ground.RECLAIM, covered) if ledger.is_borrowed(other, gang.tenant, self.standing.claims) else None
+            )
+        if self.standing.share is not None and self.standing.share.may_take(*self.least_loss(victim)):
             return Right(Ground.FAIR_SHARE, covered)
         return None
 
     def _covered_pods(self, other: gangs.Gang) -> int:
         """In a shortage, an owner lacks GPUs that are missing. It takes no large gang for a loan of less than a pod."""
         usual, most = self.cover.pods(other), self.cover.nearly_covered_pods(other)
-        return most if most > usual and self._is_oversubscribed else usual
+        return most if most > usual and self.standing.is_oversubscribed else usual
 
     def _can_shrink_to(self, victim: holdings.Holding, pods: int) -> bool:
         context = self.context
@@ -225,9 +238,9 @@ class Rights:
         One that will borrow itself needs a higher priority, or must be nearly covered while the other is not. Otherwise
         two such gangs would take turns.
         """
-        if self.is_covered or not self.claims:
-            return self.is_covered
-        if self._is_nearly_covered:
+        if self.standing.is_covered or not self.standing.claims:
+            return self.standing.is_covered
+        if self.standing.is_nearly_covered:
             return self.cover.nearly_covered_pods(borrower) == self.cover.pods(borrower)
         return borrower.victim_priority < self.gang.priority
 
@@ -235,7 +248,7 @@ class Rights:
         """Return whether the preemptor's quota names a model that a gang holds only under a quota for all models."""
         ledger = self.context.ledger
         return ledger.tree.by_model and any(
-            model in self.claims and model not in ledger.tree[other.tenant].stated
+            model in self.standing.claims and model not in ledger.tree[other.tenant].stated
             for model, _ in ledger.on_models.get(other.name, ())
         )
 
@@ -256,111 +269,7 @@ class Rights:
         divisible = context.divisible(context.running(gang)) if self.shrink and victim.can_shrink else None
         return context.parted(divisible.smallest()) if divisible else (gang, None)
 
-    # The preemptor's standing in its own tenant's quota.
-
-    @cached_property
-    def cover(self) -> covered_gangs.CoveredGangs:
-        return covered_gangs.CoveredGangs(self.context.held, self.context.ledger, self.context.hidden)
-
-    @cached_property
-    def _is_entitled(self) -> bool:
-        return self.context.ledger.entitled(self.gang)
-
-    @cached_property
-    def _is_within_unused(self) -> bool:
-        return self.context.ledger.is_within_unused(replace(self.gang, min_member=0))
-
-    @cached_property
-    def claims(self) -> list[str]:
-        """The GPU models whose nominal quota the gang may reclaim, with `ANY` for a quota that names none."""
-        if self.gang.name in self.context.claimed_share and self.displaces_higher:
-            return []
-        stated = self.context.ledger.tree[self.gang.tenant].stated
-        return sorted({model if model in stated else ANY for model in self._claimed_models})
-
-    @cached_property
-    def _claimed_models(self) -> list[str]:
-        gang, ledger, held = self._asked, self.context.ledger, self.context.held
-        if gang.tenant not in ledger.quotas:
-            return []
-        models = (sorted(ledger.models(gang, own=True)) if ledger.tree.by_model else []) or [ANY]
-        if gang.name in held:
-            return models if self.cover.with_gang(gang, ANY).get(gang.name) == gang.size else []
-        if ledger.entitled(gang) or self._is_nearly_covered:
-            return models
-        outranks = (
-            gang.tenant in held.tenants()
-            and quota_cover.rank(gang) < held.preemptible(gang.tenant, ledger.on_models).last_rank
-        )
-        return [model for model in models if outranks and self.cover.has_turn(gang, model)]
-
-    @cached_property
-    def covered_after(self) -> Mapping[str, int]:
-        """The covered pods of the tenant's gangs once the gang has its pods, if none of them is preempted."""
-        models = self._claimed_models
-        return self.cover.with_gang(self._asked, models[0] if len(models) == 1 else ANY)
-
-    @cached_property
-    def _is_nearly_covered(self) -> bool:
-        """Whether a waiting gang would be covered if small services and protected gangs could borrow instead."""
-        gang, ledger = self._asked, self.context.ledger
-        if gang.name in self.context.held or ledger.tree.by_model or not ledger.lacks_less_than_a_pod(gang):
-            return False
-        return self.cover.with_gang(gang, ANY, any_gives_way=True).get(gang.name) == gang.size
-
-    @cached_property
-    def displaces_higher(self) -> bool:
-        """Whether a waiting gang's claim rests on a small job of a higher priority borrowing instead.
-
-        It may use such a claim only once. That job can be reclaimed and then preempt it, which would go on for ever.
-        """
-        gang, held = self.gang, self.context.held
-        own = (each.gang for each in held.of_tenant(gang.tenant))
-        higher = (each.name for each in own if each.cover_priority > gang.cover_priority)
-        return (
-            gang.name not in held
-            and bool(self._claimed_models)
-            and any(name not in self.covered_after for name in higher)
-        )
-
-    @cached_property
-    def is_covered(self) -> bool:
-        """Whether the gang has a claim, and its tenant's quota will cover it."""
-        return bool(self.claims) and self.covered_after.get(self.gang.name, 0) >= self._asked.size
-
-    @cached_property
-    def is_short_service(self) -> bool:
-        """Whether the gang is a covered replica of a service, in a cluster that cannot honour all quotas.
-
-        It must also fit in the quota beside the gangs of its tenant that it may not preempt. Otherwise that tenant
-        would borrow at the cost of another one's covered job.
-        """
-        gang = self.gang
-        if not (gang.serves and self.is_covered and self._is_oversubscribed):
-            return False
-        staying = self.context.ledger.idle()
-        staying.on_models = self.context.ledger.on_models
-        for each in self.context.held.of_tenant(gang.tenant):
-            if each.gang.victim_priority >= gang.priority and not each.ending and each.gang.name != gang.name:
-                staying.charge(each.counted(), +1)
-        return staying.is_within_unused(gang)
-
-    @cached_property
-    def _is_oversubscribed(self) -> bool:
-        return self.context.is_oversubscribed(self.claims)
-
-    @cached_property
-    def _asked(self) -> gangs.Gang:
-        return self.gang if self.gang.name in self.context.held else quotas.minimum(self.gang)
-
-    @cached_property
-    def _share(self) -> borrowers.Claim | None:
-        gang, context = self.gang, self.context
-        by_own_limit = context.held_back is not None and context.scope.node == gang.tenant
-        if by_own_limit or gang.name in context.held or self.is_covered:
-            return None
-        may_claim = borrowers.may_claim(context.ledger, gang, context.claimed_share)
-        return borrowers.Claim(context.ledger, gang, context.now, context.has_waited) if may_claim else None
+    # What restricts the preemptor, whoever the victim is.
 
     @cached_property
     def _is_barred(self) -> bool:

@@ -8,6 +8,7 @@ import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from scheduler.gang.state_views import StateView
 from scheduler.model import gangs
 from scheduler.placement import bandwidths, engine, placements, scorings
 from scheduler.snapshot import bulk, snapshots
@@ -68,6 +69,17 @@ class Candidate:
     version: int
     placement: placements.Placement
     harmless: bool | None = None
+
+
+def admit(state: StateView, gang: gangs.Gang, candidate: Candidate, ahead: Shadow) -> bool:
+    """Return whether a gang can start without delaying the head of the queue, and count it in `ahead` if so."""
+    if state.now + (gang.expected_s or math.inf) <= ahead.time:
+        return True
+    if candidate.harmless is None:
+        candidate.harmless = beside(ahead, candidate.placement, state.scoring, state.tiers)
+    if candidate.harmless:
+        bulk.take_all(ahead.at_start, candidate.placement.grants)
+    return candidate.harmless
 
 
 def beside(ahead: Shadow, placement: placements.Placement, scored: scorings.Scoring, tiers: bandwidths.Tiers) -> bool:

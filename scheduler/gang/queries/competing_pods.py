@@ -9,10 +9,9 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from scheduler.gang import state_views
+from scheduler.gang.parts import queues
 from scheduler.gang.parts.disruption_limits import Competitor
 from scheduler.model import gangs
-from scheduler.placement import placements
-from scheduler.placement.evictions import defragmentation
 from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import bulk, snapshots
 
@@ -32,6 +31,10 @@ def of(state: state_views.StateView, gang: gangs.Gang) -> Iterator[tuple[Competi
         both = (_slots(state, node_capacity.empty_fleet(fleet), each) > 0) & state.usable(gang).nodes
         if nodes := {fleet.nodes[row].name for row in np.flatnonzero(both & state.snapshot.up).tolist()}:
             yield each, nodes
+
+
+def has_waited(state: state_views.StateView, entry: queues.Waiting | None) -> bool:
+    return bool(state.disruptions.competitors) and entry is not None and entry.since + PATIENCE_S <= state.now
 
 
 def wanted_nodes(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
@@ -63,23 +66,6 @@ def lost_nodes(state: state_views.StateView, gang: gangs.Gang, freed: Grants, ne
     # A pod that is too large for the gang's nodes can still take a spare one.
     pods += sum(each.count for each in ahead if each not in coming and _slots(state, after, each)[spare].any())
     return set() if len(spare) >= pods else {after.topology.nodes[row].name for row in contested}
-
-
-def prevent_growth(state: state_views.StateView, gang: gangs.Gang, freed: Grants, larger: placements.Placement) -> bool:
-    """Return whether competitors would take the devices of a running gang's new pods."""
-    if not state.disruptions.competitors:
-        return False
-    has = set(state.held[gang.name].placement.grants)
-    return bool(lost_nodes(state, gang, freed, [grant for grant in larger.grants if grant not in has]))
-
-
-def prevent_moves(
-    state: state_views.StateView, gang: gangs.Gang, plan: defragmentation.Defragmentation, preempted: Grants = ()
-) -> bool:
-    """Return whether competitors would take the devices that some gangs leave for a waiting one, or for each other."""
-    freed = [*preempted, *(grant for each in plan.moves for grant in each.running.grants)]
-    needed = [*plan.placement.grants, *(grant for each in plan.moves for grant in each.placement.grants)]
-    return bool(lost_nodes(state, gang, freed, needed))
 
 
 def _ahead_of(state: state_views.StateView, gang: gangs.Gang) -> list[Competitor]:

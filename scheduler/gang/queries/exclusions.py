@@ -12,7 +12,6 @@ from scheduler.gang.parts.reserved_capacity import Purpose, Reservation, Withhel
 from scheduler.gang.queries import gang_times, lending, queue_order
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
-from scheduler.placement.evictions import defragmentation
 
 
 class Against(NamedTuple):
@@ -119,16 +118,12 @@ def _entirely_on(state: state_views.StateView, reserved: Iterable[Reservation]) 
     return {each.gang.name for each in there if booked.issuperset(each.placement.nodes)}
 
 
-def allow_moves(state: state_views.StateView, entry: queues.Waiting, moves: Iterable[defragmentation.Move]) -> bool:
-    """Return whether the gangs that would move for a waiting gang avoid all reserved nodes.
+def against_move(state: state_views.StateView, entry: queues.Waiting, moved: gangs.Gang) -> frozenset[str]:
+    """Return the nodes that are reserved against a gang which would move for a waiting one.
 
-    They take nodes in that gang's turn, and do not end with it. The calendar treats each as a gang that starts again.
+    It takes nodes in that gang's turn, and does not end with it. The calendar treats it as a gang that starts again.
     """
-    closed = _closed_in_turn(state, entry)
-    return all(
-        (closed | against(state, replace(each.gang, name="")).nodes).isdisjoint(state.capacity.nodes_of(each.grants))
-        for each in (move.placement for move in moves)
-    )
+    return _closed_in_turn(state, entry) | against(state, replace(moved, name="")).nodes
 
 
 def closed_to_moves(state: state_views.StateView, entry: queues.Waiting) -> frozenset[str]:

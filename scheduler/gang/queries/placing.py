@@ -1,31 +1,147 @@
-"""Prepares a gang for the engine, and computes the placement of a waiting gang. Nothing is allocated."""
+"""`place` is the one function that chooses a demand's nodes and devices. Nothing is allocated.
+
+A *request* is a gang as the engine gets it: trimmed to its quota, and with the nodes excluded that it may not have.
+"""
 
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Collection, Mapping, Set
 from dataclasses import replace
+from functools import partial
 
-from scheduler.gang import state_views
 from scheduler.gang.constraints import (
     blocking_gangs,
     excluded_domains,
     followed_gangs,
-    label_values,
+    joining_pods,
     one_model,
-    plain_gpus,
-    separate_roles,
-    soft_constraints,
+    spread_placement,
 )
+from scheduler.gang.constraints.label_values import Answer
+from scheduler.gang.constraints.replacements import Kept
+from scheduler.gang.constraints.soft_constraints import Placed
 from scheduler.gang.parts import queues
 from scheduler.gang.parts.reserved_capacity import Purpose
-from scheduler.gang.queries import backfill, exclusions, healthy_nodes, lending, queue_order, replicas
+from scheduler.gang.queries import backfill, exclusions, lending, preferences, queue_order, refilling
+from scheduler.gang.queries.demands import Demand
+from scheduler.gang.state_views import StateView
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement import engine, placements, searches
-from scheduler.placement.packing import separate_shares
+from scheduler.snapshot import snapshots
+
+
+def place(state: StateView, demand: Demand, request: gangs.Gang | None = None) -> Answer:
+    """Place a demand on the free capacity of a state or a trial, under all constraints and preferences.
+
+    A caller that has narrowed `request_of` passes that `request`, and gets its followers in the placement too.
+    """
+    choice = preferences.Choice(state, demand, state.capacity.open_to(demand.gang, demand.vacated))
+    if demand.kept:
+        answer = _beside_kept_pods(choice, request or request_of(state, demand))
+    elif request is None and demand.entry and state.ledger.tree.by_model:
+        answer = _on_models_with_quota(choice, request_of(state, demand))
+    else:
+        answer = _all_pods(choice, request or request_of(state, demand))
+    if isinstance(answer, reasons.Rejection):
+        return answer
+    return followed_gangs.leaders(request or demand.gang, answer, state.scoring, state.tiers)
+
+
+def _all_pods(choice: preferences.Choice, request: gangs.Gang) -> Answer:
+    return one_model.place(choice.state, request, partial(_as_preferred, choice))
+
+
+def _on_models_with_quota(choice: preferences.Choice, request: gangs.Gang) -> Answer:
+    """Borrow another GPU model only if the models in the gang's own quota are full."""
+    state, gang = choice.state, choice.demand.gang
+    answer = _all_pods(choice, own := state.ledger.restricted(request, own=True))
+    if isinstance(answer, reasons.Rejection) and own is not request:
+        withheld = lending.as_borrower(state, request)
+        lent = lending.ledger_beside(state, request, withheld).restricted(request)
+        answer = _all_pods(choice, gangs.closed_to(lent, withheld.nodes))
+    if isinstance(answer, placements.Placement) or state.ledger.restricted(gang) is gang:
+        return answer
+    models = tuple(sorted(state.ledger.models(state.ledger.startable(gang))))
+    return replace(answer.followed_by(Cause.of("ModelsWithQuota", tenant=gang.tenant, models=models)), permanent=False)
+
+
+def _beside_kept_pods(choice: preferences.Choice, request: gangs.Gang) -> Answer:
+    """Place the new pods of a running gang together, and again one by one if they prefer to be spread."""
+    state, demand = choice.state, choice.demand
+
+    def rest(free: snapshots.Snapshot, gang: gangs.Gang, kept: Kept, chosen: Mapping[int, int]) -> Answer:
+        return _as_preferred(preferences.Choice(state, replace(demand, kept=kept, chosen=chosen), free), gang)
+
+    if isinstance(answer := _as_preferred(choice, request), reasons.Rejection):
+        return answer
+    parted = joining_pods.parted(rest, choice.free, request, demand.kept, demand.chosen, answer)
+    others = (holding for holding in state.held if holding.gang.name != request.name)
+    is_worse = parted is not answer and spread_placement.violated(state.scoring.topology, demand.gang, parted, others)
+    return answer if is_worse else parted
+
+
+def _as_preferred(choice: preferences.Choice, request: gangs.Gang) -> Answer:
+    reserved = None if choice.demand.kept else _on_planned_nodes(choice, request) or _on_booked_nodes(choice, request)
+    request, answer = reserved or (request, choice.fit(request))
+    if isinstance(answer, placements.Placement) and len(answer.grants) > len(choice.demand.kept):
+        for preference in preferences.PREFERENCES:
+            request, answer = preference(choice, request, answer)
+    return answer
+
+
+def _on_planned_nodes(choice: preferences.Choice, request: gangs.Gang) -> Placed | None:
+    """Try to place followers on the nodes that their leaders reserved, so that the stages after them still fit there."""
+    reserved, gang = choice.state.reservations.of(Purpose.FOLLOWERS), choice.demand.gang
+    own = next((reserved[name] for name in gang.parents if name in reserved), None)
+    if own is None or not (own.nodes and choice.demand.entry):
+        return None
+    named = {role.name for role in request.roles}
+    rest = tuple(role for role in own.owner.later_roles if role.name not in named)
+    if rest and gang.minimum == gang.size:
+        request = followed_gangs.extended(request, rest)
+    return _on_nodes(choice, request, own.nodes)
+
+
+def _on_booked_nodes(choice: preferences.Choice, request: gangs.Gang) -> Placed | None:
+    """Try to place the whole gang on its tenant's active advance reservations."""
+    state = choice.state
+    active = (each for each in state.reservations.of(Purpose.CALENDAR).values() if each.needed_at <= state.now)
+    nodes = {node for each in active if each.owner.tenant in state.lineage(request.tenant) for node in each.nodes}
+    return _on_nodes(choice, request, nodes) if nodes else None
+
+
+def _on_nodes(choice: preferences.Choice, request: gangs.Gang, nodes: Set[str]) -> Placed | None:
+    confined = gangs.closed_to(request, choice.free.topology.row.keys() - nodes)
+    if gangs.is_plain(request) and not has_capacity(choice.state, choice.free, confined):
+        return None  # A rejection would take long to explain.
+    answer = choice.fit(confined)
+    return (
+        (confined, answer) if isinstance(answer, placements.Placement) and len(answer.grants) == request.size else None
+    )
+
+
+def has_capacity(state: StateView, free: snapshots.Snapshot, request: gangs.Gang) -> bool:
+    """Return whether `free` has the resources for all pods of a request. Rules between pods may still keep it out."""
+    return engine.fits(free, request, state.scoring, state.tiers)
+
+
+def fits(state: StateView, free: snapshots.Snapshot, request: gangs.Gang, gone: Collection[str] = ()) -> bool:
+    """Return whether all pods of a request fit in `free` under its hard constraints, without the gangs named in `gone`."""
+    may_fit = has_capacity(state, free, request)
+    if may_fit and (request.has_pod_rules or request.companions):
+        return isinstance(refilling.fill(state, free, request, {}, gone=gone), placements.Placement)
+    return may_fit
+
+
+def request_of(state: StateView, demand: Demand, gone: Collection[str] = ()) -> gangs.Gang:
+    """Return a demand's request, as it is once the gangs named in `gone` are evicted."""
+    if demand.entry is None:
+        return restricted_request(state, demand.gang, gone=gone)
+    return asked_whole(state, demand.entry, gone, demand.hosts)
 
 
 def restricted_request(
-    state: state_views.StateView,
+    state: StateView,
     gang: gangs.Gang,
     key: queues.Key | None = None,
     lasts_s: int | None = None,
@@ -67,7 +183,7 @@ def restricted_request(
 
 
 def asked_whole(
-    state: state_views.StateView, entry: queues.Waiting, gone: Collection[str] = (), hosts: Collection[str] = ()
+    state: StateView, entry: queues.Waiting, gone: Collection[str] = (), hosts: Collection[str] = ()
 ) -> gangs.Gang:
     """Prepare a waiting gang for placement: exclude the nodes that it may not use now, and trim it to its quota.
 
@@ -78,7 +194,7 @@ def asked_whole(
     return gang if elastic else followed_gangs.with_followers(gang, state.scoring.topology)
 
 
-def shadow(state: state_views.StateView, head: queues.Waiting) -> backfill.Shadow:
+def shadow(state: StateView, head: queues.Waiting) -> backfill.Shadow:
     """Estimate from declared run times when the head of the queue starts, on nodes that are not reserved against it then."""
     ends = [(holding.expected_end, holding.placement.grants) for holding in state.held]
     at = state.now
@@ -93,111 +209,6 @@ def shadow(state: state_views.StateView, head: queues.Waiting) -> backfill.Shado
         ends = [(at, ended), *(each for each in ends if each[0] > at)]
 
 
-def search_for(state: state_views.StateView, gang: gangs.Gang) -> searches.Search:
+def search_for(state: StateView, gang: gangs.Gang) -> searches.Search:
     """Return the inputs of a placement search on the free capacity that this gang may use now."""
     return state.search.on(state.capacity.open_to(gang))
-
-
-def place(
-    state: state_views.StateView, entry: queues.Waiting, gone: Collection[str] = (), hosts: Collection[str] = ()
-) -> placements.Placement | reasons.Rejection:
-    """Compute a placement for a waiting gang without allocating it. `gone` names the gangs that were evicted for it."""
-    gang = asked_whole(state, entry, gone, hosts)
-    if not state.ledger.tree.by_model:
-        return _place(state, entry, gang)
-    own = state.ledger.restricted(gang, own=True)
-    answer = _place(state, entry, own)
-    # Borrow another GPU model only if the models in its own quota are full.
-    if isinstance(answer, reasons.Rejection) and own is not gang:
-        withheld = lending.as_borrower(state, gang)
-        lent = lending.ledger_beside(state, gang, withheld).restricted(gang)
-        answer = _place(state, entry, gangs.closed_to(lent, withheld.nodes))
-    if isinstance(answer, placements.Placement) or state.ledger.restricted(entry.gang) is entry.gang:
-        return answer
-    models = tuple(sorted(state.ledger.models(state.ledger.startable(entry.gang))))
-    cause = Cause.of("ModelsWithQuota", tenant=gang.tenant, models=models)
-    return replace(answer.followed_by(cause), permanent=False)
-
-
-def _place(
-    state: state_views.StateView, entry: queues.Waiting, gang: gangs.Gang
-) -> placements.Placement | reasons.Rejection:
-    return on_one_model(state, gang, lambda way: _with_preferences(state, entry, way))
-
-
-def on_one_model(
-    state: state_views.StateView, gang: gangs.Gang, place: Callable[[gangs.Gang], label_values.Answer]
-) -> label_values.Answer:
-    """Place a gang, and place it again if that mixes GPU models although one model has capacity."""
-    answer = place(gang)
-    if isinstance(answer, reasons.Rejection) or not unwanted_models(state, answer):
-        return answer
-    others = map(place, one_model.ways(state.scoring, gang))
-    return next((each for each in others if isinstance(each, placements.Placement)), answer)
-
-
-def unwanted_models(state: state_views.StateView, placement: placements.Placement) -> tuple[str, ...]:
-    """Return the GPU models that a placement mixes, if its gang should have one."""
-    is_required = one_model.is_required(state.config, state.scoring.topology, placement.gang)
-    return one_model.mixed(state.scoring, placement) if is_required else ()
-
-
-def _with_preferences(
-    state: state_views.StateView, entry: queues.Waiting, gang: gangs.Gang
-) -> placements.Placement | reasons.Rejection:
-    search = search_for(state, entry.gang)
-    reserved = _on_planned_nodes(state, search, gang, entry.gang) or _on_booked_nodes(state, search, gang)
-    gang, answer = reserved or (gang, separate_roles.place(search, gang, state.held))
-    if isinstance(answer, placements.Placement):
-        gang, answer = healthy_nodes.preferred(
-            state, (gang, answer), lambda own: separate_roles.place(search, own, state.held)
-        )
-        gang, answer = soft_constraints.preferred(search, gang, entry.gang, answer, state.held)
-        answer = replicas.preferred(
-            state, search, gang, answer, lambda own: separate_roles.place(search, own, state.held)
-        )
-        answer = plain_gpus.preferred(search, gang, answer, state.held)
-        answer = separate_shares.preferred(lambda own: separate_roles.place(search, own, state.held), gang, answer)
-    if isinstance(answer, reasons.Rejection):
-        return answer
-    return followed_gangs.leaders(entry.gang, answer, state.scoring, state.tiers)
-
-
-def _on_planned_nodes(
-    state: state_views.StateView, search: searches.Search, gang: gangs.Gang, submitted: gangs.Gang
-) -> tuple[gangs.Gang, placements.Placement | reasons.Rejection] | None:
-    """Try to place followers on the nodes that their leaders reserved, so that the stages after them still fit there."""
-    reserved = state.reservations.of(Purpose.FOLLOWERS)
-    own = next((reserved[name] for name in gang.parents if name in reserved), None)
-    if own is None or not own.nodes:
-        return None
-    named = {role.name for role in gang.roles}
-    rest = tuple(role for role in own.owner.later_roles if role.name not in named)
-    if rest and submitted.minimum == submitted.size:
-        gang = followed_gangs.extended(gang, rest)
-    return _on_nodes(state, search, gang, own.nodes)
-
-
-def _on_booked_nodes(
-    state: state_views.StateView, search: searches.Search, gang: gangs.Gang
-) -> tuple[gangs.Gang, placements.Placement | reasons.Rejection] | None:
-    """Try to place the whole gang on its tenant's active advance reservations.
-
-    Returns the gang restricted to those nodes and its placement, or None.
-    """
-    booked = state.reservations.of(Purpose.CALENDAR).values()
-    own = [each for each in booked if each.needed_at <= state.now and each.owner.tenant in state.lineage(gang.tenant)]
-    if not own:
-        return None
-    return _on_nodes(state, search, gang, {node for each in own for node in each.nodes})
-
-
-def _on_nodes(
-    state: state_views.StateView, search: searches.Search, gang: gangs.Gang, nodes: Collection[str]
-) -> tuple[gangs.Gang, placements.Placement | reasons.Rejection] | None:
-    confined = gangs.closed_to(gang, set(state.scoring.topology.row).difference(nodes))
-    if gangs.is_plain(gang) and not engine.fits(search.snapshot, confined, search.score, search.tiers):
-        return None  # A rejection would take long to explain.
-    answer = separate_roles.place(search, confined, state.held)
-    whole = isinstance(answer, placements.Placement) and len(answer.grants) == gang.size
-    return (confined, answer) if whole else None

@@ -9,9 +9,10 @@ import bisect
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Set
 
-from scheduler.gang import state_views
 from scheduler.gang.capacity import foreign_pods
 from scheduler.gang.preemption import rights
+from scheduler.gang.queries.trials import Trial
+from scheduler.gang.state_views import StateView
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.snapshot import node_masks, snapshots
@@ -20,13 +21,11 @@ TRIALS = 32
 """How many of a placement's victims are checked singly for whether the gang needs them."""
 
 
-def are_possible(state: state_views.StateView, gang: gangs.Gang) -> bool:
+def are_possible(state: StateView, gang: gangs.Gang) -> bool:
     return state.config.preempt and gang.preempts and state.foreign.least_on_plugins < gang.kube_preempts_below
 
 
-def candidates(
-    state: state_views.StateView, gang: gangs.Gang, evicted: Collection[snapshots.Grant] = ()
-) -> dict[str, int]:
+def candidates(state: StateView, gang: gangs.Gang, evicted: Collection[snapshots.Grant] = ()) -> dict[str, int]:
     """Return the possible victims with their priorities, once the planned pods with the grants `evicted` are gone.
 
     Pods without devices on the same nodes are included, because the gang may need their CPUs too.
@@ -40,13 +39,13 @@ def candidates(
     return dict(each for node in own for each in _on_node(state, gang, node, covered, evicted))
 
 
-def unmanaged(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
+def unmanaged(state: StateView, gang: gangs.Gang) -> set[str]:
     """Return the possible victims that belong to no hidden gang. A reservation can count on their devices."""
     able = set(candidates(state, gang))
     return able and able.difference(*(each.holders for each in state.records.hidden.values()))
 
 
-def of_other_tenants(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
+def of_other_tenants(state: StateView, gang: gangs.Gang) -> set[str]:
     """Return the holders that count against other tenants, except for placeholders and what the gang may reclaim."""
     ledger = state.ledger
     if not (ledger.quotas and state.records.hidden):
@@ -58,7 +57,7 @@ def of_other_tenants(state: state_views.StateView, gang: gangs.Gang) -> set[str]
 
 
 def _on_node(
-    state: state_views.StateView, gang: gangs.Gang, node: str, covered: Set[str], evicted: Collection[snapshots.Grant]
+    state: StateView, gang: gangs.Gang, node: str, covered: Set[str], evicted: Collection[snapshots.Grant]
 ) -> Iterator[tuple[str, int]]:
     foreign, row = state.foreign, state.scoring.topology.row[node]
     staying = [
@@ -90,39 +89,44 @@ def _pod_gpus(gang: gangs.Gang) -> int:
     return min(pod.gpus for role in gang.roles for pod in (role.request, *role.request.alternatives))
 
 
-def place(
-    state: state_views.StateView, gang: gangs.Gang, attempt: Callable[[], object], below: float = math.inf
-) -> placements.Placement | None:
-    """Place a gang over as few pods of as low a priority as possible. Terminating pods count as gone.
+def fewest(
+    state: StateView, gang: gangs.Gang, attempt: Callable[[StateView], object], below: float = math.inf
+) -> frozenset[str]:
+    """Return as few pods of as low a priority as possible over which a gang fits, and the terminating pods.
 
-    `attempt` places it on the capacity that is open to it. Returns None if victims `below` that priority do not help,
-    or are not needed.
+    `attempt` places it in a trial. The result is empty if victims `below` that priority do not help, or are not needed.
     """
     foreign = state.foreign
     able = {holder: priority for holder, priority in candidates(state, gang).items() if priority < below}
 
     def without(gone: Iterable[str], pods: int) -> placements.Placement | None:
-        with state.capacity.assuming(gang, {*gone, *foreign.ending}):
-            answer = attempt()
+        answer = attempt(Trial(state, pods=frozenset({*gone, *foreign.ending})).view)
         return answer if isinstance(answer, placements.Placement) and len(answer.grants) >= pods else None
 
     if not able or (best := without(able, 1)) is None or without((), pods := len(best.grants)):
-        return None
-    order = _cheapest_first(state, gang, able)
+        return frozenset()
+
+    def needed_of(offered: list[str]) -> list[str]:
+        nodes = set(state.capacity.nodes_of((without(offered, pods) or best).grants))
+        there = [holder for holder in offered if foreign.node_of(holder) in nodes]
+        needed = there if without(there, pods) else offered  # Its followers may need other nodes.
+        for spared in needed[::-1][:TRIALS]:
+            if without(fewer := [holder for holder in needed if holder != spared], pods):
+                needed = fewer
+        return needed
+
+    order = list(costs := _cheapest_first(state, gang, able))
     count = bisect.bisect(range(len(order)), False, lo=1, key=lambda count: bool(without(order[:count], pods)))
-    best = without(order[:count], pods) or best
-    nodes = set(state.capacity.nodes_of(best.grants))
-    needed = [holder for holder in order[:count] if foreign.node_of(holder) in nodes]
-    for spared in needed[-2::-1][:TRIALS]:  # The bisection has shown that the last is needed.
-        if other := without(fewer := [holder for holder in needed if holder != spared], pods):
-            best, needed = other, fewer
-    return best
+    # Among victims of equal cost, the gang's preferences decide.
+    with_equals = bisect.bisect(order, costs[order[count - 1]], key=costs.__getitem__)
+    choices = (needed_of(order[:end]) for end in dict.fromkeys((with_equals, count)))
+    return frozenset(min(choices, key=lambda some: [costs[holder] for holder in some][::-1])) | foreign.ending
 
 
-def _cheapest_first(state: state_views.StateView, gang: gangs.Gang, able: dict[str, int]) -> list[str]:
-    """Sort victims by priority, then by how many pods and GPUs their node loses for one more pod of the gang."""
+def _cheapest_first(state: StateView, gang: gangs.Gang, able: dict[str, int]) -> dict[str, tuple[int, int, int]]:
+    """Sort victims by their cost: their priority, then how many pods and GPUs their node loses for one more pod of the gang."""
     need, free = max(1, _pod_gpus(gang)), state.capacity.open_soon(gang)
-    keys: dict[str, tuple[int, tuple[int, int, str], int, str]] = {}
+    keys: dict[str, tuple[int, int, int, str, int, str]] = {}
     for node in set(map(state.foreign.node_of, able)):
         sizes = {
             holder: pod.wanted.mask.bit_count() for holder, pod in state.foreign.running_on(node) if holder in able
@@ -130,11 +134,11 @@ def _cheapest_first(state: state_views.StateView, gang: gangs.Gang, able: dict[s
         lacking = need - int(free.free_mask[free.topology.row[node]]).bit_count() % need
         largest = max(1, *sizes.values())
         cost = math.ceil(lacking / largest), largest, node
-        keys |= {holder: (able[holder], cost, -gpus, holder) for holder, gpus in sizes.items()}
-    return sorted(keys, key=keys.__getitem__)
+        keys |= {holder: (able[holder], *cost, -gpus, holder) for holder, gpus in sizes.items()}
+    return {key[-1]: key[:3] for key in sorted(keys.values())}
 
 
-def in_the_way(state: state_views.StateView, gang: gangs.Gang, nodes: Iterable[str]) -> set[str]:
+def in_the_way(state: StateView, gang: gangs.Gang, nodes: Iterable[str]) -> set[str]:
     """Return the possible victims on those nodes of a placed gang where kube-scheduler has to preempt for it."""
     full = set(filter(state.foreign.lacks_devices, nodes))
     return {holder for holder in candidates(state, gang) if state.foreign.node_of(holder) in full} if full else set()

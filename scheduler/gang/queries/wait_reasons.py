@@ -6,7 +6,7 @@ from dataclasses import replace
 from scheduler.gang import state_views
 from scheduler.gang.parts import queues
 from scheduler.gang.parts.reserved_capacity import Purpose
-from scheduler.gang.queries import exclusions, placing
+from scheduler.gang.queries import demands, exclusions, placing
 from scheduler.model import causes, gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.snapshot import node_masks
@@ -99,7 +99,7 @@ def _refusal_now(
     state: state_views.StateView, entry: queues.Waiting, before: reasons.Rejection
 ) -> reasons.Rejection | None:
     """Try again to place a gang that was rejected before; return the current rejection, or None if it would fit."""
-    answer = placing.place(state, entry)
+    answer = placing.place(state, demands.of_waiting(entry))
     if isinstance(answer, reasons.Rejection):
         return answer
     # It fits now, so it only waits for its turn or for a faster placement.

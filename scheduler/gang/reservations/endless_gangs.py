@@ -8,9 +8,9 @@ from functools import cached_property
 
 from scheduler.gang import state_views
 from scheduler.gang.constraints import followed_gangs, one_model
-from scheduler.gang.parts import deadlines, holdings, queues, run_limits
+from scheduler.gang.parts import holdings, queues, run_limits
 from scheduler.gang.parts.reserved_capacity import Purpose
-from scheduler.gang.preemption import eviction_contexts, rights
+from scheduler.gang.preemption import eviction_contexts, rights, standings
 from scheduler.gang.preemption.rights import Ground
 from scheduler.gang.queries import exclusions, gang_times, resumable_gangs, unplanned_victims
 from scheduler.gang.reservations import node_choice
@@ -33,22 +33,9 @@ def first_active(state: state_views.StateView, shape: queues.Shape) -> queues.Wa
     return next((each for _, _, each in sorted(shape.heap) if not (each.gone or was_idle(state, each.gang))), None)
 
 
-def one_model_until(state: state_views.StateView, entry: queues.Waiting) -> float:
-    """Return until when a gang may wait for one GPU model: for a few times its run time, so that no notebook strands it.
-
-    Without a run time its size decides, but not for an owner, which other tenants' jobs must not keep from its quota.
-    """
-    gang = entry.gang
-    if not one_model.is_required(state.config, state.scoring.topology, gang):
-        return math.inf
-    if (own_s := state.runs.own_s(gang)) or state.ledger.entitled(gang):
-        return deadlines.priority_deadline(entry.since, gang, state.config, own_s)
-    return min(deadlines.deadline(entry.since, gang, None, state.config), entry.since + deadlines.equivalent_s(gang))
-
-
 def outlasting(state: state_views.StateView, entry: queues.Waiting) -> frozenset[str]:
     """Return the running gangs that will still be there when a gang stops waiting for one GPU model."""
-    return EndlessGangs(state, until=one_model_until(state, entry)).staying(entry.gang)
+    return EndlessGangs(state, until=one_model.waits_until(state, entry)).staying(entry.gang)
 
 
 @dataclass(eq=False)
@@ -154,7 +141,7 @@ class EndlessGangs:
         grounds = {Ground.TIME_LIMIT}
         if state.config.preempt:
             grounds |= {Ground.PLACEHOLDER, Ground.PRIORITY}
-            if rights.Rights(gang, state.eviction_context(state.now)).is_covered:
+            if standings.Standing(gang, state.eviction_context(state.now)).is_covered:
                 grounds |= {Ground.RECLAIM, Ground.SHORTAGE}
         later = rights.Rights(gang, self._lasting, state.config.shrink).every()
         yield from (each.gang.name for each, right in later if right.ground in grounds and not right.keeps)

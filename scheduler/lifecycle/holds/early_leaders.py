@@ -10,12 +10,12 @@ from dataclasses import replace
 import numpy as np
 
 from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.queries import placing
 from scheduler.lifecycle import patience, scale_ups
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.capacity import node_demand
 from scheduler.model import fabrics, gangs
-from scheduler.placement import engine
 from scheduler.workloads import identities
 from scheduler.workloads.holds import Verdict
 from scheduler.workloads.observed_gangs import ObservedGang
@@ -51,7 +51,7 @@ def _early_request(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: floa
     alone = replace(asked, roles=tuple(replace(role, followers=None) for role in asked.roles), preempts=False)
     alone = gangs.closed_to(alone, () if counts_on_growth else _small_domains(ctx, asked))
     unreserved = gangs.closed_to(alone, _reserved_for_others(ctx, asked))
-    if not engine.fits(machine.snapshot, unreserved, machine.scoring, machine.tiers):
+    if not placing.fits(machine, machine.snapshot, unreserved):
         return None
     usable = sum(node_demand.capacity(machine, role.request)[1] for role in asked.roles)
     rivals = (ctx.holding(other) for other in ctx.registry.gangs.values() if _lacks_followers(ctx, other))

@@ -9,6 +9,7 @@ from collections import Counter
 from dataclasses import replace
 
 from scheduler.gang.preemption import candidates
+from scheduler.gang.queries import placing
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.gang_registry import GroupOrder
@@ -116,9 +117,7 @@ def _takes_in_vain(ctx: Context, workload: ObservedGang, others: list[pods.Pod],
     own, machine = workload.gang, ctx.machine
     if own is None or own.name in machine.held or not _is_behind(ctx, workload, others):
         return False
-    if not (
-        machine.ledger.allows(own) and engine.fits(machine.capacity.open_to(own), own, machine.scoring, machine.tiers)
-    ):
+    if not (machine.ledger.allows(own) and placing.has_capacity(machine, machine.capacity.open_to(own), own)):
         return False  # let it queue, so that its status reports what it lacks
     waiting = [pod for pod in others if not _has_capacity(ctx, pod)]
     return _lacks_capacity(ctx, own, waiting, lacks, _victims(ctx, own, waiting, now))
@@ -150,7 +149,7 @@ def _lacks_capacity(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], lack
     whole = _sum(own, [*(role.request for _, role, _ in own.ranks()), *asked[:needed]])
     available = machine.capacity.open_to(whole).copy()
     bulk.release_all(available, [grant for key in sorted(victims) for grant in machine.held[key].placement.grants])
-    return not engine.fits(available, whole, machine.scoring, machine.tiers)
+    return not placing.has_capacity(machine, available, whole)
 
 
 def _yields(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: list[pods.Pod], now: float) -> bool:

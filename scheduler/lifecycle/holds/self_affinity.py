@@ -10,11 +10,9 @@ from scheduler.cluster import caches
 from scheduler.gang import effects
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.gang.queries import placing, refilling
+from scheduler.gang.ways import repairs
 from scheduler.lifecycle import actions, patience
-from scheduler.lifecycle.actions import (
-    Step,
-    WakeAt,
-)
+from scheduler.lifecycle.actions import Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.capacity import peer_volumes
@@ -22,7 +20,7 @@ from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.model import causes, gangs, names, node_constraints, reasons, requests
 from scheduler.node_rules import assigned_domains, dynamic_resources, inter_pod_affinity
 from scheduler.objects import pods
-from scheduler.placement import engine, placements
+from scheduler.placement import placements
 from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import snapshots
 from scheduler.workloads import identities
@@ -69,9 +67,7 @@ def restart_if_tied(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if refusal is not None and refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
         return
     stays = gang.stays(gang.uids)
-    if refilling.fits_without(
-        machine, inter_pod_affinity.without_affinity(asked), stays, [other.key for other in tying]
-    ):
+    if repairs.fits_without(machine, inter_pod_affinity.without_affinity(asked), stays, [other.key for other in tying]):
         for other in tying:
             yield actions.request_eviction(other, effects.Eviction.MEMBER_LOST)
 
@@ -291,7 +287,7 @@ def _with_most_capacity(
         )
 
     def fit(some: list[requests.PodRequest], tie: Tie) -> bool:
-        return engine.fits(available, beside(some, tie), machine.scoring, machine.tiers)
+        return placing.has_capacity(machine, available, beside(some, tie))
 
     wanted = list(_requests(ctx, pod, first.request, peers))
 
@@ -325,6 +321,6 @@ def _with_most_capacity(
         if most < least:
             break
         best = with_most(tie, least) or best
-    answer = engine.place(available, best, machine.scoring, machine.tiers) if best else None
+    answer = refilling.fill(machine, available, best, {}) if best else None
     rows = answer.nodes[: best.roles[0].count] if best and isinstance(answer, placements.Placement) else ()
     return tuple(sorted({fleet.nodes[row].name for row in rows}))

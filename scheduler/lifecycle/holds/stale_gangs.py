@@ -9,12 +9,9 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.cluster import caches, gaps
 from scheduler.gang import effects
-from scheduler.gang.queries import refilling
+from scheduler.gang.ways import repairs
 from scheduler.lifecycle import actions, patience
-from scheduler.lifecycle.actions import (
-    Step,
-    WakeAt,
-)
+from scheduler.lifecycle.actions import Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.capacity import wanted_capacity
@@ -135,7 +132,7 @@ def hold_in_place_if_restart_is_futile(
     if yields_soon(ctx, gang, workload) or budgets_against_restart(ctx, gang, workload):
         return Verdict(replace(workload, gang=replace(asked, waits_in_place=True)))
     anew = _made_anew(workload, asked, ctx.cache)
-    if anew is None or refilling.fits_without(ctx.machine, inter_pod_affinity.without_affinity(anew), (), (gang.key,)):
+    if anew is None or repairs.fits_without(ctx.machine, inter_pod_affinity.without_affinity(anew), (), (gang.key,)):
         return None
     return Verdict(replace(workload, gang=replace(asked, restart_is_futile=True)))
 

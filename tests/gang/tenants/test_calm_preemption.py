@@ -8,7 +8,6 @@ import pytest
 
 from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.gang.handlers import withdrawn_starts
-from scheduler.gang.passes import victims
 from scheduler.model import reasons
 from tests.gang import time_model
 from tests.gang.tenants.teams import quota, tenant
@@ -72,7 +71,6 @@ def test_a_preemptor_that_is_placed_again_spares_the_victims_of_a_withdrawn_star
     def evicted():
         return [{each.gang.name for each in decided if isinstance(each, effects.Evict)} for *_, decided in history(50)]
 
-    monkeypatch.setattr(victims.Preemptor, "_is_contested", lambda *_: True)
     sparing = evicted()
     monkeypatch.setattr(withdrawn_starts, "spare", lambda *_: None)
     differences = [(few, every) for few, every in zip(sparing, evicted(), strict=True) if few != every]

@@ -7,8 +7,9 @@ import pytest
 from scheduler.forecast import futures
 from scheduler.gang import effects, events, queue_config, tenant_specs
 from scheduler.gang.diagnosis import diagnoses
-from scheduler.gang.passes import scheduling_pass, victims
+from scheduler.gang.passes import scheduling_pass
 from scheduler.gang.queries import summaries
+from scheduler.gang.ways import victims
 from scheduler.messages import refusal_messages, tenant_messages
 from scheduler.record import journals, ledger, logs, replays
 from tests.gang.tenants.teams import B200, L40S, Teams, cluster, quota, tenant
@@ -193,10 +194,8 @@ def test_a_new_tree_preempts_in_steps(monkeypatch):
     assert evicted == [2, 4, 5] and teams.usage() == {"a": 4, "b": 20}
 
 
-@pytest.mark.parametrize("contested", [False, True])
-def test_a_gang_whose_notice_ends_after_the_last_preemptor_of_a_pass_starts(monkeypatch, contested):
+def test_a_gang_whose_notice_ends_after_the_last_preemptor_of_a_pass_starts(monkeypatch):
     monkeypatch.setattr(scheduling_pass, "PREEMPTORS", 1)
-    monkeypatch.setattr(victims.Preemptor, "_is_contested", lambda *_: contested)
     teams = Teams.of(tenant("a"), preempt=True, nodes=(1, 1))
     teams.submit("a", notice_s=60.0, models=(L40S,))
     other = teams.submit("a", priority=2, models=(B200,))
@@ -245,7 +244,7 @@ def test_a_forecast_in_another_process_follows_the_shares():
 
 def test_tenants_at_their_share_search_for_no_victims(monkeypatch):
     teams = Teams.of(*(tenant(f"t{number}") for number in range(40)), nodes=(6, 0), preempt=True)
-    monkeypatch.setattr(victims, "Preemptor", None)
+    monkeypatch.setattr(victims, "VictimSearch", None)
     for number in range(40):
         teams.submit(f"t{number}")
     teams.finish("t0-1")

@@ -1,6 +1,7 @@
 """Passes with shortcuts have the same effects as passes that visit every gang and search for its victims."""
 
 import contextlib
+import enum
 import heapq
 import os
 from collections import Counter
@@ -10,19 +11,17 @@ from unittest import mock
 import pytest
 
 from benchmarks.busy import clusters
-from scheduler.gang import effects, queue_config, tenant_specs
-from scheduler.gang.passes import queue_walks, scheduling_pass, victims
-from scheduler.gang.preemption import candidates
+from scheduler.gang import effects, events, queue_config, tenant_specs
+from scheduler.gang.passes import pass_reservations
+from scheduler.gang.preemption import candidates, rights
 from scheduler.gang.queries import gang_times, queue_order
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.placement.evictions import pod_counts, victim_search
+from tests.gang.tenants import teams
+from tests.support import small_core
 
 SIZE = clusters.Size(nodes=14, departments=2, teams=3, waiting=24)
 SEEDS = [int(each) for each in os.environ.get("MUSTER_SEEDS", "1").split()]
-
-
-def every_gang(walk):
-    return queue_order.in_turn(walk.state, walk.state.queue.in_order())
 
 
 def every_late_gang(state, now, shapes):
@@ -36,18 +35,9 @@ def every_late_gang(state, now, shapes):
 
 @contextlib.contextmanager
 def without_shortcuts():
-    is_hopeless = scheduling_pass.SchedulingPass._is_hopeless
     with (
-        mock.patch.object(queue_walks.Walk, "__iter__", every_gang),
+        mock.patch.object(rights, "BOUNDED", set()),  # As after adding a ground for preemption.
         mock.patch.object(reserved_nodes, "_in_turn", every_late_gang),
-        # During a notice this is also a rule: only a gang that may have victims shares those of others.
-        mock.patch.object(
-            scheduling_pass.SchedulingPass,
-            "_is_hopeless",
-            lambda self, entry: bool(self.state.notices.postponed) and is_hopeless(self, entry),
-        ),
-        mock.patch.object(victims.Preemptor, "question", side_effect=object),
-        mock.patch.object(candidates, "may_suffice_fairly", return_value=True),
         mock.patch.object(victim_search.LeastBurden, "reaches", return_value=False),
         mock.patch.object(pod_counts, "need", return_value=None),
         mock.patch.object(gang_times, "MANY", 10**6),
@@ -92,8 +82,14 @@ CASES = {
     "lending limits": (clusters.Cluster, with_quotas(lending_limit=tenant_specs.Amount(6))),
     "quotas by model": (clusters.Cluster, with_quotas(model="H100-SXM5-80GB")),
     "skip": (clusters.Cluster, {"mode": "skip", "patience_s": 3600.0, "shrink": False, "awaits_pods": False}),
+    "no preemption": (Resumable, {"preempt": False, "awaits_pods": False, "patience_s": 3600.0}),
+    "no tenants": (Varied, {"tenants": ()}),
     "quota file": (Varied, {"tenants": (), "quotas": tuple(queue_config.Quota(f"team-{n}", 18, 8) for n in range(6))}),
 }
+
+
+def decisions(every):
+    return [each for each in every if not isinstance(each, effects.Wait)]
 
 
 def compare(case, seed, count):
@@ -105,11 +101,13 @@ def compare(case, seed, count):
             expected = cluster.machine.copy().handle(event, now)
         with mock.patch.object(gang_times, "MANY", 1):
             decided = cluster.machine.handle(event, now)
-        assert decided == expected, event
+        # Without preemption, only the first of identical gangs reports anew why it waits.
+        compared = list if cluster.machine.config.preempt else decisions
+        assert compared(decided) == compared(expected), event
         cluster.follow(decided)
         seen.update(map(type, decided))
     cluster.machine.check_invariants()
-    assert seen[effects.Start] and seen[effects.Evict] and seen[effects.Wait], seen
+    assert seen[effects.Start] and (seen[effects.Evict] or case == "no preemption") and seen[effects.Wait], seen
 
 
 @pytest.mark.slow
@@ -129,11 +127,27 @@ def test_shortcuts_change_no_effect_with_any_settings(case, seed):
 @pytest.mark.regression
 def test_a_pass_visits_few_gangs_of_a_long_queue():
     cluster, visits = clusters.Cluster(replace(SIZE, waiting=600)), []
-    held_back = scheduling_pass.SchedulingPass._held_back
+    held_back = pass_reservations.PassReservations.hold_back
     for _ in range(20):
         with mock.patch.object(
-            scheduling_pass.SchedulingPass, "_held_back", autospec=True, side_effect=held_back
+            pass_reservations.PassReservations, "hold_back", autospec=True, side_effect=held_back
         ) as spy:
             cluster.step()
         visits += [spy.call_count] if spy.called else []
     assert sorted(visits)[len(visits) // 2] < 100, visits
+
+
+def test_a_new_ground_for_preemption_needs_no_change_to_a_shortcut(monkeypatch):
+    grounds = enum.Enum("Ground", [*rights.Ground.__members__, "WHIM"])
+    site = teams.Teams.of(teams.tenant("a", teams.quota(24)), preempt=True)
+    victim = site.submit("a", 6)
+
+    def victim_sets(gang, holders, **_):
+        able = (each.gang for each, _ in rights.Rights(gang, holders).every())
+        yield effects.Eviction.PREEMPTED, [holders.running(each, replace(each, priority=-1)) for each in able]
+
+    monkeypatch.setattr(rights, "Ground", grounds)
+    monkeypatch.setattr(rights.Rights, "over", lambda _, each: each.gang.name == victim and rights.Right(grounds.WHIM))
+    monkeypatch.setattr(candidates, "victim_sets", victim_sets)
+    decided = site.machine.handle(events.GangSubmitted(small_core.gang("equal", 1, tenant="a")), site.now + 1)
+    assert [each.gang.name for each in decisions(decided)] == [victim, "equal"]

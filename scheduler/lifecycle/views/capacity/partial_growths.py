@@ -7,13 +7,13 @@ idle. A gang with no pods left starts like a new gang.
 from collections.abc import Iterator
 
 from scheduler.gang import decision_machine
-from scheduler.gang.queries import exclusions, growing_gangs, placing, refilling
+from scheduler.gang.queries import demands, exclusions
+from scheduler.gang.queries.demands import Demand
+from scheduler.gang.ways import repairs
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import running_parts
 from scheduler.model import gangs
-from scheduler.placement import placements
 from scheduler.placement.feasibility import refusals
-from scheduler.snapshot import bulk
 from scheduler.workloads import observed_gangs, operators, roles
 
 Members = tuple[observed_gangs.Member, ...]
@@ -59,16 +59,16 @@ def contested(
     most = seen.gang.minimum if modest else len(seen.members)
     choices = [] if _is_grouped(seen) else list(_choices(seen, had, least))
 
-    def growth(part: observed_gangs.ObservedGang) -> growing_gangs.Growth:
+    def growth(part: observed_gangs.ObservedGang) -> Demand:
         assert part.gang is not None
-        return growing_gangs.Growth(machine, part.gang, gang.stays(tuple(member.pod.uid for member in part.members)))
+        return demands.of_running(machine, part.gang, gang.stays(tuple(member.pod.uid for member in part.members)))
 
     def clears(part: observed_gangs.ObservedGang) -> bool:
-        return len(part.members) <= most and (growth(part).fits_over_unplanned() or bool(growth(part).leaving(now)))
+        return len(part.members) <= most and repairs.by_preemption(machine, growth(part)) is not None
 
     for sizes in choices or [[seen.members]]:
         *larger, smallest = (running_parts.some(seen, members) if choices else seen for members in sizes)
-        if not growth(smallest).is_possible_soon() and clears(smallest):
+        if not repairs.is_possible_soon(machine, growth(smallest)) and clears(smallest):
             return next((part for part in larger if clears(part)), smallest)
     return None
 
@@ -100,16 +100,12 @@ def _fits(
     machine: decision_machine.MachineView, gang: tracked_gangs.TrackedGang, part: observed_gangs.ObservedGang
 ) -> bool:
     """Return whether `part` fits the free capacity and the tenant's quota while its running pods stay in place."""
-    held, asked = machine.held[gang.key].placement.grants, part.gang
+    asked = part.gang
     assert asked is not None
     if exclusions.beyond_quota(machine, asked) is not None:
         return False
     stays = gang.stays(tuple(member.pod.uid for member in part.members))
-    kept = {rank: held[old] for rank, old in enumerate(stays) if 0 <= old < len(held)}
-    available = machine.capacity.open_to(asked).copy()
-    bulk.release_all(available, [grant for old, grant in enumerate(held) if old not in stays])
-    answer = refilling.fill(machine, available, placing.restricted_request(machine, asked), kept)
-    return isinstance(answer, placements.Placement)
+    return repairs.fits(machine, demands.of_running(machine, asked, stays))
 
 
 def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int) -> Iterator[list[Members]]:

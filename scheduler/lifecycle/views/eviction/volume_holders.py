@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from scheduler.cluster import fleet, subscriptions
 from scheduler.gang import decision_machine
 from scheduler.gang.preemption import candidates
-from scheduler.gang.queries import refilling
+from scheduler.gang.ways import repairs
 from scheduler.lifecycle import gang_registry, tracked_gangs
 from scheduler.lifecycle.views import gang_views, workload_priorities
 from scheduler.objects import volumes
@@ -90,7 +90,7 @@ class VolumeHolders:
         sets = candidates.victim_sets(seen.gang, machine.eviction_context(now))
         if not leaving <= {victim.gang.name for _, weaker in sets for victim in weaker}:
             return False
-        return refilling.fits_without(machine, seen.gang, (), sorted({*leaving, gang.key}))
+        return repairs.fits_without(machine, seen.gang, (), sorted({*leaving, gang.key}))
 
     def _as_if_gone(
         self, gang: tracked_gangs.TrackedGang, holders: Collection[str]

@@ -5,15 +5,13 @@ Such a gang may not preempt yet. Whatever started on those nodes meanwhile would
 
 import heapq
 import math
-from collections.abc import Collection
 
 from scheduler.gang import machine_state
 from scheduler.gang.parts import queues
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
-from scheduler.gang.preemption import eviction_offers
-from scheduler.gang.queries import placing
-from scheduler.model import gangs
-from scheduler.placement import placements
+from scheduler.gang.queries import demands
+from scheduler.gang.ways import free_capacity, preemptions, victims
+from scheduler.gang.ways.proposals import Proposal, Way
 
 SEARCHES = 4
 """For how many such gangs nodes are reserved at a time. Each costs a search for victims."""
@@ -26,8 +24,8 @@ def update(state: machine_state.MachineState) -> None:
     before = state.reservations.of(Purpose.ABSENT)
     state.reservations.reset(Purpose.ABSENT)
     for entry in _contested(state) if state.snapshot.free_gpus and state.queue.waiting else ():
-        if placement := _on_return(state, entry):
-            behind_equals, nodes = (-entry.gang.priority, math.inf, 1 << 63), state.capacity.nodes_of(placement.grants)
+        if proposal := _on_return(state, entry):
+            behind_equals, nodes = (-entry.gang.priority, math.inf, 1 << 63), state.capacity.nodes_of(proposal.needed)
             state.reservations.add(Reservation(Purpose.ABSENT, entry.gang, behind_equals, frozenset(nodes)))
     if before and before != state.reservations.of(Purpose.ABSENT):
         state.queue.unblock(state.snapshot.free_gpus)
@@ -39,14 +37,9 @@ def _contested(state: machine_state.MachineState) -> list[queues.Waiting]:
     return heapq.nsmallest(SEARCHES, able, key=lambda each: each.key)
 
 
-def _on_return(state: machine_state.MachineState, entry: queues.Waiting) -> placements.Placement | None:
-    def asked(gone: Collection[str]) -> gangs.Gang:
-        return placing.restricted_request(state, entry.gang, entry.key, gone=gone)
-
-    state.capacity.assumed.end()
-    if state.ledger.allows(entry.gang) and isinstance(free := placing.place(state, entry), placements.Placement):
+def _on_return(state: machine_state.MachineState, entry: queues.Waiting) -> Proposal | None:
+    demand = demands.of_waiting(entry)
+    if state.ledger.allows(entry.gang) and (free := free_capacity.propose(state, Way.START, demand)):
         return free
-    gang, context = asked(()), state.eviction_context(state.now, entry.gang)
-    search = placing.search_for(state, gang)
-    offer = eviction_offers.find_offer(search, gang, context, "preempt", asked, state.config.shrink)
-    return offer.placement if offer else None
+    search = victims.VictimSearch(state, demand)
+    return preemptions.of_terminating_pods(search) if search.fits_soon else search.propose()

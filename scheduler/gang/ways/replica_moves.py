@@ -1,4 +1,4 @@
-"""Moves the replicas of services out of the way of a gang that its tenant's quota covers.
+"""Proposes to move the replicas of services out of the way of a gang that its tenant's quota covers.
 
 A plan has all the moves that the gang needs, beside the preemptions that it has a right to. Only one replica of each
 service is moved at once. When these services have recovered, the rest is planned anew.
@@ -7,58 +7,50 @@ service is moved at once. When these services have recovered, the rest is planne
 import functools
 import itertools
 from collections.abc import Sequence
+from dataclasses import replace
 
-from scheduler.gang import effects, machine_state
-from scheduler.gang.constraints import pool_replicas, separate_roles
-from scheduler.gang.handlers import notice_periods
+from scheduler.gang.constraints import pool_replicas
 from scheduler.gang.parts import holdings, queues
-from scheduler.gang.passes import moves, victims
-from scheduler.gang.preemption import eviction_search, move_search, partial_victims, rights
-from scheduler.gang.queries import competing_pods, exclusions
+from scheduler.gang.preemption import move_search, rights
+from scheduler.gang.queries import demands, exclusions
+from scheduler.gang.state_views import StateView
+from scheduler.gang.ways import drafts, moves, victims
+from scheduler.gang.ways.proposals import Proposal, Way
 from scheduler.model import gangs, requests
 from scheduler.placement.evictions import defragmentation, victim_search
 from scheduler.placement.feasibility import node_capacity
-from scheduler.snapshot import snapshots
+from scheduler.snapshot import bulk, snapshots
 
+Held = Sequence[holdings.Holding]
 Moves = Sequence[defragmentation.Move]
 
 ATTEMPTS = 4
 """The maximum number of searches for one plan. Each leaves out a replica for which the last one found no node."""
 
 
-def are_possible(state: machine_state.MachineState, tenant: str, milli: int) -> bool:
+def are_possible(state: StateView, tenant: str, milli: int) -> bool:
     """Return False if no gang of a tenant that needs at least `milli` of quota can move replicas now."""
     return bool(state.disruptions.movable) and state.config.preempt and state.ledger.may_be_entitled(tenant, milli)
 
 
-def move(mover: moves.Mover, preemptor: victims.Preemptor) -> bool:
-    """Make the next moves for a gang that preemption alone cannot start; return whether any has begun or has notice."""
-    state, entry, gang = mover.state, preemptor.entry, preemptor.entry.gang
-    if not are_possible(state, gang.tenant, entry.shape.least_milli) or _awaits_services(mover, entry):
-        return False
-    if (plan := _search(mover, preemptor)) is None:
-        return False
+def propose(mover: moves.Mover, entry: queues.Waiting, preemptor: victims.VictimSearch) -> Proposal | None:
+    """Propose the next moves for a gang that preemption alone cannot start."""
+    state = mover.state
+    if not are_possible(state, entry.gang.tenant, entry.shape.least_milli) or _awaits_services(mover, entry):
+        return None
+    if (plan := _search(mover, entry, preemptor)) is None:
+        return None
     step: dict[gangs.ServiceName, defragmentation.Move] = {}
     for each in plan.moves:
         together = *step.values(), each
         exceeds_budget = step and preemptor.holders.shared.excess(other.running.gang.name for other in together)
-        if not exceeds_budget and eviction_search.is_free(state.snapshot, _targets(together)):
+        if not exceeds_budget and bulk.are_free(state.snapshot, _targets(together)):
             step.setdefault(_service(each.running.gang), each)
     if not (chosen := [*step.values()]):
-        return False
-    leaving, needed = [each.running for each in chosen], [*plan.placement.grants, *_targets(chosen)]
+        return None
     entry.replicas_sought = None
-    if notice_periods.postpone(state, gang, effects.Eviction.MOVED, leaving, needed):
-        return True
-    moves.carry_out(state, entry, chosen)
-    for service in step:
-        state.disruptions.set_movable(service, ())
-    entry.moved_services = tuple(step)
-    entry.planned_moves = tuple(each.running.gang.name for each in plan.moves if each not in chosen)
-    state.queue.unblock(state.snapshot.free_gpus)
-    if preemptor.holders.held_back or not preemptor.try_start(entry, [each.gang.name for each in leaving]):
-        mover.again_at = min(mover.again_at, state.now + partial_victims.SETTLED_S)
-    return True
+    later = tuple(each.running.gang.name for each in plan.moves if each not in chosen)
+    return replace(plan, victims=(), moves=chosen, later_moves=later if later or plan.victims else None)
 
 
 def _awaits_services(mover: moves.Mover, entry: queues.Waiting) -> bool:
@@ -72,36 +64,37 @@ def _awaits_services(mover: moves.Mover, entry: queues.Waiting) -> bool:
     return False
 
 
-def _intact(state: machine_state.MachineState, service: gangs.ServiceName) -> list[str]:
+def _intact(state: StateView, service: gangs.ServiceName) -> list[str]:
     """Return the replicas of a movable service, or none if one of them has been disrupted since it was checked."""
     names, held = [*state.disruptions.movable.get(service, ())], state.held
     runs = all(name in held and held[name].since < state.now and not held[name].ending for name in names)
     return names if runs and state.notices.victims().keys().isdisjoint(names) else []
 
 
-def _search(mover: moves.Mover, preemptor: victims.Preemptor) -> defragmentation.Defragmentation | None:
+def _search(mover: moves.Mover, entry: queues.Waiting, preemptor: victims.VictimSearch) -> Proposal | None:
     """Return a plan, preferably the rest of the last one, and one without preemption.
 
     A failed search is repeated only after a change and a pause.
     """
-    state, entry = mover.state, preemptor.entry
+    state = mover.state
     has_notice = entry.gang.name in state.notices.earlier  # Skipping this search would withdraw it.
     rests = entry.replicas_sought and state.now < entry.replicas_sought_at + move_search.SEARCH_REST_S
     if (rests or mover.searches >= move_search.SEARCHES) and not has_notice:
         mover.again_at = min(mover.again_at, state.now + move_search.SEARCH_REST_S)
         return None
     own = rights.Rights(entry.gang, preemptor.holders)
-    if not (own.is_covered and (able := _candidates(mover, own))):
+    if not (own.standing.is_covered and (able := _candidates(mover, own))):
         return None
     weaker = [each for each, right in own.every() if not (right.keeps or each in able)]
     names = [each.gang.name for each in (*able, *weaker)]
-    question = state.snapshot.version, preemptor.gang, names, state.disruptions.competitors
+    question = state.snapshot.version, preemptor.request, names, state.disruptions.competitors
     if question == entry.replicas_sought and not has_notice:
         return None
     entry.replicas_sought, entry.replicas_sought_at = question, state.now
     planned = [each for each in able if each.gang.name in entry.planned_moves]
-    ways = itertools.product(filter(None, (planned, able)), [[], weaker] if weaker else [[]])
-    plans = (moves.cheapest(state, preemptor.gang, functools.partial(_plan, preemptor, *way)) for way in ways)
+    choices = itertools.product(filter(None, (planned, able)), [[], weaker] if weaker else [[]])
+    searches = (functools.partial(_plan, state, entry, *each) for each in choices)
+    plans = (moves.cheapest(drafts.on_accepted_models(state, preemptor.request, each)) for each in searches)
     plan = next(filter(None, plans), None)
     mover.searches += plan is None
     return plan
@@ -118,16 +111,12 @@ def _candidates(mover: moves.Mover, own: rights.Rights) -> list[holdings.Holding
     return [each for each, time in times.items() if time <= state.now]
 
 
-def _plan(
-    preemptor: victims.Preemptor, able: Sequence[holdings.Holding], gone: Sequence[holdings.Holding], gang: gangs.Gang
-) -> defragmentation.Defragmentation | None:
+def _plan(state: StateView, entry: queues.Waiting, able: Held, gone: Held, gang: gangs.Gang) -> drafts.Result:
     """Plan the moves with which a gang fits once it has preempted `gone`. No replacement counts on their nodes."""
-    state, entry = preemptor.state, preemptor.entry
-    freed, ledger = [grant for each in gone for grant in each.placement.grants], state.ledger.trial()
-    for each in gone:
-        ledger.charge(each.counted(), -1)
-    free = state.capacity.open_soon(gang, freed)
-    if free.free_gpus < entry.shape.whole_gpus or not ledger.allows(entry.gang):
+    holders, demand = state.eviction_context(state.now), demands.of_waiting(entry)
+    preempted = [holders.running(each.gang) for each in gone]
+    free = state.capacity.open_soon(gang, freed := victim_search.grants_of(preempted))
+    if free.free_gpus < entry.shape.whole_gpus or not holders.ledger_without(preempted).allows(entry.gang):
         return None
     closed = exclusions.closed_to_moves(state, entry).union(state.capacity.nodes_of(freed), state.faults.signals)
     among = [running for each in able if (running := _describe(state, each, free, closed))]
@@ -139,19 +128,27 @@ def _plan(
 
     for _ in range(ATTEMPTS):
         tried.clear()
-        plan = move_search.find_moves(state.search.on(free), gang, preemptor.holders, among, restrict)
+        plan = move_search.find_moves(state.search.on(free), gang, holders, among, restrict)
         if plan or not tried:
             break
         among = [each for each in among if each.gang.name != tried[-1]]
-    if plan is None or not exclusions.allow_moves(state, entry, plan.moves):
+    if plan is None:
         return None
-    if competing_pods.prevent_moves(state, gang, plan, freed):
-        return None
-    return None if separate_roles.is_broken(free.topology, gang, plan.placement, state.held) else plan
+    draft = Proposal(Way.REPLICA_MOVE, demand, gang, plan.placement, frozenset(state.foreign.ending), preempted)
+    return drafts.finish(
+        state, replace(draft, moves=[_clear_of_others(state, each, plan.moves) for each in plan.moves])
+    )
+
+
+def _clear_of_others(state: StateView, move: defragmentation.Move, every: Moves) -> defragmentation.Move:
+    """Keep a replica's preferences from taking it to a node that the other moves leave or need, maybe much later."""
+    nodes_of, own = state.capacity.nodes_of, move.placement
+    used = {node for each in every for node in nodes_of((*each.running.grants, *each.placement.grants))}
+    return replace(move, placement=replace(own, gang=gangs.closed_to(own.gang, used.difference(nodes_of(own.grants)))))
 
 
 def _describe(
-    state: machine_state.MachineState, holding: holdings.Holding, free: snapshots.Snapshot, closed: frozenset[str]
+    state: StateView, holding: holdings.Holding, free: snapshots.Snapshot, closed: frozenset[str]
 ) -> victim_search.Running | None:
     """Describe a replica for the search, or return None if no other node has capacity for it."""
     grants, rows = holding.placement.grants, list(holding.placement.nodes)
@@ -164,7 +161,7 @@ def _describe(
     return victim_search.Running(running.gang, grants, running.price * max(1, used))
 
 
-def _keeping_redundancy(state: machine_state.MachineState, gang: gangs.Gang, earlier: Moves) -> gangs.Gang:
+def _keeping_redundancy(state: StateView, gang: gangs.Gang, earlier: Moves) -> gangs.Gang:
     """Exclude the domains in which a replica would make its service less redundant, after some `earlier` moves."""
     assert gang.replica is not None
     moved = {each.running.gang.name: each.placement for each in earlier}
@@ -174,7 +171,7 @@ def _keeping_redundancy(state: machine_state.MachineState, gang: gangs.Gang, ear
     return gangs.closed_to(gang, pool_replicas.less_redundant(tree, nodes, siblings))
 
 
-def _fits(state: machine_state.MachineState, pod: requests.PodRequest) -> bool:
+def _fits(state: StateView, pod: requests.PodRequest) -> bool:
     return bool(node_capacity.pods_at_most(state.snapshot, pod, state.scoring.demand).any())
 
 

@@ -1,40 +1,40 @@
-"""Moves running gangs so that a waiting one fits: resumable gangs always, and others with `QueueConfig.defragment`."""
+"""Proposes to move running gangs so that a waiting one fits: resumable ones, or any with `QueueConfig.defragment`."""
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.gang import effects, machine_state
-from scheduler.gang.constraints import separate_roles
-from scheduler.gang.handlers import gang_starts, notice_periods
 from scheduler.gang.parts import holdings, queues
-from scheduler.gang.passes import better_placements
-from scheduler.gang.preemption import eviction_search, move_search, rights
-from scheduler.gang.queries import competing_pods, exclusions, placing, resumable_gangs
+from scheduler.gang.preemption import move_search, rights
+from scheduler.gang.queries import demands, exclusions, placing, resumable_gangs
+from scheduler.gang.state_views import StateView
 from scheduler.gang.tenants import quotas
+from scheduler.gang.ways import drafts
+from scheduler.gang.ways.proposals import Proposal, Way
 from scheduler.model import gangs, node_constraints
-from scheduler.placement import gpu_speeds, placements, slowdowns
-from scheduler.placement.evictions import defragmentation, victim_search
+from scheduler.placement import gpu_speeds
+from scheduler.placement.evictions import victim_search
 from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import node_masks
 
 
 @dataclass(slots=True, eq=False)
 class Mover:
-    """The moves of one scheduling pass.
+    """The searches for moves in one scheduling pass. They are slow, so a pass has few, and a gang pauses after a failure.
 
     Attributes
     ----------
-    searches : int
-        The number of failed searches among resumable gangs or replicas so far.
+    searches, full_searches : int
+        The number of failed searches among resumable gangs or replicas so far, and of searches among all gangs.
     again_at : float
         When time alone may allow a move that is not allowed now, or infinity.
     """
 
-    state: machine_state.MachineState
+    state: StateView
     searches: int = 0
+    full_searches: int = 0
     again_at: float = math.inf
     _in_the_way: dict[object, list[holdings.Holding]] = field(default_factory=dict)
 
@@ -59,23 +59,31 @@ class Mover:
             return []
         return found
 
-    def move_resumable(self, entry: queues.Waiting) -> bool:
-        """Try to start a gang by moving resumable gangs; return whether it started, or only waits for their notice."""
+    def may_defragment(self, search_after: float, has_notice: bool = False) -> bool:
+        has_searches = has_notice or self.full_searches < move_search.SEARCHES
+        return self.state.config.defragment and self.state.now >= search_after and has_searches
+
+    def of_any_gangs(self, entry: queues.Waiting) -> Proposal | None:
+        """Propose to defragment, unless non-gang pods overcommit a node, and would take the freed capacity."""
         state = self.state
-        if not (found := self.candidates(entry)):
-            return False
-        closed = exclusions.closed_to_moves(state, entry)
-        if move(
-            state,
-            entry,
-            [describe(state, each, closed, state.records.of(each.gang.name).restarts_on) for each in found],
-        ):
-            return True
+        if state.foreign.short or not self.may_defragment(entry.search_after, entry.gang.name in state.notices.earlier):
+            return None
+        self.full_searches += 1
+        if (proposal := propose(state, entry)) is None:
+            entry.search_after = state.now + move_search.SEARCH_REST_S
+        return proposal
+
+    def of_resumable_gangs(self, entry: queues.Waiting) -> Proposal | None:
+        """Propose to move some of the `candidates`."""
+        state, found, closed = self.state, self.candidates(entry), exclusions.closed_to_moves(self.state, entry)
+        among = [describe(state, each, closed, state.records.of(each.gang.name).restarts_on) for each in found]
+        if proposal := propose(state, entry, among):
+            return proposal
         self.searches += 1
         entry.moves_sought = self._question(entry, found)
         if not state.config.defragment:  # The search among all gangs comes next, and sets the pause.
             entry.search_after = state.now + move_search.SEARCH_REST_S
-        return False
+        return None
 
     def _question(self, entry: queues.Waiting, found: Sequence[holdings.Holding]) -> object:
         state = self.state
@@ -122,10 +130,7 @@ class Mover:
 
 
 def describe(
-    state: machine_state.MachineState,
-    holding: holdings.Holding,
-    closed: frozenset[str],
-    ties: node_constraints.NodeConstraints | None,
+    state: StateView, holding: holdings.Holding, closed: frozenset[str], ties: node_constraints.NodeConstraints | None
 ) -> victim_search.Running:
     """Describe for the search a gang that loses no work or speed by a move. Its cost is its size, until it has notice."""
     name, fleet = holding.gang.name, state.scoring.topology
@@ -140,66 +145,24 @@ def describe(
     return victim_search.Running(gang, holding.placement.grants, cost)
 
 
-def move(
-    state: machine_state.MachineState, entry: queues.Waiting, among: Sequence[victim_search.Running] | None = None
-) -> bool:
-    """Search for moves, by default among all gangs that may move, and carry them out; return whether there are any."""
-    now, asked = state.now, placing.restricted_request(state, entry.gang, entry.key)
-    holders = state.eviction_context(now)
-    search = placing.search_for(state, asked)
-    plan = cheapest(state, asked, lambda way: move_search.find_moves(search, way, holders, among))
-    if plan is None or not exclusions.allow_moves(state, entry, plan.moves):
-        return False
-    if competing_pods.prevent_moves(state, asked, plan) or any(
-        _is_slowed(state, each.placement) for each in plan.moves
-    ):
-        return False
-    if separate_roles.is_broken(state.snapshot.topology, entry.gang, plan.placement, state.held):
-        return False
-    leaving = [each.running for each in plan.moves]
-    if among is not None and holders.shared.excess(each.gang.name for each in leaving):
-        return False
-    needed = [*plan.placement.grants, *(grant for each in plan.moves for grant in each.placement.grants)]
-    # What a gang leaves is not free if it is a tainted GPU, or if pods outside the gangs overcommit the node.
-    is_contested = state.foreign.short or state.capacity.health.tainted_nodes()
-    if is_contested and not eviction_search.is_free(
-        state.capacity.open_to(asked, victim_search.grants_of(leaving)), needed
-    ):
-        return False
-    if notice_periods.postpone(state, entry.gang, effects.Eviction.MOVED, leaving, needed):
-        return True
-    carry_out(state, entry, plan.moves, plan.placement)
-    return True
+def propose(
+    state: StateView, entry: queues.Waiting, among: Sequence[victim_search.Running] | None = None
+) -> Proposal | None:
+    """Propose the cheapest moves for a waiting gang, by default among all gangs that it may move."""
+    demand, holders = demands.of_waiting(entry), state.eviction_context(state.now)
+
+    def unreserved(moved: gangs.Gang, _: object) -> gangs.Gang:
+        return gangs.closed_to(moved, exclusions.against_move(state, entry, moved))
+
+    def search(request: gangs.Gang) -> drafts.Result:
+        restrict = unreserved if among is None else None  # `describe` has restricted the others.
+        plan = move_search.find_moves(placing.search_for(state, request), request, holders, among, restrict)
+        if plan is None:
+            return None
+        return drafts.finish(state, Proposal(Way.MOVE, demand, request, plan.placement, moves=plan.moves))
+
+    return cheapest(drafts.on_accepted_models(state, placing.request_of(state, demand), search))
 
 
-def cheapest(
-    state: machine_state.MachineState,
-    gang: gangs.Gang,
-    find: Callable[[gangs.Gang], defragmentation.Defragmentation | None],
-) -> defragmentation.Defragmentation | None:
-    """Find the cheapest moves that give a waiting gang a placement which it accepts."""
-    plans = better_placements.accepted_plans(state, gang, find)
-    return min(plans, key=lambda each: sum(own.running.cost for own in each.moves), default=None)
-
-
-def _is_slowed(state: machine_state.MachineState, new: placements.Placement) -> bool:
-    """Return whether a move would spread a gang over a costlier level, or over more GPU models."""
-    old = state.held[new.gang.name].placement
-    mixes_more = len(placing.unwanted_models(state, new)) > len(placing.unwanted_models(state, old))
-    return mixes_more or new.crossing > slowdowns.of_gang(state.scoring, old.gang, old.grants)
-
-
-def carry_out(
-    state: machine_state.MachineState,
-    entry: queues.Waiting,
-    some: Sequence[defragmentation.Move],
-    own: placements.Placement | None = None,
-) -> None:
-    """Move gangs for a waiting one, and start that if it has its `own` placement."""
-    for name in (each.running.gang.name for each in some):
-        state.evict(state.held[name], effects.Eviction.MOVED, state.now, by=effects.Claimant.of(entry.gang))
-    if own is not None:
-        gang_starts.start(state, entry, replace(own, gang=entry.gang), state.now)
-    for placement in (each.placement for each in some):
-        moved = state.queue.waiting[placement.gang.name]
-        gang_starts.start(state, moved, replace(placement, gang=moved.gang), state.now)
+def cheapest(found: Sequence[Proposal]) -> Proposal | None:
+    return min(found, key=lambda each: sum(move.running.cost for move in each.moves), default=None)

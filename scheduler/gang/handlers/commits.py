@@ -1,0 +1,70 @@
+"""`commit` is the one function that carries a proposal out: it gives notice, evicts, and allocates."""
+
+from dataclasses import replace
+
+from scheduler.gang import effects, machine_state
+from scheduler.gang.constraints import followed_gangs
+from scheduler.gang.handlers import gang_starts, notice_periods, withdrawn_starts
+from scheduler.gang.preemption import eviction_search, standings
+from scheduler.gang.queries import demands
+from scheduler.gang.ways.proposals import Proposal, Way
+
+
+def commit(state: machine_state.MachineState, proposal: Proposal) -> bool:
+    """Carry out a checked proposal. Return False if its evictions have to wait; it is then proposed anew later."""
+    demand, now = proposal.demand, state.now
+    if proposal.evicted and _has_to_wait(state, proposal):
+        return False
+    inherited = _preempt(state, proposal) if proposal.victims else []
+    moved = [state.held[each.running.gang.name] for each in proposal.moves]
+    for holding in moved:
+        state.evict(holding, effects.Eviction.MOVED, now, by=effects.Claimant.of(demand.gang))
+    services = [replica.service for each in moved if (replica := each.gang.replica) and replica.service]
+    for service in services if proposal.way is Way.REPLICA_MOVE else ():
+        state.disruptions.set_movable(service, ())
+
+    placement = followed_gangs.leaders(demand.gang, proposal.placement, state.scoring, state.tiers)
+    if demand.entry is None:
+        state.capacity.give_back(demand.vacated)
+        gang_starts.exchange(state, state.held[demand.gang.name], placement, demand.kept, now)
+    elif proposal.later_moves is None:
+        gang_starts.start(state, demand.entry, placement, now)
+    else:
+        demand.entry.moved_services, demand.entry.planned_moves = tuple(services), proposal.later_moves
+    for each in proposal.moves:
+        entry = state.queue.waiting[each.running.gang.name]
+        gang_starts.start(state, entry, replace(each.placement, gang=entry.gang), now)
+    if inherited and proposal.request.size <= demand.gang.size:  # Followers may need the devices that look free.
+        withdrawn_starts.spare(state, inherited)
+    return True
+
+
+def _has_to_wait(state: machine_state.MachineState, proposal: Proposal) -> bool:
+    """Give notice to those that are evicted, and return whether it is too early to evict them."""
+    demand, evicted = proposal.demand, proposal.evicted
+    if demand.is_stalled:  # It has suffered a failure, and its GPUs would be idle during a notice.
+        return notice_periods.awaits_reading(state, (each.gang.name for each in evicted))
+    if notice_periods.postpone(state, demand.gang, proposal.reason, evicted, proposal.needed if demand.entry else ()):
+        return True
+    return any(each.keeps and each.gang.name in state.outbox.refilled() for each in evicted)
+
+
+def _preempt(state: machine_state.MachineState, proposal: Proposal) -> list[str]:
+    """Evict or shrink the victims. A start of this event is withdrawn instead; return the victims of those starts."""
+    gang, reason, holders = proposal.request, proposal.reason, demands.eviction_context(state, proposal.demand)
+    left, inherited = {each.gang.name: each.keeps for each in proposal.victims}, []
+    rivals = eviction_search.in_the_way(state.snapshot.topology, gang, proposal.candidates)
+    why = {name: eviction_search.spared(name, left, rivals, holders) for name in left}
+    displaces = reason is effects.Eviction.RECLAIMED and standings.Standing(gang, holders).displaces_higher
+    if reason is effects.Eviction.FAIR_SHARE or displaces:
+        state.records.set_claimed_share(gang.name)
+    for name, keeps in left.items():
+        holding = state.held[name]
+        eviction, by = holders.reason_for(holding.gang, gang, reason), effects.Claimant.of(gang)
+        if name in state.outbox.started:
+            inherited += withdrawn_starts.withdraw(state, name, eviction, by)
+            continue
+        if name not in map(state.foreign.members.get, proposal.pods):
+            withdrawn_starts.note_victim(state, holding)
+        state.preempt(holding, keeps, eviction, state.now, why[name], by)
+    return inherited

@@ -1,0 +1,187 @@
+"""The shortcuts of a scheduling pass. They save time and change no decision: a test compares passes with and without.
+
+They rely on knowing every ground for preemption, and turn themselves off if there is another; see `rights.BOUNDED`.
+"""
+
+import itertools
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field, replace
+
+from scheduler.gang.constraints import one_model
+from scheduler.gang.constraints.label_values import Answer
+from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.passes import pass_reservations, queue_walks
+from scheduler.gang.preemption import prospects, rights
+from scheduler.gang.queries import competing_pods, exclusions, lending, placing, queue_order, resumable_gangs
+from scheduler.gang.queries.demands import Demand
+from scheduler.gang.state_views import StateView
+from scheduler.gang.ways import moves, preemptions, replica_moves, victims
+from scheduler.gang.ways.proposals import Proposal
+from scheduler.model import gangs, reasons
+from scheduler.placement import placements
+
+
+@dataclass(slots=True, eq=False)
+class Shortcuts:
+    """What one pass need not try. `refused` has the engine's rejections by their inputs."""
+
+    state: StateView
+    reservations: pass_reservations.PassReservations
+    mover: moves.Mover
+    are_on: bool = field(default_factory=rights.are_grounds_bounded)
+    refused: dict[tuple[object, ...], reasons.Rejection] = field(default_factory=dict)
+    _lent_gpus: dict[tuple[int, frozenset[str]], int] = field(default_factory=dict)
+    _in_vain: set[object] = field(default_factory=set)
+    _prospects: tuple[tuple[int, int], prospects.Prospects] | None = None
+
+    # Gangs that need no turn.
+
+    def in_turn(self, may_evict: Callable[[], bool]) -> Iterator[queues.Waiting]:
+        """Yield the gangs of `queue_order.in_turn`, but not those whose turn would change nothing."""
+        state, removed = self.state, self.state.held.removed
+        if state.config.rules.head_blocks or not self.are_on:
+            yield from queue_order.in_turn(state, state.queue.in_order())
+            return
+        blocked = (each for each in state.queue.shapes.values() if each.blocked)
+        if not (self._evicts_any() or state.notices.earlier or self._may_any_evict_resumable(blocked)):
+            # Until somebody evicts, one rejection stands for all identical gangs, whatever their priorities.
+            for entry in queue_order.heads_in_turn(state):
+                yield entry
+                if state.held.removed != removed or state.notices.postponed or self.mover.searches:
+                    break
+            else:
+                return
+        yield from queue_walks.Walk(state, self.reservations, lambda *line: may_evict() and self._may_any_evict(*line))
+
+    def possible_preemptors(self) -> Iterator[gangs.Gang]:
+        """Yield the first of each group of identical waiting gangs, unless it certainly has no victims."""
+        queue, found = self.state.queue, self._current_prospects() if self.state.ledger.tree.fair else None
+        shapes: Iterable[queues.Shape] = queue.shapes.values()
+        if found is not None:
+            lines = (line for by_tenant in queue.lines.values() for line in by_tenant.values())
+            shapes = (
+                each for line in lines if found.may_any_have_victims(line, line.least_milli) for each in line.shapes
+            )
+        heads = (entry.gang for shape in shapes if (entry := shape.head()) and entry.gang.preempts)
+        return filter(found.may_have_victims, heads) if found else heads
+
+    # Placements that need no search.
+
+    def cannot_fit(self, entry: queues.Waiting) -> bool:
+        """Return True if an identical gang was rejected, and too little that it may use has been freed since."""
+        shape, free = entry.shape, self.state.snapshot
+        if shape.closed(free.free_gpus):
+            return True
+        if shape.refusal is None or not (withheld := lending.withheld(self.state, entry.gang).nodes):
+            return False
+        if (key := (free.version, withheld)) not in self._lent_gpus:
+            rows = [free.topology.row[node] for node in withheld if node in free.topology.row]
+            self._lent_gpus[key] = free.free_gpus - sum(mask.bit_count() for mask in free.free_mask[rows].tolist())
+        if shape.whole_gpus > self._lent_gpus[key]:
+            shape.block(shape.refusal, -1, withheld)
+        return shape.blocked
+
+    def place(self, state: StateView, demand: Demand) -> Answer:
+        """Call `placing.place`, sharing rejections between gangs that differ only in run time or tenant."""
+        gang, entry = demand.gang, demand.entry
+        if not (self.are_on and entry and entry.shape.lasts_s):
+            return placing.place(state, demand)
+        is_trimmed = state.ledger.tree.by_model or gang.min_member  # Its quota then shapes the request.
+        request = entry.shape.key[:-1] if is_trimmed else entry.shape.request
+        alike = state.snapshot.version, exclusions.against(state, gang, entry.key).nodes, gang.priority, request
+        if alike not in self.refused:
+            if isinstance(answer := placing.place(state, demand), placements.Placement):
+                return answer
+            self.refused[alike] = answer
+        return replace(self.refused[alike], gang=gang.name)
+
+    # Evictions that need no search.
+
+    def cannot_evict(self, entry: queues.Waiting) -> bool:
+        """Return True if a cheap check proves that a gang has no victims, and can move nobody."""
+        state, gang = self.state, entry.gang
+        if not self._evicts_any():
+            return not self._may_evict_resumable(entry)
+        if not (self.are_on and state.ledger.tree.fair) or gang.name in state.notices.earlier:
+            return False
+        if self._has_other_ways(gang, entry.search_after) or self._may_evict_resumable(entry):
+            return False
+        may_move = replica_moves.are_possible(state, gang.tenant, entry.shape.least_milli)
+        return not (may_move or self._current_prospects().may_have_victims(gang))
+
+    def preempt(self, entry: queues.Waiting, search: victims.VictimSearch) -> Proposal | None:
+        """Call `preemptions.of_gangs`, unless that has just failed for a gang that differs only in its run time."""
+        state, gang, holders = self.state, search.request, search.holders
+        by_workload = gang.name if state.held.past_soft_or_idle_limit or holders.paused else ""
+        for_share = gang.name in holders.claimed_share, holders.has_waited, competing_pods.has_waited(state, entry)
+        standing = gang.tenant, gang.priority, gang.kube_priority, for_share, by_workload, holders.backfillers
+        against = exclusions.against(state, entry.gang, entry.key).reservations
+        limits = (
+            *((each.purpose, each.owner.name) for each in against),
+            max(state.now, one_model.waits_until(state, entry)),
+        )
+        version = state.decisions, state.held.removed, tuple(state.notices.victims())
+        question = entry.shape.key[:-1], gang.roles, gang.policy, standing, limits, version
+        proposal = None if question in self._in_vain else preemptions.of_gangs(search)
+        if proposal is None and self.are_on:
+            self._in_vain.add(question)
+        return proposal
+
+    def _evicts_any(self) -> bool:
+        """Return whether gangs that are not resumable may be evicted, or an earlier leader's eviction goes on."""
+        state = self.state
+        if state.now < state.notices.takes_ending_until:
+            return True
+        return state.config.preempt or state.config.defragment or bool(state.held.past_soft_or_idle_limit)
+
+    def _may_evict_resumable(self, entry: queues.Waiting) -> bool:
+        """Return False if counts of GPUs prove that a gang cannot start by moving resumable gangs, or evicting backfillers."""
+        state = self.state
+        if entry.gone or not state.held.resumable:
+            return False
+        if entry.gang.name in state.reservations.of(Purpose.STARVING):
+            gpus = sum(state.held[name].gang.gpus for name in resumable_gangs.backfillers(state, entry.gang.name))
+            if gpus and (self._evicts_any() or entry.shape.whole_gpus <= state.snapshot.free_gpus + gpus):
+                return True
+        return bool(self.mover.candidates(entry))
+
+    def _may_any_evict_resumable(self, shapes: Iterable[queues.Shape], tenant: str = "") -> bool:
+        """Apply `_may_evict_resumable` to the first gangs of some shapes, and to the starving gangs of one or any tenant."""
+        owners = (each.owner for each in self.state.reservations.starving if tenant in ("", each.owner.tenant))
+        starving = (self.state.queue.waiting.get(each.name) for each in owners)
+        entries = filter(None, itertools.chain(starving, (each.head() for each in shapes)))
+        return bool(self.state.held.resumable) and any(map(self._may_evict_resumable, entries))
+
+    def _may_any_evict(self, line: queues.Line, milli: int) -> bool:
+        """Return False if no gang of a line that needs at least `milli` of quota would search for victims."""
+        if self.state.held.resumable and self._may_any_evict_resumable(line.shapes, line.tenant):
+            return True
+        if replica_moves.are_possible(self.state, line.tenant, milli):
+            return True
+        return self._has_other_ways(line) or self._current_prospects().may_any_have_victims(line, milli)
+
+    def _has_other_ways(self, waits: gangs.Gang | queues.Line, search_after: float = 0.0) -> bool:
+        """Return whether capacity might come from a move, or from pods outside the gangs."""
+        state = self.state
+        if (
+            self.mover.may_defragment(search_after)
+            or state.foreign.least < waits.kube_priority
+            or state.now < state.notices.takes_ending_until
+        ):
+            return True
+        if state.foreign.least_on_plugins < waits.kube_priority:
+            return True
+        # A gang may claim terminating pods' capacity ahead of lower priorities.
+        return (
+            bool(state.foreign.ending)
+            and min(self._current_prospects().lowest_elastic, state.queue.lowest_priority()) < waits.priority
+        )
+
+    def _current_prospects(self) -> prospects.Prospects:
+        state = self.state
+        version = state.decisions, state.held.removed
+        if self._prospects is None or self._prospects[0] != version:
+            claimed, exempt = state.records.claimed_share, exclusions.out_of_others_reach(state)
+            self._prospects = version, prospects.of(state.ledger, state.held, state.now, claimed, exempt)
+        return self._prospects[1]

@@ -1,0 +1,214 @@
+"""The one search for a demand's victims. A new gang, a missing pod, growth and an offer all use it."""
+
+from collections.abc import Collection, Iterator, Sequence, Set
+from dataclasses import dataclass, replace
+from functools import cached_property, partial
+
+from scheduler.gang import effects
+from scheduler.gang.constraints import blocking_gangs, one_model, replacements, spread_placement
+from scheduler.gang.constraints.label_values import Answer
+from scheduler.gang.parts import holdings
+from scheduler.gang.preemption import candidates, eviction_search, partial_victims
+from scheduler.gang.queries import competing_pods, demands, placing, preferences
+from scheduler.gang.queries.demands import Demand
+from scheduler.gang.state_views import StateView
+from scheduler.gang.ways import checks, drafts
+from scheduler.gang.ways.proposals import Proposal, Way
+from scheduler.model import gangs, reasons
+from scheduler.placement import placements, searches
+from scheduler.placement.evictions import preemption, victim_search
+from scheduler.snapshot import snapshots
+
+CONTESTED_SEARCHES = 8
+"""The maximum number of victim searches for one gang. Each retry excludes the nodes on which the last one failed."""
+
+Candidates = Sequence[victim_search.Running]
+Plan = preemption.Preemption
+
+
+@dataclass(eq=False)
+class VictimSearch:
+    """Finds the gangs to preempt for a demand, once some non-gang `pods` are gone. Valid while the state does not change."""
+
+    state: StateView
+    demand: Demand
+    pods: frozenset[str] = frozenset()
+
+    def __post_init__(self) -> None:
+        self.request = self.request_without(())
+        self.holders = demands.eviction_context(self.state, self.demand)
+        self.has_followers = self.request.size > self.demand.gang.size
+
+    def propose(self) -> Proposal | None:
+        """Propose the cheapest victims from the first set of candidates that has enough."""
+        for reason, weaker in () if self.fits_soon else self.candidate_sets():
+            if self.only_ending:
+                weaker = [each for each in weaker if self.state.held[each.gang.name].ending]
+            if not (weaker and self._may_suffice(reason, weaker)):
+                continue
+            if found := drafts.on_accepted_models(self.state, self.request, partial(self._among, reason, weaker)):
+                return self._beside_larger_victims(min(found, key=self._loss))
+        return None
+
+    def candidate_sets(self) -> Iterator[tuple[effects.Eviction, Candidates]]:
+        config = self.state.config
+        return candidates.victim_sets(self.request, self.holders, shrink=config.shrink, only_first=not config.preempt)
+
+    def _among(self, reason: effects.Eviction, weaker: Candidates, request: gangs.Gang) -> drafts.Result:
+        """Choose victims among `weaker`, and again without the nodes to which the check objects."""
+        state, excluded = self.state, set[str]()
+        last_resort: drafts.Result = None
+        for _ in range(CONTESTED_SEARCHES):
+            if (draft := self.draft(gangs.closed_to(request, excluded), weaker, self.pods)) is None:
+                break
+            found = drafts.finish(state, draft := replace(draft, reason=reason, candidates=weaker))
+            if isinstance(found, Proposal) or found.rule == checks.ONE_MODEL:
+                return found
+            if found.nodes <= excluded:
+                break
+            if found.rule == checks.COMPETITORS:
+                if not isinstance(last_resort, Proposal) and self._may_insist(draft):
+                    last_resort = drafts.finish(state, replace(draft, insists=True))
+                if excluded:  # Other victims may free too little for those pods too, so avoid all their nodes.
+                    excluded |= competing_pods.wanted_nodes(state, self.request)
+            excluded |= found.nodes
+        return last_resort
+
+    def draft(self, request: gangs.Gang, weaker: Candidates, pods: frozenset[str]) -> Proposal | None:
+        """Choose victims among `weaker` as if `pods` were gone, and all that victims hold became free."""
+        pods = self.with_terminating(pods)
+        search = self.state.search.on(self.free(pods))
+        plan = self.cheapest(search, request, weaker)
+        # Victims may also keep the gang off nodes by anti-affinity or spread. A narrowed request has tried that already.
+        whole = [each for each in weaker if not each.keeps] if request is self.request else []
+        opening = self._by_fit(search, self.request_without, whole).find(whole)
+        if opening and not (plan and self._loss(plan) <= self._loss(opening)):
+            plan, request = opening, self.request_without({each.gang.name for each in opening.victims})
+        return Proposal(Way.PREEMPTION, self.demand, request, plan.placement, pods, plan.victims) if plan else None
+
+    def cheapest(self, search: searches.Search, request: gangs.Gang, weaker: Candidates) -> Plan | None:
+        """Choose the victims that lose least, for the pods that the demand does not keep."""
+        new = self.new_pods(request)
+        plan = eviction_search.preempt(search, new, weaker, self.holders)
+        if eviction_search.is_uneven(search, new, plan, self.holders):
+            plan = eviction_search.preempt_evenly(search, new, weaker, self.holders)
+        least = self._lessened(search, new, plan, weaker)
+        if least is None or self.demand.entry:
+            return least
+        if whole := self._beside_kept_pods(search, request, least):
+            return whole
+        # The new pods are tied to the others in a way that the engine does not know, as by a segment or a spread.
+        if (tied := self._by_fit(search, lambda _: request, weaker).fewest(weaker)) is None:
+            return None
+        pinned = self.new_pods(spread_placement.bound_to(search.snapshot.topology, request, tied.placement))
+        return self._beside_kept_pods(search, request, self._lessened(search, pinned, tied, weaker) or tied) or tied
+
+    def _lessened(
+        self, search: searches.Search, new: gangs.Gang, plan: Plan | reasons.Rejection, weaker: Candidates
+    ) -> Plan | None:
+        less = partial_victims.lessened(search, new, plan, weaker, self.holders) if self.state.config.shrink else plan
+        return less if isinstance(less, Plan) else None
+
+    def _beside_kept_pods(self, search: searches.Search, request: gangs.Gang, plan: Plan) -> Plan | None:
+        gone = {each.gang.name for each in plan.victims if not each.keeps}
+        answer = self.fit(request, victim_search.without(search.snapshot, plan.victims), gone)
+        return replace(plan, placement=answer) if isinstance(answer, placements.Placement) else None
+
+    def _by_fit(
+        self, search: searches.Search, asked: blocking_gangs.Asked, weaker: Candidates
+    ) -> blocking_gangs.LeavingGangs:
+        """Prepare the search for what the engine does not know. Gangs with a disruption budget come last."""
+        last = 4 * holdings.BELOW_ALL
+        order = {each.gang.name: self._importance(each) + last * bool(each.broken) for each in weaker}
+        return blocking_gangs.LeavingGangs(
+            search, asked, self.state.held, order, self.holders.lacking(weaker), self.fit
+        )
+
+    def _importance(self, victim: victim_search.Running) -> float:
+        return self.holders.importance(victim.gang.name, self.request)
+
+    def _loss(self, found: Plan | Proposal) -> tuple[float, int]:
+        return max(map(self._importance, found.victims), default=0), sum(each.price for each in found.victims)
+
+    def _may_suffice(self, reason: effects.Eviction, weaker: Candidates) -> bool:
+        """Return False if a search is futile. Near their fair shares, tenants have many candidates and can lose few."""
+        return reason is not effects.Eviction.FAIR_SHARE or candidates.may_suffice_fairly(
+            self.free(self.pods | self.state.foreign.ending), self.request, weaker, self.holders
+        )
+
+    def _may_insist(self, draft: Proposal) -> bool:
+        """Return whether an owner has waited for competitors, and could reclaim again for each node that they take."""
+        if draft.reason is not effects.Eviction.RECLAIMED or not competing_pods.has_waited(
+            self.state, self.demand.entry
+        ):
+            return False
+        victims = {each.gang.name: each for each in draft.victims}
+        on_node: dict[int, dict[str, victim_search.Running]] = {}
+        for each in draft.candidates:
+            for grant in each.grants:
+                on_node.setdefault(grant.node, {})[each.gang.name] = each
+        for row in sorted(on_node.keys() - set(draft.placement.nodes))[: competing_pods.SPARE_NODES]:
+            if candidates.is_fair(self.request, [*(victims | on_node[row]).values()], self.holders):
+                victims |= on_node[row]
+        freed = victim_search.grants_of(victims.values())
+        return not competing_pods.lost_nodes(self.state, self.request, freed, draft.needed)
+
+    def _beside_larger_victims(self, found: Proposal) -> Proposal:
+        """Keep a gang that only lacks quota off the nodes of larger victims, so that they can return there."""
+        needs = sum(grant.gpu_milli for grant in found.needed)
+        is_smaller = any(sum(grant.gpu_milli for grant in each.grants) > needs for each in found.victims)
+        if not (self.holders.held_back and is_smaller) or self.request.has_pod_rules:
+            return found
+        answer = placing.place(self.state, self.demand, self.request)
+        if isinstance(answer, reasons.Rejection) or one_model.unwanted(self.state, answer):
+            return found
+        other = replace(found, placement=answer)
+        return found if checks.check(other.trial(self.state), other) else other
+
+    # The fit test, which knows the pods that the demand keeps.
+
+    def request_without(self, gone: Collection[str]) -> gangs.Gang:
+        """Return the request once the named gangs are gone. A preemptor borrows nothing for its optional pods."""
+        request = placing.request_of(self.state, self.demand, gone)
+        return self.state.ledger.startable(request, own=True) if self.demand.entry else request
+
+    def new_pods(self, request: gangs.Gang) -> gangs.Gang:
+        kept = self.demand.kept
+        return replacements.missing(self.state.scoring.topology, request, kept) if kept else request
+
+    def free(self, pods: Set[str], freed: Sequence[snapshots.Grant] = ()) -> snapshots.Snapshot:
+        return self.state.capacity.open_without(self.demand.gang, pods, (*self.demand.vacated, *freed))
+
+    def fit(self, request: gangs.Gang, free: snapshots.Snapshot, gone: Collection[str] = ()) -> Answer:
+        return preferences.Choice(self.state, self.demand, free, gone).fit(request)
+
+    def fits(self, free: snapshots.Snapshot) -> bool:
+        """Return whether the demand has a placement in `free` that it would accept."""
+        state, entry, request = self.state, self.demand.entry, self.request
+        if entry is None:
+            return isinstance(self.fit(request, free), placements.Placement)
+        fits = placing.fits(state, free, request)
+        if not (fits and one_model.is_required(state.config, free.topology, request)):
+            return fits
+        answer = one_model.place(state, request, partial(self.fit, free=free))
+        return isinstance(answer, placements.Placement) and not checks.declines_mix(state, entry, answer)
+
+    def with_terminating(self, pods: frozenset[str]) -> frozenset[str]:
+        """Add the terminating pods to those that count as gone, unless the gang only lacks quota, or has followers."""
+        ending = self.state.foreign.ending
+        return pods if not ending or self.has_followers or self.fits(self.free(pods)) else pods | ending
+
+    @cached_property
+    def fits_soon(self) -> bool:
+        """Whether the demand fits once the terminating pods are gone. False if it fits now and only lacks quota."""
+        ending = self.state.foreign.ending
+        if not ending or (self.holders.held_back and self.fits(self.free(self.pods))):
+            return False
+        return self.fits(self.free(self.pods | ending))
+
+    @cached_property
+    def only_ending(self) -> bool:
+        """Whether gangs that are already terminating free enough, so that no other may be evicted."""
+        ending = (each for each in self.state.held if each.ending and each.gang.name != self.request.name)
+        freed = [] if self.holders.held_back else [grant for each in ending for grant in each.placement.grants]
+        return bool(freed) and self.fits(self.free(self.pods | self.state.foreign.ending, freed))
