@@ -27,8 +27,8 @@ def until(what: str, ask: Callable[[], Any]) -> Any:
 
 
 def pods(home: clusters.Cluster) -> dict[str, JsonDict]:
-    """Return the team's pods by name. Tests poll this, and `--raw` spares kubectl the discovery and the decoding."""
-    listed = json.loads(home.kubectl("get", "--raw", f"/api/v1/namespaces/{TEAM}/pods"))["items"]
+    """Return the team's pods by name."""
+    listed = json.loads(home.control.get(f"/api/v1/namespaces/{TEAM}/pods"))["items"]
     return {item["metadata"]["name"]: item for item in listed}
 
 
@@ -88,10 +88,5 @@ def job(name: str, claim: str = "one", selector: dict[str, str] | None = None) -
 
 def tags(home: clusters.Cluster) -> set[str]:
     """Return the tags of the images that Muster's running pods have."""
-    fields = "jsonpath={range .items[*]}{.spec.containers[0].image} {end}"
-    return {
-        name.rpartition(":")[2]
-        for name in home.kubectl(
-            "-n", SPACE, "get", "pods", "--field-selector=status.phase=Running", "-o", fields
-        ).split()
-    }
+    listed = json.loads(home.control.get(f"/api/v1/namespaces/{SPACE}/pods?fieldSelector=status.phase%3DRunning"))
+    return {pod["spec"]["containers"][0]["image"].rpartition(":")[2] for pod in listed["items"]}

@@ -116,7 +116,7 @@ class Cluster:
                 raise process.Failed(f"{part.name} ended with code {part.popen.returncode}:\n{part.tail()}")
             if not names:
                 return
-            listed = json.loads(self.kubectl("get", "nodes", "-o", "json"))["items"]
+            listed = json.loads(self.control.get("/api/v1/nodes"))["items"]
             ready = {item["metadata"]["name"] for item in listed if is_ready(item)}
             if ready >= set(names):
                 return

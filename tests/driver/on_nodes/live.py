@@ -319,7 +319,7 @@ async def gap(driver: Driver, before: Sequence[JsonDict], deadline_s: float = 60
 
 def counted(driver: Driver) -> dict[str, float]:
     """Return how many calls to the driver the node's kubelet counted since it started, by how they ended."""
-    metrics = driver.home.kubectl("get", "--raw", f"/api/v1/nodes/{driver.node.name}/proxy/metrics")
+    metrics = driver.node.metrics()
     counts: dict[str, float] = {}
     for labels, value in samples.samples(metrics, "dra_grpc_operations_duration_seconds_count", driver_name=DRIVER):
         counts[labels["grpc_status_code"]] = counts.get(labels["grpc_status_code"], 0) + value

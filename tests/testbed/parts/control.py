@@ -43,7 +43,7 @@ class ControlPlane:
     ) -> None:
         self.folder, self.authority, self.parts = site.folder, site.authority, site.parts
         self.audit = audit.Audit(self.folder, audited) if audited else None
-        self.version, self.bins = version, bins
+        self.version, self.bins, self.nodes = version, bins, nodes
         self.users = USERS | {f"system:node:{node}": "system:nodes" for node in nodes}
         self.tokens = {user: secrets.token_hex(16) for user in self.users}
         self.etcd_port, self.peer_port, self.port, self.manager_port, self.scheduler_port = ports.free(5)
@@ -78,7 +78,7 @@ class ControlPlane:
         )
         kubelet = self.authority.issue("kube-apiserver-kubelet-client", group="system:masters")
         accounts = self.authority.issue("service-accounts")
-        argv = [self.bins["kube-apiserver"], f"--etcd-servers=http://127.0.0.1:{self.etcd_port}"]
+        argv = [*self._with_hosts(), self.bins["kube-apiserver"], f"--etcd-servers=http://127.0.0.1:{self.etcd_port}"]
         argv += [f"--bind-address={self.address}", f"--secure-port={self.port}", "--endpoint-reconciler-type=none"]
         argv += [
             "--enable-aggregator-routing=true"
@@ -87,7 +87,7 @@ class ControlPlane:
         argv += [f"--client-ca-file={self.authority.ca}", f"--token-auth-file={self._token_file()}"]
         argv += [f"--kubelet-client-certificate={kubelet.cert}", f"--kubelet-client-key={kubelet.key}"]
         argv += [f"--kubelet-certificate-authority={self.authority.ca}"]
-        argv += ["--kubelet-preferred-address-types=InternalIP,Hostname"]
+        argv += ["--kubelet-preferred-address-types=Hostname,InternalIP"]
         argv += ["--authorization-mode=Node,RBAC", f"--enable-admission-plugins={','.join(ADMISSION_PLUGINS)}"]
         argv += ["--service-account-issuer=https://kubernetes.default.svc", "--allow-privileged=true"]
         argv += [f"--service-account-key-file={accounts.cert}", f"--service-account-signing-key-file={accounts.key}"]
@@ -127,14 +127,29 @@ class ControlPlane:
         argv += ["--authentication-tolerate-lookup-failure=true"]
         self._start_secure("kube-scheduler", argv, self.scheduler_port)
 
-    def says_ok(self, path: str) -> bool:
-        """Ask the API server as admin."""
+    def get(self, path: str, timeout_s: float = READY_S) -> bytes:
+        """Ask the API server as admin. Polls use this, because each start of kubectl takes 50 ms of processor time."""
         asked = urllib.request.Request(self.server + path, headers={"Authorization": f"Bearer {self.tokens['admin']}"})
+        with urllib.request.urlopen(asked, timeout=timeout_s, context=self.tls) as answer:
+            return bytes(answer.read())
+
+    def says_ok(self, path: str) -> bool:
         try:
-            with urllib.request.urlopen(asked, timeout=2, context=self.tls) as answer:
-                return bool(answer.status == 200)
+            self.get(path, timeout_s=2)
         except (urllib.error.HTTPError, TimeoutError):
             return False
+        return True
+
+    def _with_hosts(self) -> list[str | Path]:
+        """Return the start of a command for which the names of the real nodes resolve to 127.0.0.1.
+
+        The kubelets listen only there, but do not accept it as their node's IP. The machine's own file is not changed.
+        """
+        if not self.nodes:
+            return []
+        hosts = self.folder / "hosts"
+        hosts.write_text(f"127.0.0.1 localhost {' '.join(self.nodes)}\n")
+        return ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]
 
     def _client_flags(self, config: Path) -> list[str]:
         flags = ["kubeconfig", "authentication-kubeconfig", "authorization-kubeconfig"]

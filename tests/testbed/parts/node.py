@@ -7,10 +7,12 @@ with it. The network is the cluster's: the machine's, or one of its own.
 from __future__ import annotations
 
 import contextlib
+import http.client
 import json
 import os
 import shutil
 import socket
+import ssl
 import subprocess
 import sys
 from dataclasses import dataclass
@@ -91,6 +93,19 @@ class Node:
         """Return whether the kubelet listens; `OSError` while it does not."""
         with socket.create_connection(("127.0.0.1", self.healthz_port), timeout=1):
             return True
+
+    def metrics(self) -> str:
+        """Return the kubelet's metrics. The API server's proxy for nodes does not serve loopback addresses."""
+        reader = self.authority.issue("metrics-reader", group="system:masters")
+        tls = ssl.create_default_context(cafile=self.authority.ca)
+        tls.load_cert_chain(reader.cert, reader.key)
+        kubelet = http.client.HTTPSConnection("127.0.0.1", self.port, timeout=READY_S, context=tls)
+        with contextlib.closing(kubelet):
+            kubelet.request("GET", "/metrics")
+            answer = kubelet.getresponse()
+            if answer.status != 200:
+                raise process.Failed(f"the kubelet of {self.name} answers /metrics with status {answer.status}")
+            return answer.read().decode()
 
     def processes(self, program: str) -> list[psutil.Process]:
         """Return the node's processes with this program name, as the machine sees them."""
@@ -198,7 +213,7 @@ class Node:
         (self.folder / "net.d" / "10-testbed.conflist").write_text(json.dumps(network))
 
     def _write_kubelet(self) -> None:
-        serving = self.authority.issue(self.name, (self.name, "127.0.0.1", "localhost", *_addresses()))
+        serving = self.authority.issue(self.name, (self.name, "127.0.0.1", "localhost"))
         settings = {
             "apiVersion": "kubelet.config.k8s.io/v1beta1",
             "kind": "KubeletConfiguration",
@@ -210,6 +225,7 @@ class Node:
             "authorization": {"mode": "Webhook"},
             "tlsCertFile": str(serving.cert),
             "tlsPrivateKeyFile": str(serving.key),
+            "address": "127.0.0.1",
             "port": self.port,
             "readOnlyPort": 0,
             "healthzPort": self.healthz_port,
@@ -237,12 +253,6 @@ class Node:
             names.write_text("nameserver 127.0.0.1\n")
             settings["resolvConf"] = str(names)
         (self.folder / "kubelet.yaml").write_text(yaml.safe_dump(settings))
-
-
-def _addresses() -> set[str]:
-    """Return the machine's IPv4 addresses: the kubelet reports one of them, and the API server calls it there."""
-    addresses = (address for group in psutil.net_if_addrs().values() for address in group)
-    return {address.address for address in addresses if address.family == socket.AF_INET}
 
 
 CONTAINERD = """version = 3
