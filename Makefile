@@ -164,6 +164,10 @@ former-names: $(STAMP) ## after moving modules or names: update the table of for
 durations: $(STAMP) ## after a run of the tests: update the list of those that are too slow for `make test`
 	$(BIN)/python -m tests.durations $(wildcard $(patsubst %,build/junit/%.xml,computing waiting released))
 
+testbed-checks: $(STAMP) ## after changing the testbed: run its own tests and record their pass, so that CI leaves them out; needs root
+	@$(MAKE) --no-print-directory parts TIERS=ci
+	$(BIN)/python -m tests.testbed_checks
+
 envoy-gateway: $(STAMP) ## after changing deploy/gateway/examples/envoy-gateway.yaml: run it through Envoy Gateway's translator; needs Go
 	$(BIN)/python -m tests.gateway.envoy_gateway.translations
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests import durations
+from tests import durations, testbed_checks
 from tests.testbed import build, fixtures
 
 TESTS = Path(__file__).parent
@@ -57,7 +57,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def tier_of(item: pytest.Item) -> str:
     marks = {mark.name for mark in item.iter_markers()}
-    if "long" in marks:
+    if "long" in marks or item.nodeid.startswith(testbed_checks.passed()):
         return "long"
     if not marks & {"slow", *ON_REAL_PARTS}:
         return "quick"
