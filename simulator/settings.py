@@ -14,6 +14,9 @@ from simulator.trace import content
 
 Seconds = Annotated[float, pydantic.Field(ge=0, le=1e12, allow_inf_nan=False)]
 
+OTHER_KINDS = ("ScoringPolicy", "Reservation", "QueueStop", "PriorityOverride")
+"""Muster's objects that administrators keep beside their Tenants."""
+
 
 class SettingsError(bad_input.BadInput):
     """Input that is no valid Quotas or Faults document."""
@@ -78,6 +81,8 @@ def quota_notes(path: Path) -> list[str]:
 def tenants(path: Path) -> tuple[tuple[queue_config.Quota, ...], tuple[tenant_specs.Tenant, ...]]:
     """Read Tenant objects, with at most one quota document among them; else as `quotas` does.
 
+    Objects of other kinds are skipped, so that the file can be the one that a cluster gets.
+
     Raises
     ------
     SettingsError
@@ -90,10 +95,21 @@ def tenants(path: Path) -> tuple[tuple[queue_config.Quota, ...], tuple[tenant_sp
         if isinstance(source.value, dict) and source.value.get("kind") == "Quotas" and not rows:
             rows = quota_documents.checked(source)
             continue
+        if _is_unrelated(source.value):
+            continue
         tenant = tenant_documents.checked(source)
         if found.setdefault(tenant.name, tenant) is not tenant:
             raise source.fault(("metadata", "name"), "two tenants have this name", tenant.name, "merge them")
     return rows, tuple(found[name] for name in sorted(found))
+
+
+def _is_unrelated(value: object) -> bool:
+    """Return whether an object is certainly no quota. A misspelled Tenant or a ClusterQueue must not be lost silently."""
+    if not isinstance(value, dict) or not isinstance(kind := value.get("kind"), str):
+        return False
+    if str(value.get("apiVersion", "muster.dev/")).startswith("muster.dev/"):
+        return kind in OTHER_KINDS
+    return kind not in (tenant_documents.KIND, "Quotas", "ClusterQueue")
 
 
 def _has_tenant(value: object) -> bool:

@@ -2,6 +2,10 @@
 
 from collections.abc import Iterator
 
+from scheduler.gang import state_views
+from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.queries import exclusions
 from scheduler.gang.tenants import tenant_trees
 from scheduler.messages import waits, wording
 from scheduler.model import causes, gangs, names, reasons
@@ -51,6 +55,8 @@ def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return
     if not ledger.allows(gang) and ledger.scope(gang).node == gang.tenant:
         return
+    if _is_behind_own_tenant(machine, machine.queue.waiting[gang.name]):
+        return
     heads = (entry.gang for shape in machine.queue.shapes.values() if (entry := shape.head()) is not None)
     models = ledger.usable(gang)
     for other in (each for each in heads if not ledger.entitled(each)):
@@ -60,3 +66,10 @@ def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         if ahead and (ledger.allows(other) or ledger.scope(other).node != other.tenant):
             yield Cause.of("OverFairShare", tenant=ledger.tree.sides(gang.tenant, other.tenant)[0][-1])
             return
+
+
+def _is_behind_own_tenant(state: state_views.StateView, entry: queues.Waiting) -> bool:
+    """Return whether nodes or quota are reserved against a gang for another one of its tenant, which then goes first."""
+    nodes = exclusions.against(state, entry.gang, entry.key).of(Purpose.STARVING)
+    quota = exclusions.starving_quota_against(state, entry)
+    return any(each.owner.tenant == entry.gang.tenant for each in (*nodes, quota) if each)

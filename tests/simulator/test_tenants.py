@@ -2,6 +2,7 @@
 
 import csv
 import json
+from pathlib import Path
 
 import pytest
 
@@ -32,6 +33,19 @@ def test_a_replay_shares_by_weight_and_names_a_mistake(tmp_path, capsys):
     with (tmp_path / "out/jobs.csv").open() as stream:
         second = [job["tenant"] for job in csv.DictReader(stream) if 3600 <= float(job["start_s"]) < 7200]
     assert sorted(second) == ["a", "b", "b", "b"]
+
+
+def test_the_file_that_a_cluster_gets_is_read_without_its_other_objects():
+    _, tenants = settings.tenants(Path(__file__).parents[2] / "deploy/scheduler/small-cluster/teams.yaml")
+    assert [each.name for each in tenants] == ["notebooks", "serving", "speech", "vision"]
+
+
+@pytest.mark.parametrize(("right", "wrong"), [("Tenant", "Tennant"), ("muster.dev", "master.dev"), ("kind", "knd")])
+def test_a_misspelled_tenant_is_not_skipped(tmp_path, right, wrong):
+    path = tmp_path / "tenants.yaml"
+    path.write_text(TENANT.format("a", "{}") + "---\n" + TENANT.format("b", "{}").replace(right, wrong))
+    with pytest.raises(settings.SettingsError):
+        settings.tenants(path)
 
 
 def test_two_tenants_of_one_name_are_refused(tmp_path):
