@@ -549,6 +549,11 @@ class Gang:
         return self.priority if self.own_priority is None else self.own_priority
 
     @property
+    def is_raised(self) -> bool:
+        """Whether an override has raised its priority."""
+        return self.priority > self.cover_priority
+
+    @property
     def preemptor_priority(self) -> int:
         """The priority with which it preempts and moves others. An override can only lower it."""
         return min(self.priority, self.cover_priority)

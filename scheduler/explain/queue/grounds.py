@@ -88,6 +88,9 @@ def _quota(borrows: bool, is_covered: bool) -> str:
 def _own_rules(state: state_views.StateView, entry: queues.Waiting, now: float) -> Iterator[str]:
     if (own := entry.gang.own_priority) is not None:
         yield f"an administrator has changed its priority from {own} to {entry.gang.priority}"
+    if entry.priority_deadline < entry.deadline and entry.gang.priority > state.queue.lowest_priority():
+        when = f"in {run_times.span(entry.priority_deadline - now)}" if entry.priority_deadline > now else "now"
+        yield f"it may reserve nodes against lower priorities {when}"
     if entry.at_front:
         yield "a reservation has begun for it, which puts it before gangs with earlier deadlines"
     elif entry.is_large:

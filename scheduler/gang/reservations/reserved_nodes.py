@@ -316,7 +316,9 @@ def lacks_capacity(state: state_views.StateView, entry: queues.Waiting) -> bool:
     """Return whether a waiting gang is within quota but failed its last placement attempt."""
     # A change of the cluster clears all rejections, but must not end a reservation.
     is_reserved = entry.at_front or entry.gang.name in state.reservations.of(Purpose.STARVING)
-    return (is_reserved or entry.shape.refusal is not None) and exclusions.quota_allows(state, entry)
+    # A raised gang has just been queued again. Lower priorities would take its nodes in the pass that first tries it.
+    has_failed = entry.shape.refusal is not None or entry.gang.is_raised
+    return (is_reserved or has_failed) and exclusions.quota_allows(state, entry)
 
 
 def is_in_vain(state: state_views.StateView, reserved: Reservation) -> bool:

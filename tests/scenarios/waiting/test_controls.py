@@ -200,6 +200,23 @@ def test_garbage_withholds_nothing():
 
 
 @LEADERS
+def test_a_raised_job_of_several_nodes_gets_each_node_that_becomes_free(restarts):
+    async def play(site):
+        first, second = await site.train("first", 1, 8), await site.train("second", 1, 8)
+        await site.train("raised", 2, 8, annotations={names.EXPECTED_S: "21600"})
+        await site.train("later", 1, 8, annotations={names.EXPECTED_S: "14400"})
+        await use(site, controls.set_priority, "job/raised", 100)
+        await end(site, first)
+        await use(site, controls.set_priority, "job/raised", 1000, restarts=restarts)
+        assert running(site) == ["second"]
+        await end(site, second)
+        assert running(site) == ["raised"] * 2
+        assert not site.events("GangEvicted")
+
+    sites.run(play, "aa", preempt="execute")
+
+
+@LEADERS
 def test_a_priority_overtakes_but_neither_preempts_nor_is_preempted(restarts):
     async def play(site):
         first = await site.train("first", 1, 8, priority=10)
