@@ -13,7 +13,7 @@ from collections.abc import Container, Iterator
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from scheduler.gang.tenants import quotas
+from scheduler.gang.tenants import quota_cover, quotas
 from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.placement import placements
 from scheduler.placement.feasibility import refusals
@@ -539,7 +539,7 @@ class Queue:
             gang.companions,
             gang.admitted_by,
             gang.replica and gang.replica.enough and gang.replica.service,
-            self.by_tenant and (quotas.least_milli(gang), *_borrowing_terms(gang)),
+            self.by_tenant and (quotas.least_milli(gang), quota_cover.service_of(gang), *_borrowing_terms(gang)),
             (lasts_s, *_run_time(gang)) if self.by_run_time else lasts_s,
         )
 

@@ -52,9 +52,12 @@ class CoveredGangs:
 
         Borrowers among them count too. Otherwise each remainder of a quota would let a busy tenant reclaim.
         """
-        trial = self.ledger.trial()
+        trial, own = self.ledger.trial(), self._demands(gang, (math.inf, 0), protected=False)
+        firsts = quota_cover.first_replicas([*self._of(gang.tenant).demands, *own]) if gang.serves else ()
         for each in self.held.of_tenant(gang.tenant):
-            if quota_cover.may_claim_from(gang, each.gang) and not (each.user_protected or each.gang.guaranteed):
+            if quota_cover.may_claim_from(gang, each.gang, firsts) and not (
+                each.user_protected or each.gang.guaranteed
+            ):
                 trial.charge(each.counted(), -1)
         return trial.has_cover_for(gang, model, quotas.gpu_milli(gang))
 
@@ -92,7 +95,7 @@ class CoveredGangs:
     ) -> Iterator[Demand]:
         """Yield a demand for each size at which a gang can run. `model` is for a gang that has no GPUs yet."""
         rank, can_borrow = quota_cover.rank(gang), quota_cover.can_borrow_instead(gang) and not protected
-        pod_milli = quotas.largest_pod_milli(gang)
+        pod_milli, service = quotas.largest_pod_milli(gang), quota_cover.service_of(gang)
         for step, (pods, milli) in enumerate(_sizes(gang)):
             is_protected = protected and (not step or pods <= (gang.protected_pods or pods))
             tier = quota_cover.PROTECTED if is_protected else quota_cover.ORDINARY
@@ -100,7 +103,9 @@ class CoveredGangs:
             if self.ledger.tree.by_model:
                 amounts |= self.ledger.by_model(gang.name, milli) or {model: milli}
             tier = quota_cover.FIXED if gang.guaranteed else tier
-            yield Demand(tier, rank, step > 0, start, gang.name, pods, amounts, can_borrow, pod_milli)
+            yield Demand(
+                tier, rank, step > 0, start, gang.name, pods, amounts, can_borrow, pod_milli, service, gang.parents
+            )
 
 
 def _start(holding: holdings.Holding) -> tuple[float, int]:

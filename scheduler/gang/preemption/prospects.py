@@ -52,7 +52,7 @@ class Prospects:
         if (
             ledger.entitled(gang)
             or ledger.lacks_less_than_a_pod(gang)
-            or self._outranks(gang.tenant, quota_cover.rank(gang))
+            or self._outranks(gang.tenant, quota_cover.rank(gang, is_first=True))
         ):
             over_jobs = gang.serves and min(self.lowest.values(), default=math.inf) < gang.priority
             return bool(self.shares) or ledger.tree.by_model or over_jobs

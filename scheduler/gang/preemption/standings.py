@@ -54,7 +54,7 @@ class Standing:
             return models
         outranks = (
             gang.tenant in held.tenants()
-            and quota_cover.rank(gang) < held.preemptible(gang.tenant, ledger.on_models).last_rank
+            and quota_cover.rank(gang, is_first=True) < held.preemptible(gang.tenant, ledger.on_models).last_rank
         )
         return [model for model in models if outranks and self.cover.has_turn(gang, model)]
 

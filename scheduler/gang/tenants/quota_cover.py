@@ -4,7 +4,7 @@ Gangs get the quota in the order of their `Rank`, and then of their starts. One 
 cover from small jobs, which borrow instead. Only facts of the cluster's objects count, so every leader finds the same.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeVar
 
@@ -16,25 +16,35 @@ T = TypeVar("T")
 Amounts = Mapping[str, int]
 """Milli-GPUs by GPU model, with their total under `ANY`."""
 
-Rank = tuple[int, bool, float]
-"""Sorts a tenant's gangs by priority, then services before jobs, and the replicas of an older service first."""
+Rank = tuple[int, bool, bool, float]
+"""Sorts a tenant's gangs by priority, then services before jobs, then `first_replicas`, and then older services."""
 
 FIXED, PROTECTED, ORDINARY, YIELDING = range(4)
 """Tiers that count before the `Rank`: gangs that cannot borrow or be evicted, those that users protect, most gangs, and
 those that terminate or are past a soft or idle time limit."""
 
 
-def rank(gang: gangs.Gang) -> Rank:
-    return -gang.cover_priority, not gang.serves, gang.replica.created if gang.serves and gang.replica else 0.0
+def rank(gang: gangs.Gang, is_first: bool = False) -> Rank:
+    """Return a gang's rank. `is_first` is whether it belongs to the `first_replicas`, and means nothing for a job."""
+    replica = gang.replica if gang.serves else None
+    return -gang.cover_priority, not gang.serves, not (is_first and gang.serves), replica.created if replica else 0.0
 
 
-def may_claim_from(gang: gangs.Gang, running: gangs.Gang) -> bool:
+def service_of(gang: gangs.Gang) -> Hashable:
+    """Return what is equal for replicas that can do each other's work, or None for a job."""
+    if not gang.serves:
+        return None
+    return (gang.replica.service, gang.replica.pool, gang.replica.stage) if gang.replica else gang.template or gang.name
+
+
+def may_claim_from(gang: gangs.Gang, running: gangs.Gang, firsts: Container[str]) -> bool:
     """Return whether a waiting gang may count on the quota that a gang of its tenant uses.
 
     An override that spares the running gang ends that claim, or another tenant's borrower would be evicted instead.
     """
     highest = max(running.priority, running.cover_priority)
-    return (-gang.preemptor_priority, *rank(gang)[1:]) < (-highest, *rank(running)[1:])
+    own, theirs = (rank(each, each.name in firsts)[1:] for each in (gang, running))
+    return (-gang.preemptor_priority, *own) < (-highest, *theirs)
 
 
 def can_borrow_instead(gang: gangs.Gang) -> bool:
@@ -46,7 +56,8 @@ class Demand(NamedTuple):
     """What some of a gang's pods need of the quota. Demands sort in the order in which they are covered.
 
     A gang has one for its minimum, and one that `is_optional` for each other size at which it works. `start` has the
-    time, and the submission number for gangs that have started together. `pod_milli` is for its largest pod.
+    time, and the submission number for gangs that have started together. `pod_milli` is for its largest pod. `rank` is
+    that of a further replica until `assign` has seen all demands.
     """
 
     tier: int
@@ -58,6 +69,8 @@ class Demand(NamedTuple):
     amounts: Amounts
     can_borrow: bool
     pod_milli: int
+    service: Hashable = None
+    parents: tuple[str, ...] = ()
 
 
 class Assignment(NamedTuple):
@@ -107,13 +120,32 @@ def _adding_up(jobs: Iterable[tuple[T, int]], least: int, most: int) -> tuple[T,
     return ()
 
 
+def first_replicas(demands: Iterable[Demand]) -> set[str]:
+    """Return the gangs without which a service, or a stage of a pool, would be down.
+
+    Of each, that is the replica which is covered first. A leader's workers go with it.
+    """
+    replicas = sorted(each for each in demands if each.service is not None)
+    names = {each.name for each in replicas}
+    leaders = {each.service: each.name for each in reversed(replicas) if names.isdisjoint(each.parents)}
+    firsts = set(leaders.values())
+    return firsts.union(each.name for each in replicas if not firsts.isdisjoint(each.parents))
+
+
+def _as_first(demand: Demand) -> Demand:
+    priority, is_job, _, created = demand.rank
+    return demand._replace(rank=(priority, is_job, False, created))
+
+
 def assign(demands: Iterable[Demand], nominal: Amounts, *, any_gives_way: bool = False) -> dict[str, int]:
     """Return the number of covered pods of each gang that has any. `nominal` has the GPU models that a quota limits.
 
     With `any_gives_way`, services and protected gangs are displaced like jobs of a higher priority.
     """
     cover = _Cover(dict(nominal), any_gives_way)
-    for demand in sorted(demands):
+    every = list(demands)
+    firsts = first_replicas(every)
+    for demand in sorted(_as_first(each) if each.name in firsts and not each.is_optional else each for each in every):
         cover.offer(demand)
     return {name: demand.pods for name, demand in cover.covered.items()}
 
