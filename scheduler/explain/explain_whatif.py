@@ -122,7 +122,7 @@ class Trial:
             if again:
                 name, *parents = (each.replace("/", AGAIN, 1) for each in (gang.name, *gang.parents))
                 gang = replace(gang, name=name, parents=tuple(parents))
-            by_quota = machine.ledger.refusal(gang)
+            by_quota = None if machine.ledger.is_within_limits(gang) else machine.ledger.refusal(gang)
             refused = verdicts.check(machine, gang, by_quota).refusal if by_quota else without_leader
             self.refusals.append(refused)
             tried = _tried(machine, gang, starts=refused is None)

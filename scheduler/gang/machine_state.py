@@ -276,7 +276,9 @@ class MachineState:
     def admit(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Queue a gang, or emit `Reject` at once if it can never fit in the cluster or in its quota."""
         refused = self.ledger.refusal(gang)
-        never = refused if refused and refused.permanent else self.permanent_rejection(gang)
+        never = refused if refused and refused.permanent else None
+        if never is None or never.reason is not reasons.Reason.QUOTA:
+            never = self.permanent_rejection(gang) or never
         if never is None:
             self.enqueue(gang, number, now)
         else:

@@ -44,7 +44,7 @@ def note_refusal(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection, 
 
 def _is_within_quota(ctx: Context, gang: TrackedGang) -> bool:
     asked = gang.workload.gang
-    return asked is None or ctx.machine.ledger.allows(gangs.first(asked, asked.minimum))
+    return asked is None or ctx.machine.ledger.is_within_limits(gangs.first(asked, asked.minimum))
 
 
 def _expects_nodes(ctx: Context, gang: TrackedGang) -> bool:

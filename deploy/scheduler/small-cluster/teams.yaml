@@ -21,7 +21,7 @@ apiVersion: muster.dev/v1alpha1
 kind: Tenant
 metadata: {name: notebooks}
 spec:
-  quotas: [{nominal: 8, borrowingLimit: 0, lendingLimit: 0}]
+  quotas: [{nominal: 8, borrowingLimit: 0}]
   timeLimit: 12h
 ---
 apiVersion: scheduling.k8s.io/v1

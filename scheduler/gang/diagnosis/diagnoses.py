@@ -158,6 +158,8 @@ def _lacks_disks(refusal: Rejection) -> bool:
 
 
 def _run(probe: P, refusal: Rejection, steps: Iterable[Step[P]]) -> Rejection:
+    if refusal.fact("NotLentBy", "tenants"):  # The steps look at the nodes, where the gang fits.
+        return refusal
     for among, step in steps:
         if refusal.reason in among:
             refusal = step(probe, refusal)

@@ -1,7 +1,7 @@
 """The one check of quota and capacity together, which gives users the reason for a wait and its remedies.
 
-The machine checks quota first, and counts unlent GPUs against the cluster's total. So it refuses for quota what really
-lacks nodes. The life cycle acts on that refusal, and only reports use a `Verdict`.
+The machine stops at the first limit that a gang exceeds, and the life cycle acts on that refusal. Only reports use a
+`Verdict`.
 """
 
 from collections import Counter
@@ -58,18 +58,23 @@ def check(
     machine: decision_machine.MachineView, gang: gangs.Gang, refusal: Rejection, autoscaled: bool = False
 ) -> Verdict:
     """Return the verdict on a waiting, rejected or growing gang, given the rejection from `diagnoses`."""
+    if refusal.fact("NotLentBy", "tenants"):
+        return _Check(machine, gang, refusal, gang.name in machine.held).of_unlent(refusal)
     if refusal.reason is not Reason.QUOTA:
         waits = machine.ledger.tree.fair and gang.name in machine.queue.waiting
         return _Check(machine, gang, refusal).of_capacity(refusal) if waits else Verdict(refusal)
     is_running = gang.name in machine.held
     new = _new_pods(machine.held[gang.name], gang) if is_running else gang
-    if new is not None and (refusal.permanent or not machine.ledger.allows(new)):
+    if new is not None and (refusal.permanent or not machine.ledger.is_within_limits(new)):
         verdict = _Check(machine, new, refusal, is_running).of_quota(autoscaled)
         told = _with_running_pods(machine, gang, verdict.refusal) if is_running else verdict.refusal
         return replace(verdict, refusal=replace(told, gang=refusal.gang))
     # The same decision went on to preempt, so the state that refused the gang is gone.
-    by_parent = refusal.fact("LimitReached", "tenant") not in (None, gang.tenant)
-    if refusal.fact("NotLent", "model") is not None or (by_parent and not machine.ledger.borrows(gang.tenant)):
+    by_parent = (
+        refusal.fact("LimitReached", "tenant") not in (None, gang.tenant)
+        or refusal.fact("NotLent", "model") is not None
+    )
+    if by_parent and not machine.ledger.borrows(gang.tenant):
         return Verdict(replace(refusal, reason=Reason.GPUS, nearest=machine.scoring.topology.tree.names[0], causes=()))
     return Verdict(refusal)
 
@@ -139,7 +144,7 @@ class _Check:
         if stated is None or is_own:
             return self._over_limit(stated)
         if not refusal.permanent and self._shortage is not None:
-            verdict = self.of_capacity(self._with_unlent(self._shortage))
+            verdict = self.of_capacity(self._shortage)
             return replace(verdict, further=verdict.further + self._limits)
         return self._beside_free_gpus(stated)
 
@@ -155,6 +160,14 @@ class _Check:
             return Verdict(shortage, loans=tuple(grant for each in loans for grant in each.grants))
         lent = Cause.of("QuotaLent", tenant=gang.tenant, borrowers=_tenants(loans))
         return Verdict(shortage, (WAIT, *self._reclaim(loans)), (lent,))
+
+    def of_unlent(self, refusal: Rejection) -> Verdict:
+        """Add the remedies for a gang that lacks only GPUs which other tenants do not lend."""
+        lend = Cause.of("Lend", tenants=refusal.fact("NotLentBy", "tenants"))
+        if refusal.permanent:
+            return Verdict(refusal, (*self._request_less(), lend))
+        standing = self.of_capacity(replace(refusal, reason=Reason.GPUS))
+        return Verdict(refusal, (*(standing.remedies or (WAIT,)), lend), standing.further)
 
     def _over_limit(self, stated: Cause | None) -> Verdict:
         """Return the verdict on a gang that exceeds the limit of its tenant, or of an ancestor."""
@@ -176,7 +189,7 @@ class _Check:
         return Verdict(refusal, (wait, more), further)
 
     def _beside_free_gpus(self, stated: Cause) -> Verdict:
-        """Return the verdict on a gang that fits on the nodes, but on GPUs that other tenants withhold or count against."""
+        """Return the verdict on a gang that fits on the nodes, but not under a limit that it shares with other tenants."""
         refusal, tenant, model = self.refusal, self.gang.tenant, self._excess.model
         if self._is_within:
             reason = Reason.TOO_LARGE if refusal.permanent else Reason.GPUS
@@ -192,9 +205,7 @@ class _Check:
         unlent = Cause.of(
             "NotLentBy", tenants=self._lenders, model=model, need=self._need, left=left, ever=refusal.permanent
         )
-        standing = Verdict(refusal) if refusal.permanent else self.of_capacity(replace(refusal, reason=Reason.GPUS))
-        remedies = *(standing.remedies or first), Cause.of("Lend", tenants=self._lenders)
-        return Verdict(refusal.replacing(stated, unlent), remedies, standing.further)
+        return self.of_unlent(refusal.replacing(stated, unlent))
 
     # Quota.
 
@@ -233,12 +244,8 @@ class _Check:
     @cached_property
     def _lenders(self) -> tuple[str, ...]:
         """The other tenants whose unlent quota counts against an exceeded limit."""
-        tree, use, model = self._ledger.tree, self._ledger.use, self._excess.model
-        own, top = tree[self.gang.tenant].path, use.highest_near(self.gang.tenant, self._need)
-        below = (name for name, node in tree.nodes.items() if name not in own and top in (*node.path, ROOT))
-        return tuple(
-            name for name in below if any(tree[name].limit(each).withheld > use.of(name, each) for each in {model, ANY})
-        )
+        use, tenant = self._ledger.use, self.gang.tenant
+        return use.withholders(tenant, self._excess.model, use.highest_near(tenant, self._need))
 
     @cached_property
     def _own_gangs(self) -> tuple[str, ...]:
@@ -287,15 +294,6 @@ class _Check:
         if not isinstance(answer, Rejection):
             return None
         return diagnoses.diagnose(machine, wait_reasons.detailed(machine, entry, answer))
-
-    def _with_unlent(self, shortage: Rejection) -> Rejection:
-        """Count in a shortage the free GPUs that are not lent."""
-        unlent = self.refusal.missing - shortage.missing
-        is_total = (shortage.reason, shortage.resource, shortage.level) == (Reason.GPUS, "GPUs", "")
-        if not (is_total and unlent > 0 and self._excess.node == ROOT and self._lenders):
-            return shortage
-        cause = Cause.of("FreeButNotLent", gpus=unlent, tenants=self._lenders)
-        return replace(shortage, missing=self.refusal.missing).preceded_by(cause)
 
     def _too_few_nodes(self) -> Rejection | None:
         """Return the shortage that remains when the nodes that a waiting gang may use are idle."""

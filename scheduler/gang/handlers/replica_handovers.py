@@ -63,7 +63,7 @@ def submit(
     entry = state.queue.waiting.get(gang.name)
     if entry is None or not handover.nodes or handover.milli < min(need, 1):
         return
-    if not (state.ledger.allows(gang) if inherits else exclusions.quota_allows(state, entry)):
+    if not (state.ledger.allows(gang) and (inherits or exclusions.quota_allows(state, entry))):
         return
 
     request = _as_running(state, gang, handover) if inherits else placing.restricted_request(state, gang, entry.key)

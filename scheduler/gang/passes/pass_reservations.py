@@ -84,7 +84,7 @@ class PassReservations:
     def hold_back(self, entry: queues.Waiting) -> bool:
         """Return whether a gang is blocked by its tenant's quota or by a quota reservation. A quota block is reported once."""
         ledger = self.state.ledger
-        if ledger.allows(entry.gang):
+        if ledger.is_within_limits(entry.gang):
             self._update_reserved_quota(entry)
             return self._is_quota_reserved(entry)
         refused = ledger.refusal(entry.gang) if entry.reported_reason is not reasons.Reason.QUOTA else None
@@ -95,7 +95,7 @@ class PassReservations:
     def may_regain_quota(self, entry: queues.Waiting) -> bool:
         """Return whether a quota-blocked gang may try to free quota by preemption."""
         evicts = self.state.config.preempt or bool(self.state.held.past_soft_or_idle_limit)
-        if not evicts or entry.gone or self.state.ledger.allows(entry.gang):
+        if not evicts or entry.gone or self.state.ledger.is_within_limits(entry.gang):
             return False
         self._update_reserved_quota(entry)
         return not self._is_quota_reserved(entry)

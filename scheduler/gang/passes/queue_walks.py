@@ -60,7 +60,7 @@ class Walk:
                     for known in (self._failed, self._unfit, self._refused):
                         known.clear()
                 elif not (entry.absent or has_notice):
-                    self._failed[same] = not state.ledger.allows(entry.gang)
+                    self._failed[same] = not state.ledger.is_within_limits(entry.gang)
                     self._note_equals(entry)
                     if len(self._unfit) == len(state.queue.equals):
                         return
@@ -135,10 +135,12 @@ class Walk:
 
     def _over_quota(self, line: queues.Line) -> set[queues.Shape]:
         ledger, tree = self.state.ledger, self.state.ledger.tree
-        if not (line.guaranteed or tree.is_limited(line.tenant) or tree[line.tenant].has_children):
+        if not (line.guaranteed or tree.has_ceiling(line.tenant) or tree[line.tenant].has_children):
             return set()
-        if line.guaranteed or tree.by_model:
-            return {shape for shape in line.shapes if (entry := shape.head()) and not ledger.allows(entry.gang)}
+        if line.guaranteed or tree.by_model or tree.withheld_models:
+            return {
+                shape for shape in line.shapes if (entry := shape.head()) and not ledger.is_within_limits(entry.gang)
+            }
         needs = sorted({shape.least_milli for shape in line.shapes})
         allowed = set(itertools.takewhile(functools.partial(ledger.allows_more, line.tenant), needs))
         return {shape for shape in line.shapes if shape.least_milli not in allowed}

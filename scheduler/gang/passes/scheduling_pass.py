@@ -306,7 +306,7 @@ def starts_soon(state: StateView, entry: queues.Waiting, but: Set[str] = frozens
 
     The terminating pods named in `but` are assumed to stay. Returns False if nothing is terminating.
     """
-    if not state.foreign.ending:
+    if not state.foreign.ending or state.ledger.shortage(entry.gang):
         return False
     gang = placing.asked_whole(state, entry)
     gone = (state.foreign.ending | state.capacity.preemptible(gang, state.held)) - but

@@ -87,8 +87,8 @@ class Shortcuts:
         gang, entry = demand.gang, demand.entry
         if not (self.are_on and entry and entry.shape.lasts_s):
             return placing.place(state, demand)
-        is_trimmed = state.ledger.tree.by_model or gang.min_member  # Its quota then shapes the request.
-        request = entry.shape.key[:-1] if is_trimmed else entry.shape.request
+        depends_on_tenant = state.ledger.tree.by_model or state.ledger.tree.withheld_models or gang.min_member
+        request = entry.shape.key[:-1] if depends_on_tenant else entry.shape.request
         alike = state.snapshot.version, exclusions.against(state, gang, entry.key).nodes, gang.priority, request
         if alike not in self.refused:
             if isinstance(answer := placing.place(state, demand), placements.Placement):

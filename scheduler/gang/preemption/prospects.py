@@ -75,7 +75,7 @@ class Prospects:
         tenant, priority = line.tenant, line.priority
         if self._has_weaker(tenant, priority) or self.ledger.may_be_entitled(tenant, milli):
             return True
-        if self._outranks(tenant, (-priority, not line.serves, 0.0)):
+        if self._outranks(tenant, (-priority, not line.serves, not line.serves, 0.0)):
             return True
         return any(self._is_below_share(tenant, model, milli) for model in (ANY, *self.ledger.tree.models.gpus))
 

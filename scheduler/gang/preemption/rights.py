@@ -196,7 +196,8 @@ class Rights:
             return False
         if is_own:
             return other.victim_priority <= gang.priority
-        return self.context.held_back is None and self.cover.pods(other) < len(victim.placement.grants)
+        has_quota = self.context.held_back is None or self.context.ledger.is_within_limits(self.context.held_back)
+        return has_quota and self.cover.pods(other) < len(victim.placement.grants)
 
     def _by_priority(self, victim: holdings.Holding, ground: Ground) -> Right | None:
         other = victim.gang

@@ -154,7 +154,7 @@ def starving_quota_against(state: state_views.StateView, entry: queues.Waiting) 
 
 def quota_allows(state: state_views.StateView, entry: queues.Waiting) -> bool:
     """Return whether a waiting gang fits in its tenant's quota without using quota reserved for another gang."""
-    return state.ledger.allows(entry.gang) and quota_against(state, entry) is None
+    return state.ledger.is_within_limits(entry.gang) and quota_against(state, entry) is None
 
 
 def _against_growth(state: state_views.StateView, gang: gangs.Gang) -> list[Reservation]:

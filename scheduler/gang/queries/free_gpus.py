@@ -68,7 +68,10 @@ def _claims(state: state_views.StateView, left: Counts, unqueued: Unqueued) -> I
     heads = sorted(filter(None, (shape.head() for shape in state.queue.shapes.values())), key=lambda entry: entry.key)
     yield from _reserved(state, left, heads)
 
-    blocked = [(entry.gang, entry.shape.count) for entry in heads if not exclusions.quota_allows(state, entry)]
+    refused = (each for each in heads if not state.ledger.allows(each.gang) or exclusions.quota_against(state, each))
+    blocked = [(entry.gang, entry.shape.count) for entry in refused]
+    # GPUs that are not lent are free because of a quota, although the gang that wants them lacks capacity.
+    unqueued = [(gang, Reason.QUOTA if _lacks_unlent(state, gang) else reason) for gang, reason in unqueued]
     over_quota = (gang for gang, reason in unqueued if reason is Reason.QUOTA and gang.name not in state.held)
     only_quota = set()
     for gang, copies in (*blocked, *((each, 1) for each in over_quota)):
@@ -85,6 +88,11 @@ def _claims(state: state_views.StateView, left: Counts, unqueued: Unqueued) -> I
             wanted = left * _suits(state, gang)
             yield Part(Why.TOO_FEW if wanted.sum() < _least(gang) else Why.SCATTERED, wanted, gang=gang)
     yield Part(Why.UNWANTED, left.copy())
+
+
+def _lacks_unlent(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    had = state.held[gang.name].counted() if gang.name in state.held else None
+    return state.ledger.is_within_limits(gang, had) and not state.ledger.allows(gang, had)
 
 
 def _reserved(state: state_views.StateView, left: Counts, heads: Sequence[queues.Waiting]) -> Iterator[Part]:

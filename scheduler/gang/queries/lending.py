@@ -9,9 +9,28 @@ from scheduler.gang.parts.reserved_capacity import Loan, Purpose, Reservation, W
 from scheduler.gang.queries import gang_times
 from scheduler.gang.tenants import quotas
 from scheduler.gang.tenants.tenant_trees import ROOT
-from scheduler.model import gangs
+from scheduler.model import gangs, reasons
+from scheduler.model.causes import Cause
+from scheduler.placement import placements
 
 NOTHING = Withheld()
+
+
+def without_unlent(
+    state: state_views.StateView, gang: gangs.Gang, answer: placements.Placement | reasons.Rejection
+) -> placements.Placement | reasons.Rejection:
+    """Correct the engine's answer for a waiting gang by the free GPUs that other tenants do not lend."""
+    if (shortage := state.ledger.shortage(gang)) is None:
+        return answer
+    if isinstance(answer, placements.Placement) or (shortage.permanent and not answer.permanent):
+        return shortage
+    is_total = (answer.reason, answer.resource, answer.level) == (shortage.reason, shortage.resource, "")
+    if not (is_total and shortage.causes and shortage.missing > answer.missing):
+        return answer
+    cause = Cause.of(
+        "FreeButNotLent", gpus=shortage.missing - answer.missing, tenants=shortage.causes[0].fact("tenants")
+    )
+    return replace(answer, missing=shortage.missing).preceded_by(cause)
 
 
 def may_borrow(state: state_views.StateView, gang: gangs.Gang) -> bool:
@@ -62,11 +81,9 @@ def ledger_beside(state: state_views.StateView, gang: gangs.Gang, against: Withh
     if not against.load:
         return ledger
     path = ledger.tree[gang.tenant].path
-    # What a tenant borrows on its booked nodes blocks no owner at the root; see `Accounts.excess`.
-    booked = any(ledger.use.of(name) + ledger.need(gang) <= ledger.use.booked.get(name, 0) for name in path)
     ledger = ledger.trial()
     for key, milli in against.load:
-        if key[0] in path or (key[0] == ROOT and not booked):
+        if key[0] in path:
             ledger.use.set_aside(key, milli)
     return ledger
 
@@ -76,6 +93,7 @@ def quota_against(state: state_views.StateView, gang: gangs.Gang, had: gangs.Gan
     if not state.ledger.tree.limited or not (against := withheld(state, gang)).load:
         return None
     found = ledger_beside(state, gang, against).excess(gang, had)
-    if not found.milli or found.milli <= state.ledger.excess(gang, had).milli:
+    before = 0 if state.ledger.is_within_limits(gang, had) else state.ledger.excess(gang, had).milli
+    if found.node == ROOT or found.milli <= before:
         return None
     return max(against.reservations, key=lambda each: any(node == found.node for (node, _), _ in each.load))

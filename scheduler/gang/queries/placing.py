@@ -42,6 +42,8 @@ def place(state: StateView, demand: Demand, request: gangs.Gang | None = None) -
         answer = _on_models_with_quota(choice, request_of(state, demand))
     else:
         answer = _all_pods(choice, request or request_of(state, demand))
+    if request is None and demand.entry:
+        answer = lending.without_unlent(state, demand.gang, answer)
     if isinstance(answer, reasons.Rejection):
         return answer
     return followed_gangs.leaders(request or demand.gang, answer, state.scoring, state.tiers)

@@ -155,7 +155,7 @@ def beside_starving(
     if first is not None and gang.tenant == first.gang.tenant and key > first.key:
         return key[0], math.inf, key[2]
     own = standing(state, gang, key)
-    if state.ledger.lends_to(gang, starving.owner):
+    if state.ledger.lends_to(gang, starving.owner) or state.ledger.is_within_unlent(gang):
         return min(own, starving.key)
     if own == key:
         return own

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from scheduler.gang import state_views
 from scheduler.gang.parts import queues
 from scheduler.gang.queries import queue_order
-from scheduler.gang.tenants import quotas, tenant_trees
+from scheduler.gang.tenants import quotas
 
 ROUNDS = 8
 """The most rounds in which gangs are deferred. Hardly any queue needs more than two."""
@@ -81,7 +81,6 @@ def _assume_start(trial: _Trial, entry: queues.Waiting) -> None:
     ledger, gang = trial.ledger, entry.gang
     if not ledger.quotas:
         return
-    # The limit at the root is the size of the cluster. It delays the borrowers of all tenants alike.
-    if ledger.allows(gang) or ((over := ledger.excess(gang)).milli and over.node == tenant_trees.ROOT):
+    if ledger.is_within_limits(gang):
         model = ledger.dearest_model(gang) if ledger.tree.fair else ""
         ledger.book(quotas.minimum(gang), +1, trial.now, ((model, 1),) if model else ())

@@ -14,7 +14,7 @@ from scheduler.snapshot import node_masks
 
 def basic(state: state_views.StateView, entry: queues.Waiting, asks: bool = False) -> reasons.Rejection:
     """Return the basic reason why a gang waits: quota, lack of capacity, or its queue position."""
-    refused = state.ledger.refusal(entry.gang)
+    refused = None if state.ledger.is_within_limits(entry.gang) else state.ledger.refusal(entry.gang)
     if refused is None and (reserved := exclusions.quota_against(state, entry)) is not None:
         return exclusions.behind_quota(entry.gang, reserved)
     return refused or _refusal(state, entry, asks) or _behind(entry, state.queue.head())

@@ -12,6 +12,7 @@ import numpy as np
 from scheduler.gang import machine_state, state_views
 from scheduler.gang.parts import drain_debts, holdings, queues
 from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.reservations import unlent_nodes
 from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 
@@ -31,7 +32,7 @@ def postponed_until(state: state_views.StateView, entry: queues.Waiting) -> floa
         return -math.inf
     if entry.at_front or drains.has_begun(entry.number, gang.tenant):
         return -math.inf
-    if not state.ledger.allows(gang):
+    if not state.ledger.is_within_limits(gang):
         return drains.quota_paid_at(gang.tenant, percent)
     return drains.paid_at(state.usable(gang), state.scoring.topology.row, percent)
 
@@ -114,7 +115,9 @@ def idle_gpus(state: state_views.StateView) -> dict[drain_debts.Key, int]:
     for reserved in state.reservations.starving:
         if state.drains.has_begun(number := reserved.key[-1]):
             rows = [free.topology.row[node] for node in reserved.nodes if node in free.topology.row]
-            found[number, ""] = int((np.bitwise_count(free.free_mask[rows]) * free.up[rows]).sum())
+            idle = int((np.bitwise_count(free.free_mask[rows]) * free.up[rows]).sum())
+            unlent = unlent_nodes.free_but_unlent(state, reserved.owner) // quotas.WHOLE  # They are idle anyway.
+            found[number, ""] = max(0, idle - unlent)
     for entry in filter(None, map(state.queue.waiting.get, state.reservations.of(Purpose.QUOTA))):
         if state.drains.has_begun(*(key := (entry.number, entry.gang.tenant))):
             found[key] = min(free.free_gpus, _spare_milli(state, entry) // quotas.WHOLE)

@@ -7,6 +7,7 @@ for placements, because it is repeated for all waiting owners whenever a gang en
 
 import itertools
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import NamedTuple
@@ -18,7 +19,7 @@ from scheduler.gang import state_views
 from scheduler.gang.constraints import one_model, separate_roles
 from scheduler.gang.parts import deadlines, holdings, queues
 from scheduler.gang.queries import backfill, gang_times
-from scheduler.gang.reservations import endless_gangs
+from scheduler.gang.reservations import endless_gangs, unlent_nodes
 from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 from scheduler.placement import engine, placements
@@ -123,6 +124,29 @@ class NearestNodes:
             chosen |= self._choose(ranking.gang, ranking.slots, self._taken | chosen, together)
         self._taken |= chosen
         return self._names(chosen | ranking.best)
+
+    def take_unlent(self, owners: Sequence[gangs.Gang], model: str, staying: frozenset[str]) -> frozenset[str]:
+        """Return further nodes, for the GPUs of a model that some owners have to leave free; see `unlent_nodes`."""
+        state = self.state
+        lacking = max(unlent_nodes.free_but_unlent(state, each, model) for each in owners)
+        able = unlent_nodes.with_model(state, model) & state.snapshot.up & ~self._taken
+        chosen = np.zeros_like(able)
+        for stage, free in self._free_by_stage(owners[0], staying).items():
+            milli = free.gpu_free.sum(axis=1, dtype=np.int64) * able
+            rows = np.lexsort((-milli, self._work[stage]))
+            rows = rows[(milli[rows] > 0) & ~chosen[rows]]
+            before = milli[chosen].sum() + np.cumsum(milli[rows]) - milli[rows]
+            chosen[rows[before < lacking]] = True
+        return self._names(chosen)
+
+    def is_at_hand(self, gang: gangs.Gang, ranking: Ranking) -> bool:
+        """Return whether a gang fits on what is free or can be reclaimed, beside the GPUs that are not lent."""
+        if not (ranking.is_at_hand and self.state.ledger.shortage(gang)):
+            return ranking.is_at_hand
+        trial = self.state.ledger.trial()
+        for each in self._running[RECLAIMABLE]:
+            trial.charge(each.counted(), -1)
+        return trial.allows(gang)
 
     def _rank(self, gang: gangs.Gang, free: dict[int, snapshots.Snapshot]) -> Ranking | None:
         state = self.state

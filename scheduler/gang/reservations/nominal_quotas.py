@@ -9,6 +9,7 @@ An owner that depends on gangs without an end withholds only from services, and 
 
 import math
 from collections.abc import Iterator
+from dataclasses import replace
 
 from scheduler.gang import machine_state, state_views
 from scheduler.gang.constraints import followed_gangs
@@ -66,12 +67,29 @@ def are_changed_by(state: state_views.StateView, placement: placements.Placement
     return uses_nominal or any(not each.nodes.isdisjoint(nodes) for each in every)
 
 
-def _needed(state: state_views.StateView) -> Iterator[Reservation]:
-    """Yield a reservation for each group of identical owners, for as many of them as the nominal quotas hold."""
+def _needed(state: state_views.StateView) -> list[Reservation]:
+    """Return the owners' reservations, with nodes for the unlent GPUs, which borrowers would otherwise leave to them."""
     if not (owners := _owners(state)):
-        return
-    ledger, nearest = state.ledger.copy(), nearest_nodes.NearestNodes(state)
-    endless = endless_gangs.EndlessGangs(state, remembers=True)
+        return []
+    nearest, endless = nearest_nodes.NearestNodes(state), endless_gangs.EndlessGangs(state, remembers=True)
+    found = {each.owner.name: each for each in _for_owners(state, owners, nearest, endless)}
+    for model in state.ledger.tree.withheld_models:
+        every = (each.owner for each in found.values())
+        if affected := [each for each in every if model == ANY or model in state.ledger.models(each, own=True)]:
+            nodes = nearest.take_unlent(affected, model, endless.staying(affected[0]))
+            for own in (found[each.name] for each in affected):
+                found[own.owner.name] = replace(own, nodes=own.nodes | nodes)
+    return list(found.values())
+
+
+def _for_owners(
+    state: state_views.StateView,
+    owners: list[tuple[str, queues.Waiting]],
+    nearest: nearest_nodes.NearestNodes,
+    endless: endless_gangs.EndlessGangs,
+) -> Iterator[Reservation]:
+    """Yield a reservation for each group of identical owners, for as many of them as the nominal quotas hold."""
+    ledger = state.ledger.copy()
     blocked = {entry for _, entry in owners if endless.blockers(entry)}
     for guarantor, entry in sorted(owners, key=lambda each: each[1] in blocked):
         if ledger.guarantor(entry.gang) != guarantor or not _can_get_quota(state, entry):
@@ -90,7 +108,7 @@ def _needed(state: state_views.StateView) -> Iterator[Reservation]:
             ledger.charge(least, +1)
             copies += 1
         # What it could reclaim at once is not lent first, only to be taken back in the same pass.
-        reclaims = state.config.preempt and least.preempts and guarantor == least.tenant and not ranking.is_at_hand
+        reclaims = state.config.preempt and least.preempts and guarantor == least.tenant
         yield Reservation(
             Purpose.NOMINAL,
             entry.gang,
@@ -99,7 +117,7 @@ def _needed(state: state_views.StateView) -> Iterator[Reservation]:
             quota=copies * ledger.need(least),
             needed_at=ranking.start,
             guarantor=guarantor,
-            reclaims=reclaims,
+            reclaims=reclaims and not nearest.is_at_hand(least, ranking),
             review_at=endless.next_at,
             displaces=displaces,
             services_only=entry in blocked,

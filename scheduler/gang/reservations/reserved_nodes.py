@@ -32,7 +32,7 @@ from scheduler.gang.queries import (
     resumable_gangs,
     unplanned_victims,
 )
-from scheduler.gang.reservations import endless_gangs, idle_budget, node_choice
+from scheduler.gang.reservations import endless_gangs, idle_budget, node_choice, unlent_nodes
 from scheduler.model import gangs
 from scheduler.placement import engine
 from scheduler.placement.feasibility import node_capacity
@@ -64,6 +64,7 @@ def _reserve_next(
         gang = gangs.closed_to(_whole(state, entry), {node for each in ahead for node in each.nodes})
         nodes, start = _choose_on_one_model(state, gang, endless.staying(entry.gang), now)
         if nodes:
+            nodes, start = unlent_nodes.widened(state, entry.gang, nodes, start, endless.staying(entry.gang))
             _release(state, [each for each in state.reservations.starving if each.is_for(entry.gang)])
             return _reserve(state, entry, nodes, start, endless)
         entry.shape.reserve_after = now + REST_S

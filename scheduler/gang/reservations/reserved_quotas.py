@@ -1,4 +1,4 @@
-"""Reserves quota for gangs that are past their starvation deadline.
+"""Reserves quota for gangs that are past their starvation deadline, and whose tenant or its ancestor has a ceiling.
 
 In mode ``fifo`` that is every gang, so no gang of a tenant goes before an earlier one of the same tenant.
 """
@@ -35,7 +35,7 @@ def update(state: machine_state.MachineState) -> None:
         if each.key == entry.key:
             entry.reserved_since = min(entry.reserved_since, state.now)
             begun = state.drains.has_begun(entry.number, entry.gang.tenant)
-            begins = not begun and idle_budget.applies_to(state, entry.gang) and not state.ledger.allows(entry.gang)
+            begins = not begun and idle_budget.applies_to(state, entry.gang) and not _is_within_quota(state, entry)
             if begins or (begun and name not in before):
                 idle_budget.drain_quota(state, entry)
         if each.needed_at > -math.inf:
@@ -62,7 +62,7 @@ def needed(state: state_views.StateView, remembers: bool = False) -> dict[str, R
     if not state.ledger.quotas or not (tree.limited or fifo):
         return {}
     late: dict[str, list[queues.Waiting]] = {}
-    limited = {tenant for tenant in state.queue.of_tenant if fifo or tree.is_limited(tenant)}
+    limited = {tenant for tenant in state.queue.of_tenant if fifo or tree.has_ceiling(tenant)}
     for shape in state.queue.shapes.values():
         if (
             shape.tenant in limited
@@ -130,9 +130,9 @@ def _first(state: state_views.StateView, entries: Iterable[queues.Waiting]) -> I
 
 
 def _is_within_quota(state: state_views.StateView, entry: queues.Waiting) -> bool:
-    """Return whether quota allows a waiting gang's minimum size, using its cached cost unless quotas are by model."""
-    if state.ledger.tree.by_model:
-        return state.ledger.allows(entry.gang)
+    """Return whether quota allows a waiting gang's minimum size, using its cached cost where that suffices."""
+    if state.ledger.tree.by_model or state.ledger.tree.withheld_models:
+        return state.ledger.is_within_limits(entry.gang)
     return state.ledger.allows_more(entry.gang.tenant, entry.shape.least_milli)
 
 
@@ -145,7 +145,7 @@ def _reservation(state: state_views.StateView, entry: queues.Waiting, ends: Ends
     gang, before = entry.gang, entry.quota_backfill_until
     if not state.config.rules.by_deadline:
         needed_at = -math.inf
-    elif state.ledger.allows(gang):
+    elif state.ledger.is_within_limits(gang):
         needed_at = own.needed_at if (own := _own_nodes(state, entry)) else -math.inf
     else:
         needed_at = before if before < math.inf else _free_at(state, entry, ends)
@@ -170,6 +170,6 @@ def _free_at(state: state_views.StateView, entry: queues.Waiting, ends: Ends) ->
     for end, own in ends(ledger.use.highest_near(gang.tenant, ledger.least(gang))):
         if own.tenant == gang.tenant or ledger.borrows(own.tenant):
             trial.charge(own, -1)
-            if trial.allows(gang):
+            if trial.is_within_limits(gang):
                 return end if end < math.inf else -math.inf
     return -math.inf

@@ -115,6 +115,22 @@ class Accounts:
             more = max(limit.withheld, before + more) - max(limit.withheld, before)
         return found
 
+    def unlent(self, tenant: str, model: str, milli: int) -> int:
+        """Return the idle milli-GPUs that are not lent, once a tenant uses `milli` more."""
+        after = self.trial()
+        after.add(tenant, model, milli)
+        return after.load_of((ROOT, model)) - after.of(ROOT, model)
+
+    def withholders(self, tenant: str, model: str, top: str = ROOT) -> tuple[str, ...]:
+        """Return the tenants below `top` that have idle quota which they do not lend to `tenant`."""
+        tree, own = self.tree, self.tree[tenant].path
+        below = (name for name, node in tree.nodes.items() if name not in own and top in (*node.path, ROOT))
+        return tuple(
+            name
+            for name in below
+            if any(tree[name].limit(each).withheld > self.of(name, each) for each in {model, ANY})
+        )
+
     def _borrowed_by_booking(self, model: str) -> int:
         beyond = {name: self.of(name, model) - self.tree[name].limit(model).nominal for name in self.booked}
         return sum(max(0, min(milli, beyond[name])) for name, milli in self.booked.items())

@@ -2,7 +2,7 @@
 
 from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import accounts
-from scheduler.gang.tenants.tenant_trees import FILE, ROOT, WHOLE
+from scheduler.gang.tenants.tenant_trees import FILE, WHOLE
 from scheduler.model.causes import Cause
 
 
@@ -12,14 +12,12 @@ def of(use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, m
     `minimum` is an elastic gang's minimum pod count, and 0 for other gangs.
     """
     tree, node = use.tree, use.tree[tenant]
-    if node.path[-1] == FILE and found.node != ROOT:
+    if node.path[-1] == FILE:
         return _of_file(use, tenant, need, minimum)
     if node.has_children:
         return [Cause.of("TenantHasChildren", tenant=tenant)]
     if not node.is_object and tenant in tree.problems:
         return [tree.problems[tenant][0]]
-    if found.node == ROOT:
-        return [Cause.of("NotLent", model=found.model)]
     nominal, ceiling, _ = tree[found.node].limit(found.model)
     if not ceiling:
         unknown = [each for each in tree.problems.get(found.node, ()) if each.reason == "UnknownGpuModel"]
@@ -29,6 +27,17 @@ def of(use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, m
         return [Cause.of("NotLent", model=found.model)]
     most = ceiling if used + need > ceiling else nominal  # A guaranteed gang cannot borrow.
     return [Cause.of("LimitReached", tenant=found.node, model=found.model, used=used, most=most // WHOLE, need=need)]
+
+
+def of_unlent(use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, ever: bool) -> list[Cause]:
+    """Return what the GPUs that others do not lend have to do with a shortage: they are all of it, or a part."""
+    tenants, unlent = use.withholders(tenant, found.model), use.unlent(tenant, found.model, need)
+    if not tenants:
+        return []
+    if found.milli > unlent:
+        return [Cause.of("FreeButNotLent", gpus=-(-unlent // WHOLE), tenants=tenants)]
+    left = max(0, need - found.milli)
+    return [Cause.of("NotLentBy", tenants=tenants, model=found.model, need=need, left=left, ever=ever)]
 
 
 def _of_file(use: accounts.Accounts, tenant: str, need: int, minimum: int) -> list[Cause]:

@@ -3,6 +3,9 @@
 A gang is charged for its pods that hold devices, in milli-GPUs. It may start if its minimum size is within quota, with
 as many pods as the quota allows. With per-model quotas, a role may use a GPU model only if that model's quota could
 hold all roles that accept it. No mix of models that the engine chooses can then exceed a limit.
+
+The limit at the root of the tree is no quota. It is the cluster without the idle GPUs that their owners do not lend, and
+a gang that exceeds only that limit lacks capacity.
 """
 
 import bisect
@@ -13,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from scheduler.gang import queue_config
 from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import accounts, cluster_models, fair_shares, quota_causes, quota_cover, tenant_trees
-from scheduler.model import devices, gangs, plugin_resources, reasons, requests
+from scheduler.model import devices, fabrics, gangs, plugin_resources, reasons, requests
 from scheduler.model.causes import Cause
 from scheduler.model.machine_models import gpu_models
 from scheduler.placement.feasibility import refusals
@@ -319,6 +322,22 @@ class Ledger:
             self.excess(gang, had).milli or (gang.guaranteed and self.beyond_guarantee(gang, self._more(gang, had)))
         )
 
+    def is_within_limits(self, gang: gangs.Gang, had: gangs.Gang | None = None) -> bool:
+        """Return what `allows` would if the cluster were large enough."""
+        if not self.quotas:
+            return True
+        is_beyond = gang.guaranteed and self.beyond_guarantee(gang, self._more(gang, had))
+        found = self.excess(gang, had)
+        return not is_beyond and (not found.milli or self._is_of_cluster(found))
+
+    def _is_of_cluster(self, found: accounts.Excess) -> bool:
+        """Without Tenant objects the tree has no root, and its name is that of the nameless tenant."""
+        return self.tree.fair and found.node == tenant_trees.ROOT
+
+    def shortage(self, gang: gangs.Gang) -> reasons.Rejection | None:
+        """Return the rejection of a gang that is within its limits, but needs GPUs that other tenants do not lend."""
+        return self.refusal(gang) if self.tree.withheld_models and self.is_within_limits(gang) else None
+
     def allows_more(self, tenant: str, need: int) -> bool:
         """Return whether a tenant's quota across all GPU models allows `need` more milli-GPUs."""
         return not self.use.excess(tenant, ANY, need).milli if self.quotas else need <= 0
@@ -333,7 +352,7 @@ class Ledger:
         return most
 
     def refusal(self, gang: gangs.Gang, had: gangs.Gang | None = None) -> reasons.Rejection | None:
-        """Return the quota rejection for starting a gang, or for growing it from `had`; None if quota allows it."""
+        """Return the rejection for starting a gang, or for growing it from `had`; None if the ledger `allows` it."""
         if self.allows(gang, had):
             return None
         need = self._more(gang, had)
@@ -342,6 +361,11 @@ class Ledger:
         idle = self.idle()
         never = idle.excess(gang) if had is None else accounts.NONE
         found = never if never.milli else self.excess(gang, had)
+        if self._is_of_cluster(found):
+            ever = never.milli > 0
+            causes = quota_causes.of_unlent(idle.use if ever else self.use, gang.tenant, found, need, ever)
+            reason = reasons.Reason.TOO_LARGE if ever else reasons.Reason.GPUS
+            return replace(_rejection(gang, found.milli, ever, *causes), reason=reason, nearest=fabrics.ROOT)
         pods = gang.minimum if had is None and self.least(gang) < self.need(gang) else 0
         causes = quota_causes.of(self.use, gang.tenant, found, need, pods)
         return _rejection(gang, found.milli, never.milli > 0, *causes)
@@ -426,6 +450,14 @@ class Ledger:
             return gang.tenant in self.quotas and self._is_own(minimum(gang))
         return gang.tenant in self.quotas and self.use.is_own(gang.tenant, ANY, least_milli(gang))
 
+    def is_within_unlent(self, gang: gangs.Gang) -> bool:
+        """Return whether a gang needs only GPUs that its tenant does not lend, so that no other tenant can wait for them."""
+        if not self.tree.withheld_models:
+            return False
+        need, node = least_milli(gang), self.tree[gang.tenant]
+        models = (ANY, *self.models(gang, own=True)) if self.tree.by_model else (ANY,)
+        return any(0 < need <= node.limit(each).withheld - self.use.of(gang.tenant, each) for each in models)
+
     def displaces(self, gang: gangs.Gang) -> bool:
         """Return whether a gang is `entitled` only if small jobs borrow. They get nothing that another owner waits for."""
         return self.entitled(gang) and not self.is_within_unused(gang)
@@ -499,9 +531,9 @@ class Ledger:
                 trial.use.add(other.tenant, model, -held)
         trial.charge(self.startable(gang), +1)
         if same or not self.tree.fair:
-            return not trial.allows(other)
+            return not trial.is_within_limits(other)
         found = trial.excess(other)  # A limit that the two tenants do not share is no reason to wait.
-        return found.milli > 0 and found.node in (*self.tree[gang.tenant].path, tenant_trees.ROOT)
+        return found.milli > 0 and found.node in self.tree[gang.tenant].path
 
     def exceeds_own(self, gang: gangs.Gang) -> bool:
         """Return whether a gang's minimum size alone exceeds its tenant's nominal quota, so that it always has to borrow."""

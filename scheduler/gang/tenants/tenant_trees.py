@@ -121,18 +121,13 @@ class Tree:
             return Node((tenant, FILE), {ANY: SHUT}, gpu_weights=self.models.weights)
         return Node((tenant,), gpu_weights=self.models.weights)
 
-    def is_limited(self, tenant: str) -> bool:
-        """Return whether any quota ceiling or lending limit can block a tenant."""
-        node = self[tenant]
-        return bool(node.bounded or self.withheld_models) or any(self.nodes[name].bounded for name in node.path[1:])
+    def has_ceiling(self, tenant: str) -> bool:
+        """Return whether a tenant or one of its ancestors has a limit on its own use."""
+        return any(self[name].bounded for name in self[tenant].path)
 
     def bounds(self, tenant: str) -> list[tuple[str, str]]:
-        """Return the (tenant or ancestor, GPU model) pairs whose quota limits can block a tenant.
-
-        The root of the tree is included only if a lending limit withholds quota.
-        """
-        own = [(name, model) for name in self[tenant].path for model in self[name].bounded]
-        return own + [(ROOT, model) for model in self.withheld_models]
+        """Return the (tenant or ancestor, GPU model) pairs whose ceilings can block a tenant."""
+        return [(name, model) for name in self[tenant].path for model in self[name].bounded]
 
     def is_same_for(self, tenants: Iterable[str], other: "Tree") -> bool:
         """Return whether two trees of Tenant objects differ only in tenants without quota, apart from these and their parents."""
@@ -176,7 +171,7 @@ def resolve(
     by_model = any(quota.model for tenant in tenants for quota in tenant.quotas)
     idle = _idle_load(nodes)
     withheld = tuple(model for name, model in idle if name == ROOT)
-    limited = bool(withheld) or any(node.bounded for node in nodes.values() if node.path)
+    limited = any(node.bounded for node in nodes.values() if node.path)
     problems, children = builder.problems, builder.children
     return Tree(nodes, builder.models, bool(tenants), by_model, idle, problems, children, withheld, limited)
 

@@ -84,7 +84,9 @@ def _too_small(ctx: Context, own: gangs.Gang, others: list[pods.Pod], needed: in
     whole = _sum(own, [*mine, *(request for request, _ in least)])
     refusal = ctx.machine.ledger.refusal(whole)
     if refusal is not None and refusal.permanent and all(tenant == own.tenant for _, tenant in asked):
-        return Cause.of("LargerQuota", tenant=own.tenant)
+        return (
+            Cause("LargerFleet") if ctx.machine.ledger.shortage(whole) else Cause.of("LargerQuota", tenant=own.tenant)
+        )
     if needed < len(asked) and len({request for request, _ in asked}) > 1:
         return None  # other pods than the smallest might fit
     return Cause("LargerFleet") if engine.permanent_rejection(whole, ctx.compiled.scoring) is not None else None

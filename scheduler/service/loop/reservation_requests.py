@@ -129,7 +129,11 @@ class ReservationRequests:
         machine, asked = self.core.machine, gang.workload.gang
         if gang.key in machine.notices.postponed:  # A refusal would withdraw the notice of its victims.
             return True
-        if not isinstance(answer, reservation_answer.Wait) or asked is None or not machine.ledger.allows(asked):
+        if (
+            not isinstance(answer, reservation_answer.Wait)
+            or asked is None
+            or not machine.ledger.is_within_limits(asked)
+        ):
             return False
         needs_nodes = not machine.knows(gang.key)
         if needs_nodes and gang.lacks_nodes_since is None:

@@ -151,7 +151,7 @@ def test_tenants_without_an_object_borrow_and_are_not_preempted_for_a_share():
             [tenant("a", quota(8, "H900"))],
             f"no GPU model H900, so it counts as 0 until such nodes join: its models are {B200}",
         ),
-        ([tenant("b", quota(22, lend=0))], "the idle GPUs belong to tenants whose lendingLimit does not lend them"),
+        ([tenant("b", quota(22, lend=0))], "only 2 even in an empty cluster, because tenant b does not lend"),
         ([tenant("top", quota(2, borrow=0)), tenant("a", parent="top")], "tenant top uses 0 of at most 2 GPUs"),
     ],
 )

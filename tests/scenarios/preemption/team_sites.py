@@ -77,10 +77,12 @@ class Teams:
 
 
 def run(play, nodes=16, preempt="execute", **nominal):
-    """Play with the given nominal quotas, or else with the Tenants of the guide."""
+    """Play with the given nominal quotas, or else with the Tenants of the guide, whose notebooks lend nothing here."""
     specs = {name: {"quotas": [{"nominal": gpus}]} for name, gpus in nominal.items()} or {
         name_of(item): item["spec"] for item in yaml.safe_load_all(TEAMS.read_text()) if item["kind"] == "Tenant"
     }
+    if not nominal:
+        specs["notebooks"]["quotas"][0]["lendingLimit"] = 0
 
     async def with_tenants(site):
         for name, spec in specs.items():

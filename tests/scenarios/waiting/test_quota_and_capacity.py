@@ -53,7 +53,7 @@ def test_a_full_cluster():
         await teams.submit("eval")
         await teams.job("small", "vision", 1, 4, annotations={names.EXPECTED_S: "soon"})
         assert "'soon' is not valid" in scenarios.last_event(teams.cluster, "small", "AnnotationNotRead")
-        assert reads(teams, "small", "TenantQuotaExceeded", "raise the lendingLimit of notebooks") == ["eval"]
+        assert reads(teams, "small", "InsufficientGPUs", "raise the lendingLimit of notebooks") == ["eval"]
         # It would fit on the notebook's node, but what a notebook frees is not lent.
         await teams.job("node", "vision", 1, 8, team_sites.LOW)
         assert reads(teams, "node", "InsufficientGPUs") in (["eval"], ["pretrain"], ["finetune"])
@@ -69,7 +69,7 @@ def test_jobs_that_more_quota_or_equal_nodes_would_not_help():
         await teams.job("elastic", "speech", 30, annotations={names.MIN_MEMBER: "1"})
         await teams.site.wait(70)
         assert teams.running("elastic") == [1]
-        assert "lacks 112 GPUs" in scenarios.message(teams.cluster, "job-elastic")
+        assert "lacks 232 GPUs" in scenarios.message(teams.cluster, "job-elastic")
 
     team_sites.run(play)
 

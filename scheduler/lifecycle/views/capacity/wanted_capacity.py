@@ -78,7 +78,9 @@ def _may_evict(gang: gangs.Gang, holder: gangs.Gang) -> bool:
 
 def _lacking(machine: decision_machine.MachineView, holder: str) -> Iterator[tuple[gangs.Gang, replacements.Kept]]:
     """Yield the other gangs that have quota but wait for capacity, each with the allocations of its running pods."""
-    yield from ((entry.gang, {}) for entry in machine.queue.waiting.values() if machine.ledger.allows(entry.gang))
+    yield from (
+        (entry.gang, {}) for entry in machine.queue.waiting.values() if machine.ledger.is_within_limits(entry.gang)
+    )
     for name, short in machine.reservations.of(Purpose.MISSING_PODS).items():
         if name != holder and name in machine.held:
             yield short.owner, refilling.staying(machine, short.owner, short.stays)

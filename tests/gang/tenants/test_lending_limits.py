@@ -1,0 +1,99 @@
+"""Another tenant's lending limit only makes the cluster smaller."""
+
+import math
+import random
+
+import pytest
+
+from scheduler.gang import decision_machine, queue_config
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.reservations import idle_budget
+from scheduler.model.reasons import Reason
+from tests.gang import time_model
+from tests.gang.tenants import teams
+from tests.gang.tenants.teams import quota, tenant
+
+HOUR = 3600
+NOTEBOOKS = tenant("notebooks", quota(4, borrow=0, lend=0))
+
+
+def cluster(nodes, *tenants, mode="quick", preempt=True):
+    config = queue_config.QueueConfig(mode, tenants=tenants, preempt=preempt)
+    return time_model.AgingDays(decision_machine.Machine(teams.cluster(nodes, 0), config))
+
+
+@pytest.mark.parametrize("borrow", [None, 40])
+def test_a_starving_borrower_gets_nodes_and_does_not_freeze_its_team(borrow):
+    others = tenant("speech", quota(24)), tenant("serving", quota(12)), NOTEBOOKS
+    days = cluster(16, tenant("vision", quota(24, borrow=borrow)), *others)
+    days.job("chat", 3, 111 * HOUR, gpus=2, tenant="serving")
+    days.job("finetune", 6, 48 * HOUR, tenant="speech")
+    days.job("base", 4, 20 * HOUR, tenant="vision")
+    days.job("sweep", 1, 10 * HOUR, tenant="speech")
+    days.job("large", 4, 600, tenant="vision")
+    days.until(5 * HOUR)
+    assert (days.machine.why("large").reason, days.reserved_for()) == (Reason.GPUS, "large")
+    days.job("debug", 1, 24 * HOUR, gpus=1, tenant="vision")
+    days.job("extra", 2, 48 * HOUR, tenant="speech")
+    days.until(30 * HOUR)
+    assert (days.start("debug"), days.start("large")) == (5 * HOUR, 20 * HOUR)
+
+
+@pytest.mark.parametrize("model", ["", teams.L40S])
+@pytest.mark.parametrize("team", ["a", "b"])
+def test_small_jobs_do_not_leave_a_starving_gang_only_unlent_gpus(team, model):
+    days = cluster(6, tenant("a"), tenant("b"), tenant("notebooks", quota(4, model, lend=0)), preempt=False)
+    for number in range(40):
+        days.job(f"small-{number}", 1, (5 + number % 7) * HOUR, tenant=team)
+        if number == 4:
+            days.job("large", 3, 60, tenant="a")
+            days.until(HOUR)
+    assert sum(idle_budget.idle_gpus(days.machine).values()) == 0, "unlent GPUs add no debt"
+    days.until(8 * HOUR)
+    assert days.start("large") == 7 * HOUR
+
+
+def test_a_reservation_does_not_keep_a_tenant_from_what_it_does_not_lend():
+    days = cluster(3, tenant("a", quota(8)), NOTEBOOKS, preempt=False)
+    days.job("loan", 2, 9 * HOUR, tenant="guest")
+    days.job("large", 2, 60, tenant="a", priority=5)
+    days.until(HOUR)
+    days.job("notebook", 1, 20 * HOUR, gpus=1, tenant="notebooks")
+    assert (days.reserved_for(), days.start("notebook")) == ("large", HOUR)
+
+
+def lived(days, seed, gpus=(4,), tenants="ab"):
+    """Submit random jobs, and check after each that unlent GPUs are free and cause no refusal or reservation of quota."""
+    rng, machine = random.Random(seed), days.machine
+    for number in range(25):
+        team = rng.choice(tenants)
+        pods, each = (1, 1) if team == "notebooks" else (rng.choice([1, 1, 2, 3]), rng.choice(gpus))
+        fields = {"tenant": team, "priority": rng.choice([0, 0, 0, 1])}
+        days.job(f"job-{number}", pods, rng.choice([0.02, 1, 5]) * rng.uniform(1, 2) * HOUR, each, **fields)
+        days.until(days.now + rng.uniform(0, HOUR))
+        assert sum(run.gang.gpus for run in days.running.values() if run.gang.tenant != "notebooks") <= 20
+        for name, entry in machine.queue.waiting.items():
+            if entry.gang.tenant == "notebooks":
+                assert sum(run.gang.tenant == "notebooks" for run in days.running.values()) == 4
+            else:
+                assert machine.why(name).reason is not Reason.QUOTA
+                assert machine.config.mode == "fifo" or name not in machine.reservations.of(Purpose.QUOTA)
+    days.until(300 * HOUR)
+    assert not days.waiting and all(run.end < math.inf for run in days.runs)
+    return days.history()
+
+
+TEAMS = tenant("a", quota(12)), tenant("b", quota(8))
+
+
+@pytest.mark.parametrize("preempt", [False, True])
+@pytest.mark.parametrize("mode", ["quick", "skip", "fifo"])
+@pytest.mark.parametrize("seed", range(3))
+def test_jobs_start_and_are_evicted_as_in_the_smaller_cluster(seed, mode, preempt):
+    limited, smaller = (cluster(*each, *TEAMS, mode=mode, preempt=preempt) for each in ((6, NOTEBOOKS), (5,)))
+    assert lived(limited, seed) == lived(smaller, seed)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_all_jobs_run_while_the_unlent_gpus_are_scattered_and_partly_used(seed):
+    assert lived(cluster(6, NOTEBOOKS, *TEAMS, preempt=seed % 2 == 0), seed, (1, 2, 4, 4), [*"aabb", "notebooks"])
