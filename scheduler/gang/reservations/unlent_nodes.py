@@ -15,7 +15,7 @@ from scheduler.gang.queries import exclusions, gang_times
 from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import cluster_models, quotas
 from scheduler.model import gangs
-from scheduler.snapshot import node_masks
+from scheduler.snapshot import node_masks, snapshots
 
 
 def widened(
@@ -51,6 +51,24 @@ def free_but_unlent(state: state_views.StateView, gang: gangs.Gang, model: str =
         return 0
     down = int(state.snapshot.gpu_free[~state.snapshot.up & with_model(state, model)].sum())
     return max(0, state.ledger.use.unlent(gang.tenant, model, quotas.least_milli(gang)) - down)
+
+
+def least_useful(state: state_views.StateView, request: gangs.Gang) -> list[snapshots.Grant]:
+    """Choose free GPUs to stand for the unlent ones: first those that hold no pod of a request, then the scattered ones."""
+    free, grants = state.snapshot, list[snapshots.Grant]()
+    masks, usable = free.free_mask * free.up, node_masks.of_any_pod(free.topology, request).both
+    pod_gpus = max(1, quotas.largest_pod_milli(request) // quotas.WHOLE)
+    for model in sorted(state.ledger.tree.withheld_models, reverse=True):  # Those of a model count for `ANY` too.
+        count = free_but_unlent(state, request, model) // quotas.WHOLE - len(grants) * (model == ANY)
+        ranked = []
+        for row in np.flatnonzero(masks * with_model(state, model)).tolist():
+            gpus = snapshots.Grant(row, int(masks[row]), snapshots.FULL).gpus
+            useless = len(gpus) % pod_gpus if usable[row] else len(gpus)
+            ranked += [(turn >= useless, len(gpus), row, gpu) for turn, gpu in enumerate(gpus)]
+        for *_, row, gpu in sorted(ranked)[: max(0, count)]:
+            masks[row] ^= 1 << gpu
+            grants.append(snapshots.Grant(row, 1 << gpu, snapshots.FULL))
+    return grants
 
 
 def allowed_at(state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str]) -> float:

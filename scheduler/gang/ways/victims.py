@@ -11,6 +11,8 @@ from scheduler.gang.parts import holdings
 from scheduler.gang.preemption import candidates, eviction_search, partial_victims
 from scheduler.gang.queries import competing_pods, demands, placing, preferences
 from scheduler.gang.queries.demands import Demand
+from scheduler.gang.queries.trials import Trial
+from scheduler.gang.reservations import unlent_nodes
 from scheduler.gang.state_views import StateView
 from scheduler.gang.ways import checks, drafts
 from scheduler.gang.ways.proposals import Proposal, Way
@@ -46,9 +48,13 @@ class VictimSearch:
                 weaker = [each for each in weaker if self.state.held[each.gang.name].ending]
             if not (weaker and self._may_suffice(reason, weaker)):
                 continue
-            if found := drafts.on_accepted_models(self.state, self.request, partial(self._among, reason, weaker)):
-                return self._beside_larger_victims(min(found, key=self._loss))
+            if found := self._best_among(reason, weaker):
+                return self._beside_unlent(found, reason) if self.lacks_unlent else self._beside_larger_victims(found)
         return None
+
+    def _best_among(self, reason: effects.Eviction, weaker: Candidates) -> Proposal | None:
+        found = drafts.on_accepted_models(self.state, self.request, partial(self._among, reason, weaker))
+        return min(found, key=self._loss, default=None)
 
     def candidate_sets(self) -> Iterator[tuple[effects.Eviction, Candidates]]:
         config = self.state.config
@@ -153,6 +159,15 @@ class VictimSearch:
         freed = victim_search.grants_of(victims.values())
         return not competing_pods.lost_nodes(self.state, self.request, freed, draft.needed)
 
+    def _beside_unlent(self, found: Proposal, reason: effects.Eviction) -> Proposal:
+        """Search again as in a cluster without the unlent GPUs, so that they stay free while the victims terminate.
+
+        If that fails or takes a higher priority, the gang uses them, and those of its victims become the unlent ones.
+        """
+        smaller = Trial(self.state, taken=unlent_nodes.least_useful(self.state, self.request)).view
+        other = replace(self, state=smaller)._best_among(reason, found.candidates)
+        return other if other and self._loss(other)[0] <= self._loss(found)[0] else found
+
     def _beside_larger_victims(self, found: Proposal) -> Proposal:
         """Keep a gang that only lacks quota off the nodes of larger victims, so that they can return there."""
         needs = sum(grant.gpu_milli for grant in found.needed)
@@ -199,16 +214,26 @@ class VictimSearch:
         return pods if not ending or self.has_followers or self.fits(self.free(pods)) else pods | ending
 
     @cached_property
+    def lacks_unlent(self) -> bool:
+        """Whether the demand has quota, but the free GPUs are too few without those that other tenants do not lend."""
+        return bool(self.holders.held_back and self.holders.ledger.shortage(self.holders.held_back))
+
+    @cached_property
     def fits_soon(self) -> bool:
         """Whether the demand fits once the terminating pods are gone. False if it fits now and only lacks quota."""
         ending = self.state.foreign.ending
-        if not ending or (self.holders.held_back and self.fits(self.free(self.pods))):
+        if not ending or self.lacks_unlent or (self.holders.held_back and self.fits(self.free(self.pods))):
             return False
         return self.fits(self.free(self.pods | ending))
 
     @cached_property
     def only_ending(self) -> bool:
         """Whether gangs that are already terminating free enough, so that no other may be evicted."""
-        ending = (each for each in self.state.held if each.ending and each.gang.name != self.request.name)
-        freed = [] if self.holders.held_back else [grant for each in ending for grant in each.placement.grants]
+        holders = self.holders
+        ending = [each for each in self.state.held if each.ending and each.gang.name != self.request.name]
+        if ending and holders.held_back:
+            after = holders.ledger_without(holders.running(each.gang) for each in ending)
+            if not (self.lacks_unlent and after.allows(holders.held_back)):
+                return False
+        freed = [grant for each in ending for grant in each.placement.grants]
         return bool(freed) and self.fits(self.free(self.pods | self.state.foreign.ending, freed))
