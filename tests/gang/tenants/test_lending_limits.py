@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from scheduler.gang import decision_machine, queue_config
+from scheduler.gang import decision_machine, events, queue_config
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.reservations import idle_budget
 from scheduler.model.reasons import Reason
@@ -62,6 +62,32 @@ def test_a_reservation_does_not_keep_a_tenant_from_what_it_does_not_lend():
     assert (days.reserved_for(), days.start("notebook")) == ("large", HOUR)
 
 
+@pytest.mark.parametrize("gpus", [1, 4])
+def test_a_preemptor_takes_the_gpus_of_its_victim_and_not_the_unlent_ones(gpus):
+    days = cluster(3, tenant("a", quota(8)), NOTEBOOKS)
+    days.job("loan", 2, HOUR, tenant="guest")
+    days.job("own", 1, HOUR, gpus, tenant="a")
+    assert days.running["own"].nodes < days.runs[0].nodes
+
+
+def test_an_owner_takes_unlent_gpus_if_those_of_the_borrowers_are_scattered():
+    days = cluster(3, tenant("a", quota(4)), tenant("b", quota(4)), NOTEBOOKS)
+    for number, team in enumerate(["b", "guest"] * 2):
+        days.job(f"{team}-{number}", 1, HOUR, 2, tenant=team)
+    days.job("own", 1, HOUR, tenant="a")
+    assert days.waiting == {"guest-1", "guest-3"}
+
+
+def test_nobody_is_evicted_while_a_terminating_gang_frees_enough():
+    days = cluster(3, tenant("a", quota(4)), tenant("b", quota(4)), NOTEBOOKS)
+    days.job("low", 1, HOUR, tenant="a")
+    days.job("ending", 1, 30, tenant="b")
+    days.send(events.GangEnding("ending", True))
+    days.job("high", 1, HOUR, tenant="a", priority=1)
+    days.until(60)
+    assert days.running.keys() == {"low", "high"} and days.running["low"].start == 0
+
+
 def lived(days, seed, gpus=(4,), tenants="ab"):
     """Submit random jobs, and check after each that unlent GPUs are free and cause no refusal or reservation of quota."""
     rng, machine = random.Random(seed), days.machine
@@ -87,9 +113,10 @@ TEAMS = tenant("a", quota(12)), tenant("b", quota(8))
 
 
 @pytest.mark.parametrize("preempt", [False, True])
-@pytest.mark.parametrize("mode", ["quick", "skip", "fifo"])
+@pytest.mark.parametrize("mode", ["skip", "fifo"])
 @pytest.mark.parametrize("seed", range(3))
 def test_jobs_start_and_are_evicted_as_in_the_smaller_cluster(seed, mode, preempt):
+    """Mode `quick` is left out, since it breaks ties between nodes to reserve, and the two clusters have other ones."""
     limited, smaller = (cluster(*each, *TEAMS, mode=mode, preempt=preempt) for each in ((6, NOTEBOOKS), (5,)))
     assert lived(limited, seed) == lived(smaller, seed)
 

@@ -74,6 +74,34 @@ def test_jobs_that_more_quota_or_equal_nodes_would_not_help():
     team_sites.run(play)
 
 
+def test_a_job_that_lacks_only_unlent_gpus_asks_for_nodes_and_starts_once_they_are_lent():
+    async def play(teams):
+        await teams.job("all", "vision", 2)
+        reads(teams, "all", "GangLargerThanCluster", "raise the lendingLimit of notebooks")
+        await teams.site.wait(60)
+        reasons = {each.get("reason") for pod in teams.cluster.pods() for each in pod["status"]["conditions"]}
+        assert "Unschedulable" in reasons
+        teams.cluster.store.remove("tenants.muster.dev", "", "notebooks")
+        await teams.site.wait(20)
+        assert teams.running("all") == [2]
+
+    team_sites.run(play, nodes=2)
+
+
+def test_a_job_behind_the_reservation_of_its_own_team_is_not_told_that_others_go_first():
+    async def play(teams):
+        await teams.job("running", "a", 2)
+        await teams.job("large", "a", 2, annotations={names.EXPECTED_S: "1"})
+        await teams.site.wait(60)
+        await teams.job("theirs", "b", 1)
+        await teams.job("small", "a", 1)
+        await teams.site.wait(70)
+        told = scenarios.message(teams.cluster, "job-small") + scenarios.further(teams.cluster, "job-small")
+        assert "default/large" in told and "borrowed more" not in told
+
+    team_sites.run(play, nodes=3, a=0, b=0)
+
+
 def test_hidden_blockers_are_counted():
     assert not views._blockers([])
     assert views._blockers(["ml/job-a", *[readable_namespaces.ANOTHER] * 2]).startswith("ml/job-a, and 2 running gangs")
