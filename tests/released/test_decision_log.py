@@ -115,6 +115,8 @@ CHANGED_SINCE_SIXTH: dict[str, tuple[int, str, int]] = {
 
 def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     """Undo intended changes, since the first difference in a log hides later ones."""
+    # A raised gang waited for its deadlines like any other (events-resumable).
+    monkeypatch.setattr("scheduler.model.gangs.Gang.is_raised", False)
     if folder == SIXTH:
         return
     former_rules.use_former_links(monkeypatch)

@@ -57,7 +57,7 @@ def change(state: machine_state.MachineState, event: events.GangChanged, now: fl
             reserved_nodes.after_loss(state)
         return True
     assert isinstance(found, reasons.Rejection)  # Only evictions can be postponed.
-    has_quota = exclusions.beyond_quota(state, gang) is None
+    has_quota = exclusions.has_quota_to_grow(state, gang)
     refusal = found.followed_by(*wait_reasons.lending_causes(state, gang)) if has_quota else found
     state.outbox.emit(effects.Wait(gang, refusal, state.outbox.because))
     if has_quota and len(demand.kept) < gang.minimum:
@@ -79,7 +79,7 @@ def await_pods(state: machine_state.MachineState, event: events.PodsAwaited, now
         return False
     before = state.reservations.remove(Purpose.MISSING_PODS, gang.name)
     opened = before is not None and bool(before.nodes)
-    if not event.stays or exclusions.beyond_quota(state, gang) is not None:
+    if not (event.stays and exclusions.has_quota_to_grow(state, gang)):
         return opened
     demand = demands.of_running(state, gang, event.stays)
     if proposal := free_capacity.propose(state, Way.REPAIR, demand):

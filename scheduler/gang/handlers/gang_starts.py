@@ -13,7 +13,7 @@ from scheduler.gang.parts import holdings, outboxes, queues, reserved_capacity
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.gang.queries import placing, refilling, resumable_gangs, unplanned_victims
 from scheduler.gang.queries.trials import Trial
-from scheduler.gang.reservations import short_gangs
+from scheduler.gang.reservations import short_gangs, unlent_nodes
 from scheduler.gang.state_views import StateView
 from scheduler.model import gangs, reasons
 from scheduler.placement import placements
@@ -103,7 +103,8 @@ def reserve_for_missing_pods(state: machine_state.MachineState, now: float) -> N
         for each in short
     ]
     fill = functools.partial(refilling.fill, state)
-    for each, nodes in zip(short, short_gangs.nodes_for(state.search, asked, fill), strict=True):
+    for each, own, free in zip(short, asked, short_gangs.nodes_for(state.search, asked, fill), strict=True):
+        nodes = unlent_nodes.for_missing_pods(state, *own, free)
         until = min(each.until, now + short_gangs.MISSING_PODS_S) if nodes else math.inf
         state.reservations.add(replace(each, nodes=nodes, until=until))
 

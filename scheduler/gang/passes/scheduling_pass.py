@@ -73,6 +73,7 @@ class SchedulingPass:
         self._has_evicted, self._searched = False, set()
         in_turn = self.shortcuts.in_turn(lambda: may_evict and not self._has_deferred_preemptors())
         for entry in in_turn:
+            removed = state.held.removed
             if self._take_turn(entry, may_evict) and rules.head_blocks:
                 # A borrower at the head does not block the owners, for which it may be waiting itself.
                 for owner in lending.owners_behind(state, entry.gang):
@@ -80,7 +81,20 @@ class SchedulingPass:
                 if not rules.is_strict:
                     self._backfill_behind(entry, in_turn)
                 break
+            if state.held.removed != removed:
+                self._return_to_raised(entry)
         return self._has_evicted
+
+    def _return_to_raised(self, preemptor: queues.Waiting) -> None:
+        """Offer what victims leave over to the raised gangs ahead. They could not take it back from a lower priority."""
+        state = self.state
+        ahead = [
+            *itertools.takewhile(lambda each: each.gang.priority > preemptor.gang.priority, state.queue.in_order())
+        ]
+        if any(each.gang.is_raised for each in ahead):
+            state.queue.unblock(state.snapshot.free_gpus)
+            for entry in queue_order.in_turn(state, ahead):
+                self._take_turn(entry, may_evict=False)
 
     def _take_turn(self, entry: queues.Waiting, may_evict: bool) -> bool:
         """Try to start a gang, on free capacity or else by evictions. Return whether it still waits for capacity."""

@@ -183,6 +183,12 @@ def beyond_quota(state: state_views.StateView, gang: gangs.Gang) -> reasons.Reje
     return refused
 
 
+def has_quota_to_grow(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether a running gang could grow to `gang` if the cluster had the capacity."""
+    refused = beyond_quota(state, gang)
+    return refused is None or refused.reason is reasons.Reason.GPUS
+
+
 def behind_quota(gang: gangs.Gang, reserved: Reservation) -> reasons.Rejection:
     """Build the rejection for a gang that waits because quota is reserved for another gang."""
     cause = Cause.of("BehindQuota", gang=reserved.owner.name, tenant=reserved.owner.tenant)

@@ -13,6 +13,9 @@ Otherwise the reservation could hop for ever to the nodes whose jobs are too you
 
 A gang that is only past its `priority_deadline`, or waits for a debt to be paid, gets nodes while a lower-priority gang
 waits for the same ones. Gangs of equal priority may still use those, and they add no debt.
+
+A gang that an override has raised relies on no prediction. It gets the nodes with the fewest GPUs in use, anew in every
+pass and without backfill, so that each node that becomes free is its own.
 """
 
 import heapq
@@ -102,6 +105,7 @@ def _reserve(
 ) -> Reservation:
     """Reserve nodes on which a gang is expected to start at the time `start`."""
     gang, now = entry.gang, state.now
+    start = now if gang.is_raised else start
     against_equals = idle_budget.excludes_equals(state, entry, now)
     if against_equals:
         entry.reserved_since = min(entry.reserved_since, now)
@@ -112,6 +116,7 @@ def _reserve(
         limit = entry.backfill_until = min(entry.backfill_until, start)
     key = queue_order.standing(state, gang, entry.key) if against_equals else entry.behind_equals
     review_at = min(max(start, now + (now - limit)) if start >= now else math.inf, endless.next_at)
+    review_at = now if gang.is_raised else review_at
     beside = _staying_on(state, nodes, endless.staying(gang))
     reserved = Reservation(Purpose.STARVING, gang, key, nodes, needed_at=limit, review_at=review_at, beside=beside)
     state.reservations.add(reserved)
@@ -376,7 +381,7 @@ def _choose(
     lent = [grant for name in sorted(backfillers) for grant in state.held[name].placement.grants]
     staying |= backfillers
     victims = unplanned_victims.unmanaged(state, gang)
-    if not state.config.rules.by_deadline:
+    if gang.is_raised or not state.config.rules.by_deadline:
         # Nodes with terminating pods become free first, and would go to later gangs. Holders that represent a hidden
         # gang only go when that gang does.
         hidden = {holder for each in state.records.hidden.values() for holder in each.holders}
@@ -386,7 +391,8 @@ def _choose(
             else state.search
         )
         ending = (each for each in node_choice.running(state) if each[0].name not in staying)
-        return node_choice.least_used(search, gang, ending), -math.inf
+        if (nodes := node_choice.least_used(search, gang, ending)) or not state.config.rules.by_deadline:
+            return nodes, -math.inf
     # A gang that neither has an end nor stays is terminating, or can be preempted.
     of_gangs = [
         (next(time for time in (end, each.check_at, now + REST_S) if time < math.inf), each.placement.grants)

@@ -1,4 +1,4 @@
-"""Widens a starving gang's reservation by the GPUs that other tenants do not lend.
+"""Widens the nodes that are reserved for a gang by the GPUs that other tenants do not lend.
 
 Unlent GPUs are a count, and any free ones serve. If only the gang's own nodes were drained, those would serve, other
 gangs would fill the rest of the cluster, and the gang would never start. So further nodes stand for the unlent GPUs, as
@@ -11,6 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import state_views
+from scheduler.gang.constraints import replacements
 from scheduler.gang.queries import exclusions, gang_times
 from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import cluster_models, quotas
@@ -43,6 +44,18 @@ def widened(
                 rows.append(row)
                 lacking -= int(ever[row])
     return frozenset(fleet.nodes[row].name for row in rows), start
+
+
+def for_missing_pods(
+    state: state_views.StateView, gang: gangs.Gang, kept: replacements.Kept, nodes: frozenset[str]
+) -> frozenset[str]:
+    """Widen the free `nodes` that hold a running gang's missing pods, or return none if those need unlent GPUs."""
+    if not (nodes and state.ledger.tree.withheld_models):
+        return nodes
+    if not state.ledger.allows(gang, state.held[gang.name].counted()):
+        return frozenset()
+    missing, running = replacements.missing(state.scoring.topology, gang, kept), (each.gang.name for each in state.held)
+    return widened(state, missing, nodes, -math.inf, frozenset(running))[0]
 
 
 def free_but_unlent(state: state_views.StateView, gang: gangs.Gang, model: str = ANY) -> int:

@@ -2,6 +2,7 @@
 
 import math
 import random
+from dataclasses import replace
 
 import pytest
 
@@ -86,6 +87,17 @@ def test_nobody_is_evicted_while_a_terminating_gang_frees_enough():
     days.job("high", 1, HOUR, tenant="a", priority=1)
     days.until(60)
     assert days.running.keys() == {"low", "high"} and days.running["low"].start == 0
+
+
+def test_the_missing_pod_of_a_running_gang_goes_before_waiting_gangs():
+    site = teams.Teams.of(NOTEBOOKS, nodes=(3, 0))
+    short, other, waiting = (site.submit("a") for _ in range(3))
+    gang = site.machine.held[short].gang
+    grows = events.GangChanged(replace(gang, roles=(replace(gang.roles[0], count=2),)), (0, -1))
+    site.handle(grows)
+    site.finish(other)
+    site.handle(grows)
+    assert site.used("a") == 8 and waiting not in site.holds
 
 
 def lived(days, seed, gpus=(4,), tenants="ab"):

@@ -81,7 +81,7 @@ def test_a_job_that_lacks_only_unlent_gpus_asks_for_nodes_and_starts_once_they_a
         await teams.site.wait(60)
         reasons = {each.get("reason") for pod in teams.cluster.pods() for each in pod["status"]["conditions"]}
         assert "Unschedulable" in reasons
-        teams.cluster.store.remove("tenants.muster.dev", "", "notebooks")
+        teams.cluster.delete("tenants.muster.dev", "notebooks")
         await teams.site.wait(20)
         assert teams.running("all") == [2]
 
